@@ -304,7 +304,9 @@ impl Driver {
         let mut effects = Vec::new();
         self.follow_ups.push_back(input);
         while let Some(input) = self.follow_ups.pop_front() {
+            self.events.before_step(&input, &self.replica);
             self.replica.step(input, &mut effects);
+            self.events.after_step(&effects, &self.replica);
             self.record_configuration();
             for effect in effects.drain(..) {
                 self.perform(effect)?;

@@ -5,7 +5,7 @@ pub mod messages;
 
 use std::time::Duration;
 
-use kv_core::{Replica, SessionId, ShardEvent};
+use kv_core::{Effect, Input, Replica, SessionId, ShardEvent};
 
 use crate::store::{Applied, View};
 
@@ -13,6 +13,12 @@ use crate::store::{Applied, View};
 pub trait Events: Send + Sync {
     /// Records an event. `replica` is the state of the node after the step that caused it.
     fn record(&self, event: ShardEvent, replica: &Replica);
+
+    /// The replica is about to handle an input. The simulator checks each step against the rules of the protocol.
+    fn before_step(&self, _input: &Input, _replica: &Replica) {}
+
+    /// The replica has handled the input. None of the effects is performed yet.
+    fn after_step(&self, _effects: &[Effect], _replica: &Replica) {}
 
     /// The lease of a session now holds until this time on the node's clock. The simulator verifies that the session lives longer (R16).
     fn lease_extended(&self, _session: SessionId, _until: Duration) {}

@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use kv_core::{Event, Outcome, Replica, SessionId, ShardEvent};
+use kv_core::{Effect, Event, Input, Outcome, Replica, SessionId, ShardEvent};
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -313,6 +313,14 @@ impl Events for CountedEvents {
             self.metrics.events.get_or_create(&labels).inc();
         }
         self.events.record(event, replica);
+    }
+
+    fn before_step(&self, input: &Input, replica: &Replica) {
+        self.events.before_step(input, replica);
+    }
+
+    fn after_step(&self, effects: &[Effect], replica: &Replica) {
+        self.events.after_step(effects, replica);
     }
 
     fn lease_extended(&self, session: SessionId, until: Duration) {

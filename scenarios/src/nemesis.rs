@@ -291,6 +291,14 @@ impl Nemesis {
                 _ => {}
             }
         }
+        // The copy of a machine may serve in place of the original, but it may also lack a session.
+        for (_, fault) in &active.faults {
+            if let Fault::Clone(node) = fault
+                && down.remove(node)
+            {
+                cut.insert((*node, Endpoint::Coordination));
+            }
+        }
         if active.is_coordination_starting {
             down.insert(Endpoint::Coordination);
         }

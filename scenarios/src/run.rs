@@ -82,7 +82,7 @@ async fn run(scenario: Arc<Scenario>, cluster: Arc<dyn TestCluster>, seed: u64) 
         .into_iter()
         .filter(|(node, _)| !run.damaged.contains(node))
         .map(|(node, why)| Failure::NodeStopped { node, why });
-    run.failures.extend(stopped);
+    run.failures.splice(..0, stopped); // A stopped node explains the other failures.
     let failed = run.cluster.failed_faults().into_iter();
     let failed = failed.map(|why| Failure::FaultFailed { why });
     run.failures.extend(failed);

@@ -84,6 +84,10 @@ pub struct Cluster {
     pub session_timeout: Duration,
     /// Whether the writer serves `lease` reads under its lease. If not, they are `quorum` reads.
     pub lease_reads: bool,
+    /// Whether simulated nodes use the transport of production. Real nodes always do.
+    pub grpc_links: bool,
+    /// Whether each start of a node changes the sizes of its segments and checkpoints.
+    pub vary_sizes: bool,
 }
 
 impl Cluster {
@@ -172,6 +176,20 @@ fn key(number: u32) -> String {
         7 => format!("k{number}-{}", "long".repeat(20)),
         _ => format!("k{number}"),
     }
+}
+
+/// The bytes that a client sends for a key of the history. A history has text only, so this is where long keys get an end that is not UTF-8.
+/// Length and slot stay the same.
+pub(crate) fn key_bytes(name: &str) -> Vec<u8> {
+    let Some(start) = name.strip_suffix("longlong") else {
+        return name.into();
+    };
+    let slot = slot_of(name.as_bytes());
+    let with_end = |end: u32| [start.as_bytes(), b"\0\xff\n\x80", &end.to_le_bytes()].concat();
+    let bytes = (0..=u32::MAX)
+        .map(with_end)
+        .find(|key| slot_of(key) == slot);
+    bytes.expect("four bytes can give any checksum")
 }
 
 /// The number in a key.

@@ -14,14 +14,16 @@ use kv::coordination::LeaseProof;
 use kv::engine::EngineKind;
 use kv::environment::Environment;
 use kv::error::NodeError;
+use kv::events::messages::RecordingTransport;
 use kv::handle::NodeHandle;
 use kv::node::Node;
 use kv::status::Status;
 use kv::{store, wal};
 use kv_core::NodeId;
+use kv_core::invariants::Incarnation;
 use madsim::runtime::Handle;
-use rand::SeedableRng as _;
 use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::oneshot;
 
 use crate::clock::SimClock;
@@ -29,7 +31,7 @@ use crate::coordination::{CoordinationService, SimCoordination};
 use crate::disk::{SimDisk, Tails};
 use crate::lock;
 use crate::network::{Endpoint, Network};
-use crate::recorder::Recorder;
+use crate::recorder::{Observer, Recorder};
 use crate::tail::Tail;
 
 /// Shortest sync on a healthy disk.
@@ -38,6 +40,8 @@ pub const SYNC_MIN: Duration = Duration::from_micros(500);
 pub const SYNC_MAX: Duration = Duration::from_millis(5);
 /// Time within which another member must become the writer before a node shuts down.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// A varied size is not reduced below this.
+const VARIED_BYTES_MIN: u64 = 2048;
 /// Rare long delays on a healthy disk.
 const TAILS: Tails = Tails {
     sync: Tail {
@@ -63,6 +67,8 @@ pub struct SimConfig {
     pub storage: Storage,
     /// Whether messages between nodes are held from the start, as in a directed run.
     pub holds_messages: bool,
+    /// Whether messages between nodes go through the transport of production.
+    pub grpc_links: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +79,24 @@ pub struct Storage {
     /// Storage engine; it must start no threads.
     pub engine: EngineKind,
     pub store: store::StoreConfig,
+    /// Whether each process divides the sizes by numbers of its own, as if an operator had changed the config before its start.
+    pub vary_sizes: bool,
+}
+
+impl Storage {
+    /// The config of one process.
+    fn of_process(mut self, seed: u64) -> Self {
+        if self.vary_sizes {
+            let mut rng = StdRng::seed_from_u64(seed);
+            let mut vary = |size: &mut u64| {
+                let smaller = *size >> rng.random_range(0..4);
+                *size = smaller.max(VARIED_BYTES_MIN).min(*size);
+            };
+            vary(&mut self.wal.segment_bytes);
+            vary(&mut self.store.checkpoint_bytes);
+        }
+        self
+    }
 }
 
 impl Default for Storage {
@@ -86,6 +110,7 @@ impl Default for Storage {
             log_retain_bytes: LOG_RETAIN_BYTES,
             engine: EngineKind::Memory,
             store: store::StoreConfig::default(),
+            vary_sizes: false,
         }
     }
 }
@@ -129,6 +154,7 @@ struct Machine {
 #[derive(Default)]
 struct NodeState {
     handle: Option<NodeHandle>,
+    observer: Option<Arc<Observer>>,
     /// Asks the node to shut down.
     shutdown: Option<oneshot::Sender<()>>,
     failure: Option<String>,
@@ -286,16 +312,18 @@ impl Cluster {
         let state = Arc::new(Mutex::new(NodeState::default()));
         machine.state = state.clone();
         let address = machine.address.clone();
+        let life_seed = mix(seed, 4, node.0 << 32 | machine.incarnation);
+        let storage = self.config.storage.of_process(mix(life_seed, 6, 0));
         let config = NodeConfig {
             id: node,
             listen: address.clone(),
             advertise: address.clone(),
             cluster: self.config.cluster.clone(),
             timing: self.config.timing.clone(),
-            wal: self.config.storage.wal,
-            log_retain_bytes: self.config.storage.log_retain_bytes,
-            engine: self.config.storage.engine,
-            store: self.config.storage.store,
+            wal: storage.wal,
+            log_retain_bytes: storage.log_retain_bytes,
+            engine: storage.engine,
+            store: storage.store,
             allow_kill: false,
             migration_bytes_per_second: MIGRATION_BYTES_PER_SECOND,
         };
@@ -303,19 +331,24 @@ impl Cluster {
             true => LeaseProof::Write, // Only a step ends a session, and the run is too short for two writes.
             false => LeaseProof::NextWrite,
         };
-        let life_seed = mix(seed, 4, node.0 << 32 | machine.incarnation);
+        let incarnation = machine.incarnation;
+        let observer = self.recorder.observer(
+            Incarnation { node, incarnation },
+            machine.clock.clone(),
+            machine.disk.clone(),
+            &self.config.timing,
+        );
+        lock(&state).observer = Some(observer.clone());
+        let transport = match self.config.grpc_links {
+            true => self.network.grpc_transport(node, &address, life_seed),
+            false => self.network.transport(node, address),
+        };
         let environment = Environment {
             file_system: machine.disk.mount(),
             coordination: SimCoordination::client(coordination_address(), lease_proof),
-            transport: self.recorder.record_messages(
-                node,
-                machine.incarnation,
-                self.network.transport(node, address),
-            ),
+            transport: RecordingTransport::new(observer.clone(), transport),
             clock: Arc::new(machine.clock.clone()),
-            events: self
-                .recorder
-                .events(node, machine.incarnation, machine.clock.clone()),
+            events: observer,
             seed: life_seed,
         };
         let id = machine.id;
@@ -444,6 +477,16 @@ impl Cluster {
             return None;
         }
         self.handle(node)?.status_with_digest().await
+    }
+
+    /// Describes the requests of running replicas that have had no result for a session timeout.
+    pub fn unanswered(&self) -> Vec<String> {
+        let of_machine = |machine: &Machine| {
+            let state = lock(&machine.state);
+            let observer = state.observer.as_ref().filter(|_| state.handle.is_some())?;
+            observer.unanswered(self.config.timing.session_timeout)
+        };
+        self.nodes.values().filter_map(of_machine).collect()
     }
 
     /// Error with which a node stopped by itself, if it did.

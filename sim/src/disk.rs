@@ -35,6 +35,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 
+mod audit;
 mod inode;
 mod mount;
 mod names;
@@ -152,6 +153,8 @@ struct State {
     next_sync_fails: Option<DirtyPages>,
     syncs_lie: bool,
     capacity_bytes: Option<u64>,
+    /// File and byte of the first write over records of the log.
+    overwritten_log: Option<(String, usize)>,
     counters: DiskCounters,
     news: watch::Sender<DiskCounters>,
 }
@@ -184,6 +187,7 @@ impl SimDisk {
             next_sync_fails: None,
             syncs_lie: false,
             capacity_bytes: None,
+            overwritten_log: None,
             counters: DiskCounters::default(),
             news: watch::Sender::default(),
         };

@@ -9,6 +9,8 @@
 //! | `cluster.rs` | machines: kill, power loss, pause, restart |
 //! | `tail.rs` | rare long delays of messages, syncs, jobs and replies, without any injected fault |
 //!
+//! `recorder.rs` orders the events of all nodes and checks the invariants of the cluster. `monitor.rs` checks each step of one process.
+//!
 //! The modules that need the simulator's runtime exist only under `--cfg madsim`, which `cargo sim` sets.
 
 pub mod clock;
@@ -17,6 +19,7 @@ pub mod cluster;
 #[cfg(madsim)]
 pub mod coordination;
 pub mod disk;
+mod monitor;
 #[cfg(madsim)]
 pub mod network;
 pub mod recorder;

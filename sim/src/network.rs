@@ -8,6 +8,7 @@
 //! Messages between nodes are encoded and decoded in the wire format. A message that was in flight when its link was cut still
 //! arrives.
 
+mod grpc;
 mod held;
 
 use std::cmp::Reverse;
@@ -179,6 +180,11 @@ impl Network {
         })
     }
 
+    fn listen(&self, node: NodeId, address: &str, deliver: MessageHandler) {
+        let listeners = &mut self.state().listeners;
+        listeners.insert(address.to_owned(), (node, deliver));
+    }
+
     /// Disconnects a process that was stopped. It receives no further messages.
     pub fn disconnect(&self, address: &str) {
         self.state().listeners.remove(address);
@@ -252,11 +258,15 @@ impl Network {
 }
 
 impl State {
+    /// The link that a cut clogs in the simulator. Between two nodes there is none: [`Network::send`] drops their messages.
     fn link(
         &self,
         from: Endpoint,
         to: Endpoint,
     ) -> Option<(madsim::task::NodeId, madsim::task::NodeId)> {
+        if let (Endpoint::Node(_), Endpoint::Node(_)) = (from, to) {
+            return None;
+        }
         Some((*self.machines.get(&from)?, *self.machines.get(&to)?))
     }
 
@@ -297,9 +307,8 @@ struct SimTransport {
 
 impl Transport for SimTransport {
     fn listen(&self, deliver: MessageHandler) -> MessageHandler {
-        let mut state = self.network.state();
-        let listener = (self.node, deliver.clone());
-        state.listeners.insert(self.address.clone(), listener);
+        self.network
+            .listen(self.node, &self.address, deliver.clone());
         deliver
     }
 

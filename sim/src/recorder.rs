@@ -3,22 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use kv::config::Timing;
-use kv::environment::{Clock as _, Transport};
+use kv::environment::Clock as _;
 use kv::events::Events;
-use kv::events::messages::{Messages, RecordingTransport};
+use kv::events::messages::Messages;
+use kv::message::PeerMessage;
 use kv::store::{Applied, View};
 use kv_core::invariants::{Incarnation, Invariants, Replies, check_synced};
 use kv_core::{
-    Configuration, Epoch, Event, Message, NodeId, Offset, RecordedEvent, RecordedMessage, Replica,
-    SessionId, ShardEvent, ShardId, Version,
+    Configuration, Effect, Epoch, Event, Input, Message, NodeId, Offset, RecordedEvent,
+    RecordedMessage, Replica, SessionId, ShardEvent, ShardId, Version,
 };
 use tokio::time::Instant;
 
 use crate::clock::SimClock;
+use crate::disk::SimDisk;
+use crate::lock;
+use crate::monitor::{Checked, Monitor};
 
 /// A reply of the coordination service with at least this delay can delay the start of a node by seconds, since the node repeats the call.
 const LONG_DELAY: Duration = Duration::from_millis(200);
@@ -198,36 +202,23 @@ impl Recorder {
         self.state().violation.clone()
     }
 
-    /// Event sink for one incarnation of a node, which judges its leases by this clock.
+    /// Creates the observer of a process that has this clock and this disk.
     #[must_use]
-    pub fn events(
+    pub fn observer(
         self: &Arc<Self>,
-        node: NodeId,
-        incarnation: u64,
+        process: Incarnation,
         clock: SimClock,
-    ) -> Arc<dyn Events> {
-        Arc::new(NodeEvents {
+        disk: SimDisk,
+        timing: &Timing,
+    ) -> Arc<Observer> {
+        Arc::new(Observer {
             recorder: self.clone(),
-            node,
-            incarnation,
+            process,
             clock,
+            disk,
             sequence: Mutex::new(0),
+            monitor: Mutex::new(Monitor::new(timing.transfer_timeout)),
         })
-    }
-
-    /// Wraps the transport of one incarnation of a node, to record its messages and to check those that it sends.
-    #[must_use]
-    pub fn record_messages(
-        self: &Arc<Self>,
-        node: NodeId,
-        incarnation: u64,
-        transport: Arc<dyn Transport>,
-    ) -> Arc<dyn Transport> {
-        let messages = NodeMessages {
-            recorder: self.clone(),
-            process: Incarnation { node, incarnation },
-        };
-        RecordingTransport::new(Arc::new(messages), transport)
     }
 
     /// First lease that is longer than its session (R16). It may happen if a clock drifts beyond the bound.
@@ -323,7 +314,7 @@ impl Recorder {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 
@@ -350,21 +341,62 @@ struct Vacancy {
     waited: Duration,
 }
 
-struct NodeEvents {
+/// Records and checks the events, steps and messages of one process.
+pub struct Observer {
     recorder: Arc<Recorder>,
-    node: NodeId,
-    incarnation: u64,
+    process: Incarnation,
     clock: SimClock,
+    disk: SimDisk,
     sequence: Mutex<u64>,
+    monitor: Mutex<Monitor>,
 }
 
-impl Events for NodeEvents {
+impl Observer {
+    /// Describes a request of the replica that has had no result for this time, if there is one.
+    #[must_use]
+    pub fn unanswered(&self, time: Duration) -> Option<String> {
+        let before = self.recorder.start.elapsed().saturating_sub(time);
+        let what = lock(&self.monitor).check_answered(before).err()?;
+        Some(format!("{} {what}", self.process))
+    }
+
+    fn report(&self, result: Checked) {
+        if let Err(what) = result {
+            let time = self.recorder.start.elapsed();
+            let violation = format!("{} {what}", self.process);
+            self.recorder.state().check(time, Err(violation));
+        }
+    }
+
+    /// Compares an event that reports durable data with the disk.
+    fn check_disk(&self, event: &Event) -> Checked {
+        let wrong = match event {
+            Event::Checkpoint(version) | Event::Installed { version, .. } => {
+                let file = self.disk.unsynced_engine_file();
+                file.map(|file| {
+                    format!("counts its engine as durable at {version}, but `{file}` is not synced")
+                })
+            }
+            Event::Synced(_) => {
+                let place = self.disk.overwritten_log();
+                place.map(|(file, byte)| {
+                    format!("has written over old records at byte {byte} of `{file}`")
+                })
+            }
+            _ => None,
+        };
+        wrong.map_or(Ok(()), Err)
+    }
+}
+
+impl Events for Observer {
     fn record(&self, event: ShardEvent, replica: &Replica) {
+        self.report(self.check_disk(&event.event));
         let (index, time) = self.recorder.stamp();
-        let mut sequence = self.sequence.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sequence = lock(&self.sequence);
         let mut state = self.recorder.state();
-        let (node, incarnation) = (self.node, self.incarnation);
-        let process = Incarnation { node, incarnation };
+        let process = self.process;
+        let Incarnation { node, incarnation } = process;
         if let Event::Started { .. } = event.event {
             state.starting.insert(process);
         }
@@ -384,15 +416,24 @@ impl Events for NodeEvents {
         *sequence += 1;
     }
 
+    fn before_step(&self, input: &Input, replica: &Replica) {
+        self.report(lock(&self.monitor).before_step(input, replica));
+    }
+
+    fn after_step(&self, effects: &[Effect], replica: &Replica) {
+        let now = || self.recorder.start.elapsed();
+        self.report(lock(&self.monitor).after_step(effects, replica, &now));
+    }
+
     fn lease_extended(&self, session: SessionId, until: Duration) {
         let time = self.recorder.start.elapsed();
         let mut state = self.recorder.state();
-        let lease = (self.node, self.clock.clone(), until);
+        let lease = (self.process.node, self.clock.clone(), until);
         state.leases.insert(session, lease);
         if let Some(end) = state.sessions.get(&session) {
             let session_left = end.saturating_sub(time);
             let lease_left = until.saturating_sub(self.clock.now());
-            state.check_lease(time, self.node, lease_left, session_left);
+            state.check_lease(time, self.process.node, lease_left, session_left);
         }
     }
 
@@ -403,12 +444,12 @@ impl Events for NodeEvents {
         let time = self.recorder.start.elapsed();
         let mut state = self.recorder.state();
         let first = state.contents.entry((at.version, at.chain));
-        let (first, expected) = *first.or_insert((self.node, digest));
+        let (first, expected) = *first.or_insert((self.process.node, digest));
         let result = match digest == expected {
             true => Ok(()),
             false => Err(format!(
                 "the store of {} claims entry {}, but has other data than {first} had there",
-                self.node, at.version
+                self.process.node, at.version
             )),
         };
         state.check(time, result);
@@ -419,13 +460,7 @@ fn nanoseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Records the messages of one process, and checks those that it sends.
-struct NodeMessages {
-    recorder: Arc<Recorder>,
-    process: Incarnation,
-}
-
-impl Messages for NodeMessages {
+impl Messages for Observer {
     fn sent(&self, to: NodeId, message: &Message) {
         let time = self.recorder.start.elapsed();
         let mut state = self.recorder.state();
@@ -444,6 +479,11 @@ impl Messages for NodeMessages {
             }));
     }
 
+    fn sent_transfer(&self, to: NodeId, message: &PeerMessage) {
+        let time = self.recorder.start.elapsed();
+        self.report(lock(&self.monitor).sent(time, to, message));
+    }
+
     fn received(&self, from: NodeId, message: &Message) {
         let time = self.recorder.start.elapsed();
         let recorded = RecordedMessage::new(from, self.process.node, message);
@@ -459,8 +499,9 @@ impl Messages for NodeMessages {
 
 #[cfg(test)]
 mod tests {
-    use kv::message::PeerMessage;
     use kv_core::{Body, Fencing, LogEpochs, Recovered, Version};
+    use rand::SeedableRng as _;
+    use rand::rngs::StdRng;
 
     use super::*;
 
@@ -475,38 +516,32 @@ mod tests {
         events.record(ShardEvent { shard, event }, &replica);
     }
 
-    fn clock() -> SimClock {
-        SimClock::new(Duration::ZERO, 0)
+    fn observer(recorder: &Arc<Recorder>, incarnation: u64) -> Arc<Observer> {
+        let (node, zero) = (NodeId(1), Duration::ZERO);
+        let disk = SimDisk::new("disk", StdRng::seed_from_u64(1), zero..=zero);
+        let process = Incarnation { node, incarnation };
+        recorder.observer(process, SimClock::new(zero, 0), disk, &Timing::default())
     }
 
     #[test]
     fn two_writers_in_one_epoch_are_noticed() {
         let recorder = Recorder::new();
         let promoted = Event::Promoted(Epoch(2));
-        record(&*recorder.events(NodeId(1), 0, clock()), promoted.clone());
+        record(&*observer(&recorder, 0), promoted.clone());
         assert_eq!(recorder.violation(), None);
-        record(&*recorder.events(NodeId(1), 1, clock()), promoted);
+        record(&*observer(&recorder, 1), promoted);
         let noticed = recorder.violation().unwrap();
         assert!(noticed.contains("two writers"), "{noticed}");
-    }
-
-    struct Nowhere;
-
-    impl Transport for Nowhere {
-        fn set_addresses(&self, _addresses: &BTreeMap<NodeId, String>) {}
-        fn send(&self, _to: NodeId, _message: PeerMessage) {}
     }
 
     #[test]
     fn an_answer_that_a_crash_could_undo_is_noticed() {
         let recorder = Recorder::new();
-        let (node, epoch) = (NodeId(1), Epoch(2));
-        let events = recorder.events(node, 0, clock());
-        let transport = recorder.record_messages(node, 0, Arc::new(Nowhere));
+        let (events, epoch) = (observer(&recorder, 0), Epoch(2));
         let answer = |upto: u64| {
             let (upto, committed) = (Offset(upto), Offset::ZERO);
             let body = Body::Prepared { upto, committed };
-            transport.send(NodeId(2), Message { epoch, body }.into());
+            events.sent(NodeId(2), &Message { epoch, body });
         };
         let synced = |upto: u64| {
             record(&*events, Event::Synced(Version::new(epoch, Offset(upto))));

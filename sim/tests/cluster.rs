@@ -39,6 +39,7 @@ fn start(seed: u64, recorder: &Arc<Recorder>) -> (Cluster, Client) {
         timing: Timing::default(),
         storage: Storage::default(),
         holds_messages: false,
+        grpc_links: false,
     };
     let cluster = Cluster::start(config, recorder.clone());
     let addresses = cluster.addresses().into_values().collect();

@@ -53,6 +53,7 @@ async fn lose_records(seed: u64) -> bool {
         timing: Timing::default(),
         storage: Storage::default(),
         holds_messages: false,
+        grpc_links: false,
     };
     let mut cluster = Cluster::start(config, recorder.clone());
     let addresses: Vec<String> = cluster.addresses().into_values().collect();

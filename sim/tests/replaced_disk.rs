@@ -40,6 +40,7 @@ async fn replace_disk(operations: u64) -> bool {
         timing: Timing::default(),
         storage: Storage::default(),
         holds_messages: false,
+        grpc_links: false,
     };
     let mut cluster = Cluster::start(config, recorder.clone());
     let options = ClientConfig {

@@ -15,6 +15,7 @@ use kv::status::Status;
 use kv_core::{Epoch, Level, ShardId};
 
 use super::{Client, Completion, Invocation, NodeStatus};
+use crate::scenario::key_bytes;
 use crate::seed::stream;
 
 /// Client of the store, for one session.
@@ -22,6 +23,8 @@ pub struct StoreClient {
     client: kv::client::Client,
     /// The newest epoch of each shard that the client has known.
     epochs: BTreeMap<ShardId, Epoch>,
+    /// The bytes of each key that was used.
+    keys: BTreeMap<String, Bytes>,
 }
 
 impl StoreClient {
@@ -41,6 +44,7 @@ impl StoreClient {
         Self {
             client: kv::client::Client::new(nodes.to_vec(), config),
             epochs: BTreeMap::new(),
+            keys: BTreeMap::new(),
         }
     }
 
@@ -62,7 +66,10 @@ impl StoreClient {
 #[async_trait]
 impl Client for StoreClient {
     async fn perform(&mut self, invocation: &Invocation) -> Completion {
-        let key = Bytes::copy_from_slice(invocation.key.as_bytes());
+        let key = self.keys.entry(invocation.key.clone());
+        let key = key
+            .or_insert_with_key(|name| key_bytes(name).into())
+            .clone();
         let client = &mut self.client;
         let before = client.attempt_count();
         let outcome = match invocation.function {

@@ -74,7 +74,11 @@ impl Backend for SimBackend {
     }
 
     fn run(&self, scenario: &Scenario, seed: u64, script: RunFn) -> RunResult {
-        let config = madsim::Config::default();
+        let mut config = madsim::Config::default();
+        if scenario.cluster.grpc_links {
+            let healthy = network::LinkConditions::default();
+            config.net.send_latency = healthy.latency_min..healthy.latency_max;
+        }
         let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, config);
         let is_directed = !scenario.steps.is_empty();
         let settings = SimConfig {
@@ -93,6 +97,7 @@ impl Backend for SimBackend {
             },
             storage: storage(scenario, seed),
             holds_messages: is_directed,
+            grpc_links: scenario.cluster.grpc_links,
         };
         let deadline = scenario.workload.deadline;
         let is_fenced = scenario.fencing() == Fencing::Epoch;
@@ -115,7 +120,7 @@ impl Backend for SimBackend {
             };
             let mut played = script(Arc::new(cluster)).await;
             if let Some(what) = recorder.violation().filter(|_| is_fenced) {
-                played.failures.push(Failure::Invariant { what });
+                played.failures.insert(0, Failure::Invariant { what }); // The cause comes before its consequences.
             }
             // In a directed run, steps end sessions before their time.
             let lease_holds = !is_directed
@@ -222,8 +227,8 @@ impl TestCluster for SimCluster {
         let cluster = self.cluster.lock().await;
         let handles = cluster.nodes().into_iter();
         let handles: Vec<_> = handles.filter_map(|node| cluster.handle(node)).collect();
+        let mut unfinished = cluster.unanswered();
         drop(cluster);
-        let mut unfinished = Vec::new();
         let operator = self.coordination.operator();
         for shard in registry::shards(&operator).await.unwrap_or_default() {
             if let Some(node) = self.coordination.holder_of(&shard_lock(shard)) {
@@ -438,6 +443,7 @@ impl SimCluster {
 fn storage(scenario: &Scenario, seed: u64) -> Storage {
     let mut storage = Storage {
         engine: scenario.cluster.engine,
+        vary_sizes: scenario.cluster.vary_sizes,
         ..Storage::default()
     };
     let mut rng = stream(seed, "storage", 0);

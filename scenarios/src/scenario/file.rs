@@ -73,6 +73,10 @@ pub(super) struct Cluster {
     pub(super) session_timeout: Option<Spanned<HumanDuration>>,
     /// Whether the writer serves `lease` reads under its lease; default true. If not, they are `quorum` reads.
     pub(super) lease_reads: Option<bool>,
+    /// Whether simulated nodes use the transport of production; default false.
+    pub(super) grpc_links: Option<bool>,
+    /// Whether each start of a node changes the sizes of its segments and checkpoints; default false.
+    pub(super) vary_sizes: Option<bool>,
 }
 
 #[derive(Clone, Copy, Deserialize)]

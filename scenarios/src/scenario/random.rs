@@ -4,12 +4,15 @@
 //! subset of the fault types, and then draws faults from that subset only. A run with few types tests each of them more
 //! deeply. Another run shows what one type would hide. The sizes of the cluster and the workload are drawn as well. The
 //! result is an ordinary scenario, which can be kept, replayed and shrunk.
+//!
+//! Evenly distributed times rarely hit the few milliseconds in which a timeout ends. So in half of the seeds, most faults start about one
+//! timeout after the start or the end of an earlier fault, and last for about one timeout.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv::config::ClusterConfig;
+use kv::config::{ClusterConfig, Timing};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -66,6 +69,8 @@ const OK_COUNT_MAX: u64 = 300;
 const SECOND_MS: u64 = 1_000;
 /// Maximum duration of a fault.
 const LASTS_MS_MAX: u64 = 9_000;
+/// Maximum distance of a time from the end of a timeout. An election takes about as long.
+const NEAR_MS: u64 = 200;
 
 impl Scenario {
     /// The scenario that a seed draws from this one, or this one if it draws nothing.
@@ -85,7 +90,19 @@ impl Scenario {
             ClusterConfig::new(shards, n, q, None, fencing).expect("every shape is valid");
         drawn.cluster.nodes = shards * u16::try_from(n).expect("five at most");
         drawn.draw_workload(&mut rng);
+        drawn.cluster.grpc_links |= rng.random_ratio(1, 8);
+        drawn.cluster.vary_sizes |= rng.random_bool(0.5);
+        let timing = Timing::default();
+        let timeouts = [
+            timing.commit_timeout,
+            timing.election_timeout,
+            timing.quorum_timeout,
+            self.cluster.session_timeout,
+        ];
         let mut draw = Draw {
+            near_share: if rng.random_bool(0.5) { 0.75 } else { 0.0 },
+            timeouts_ms: timeouts.map(millis),
+            changes_ms: Vec::new(),
             latest_ms: millis(self.workload.duration.saturating_sub(random.quiet_period)),
             shards,
             n: u16::try_from(n).expect("five at most"),
@@ -152,6 +169,11 @@ fn millis(time: Duration) -> u64 {
 
 /// Draws single faults.
 struct Draw<'a> {
+    /// Share of the times that are near the end of a timeout.
+    near_share: f64,
+    timeouts_ms: [u64; 4],
+    /// Times at which the faults so far start or end.
+    changes_ms: Vec<u64>,
     /// Time by which all faults have ended.
     latest_ms: u64,
     shards: u16,
@@ -171,8 +193,12 @@ impl Draw<'_> {
         let fault = self.fault(kind);
         let delay = millis(fault.delay());
         let at = SECOND_MS..self.latest_ms - SECOND_MS - delay;
-        let at = self.rng.random_range(at);
-        let lasts = self.rng.random_range(SECOND_MS / 2..=LASTS_MS_MAX);
+        let near = self.near_change().filter(|near| at.contains(near));
+        let at = near.unwrap_or_else(|| self.rng.random_range(at));
+        let lasts = match self.rng.random_bool(self.near_share) {
+            true => self.near_timeout(),
+            false => self.rng.random_range(SECOND_MS / 2..=LASTS_MS_MAX),
+        };
         let start = self.start(at);
         let is_elector = |target: Target| matches!(target, Target::Elector(_));
         let mut targets = fault.targets().into_iter().flat_map(|group| group.0);
@@ -193,12 +219,34 @@ impl Draw<'_> {
                 (Some(self.latest_ms - lasts), end)
             }
         };
+        if is_sure {
+            self.changes_ms.push(at);
+        }
+        if let End::Until(end) = end {
+            self.changes_ms.push(millis(end));
+        }
         ScheduledFault {
             start,
             start_by: start_by.map(Duration::from_millis),
             fault,
             end,
         }
+    }
+
+    /// A time at which the cluster reacts to the start or the end of an earlier fault: at once, or after a timeout.
+    fn near_change(&mut self) -> Option<u64> {
+        let change = *self.changes_ms.choose(self.rng)?;
+        let after = match self.rng.random_ratio(1, 3) {
+            true => self.rng.random_range(1..=NEAR_MS),
+            false => self.near_timeout(),
+        };
+        let is_near = self.rng.random_bool(self.near_share);
+        is_near.then_some(change + after)
+    }
+
+    fn near_timeout(&mut self) -> u64 {
+        let timeout = *self.timeouts_ms.choose(self.rng).expect("there are some");
+        self.rng.random_range(timeout - NEAR_MS..=timeout + NEAR_MS)
     }
 
     /// Usually this time, sometimes an event, which may never occur.
@@ -405,6 +453,8 @@ mod tests {
             "\"replaced\"",
             "old-copy",
             "lease_reads = false",
+            "grpc_links = true",
+            "vary_sizes = true",
         ] {
             assert!(words.contains(word), "{word} is never drawn");
         }

@@ -83,6 +83,12 @@ pub const SUITE: &[(&str, &str)] = suite![
     "reshard-under-faults",
     "members-behind",
     "members-unanswered",
+    "links-reconnect",
+    "restarts-with-other-sizes",
+    "restarts-in-repair",
+    "step-down-in-rollback",
+    "step-down-under-load",
+    "reshard-small-logs",
     "random",
 ];
 

@@ -262,6 +262,8 @@ fn cluster(written: Option<Spanned<file::Cluster>>) -> Located<Cluster> {
             4 * second,
         )?,
         lease_reads: written.lease_reads.unwrap_or(true),
+        grpc_links: written.grpc_links.unwrap_or(false),
+        vary_sizes: written.vary_sizes.unwrap_or(false),
     })
 }
 

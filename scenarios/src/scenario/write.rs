@@ -63,6 +63,12 @@ fn head(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
     if !cluster.lease_reads {
         writeln!(text, "lease_reads = false")?;
     }
+    if cluster.grpc_links {
+        writeln!(text, "grpc_links = true")?;
+    }
+    if cluster.vary_sizes {
+        writeln!(text, "vary_sizes = true")?;
+    }
     workload(text, &scenario.workload)
 }
 

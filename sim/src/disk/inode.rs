@@ -123,6 +123,12 @@ impl Inode {
         &self.durable
     }
 
+    /// Whether all written bytes are synced. A change of the length need not be.
+    pub(super) fn is_synced(&self) -> bool {
+        let mut pending = self.pending.iter();
+        pending.all(|operation| matches!(operation, Operation::SetLen(_)))
+    }
+
     /// Reads from the page cache. Returns the number of bytes read.
     pub(super) fn read(&self, position: usize, buffer: &mut [u8]) -> usize {
         let from = position.min(self.cached.len());

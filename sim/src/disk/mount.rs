@@ -217,6 +217,7 @@ impl File for Handle {
             fitting = fitting.min(index(end_max.saturating_sub(position))?);
         }
         if fitting > 0 {
+            state.audit_write(&self.name, self.inode, index(position)?, &bytes[..fitting]);
             state.inodes[self.inode].write(index(position)?, &bytes[..fitting]);
             let bytes = meaning(&bytes[..fitting]);
             state.after(Change::Write(&self.name, self.inode, bytes));

@@ -55,6 +55,11 @@ impl Names {
         self.seen.get(name).copied()
     }
 
+    /// Whether the name refers to the same file after any power loss.
+    pub(super) fn is_durable(&self, name: &str) -> bool {
+        self.durable.get(name) == self.seen.get(name)
+    }
+
     /// All names, sorted.
     pub(super) fn list(&self) -> Vec<(String, usize)> {
         let pairs = self.seen.iter();

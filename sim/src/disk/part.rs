@@ -83,7 +83,7 @@ impl State {
 }
 
 /// Whether the name is that of a log file in use, not of one that is being created or was backed up.
-fn is_of_the_log(name: &str) -> bool {
+pub(super) fn is_of_the_log(name: &str) -> bool {
     let number = name.strip_prefix(LOG).and_then(|rest| rest.get(1..));
     number.is_some_and(|number| {
         !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())

@@ -41,6 +41,8 @@ pub fn unsupported(scenario: &Scenario, nodes_max: u16) -> Option<String> {
         format!("it has more than {nodes_max} nodes")
     } else if !scenario.steps.is_empty() {
         "it has the steps of a directed run".to_owned()
+    } else if scenario.cluster.vary_sizes {
+        "it has vary_sizes".to_owned()
     } else if is_small(storage.segment_bytes) {
         "it has segment_bytes below 1MiB".to_owned()
     } else if is_small(storage.checkpoint_bytes) {

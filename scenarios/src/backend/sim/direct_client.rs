@@ -12,6 +12,7 @@ use kv_core::Epoch;
 
 use crate::backend::client::{completion, level};
 use crate::backend::{Client, Completion, Invocation};
+use crate::scenario::key_bytes;
 
 /// A client of one node.
 pub(super) struct DirectClient {
@@ -27,7 +28,7 @@ impl Client for DirectClient {
         let Some(node) = &self.node else {
             return Completion::of(EventKind::Fail);
         };
-        let key = Bytes::copy_from_slice(invocation.key.as_bytes());
+        let key = Bytes::from(key_bytes(&invocation.key));
         let request = match invocation.function {
             Function::Read => Request::Get {
                 key,

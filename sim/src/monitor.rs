@@ -1,0 +1,84 @@
+//! Checks each step of one process against the rules of `docs/protocol.md` and the duties of the driver (`kv_core`).
+//!
+//! Many mistakes need a second fault before a client can notice them. A monitor reports the step itself. It sees the inputs and the effects of
+//! the replica, and keeps its own state. The rules hold under `Fencing::Epoch` only.
+//!
+//! | file | checks |
+//! |---|---|
+//! | `follower.rs` | replies, commits and the repair of a disk (R4, R7, R16, R18) |
+//! | `writer.rs` | reads, stepping down, and followers that have lost data (R1, R16 to R18) |
+//! | `driver.rs` | timers, and results of the replica's requests |
+//! | `transfers.rs` | progress of snapshots and of copied slots (R22, R25) |
+
+mod driver;
+mod follower;
+mod transfers;
+mod writer;
+
+use std::time::Duration;
+
+use kv::message::PeerMessage;
+use kv_core::{Effect, Input, NodeId, Replica};
+
+/// Result of a check. The error continues a sentence that begins with the name of the process.
+pub(crate) type Checked = Result<(), String>;
+
+/// Monitor of one process.
+#[derive(Debug)]
+pub(crate) struct Monitor {
+    follower: follower::FollowerRules,
+    writer: writer::WriterRules,
+    driver: driver::DriverDuties,
+    transfers: transfers::Transfers,
+}
+
+impl Monitor {
+    /// Creates the monitor of a process that keeps its log for `transfer_timeout` after a request for data.
+    pub(crate) fn new(transfer_timeout: Duration) -> Self {
+        Self {
+            follower: follower::FollowerRules::default(),
+            writer: writer::WriterRules::default(),
+            driver: driver::DriverDuties::default(),
+            transfers: transfers::Transfers::new(transfer_timeout),
+        }
+    }
+
+    /// The replica is about to handle an input.
+    pub(crate) fn before_step(&mut self, input: &Input, replica: &Replica) -> Checked {
+        self.follower.before_step(input, replica);
+        self.writer.before_step(input, replica);
+        self.driver.before_step(input)?;
+        self.transfers.before_step(input)
+    }
+
+    /// The replica has handled the input. `now` returns the time since the start of the run.
+    pub(crate) fn after_step(
+        &mut self,
+        effects: &[Effect],
+        replica: &Replica,
+        now: &dyn Fn() -> Duration,
+    ) -> Checked {
+        self.transfers.after_step(effects, replica);
+        self.driver.after_step(effects, replica, now)?;
+        self.follower.after_step(effects, replica)?;
+        self.writer.after_step(effects, replica)
+    }
+
+    /// The process sends a message of a snapshot or of a migration.
+    pub(crate) fn sent(&mut self, time: Duration, to: NodeId, message: &PeerMessage) -> Checked {
+        self.transfers.sent(time, to, message)
+    }
+
+    /// Checks that every request that the replica has made before this time has a result.
+    pub(crate) fn check_answered(&self, before: Duration) -> Checked {
+        self.driver.check_answered(before)
+    }
+}
+
+/// Fails with a description unless the condition holds.
+fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Checked {
+    match holds {
+        true => Ok(()),
+        false => Err(otherwise()),
+    }
+}

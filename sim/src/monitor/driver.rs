@@ -1,0 +1,85 @@
+//! The duties of the driver: each request of the replica gets one result, and only timers that are set fire.
+//!
+//! A replica that waits for a result or for a timer that never comes stops taking part. Usually the other members hide that.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kv_core::{Effect, Input, Replica, Timer};
+
+use super::{Checked, require};
+
+/// The timers of a replica, and the times of its requests without a result.
+#[derive(Debug, Default)]
+pub(super) struct DriverDuties {
+    timers: BTreeSet<Timer>,
+    set: Option<Duration>,
+    read: Option<Duration>,
+    lock: Option<Duration>,
+}
+
+impl DriverDuties {
+    pub(super) fn before_step(&mut self, input: &Input) -> Checked {
+        match input {
+            Input::Timer(timer) => require(self.timers.remove(timer), || {
+                format!("fires the timer `{timer:?}`, which is not set")
+            })?,
+            Input::Set(_) => require(self.set.take().is_some(), || {
+                "gets a second result of one conditional set".to_owned()
+            })?,
+            Input::Record(_) => self.read = None,
+            Input::Lock(_) => self.lock = None,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn after_step(
+        &mut self,
+        effects: &[Effect],
+        replica: &Replica,
+        now: &dyn Fn() -> Duration,
+    ) -> Checked {
+        for effect in effects {
+            match effect {
+                Effect::SetTimer(timer) => drop(self.timers.insert(*timer)),
+                Effect::CancelTimer(timer) => drop(self.timers.remove(timer)),
+                Effect::SetRecord { .. } => self.set = Some(now()),
+                Effect::ReadRecord => self.read = self.read.or_else(|| Some(now())),
+                Effect::Lock => self.lock = Some(now()),
+                Effect::Unlock => self.lock = None,
+                _ => {}
+            }
+        }
+        if replica.session().is_none() {
+            self.read = None; // The next session begins with a reading.
+        }
+        let (role, needed) = match (replica.writer_of(), replica.sealing()) {
+            (Some(_), _) => ("writer", [Timer::Heartbeat, Timer::Release]),
+            (None, Some(_)) => ("elector", [Timer::Seal, Timer::Election]),
+            (None, None) => return Ok(()),
+        };
+        needed.iter().try_for_each(|timer| {
+            require(self.timers.contains(timer), || {
+                format!("is the {role} without the timer `{timer:?}`")
+            })
+        })
+    }
+
+    pub(super) fn check_answered(&self, before: Duration) -> Checked {
+        let requests = [
+            (self.set, "the result of a conditional set"),
+            (self.read, "the shard record"),
+            (self.lock, "the lock for elections"),
+        ];
+        requests.iter().try_for_each(|(since, awaited)| {
+            let since = since.unwrap_or(before);
+            require(since >= before, || {
+                format!(
+                    "has waited for {awaited} since {:.3} s",
+                    since.as_secs_f64()
+                )
+            })
+        })
+    }
+}

@@ -1,0 +1,129 @@
+//! The rules of a writer: it confirms `quorum` reads, steps down permanently, and counts no entry that a follower has lost.
+
+use std::collections::BTreeMap;
+
+use kv_core::{
+    Body, Effect, Epoch, Event, Input, Level, NodeId, Offset, Replica, RequestId, Timer,
+};
+
+use super::{Checked, require};
+
+/// A round of confirmations. Later rounds are greater.
+type Round = (Epoch, u64);
+
+/// The history of a process as a writer.
+#[derive(Debug, Default)]
+pub(super) struct WriterRules {
+    /// The last round that it has begun.
+    round: Round,
+    /// The last round that each follower has confirmed.
+    confirmed: BTreeMap<NodeId, Round>,
+    /// The reads without a reply, with the last round that had begun when they arrived.
+    reads: BTreeMap<RequestId, Round>,
+    is_stepping_down: bool,
+    /// The epoch in the conditional set that is in flight.
+    proposed: Option<Epoch>,
+    /// The highest epoch that it must not use any more.
+    left: Epoch,
+    /// Whether the input of this step is the end of the quorum timeout.
+    is_timeout: bool,
+    /// The follower and the entry, if the input of this step is a rejection.
+    rejected: Option<(NodeId, Offset)>,
+}
+
+impl WriterRules {
+    pub(super) fn before_step(&mut self, input: &Input, replica: &Replica) {
+        self.is_timeout = matches!(input, Input::Timer(Timer::Release));
+        self.rejected = None;
+        match input {
+            Input::Read { request, .. } => {
+                self.reads.insert(*request, self.round);
+            }
+            Input::StepDown => self.is_stepping_down = replica.role_of().is_some(),
+            Input::Set(_) => self.proposed = None,
+            Input::Message { from, message } => match message.body {
+                Body::Confirmed { round } => {
+                    let confirmed = self.confirmed.entry(*from).or_default();
+                    *confirmed = (message.epoch, round).max(*confirmed);
+                }
+                Body::PrepareRejected { prev, .. } => self.rejected = Some((*from, prev.offset)),
+                _ => {}
+            },
+            _ => {}
+        }
+    }
+
+    pub(super) fn after_step(&mut self, effects: &[Effect], replica: &Replica) -> Checked {
+        let mut effects = effects.iter();
+        effects.try_for_each(|effect| self.on_effect(effect, replica))
+    }
+
+    fn on_effect(&mut self, effect: &Effect, replica: &Replica) -> Checked {
+        match effect {
+            Effect::Send { to, message } => match message.body {
+                Body::Confirm { round } => self.round = (message.epoch, round),
+                Body::RepairTarget { .. } => check_not_counted(replica, *to, Offset(1))?,
+                _ => {}
+            },
+            // A probe shows that the writer has not dropped the rejection as outdated.
+            Effect::SendEntries { is_probe: true, .. } => {
+                if let Some((follower, lacked)) = self.rejected {
+                    check_not_counted(replica, follower, lacked)?;
+                }
+            }
+            Effect::Read { request, level } => {
+                if let (Some(before), Level::Quorum) = (self.reads.remove(request), level) {
+                    self.check_confirmed(before, replica)?;
+                }
+            }
+            Effect::Reply { request, .. } => {
+                self.reads.remove(request);
+            }
+            Effect::Append(entries) if self.is_stepping_down => {
+                if let Some(write) = entries.iter().find(|it| it.operation.key().is_some()) {
+                    let version = write.version;
+                    return Err(format!(
+                        "accepts the write {version} while it steps down (R17)"
+                    ));
+                }
+            }
+            Effect::SetRecord { record, .. } => self.proposed = Some(record.epoch),
+            Effect::Emit(Event::Demoted(epoch)) => {
+                let proposed = self.proposed.filter(|_| self.is_timeout);
+                self.left = proposed.unwrap_or_default().max(*epoch);
+                self.is_stepping_down = false;
+            }
+            Effect::Emit(Event::Promoted(epoch)) => require(*epoch > self.left, || {
+                format!("becomes the writer of {epoch} after it has stepped down from it (R1, R17)")
+            })?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Checks that Q voters have confirmed a round after this one.
+    fn check_confirmed(&self, before: Round, replica: &Replica) -> Checked {
+        let Some(seen) = replica.observed() else {
+            return Ok(());
+        };
+        let has_confirmed =
+            |node: &&NodeId| **node == replica.id() || self.confirmed.get(node) > Some(&before);
+        let count = seen.record.voters.iter().filter(has_confirmed).count();
+        let needed = seen.record.write_quorum;
+        require(count >= needed, || {
+            format!("answers a `quorum` read after {count} of {needed} confirmations (R16)")
+        })
+    }
+}
+
+/// Checks that the writer does not count an entry that a follower has reported as missing.
+fn check_not_counted(replica: &Replica, follower: NodeId, lacked: Offset) -> Checked {
+    let mut followers = replica.followers_known();
+    let progress = followers.find(|(node, ..)| *node == follower);
+    let counted = progress.map_or(Offset::ZERO, |(_, matched, _)| matched);
+    require(counted < lacked, || {
+        format!(
+            "still counts the entries up to {counted} for {follower}, which has reported a loss of data (R18)"
+        )
+    })
+}
