@@ -153,8 +153,8 @@ struct State {
     next_sync_fails: Option<DirtyPages>,
     syncs_lie: bool,
     capacity_bytes: Option<u64>,
-    /// File and byte of the first write over records of the log.
-    overwritten_log: Option<(String, usize)>,
+    /// Description of the first wrong write to the log.
+    wrong_write: Option<String>,
     counters: DiskCounters,
     news: watch::Sender<DiskCounters>,
 }
@@ -187,7 +187,7 @@ impl SimDisk {
             next_sync_fails: None,
             syncs_lie: false,
             capacity_bytes: None,
-            overwritten_log: None,
+            wrong_write: None,
             counters: DiskCounters::default(),
             news: watch::Sender::default(),
         };

@@ -7,11 +7,15 @@
 //! |---|---|
 //! | `follower.rs` | replies, commits and the repair of a disk (R4, R7, R16, R18) |
 //! | `writer.rs` | reads, stepping down, and followers that have lost data (R1, R16 to R18) |
+//! | `outcomes.rs` | outcomes of writes (R8, R10) |
+//! | `elections.rs` | promises and published writers (R3, R14) |
 //! | `driver.rs` | timers, and results of the replica's requests |
 //! | `transfers.rs` | progress of snapshots and of copied slots (R22, R25) |
 
 mod driver;
+mod elections;
 mod follower;
+mod outcomes;
 mod transfers;
 mod writer;
 
@@ -28,6 +32,8 @@ pub(crate) type Checked = Result<(), String>;
 pub(crate) struct Monitor {
     follower: follower::FollowerRules,
     writer: writer::WriterRules,
+    outcomes: outcomes::Outcomes,
+    elections: elections::ElectionRules,
     driver: driver::DriverDuties,
     transfers: transfers::Transfers,
 }
@@ -38,6 +44,8 @@ impl Monitor {
         Self {
             follower: follower::FollowerRules::default(),
             writer: writer::WriterRules::default(),
+            outcomes: outcomes::Outcomes::default(),
+            elections: elections::ElectionRules::default(),
             driver: driver::DriverDuties::default(),
             transfers: transfers::Transfers::new(transfer_timeout),
         }
@@ -47,6 +55,8 @@ impl Monitor {
     pub(crate) fn before_step(&mut self, input: &Input, replica: &Replica) -> Checked {
         self.follower.before_step(input, replica);
         self.writer.before_step(input, replica);
+        self.outcomes.before_step(input);
+        self.elections.before_step(input);
         self.driver.before_step(input)?;
         self.transfers.before_step(input)
     }
@@ -60,6 +70,8 @@ impl Monitor {
     ) -> Checked {
         self.transfers.after_step(effects, replica);
         self.driver.after_step(effects, replica, now)?;
+        self.outcomes.after_step(effects, replica)?;
+        self.elections.after_step(effects, replica)?;
         self.follower.after_step(effects, replica)?;
         self.writer.after_step(effects, replica)
     }
@@ -76,7 +88,7 @@ impl Monitor {
 }
 
 /// Fails with a description unless the condition holds.
-fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Checked {
+pub(crate) fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Checked {
     match holds {
         true => Ok(()),
         false => Err(otherwise()),

@@ -13,6 +13,7 @@ use kv::events::messages::Messages;
 use kv::message::PeerMessage;
 use kv::store::{Applied, View};
 use kv_core::invariants::{Incarnation, Invariants, Replies, check_synced};
+use kv_core::migration::SlotTable;
 use kv_core::{
     Configuration, Effect, Epoch, Event, Input, Message, NodeId, Offset, RecordedEvent,
     RecordedMessage, Replica, SessionId, ShardEvent, ShardId, Version,
@@ -20,9 +21,9 @@ use kv_core::{
 use tokio::time::Instant;
 
 use crate::clock::SimClock;
-use crate::disk::SimDisk;
+use crate::disk::{ENGINE, LOG, SimDisk};
 use crate::lock;
-use crate::monitor::{Checked, Monitor};
+use crate::monitor::{Checked, Monitor, require};
 
 /// A reply of the coordination service with at least this delay can delay the start of a node by seconds, since the node repeats the call.
 const LONG_DELAY: Duration = Duration::from_millis(200);
@@ -61,6 +62,10 @@ struct State {
     sessions: BTreeMap<SessionId, Duration>,
     /// Digest of a store's content by the position in the log, and the node that had it first.
     contents: BTreeMap<(Version, u32), (NodeId, u32)>,
+    /// States of the slots by the committed log up to an entry, and the process that had them first.
+    slots: BTreeMap<(ShardId, Version), (Incarnation, SlotTable)>,
+    /// Nodes that have begun to repair their disks, and not finished.
+    repairing: BTreeSet<NodeId>,
     /// First lease that is longer than its session.
     long_lease: Option<String>,
     /// First violated invariant.
@@ -134,7 +139,36 @@ impl State {
             }
             _ => Ok(()),
         };
-        Ok(result?)
+        result?;
+        match event {
+            Event::Committed { .. } => self.check_slots(shard, process, replica)?,
+            Event::DataLost { .. } => drop(self.repairing.insert(process.node)),
+            Event::RepairFinished => drop(self.repairing.remove(&process.node)),
+            Event::Synced(_) if self.repairing.contains(&process.node) => {
+                require(replica.is_repairing(), || {
+                    format!("{process} does not continue the repair of its disk (R18)")
+                })?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// R23: the states of the slots follow from the log, whether a member has them from entries, a checkpoint or a snapshot.
+    fn check_slots(
+        &mut self,
+        shard: ShardId,
+        process: Incarnation,
+        replica: &Replica,
+    ) -> Result<(), String> {
+        let (version, slots) = (replica.applied(), replica.committed_slots());
+        let first = self.slots.entry((shard, version));
+        let (first, expected) = first.or_insert_with(|| (process, slots.clone()));
+        require(slots == expected, || {
+            format!(
+                "{process} has other states of the slots at {version} than {first} had there (R23)"
+            )
+        })
     }
 
     /// Checks how long a lease holds, on the clock of its node, and how long the coordination service keeps its session.
@@ -370,22 +404,15 @@ impl Observer {
 
     /// Compares an event that reports durable data with the disk.
     fn check_disk(&self, event: &Event) -> Checked {
-        let wrong = match event {
-            Event::Checkpoint(version) | Event::Installed { version, .. } => {
-                let file = self.disk.unsynced_engine_file();
-                file.map(|file| {
-                    format!("counts its engine as durable at {version}, but `{file}` is not synced")
-                })
+        match event {
+            Event::Started { .. } => self.disk.check_synced(LOG),
+            Event::Synced(_) => self.disk.check_log_writes(),
+            Event::Checkpoint(_) | Event::Installed { .. } => {
+                self.disk.check_synced(ENGINE)?;
+                self.disk.check_no_old_files()
             }
-            Event::Synced(_) => {
-                let place = self.disk.overwritten_log();
-                place.map(|(file, byte)| {
-                    format!("has written over old records at byte {byte} of `{file}`")
-                })
-            }
-            _ => None,
-        };
-        wrong.map_or(Ok(()), Err)
+            _ => Ok(()),
+        }
     }
 }
 
@@ -465,7 +492,7 @@ impl Messages for Observer {
         let time = self.recorder.start.elapsed();
         let mut state = self.recorder.state();
         if let Some(&end) = state.synced.get(&self.process) {
-            // No event reports when a promise is synced.
+            // The monitor checks the promise.
             state.check(time, check_synced(self.process, message, None, end));
         }
         let result = state.replies.sent(self.process, message);

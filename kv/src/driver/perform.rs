@@ -146,6 +146,7 @@ impl Driver {
                 return Ok(());
             }
             let entries = self.log.read(first, upto, BATCH_BYTES_MAX)?;
+            assert!(!entries.is_empty(), "the log has every committed entry");
             let mut chain = applied.chain;
             for entry in &entries {
                 chain = chain_after(chain, entry);

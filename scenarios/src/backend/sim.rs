@@ -254,7 +254,7 @@ impl TestCluster for SimCluster {
 
     fn client(&self, session: u64) -> Box<dyn Client> {
         let config = ClientConfig {
-            connect_each_time: true,
+            connect_each_time: !self.settings.grpc_links,
             streams: session % 2 == 1, // Both ways to send a request are used.
             ..ClientConfig::default()
         };

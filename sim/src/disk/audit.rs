@@ -1,39 +1,66 @@
-//! Checks of a node's use of its disk. Without them, such a mistake shows only if the power fails within a few milliseconds.
+//! Checks of a node's use of its disk. Without them, a missing sync shows only if the power fails within a few milliseconds, and a file that is
+//! never removed only when the disk is full.
 
-use super::part::{ENGINE, is_of_the_log};
+use std::collections::BTreeSet;
+
+use super::part::{ENGINE, SNAPSHOT, is_of_the_log};
 use super::{SimDisk, State};
+use crate::monitor::{Checked, require};
 
 impl SimDisk {
-    /// A file of the engine whose name or content a power loss could undo now. `None` if the disk has ignored a sync.
-    pub fn unsynced_engine_file(&self) -> Option<String> {
+    /// Checks that no power loss could change the files whose names begin with the prefix.
+    pub(crate) fn check_synced(&self, prefix: &str) -> Checked {
         let state = self.state();
-        if state.counters.syncs_lied > 0 {
-            return None;
-        }
-        let mut files = state.names.list().into_iter();
-        let unsynced = files.find(|(name, inode)| {
-            name.starts_with(ENGINE)
-                && !(state.names.is_durable(name) && state.inodes[*inode].is_synced())
-        });
-        unsynced.map(|(name, _)| name)
+        let files = state.names.list().into_iter();
+        let mut files = files.filter(|(name, _)| name.starts_with(prefix));
+        files.try_for_each(|(name, inode)| {
+            let is_synced = state.names.is_durable(&name) && state.inodes[inode].is_synced();
+            require(is_synced || state.has_ignored_syncs(), || {
+                format!("counts `{name}` as durable, which is not synced")
+            })
+        })
     }
 
-    /// File and byte of the first write that has changed bytes of the log other than zeros. Recovery relies on zeros to distinguish a torn write
-    /// from damage (`kv/src/wal/torn_tail.rs`).
-    pub fn overwritten_log(&self) -> Option<(String, usize)> {
-        self.state().overwritten_log.clone()
+    /// Checks that there is one engine, and at most one offered and one fetched snapshot. No job may be running.
+    pub(crate) fn check_no_old_files(&self) -> Checked {
+        let files = self.state().names.list();
+        let limits = [(ENGINE, 1), (SNAPSHOT, 2)];
+        limits.into_iter().try_for_each(|(kind, max)| {
+            let stems = files.iter().filter_map(|(name, _)| name.split('.').next());
+            let of_kind = stems.filter(|stem| stem.starts_with(kind) && *stem != kind);
+            let kept: BTreeSet<&str> = of_kind.collect();
+            require(kept.len() <= max, || format!("keeps old files: {kept:?}"))
+        })
+    }
+
+    /// Checks the writes to the log so far.
+    pub(crate) fn check_log_writes(&self) -> Checked {
+        self.state().wrong_write.clone().map_or(Ok(()), Err)
     }
 }
 
 impl State {
-    /// Checks a write before it is performed.
+    /// Checks a write before it is performed. A file of the log needs a durable name first. Its records replace only zeros: recovery relies on
+    /// them to distinguish a torn write from damage (`kv/src/wal/torn_tail.rs`).
     pub(super) fn audit_write(&mut self, name: &str, inode: usize, position: usize, bytes: &[u8]) {
-        if self.overwritten_log.is_some() || !is_of_the_log(name) {
+        if self.wrong_write.is_some() || !is_of_the_log(name) || self.has_ignored_syncs() {
             return;
         }
         let old = self.inodes[inode].content().iter().skip(position);
         let mut pairs = old.zip(bytes);
-        let changed = pairs.position(|(old, new)| *old != 0 && old != new);
-        self.overwritten_log = changed.map(|at| (name.to_owned(), position + at));
+        if let Some(at) = pairs.position(|(old, new)| *old != 0 && old != new) {
+            let byte = position + at;
+            self.wrong_write = Some(format!(
+                "has written over old records at byte {byte} of `{name}`"
+            ));
+        } else if !self.names.is_durable(name) {
+            self.wrong_write = Some(format!(
+                "has written to `{name}` before its name was synced"
+            ));
+        }
+    }
+
+    fn has_ignored_syncs(&self) -> bool {
+        self.counters.syncs_lied > 0
     }
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kv_core::migration::SlotState;
 use kv_core::{Effect, Input, Replica, Timer};
 
 use super::{Checked, require};
@@ -54,9 +55,10 @@ impl DriverDuties {
         if replica.session().is_none() {
             self.read = None; // The next session begins with a reading.
         }
-        let (role, needed) = match (replica.writer_of(), replica.sealing()) {
-            (Some(_), _) => ("writer", [Timer::Heartbeat, Timer::Release]),
-            (None, Some(_)) => ("elector", [Timer::Seal, Timer::Election]),
+        let (role, needed): (_, &[Timer]) = match (replica.writer_of(), replica.sealing()) {
+            (Some(_), _) if awaits_flip(replica) => ("writer of frozen slots", &[Timer::Freeze]),
+            (Some(_), _) => ("writer", &[Timer::Heartbeat, Timer::Release]),
+            (None, Some(_)) => ("elector", &[Timer::Seal, Timer::Election]),
             (None, None) => return Ok(()),
         };
         needed.iter().try_for_each(|timer| {
@@ -82,4 +84,14 @@ impl DriverDuties {
             })
         })
     }
+}
+
+/// Whether the shard has frozen slots for a migration that has not ended (R29).
+fn awaits_flip(replica: &Replica) -> bool {
+    let records = replica.observed().into_iter();
+    let mut migrations = records.flat_map(|seen| &seen.record.migrations);
+    migrations.any(|migration| {
+        let changed = replica.committed_slots().changed_by(migration.id);
+        matches!(changed, Some((_, SlotState::Frozen { .. })))
+    })
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kv_core::{
-    Body, Effect, Epoch, Event, Input, Level, NodeId, Offset, Replica, RequestId, Timer,
+    Body, Effect, Epoch, Event, Input, Level, NodeId, Offset, Outcome, Replica, RequestId, Timer,
 };
 
 use super::{Checked, require};
@@ -25,28 +25,41 @@ pub(super) struct WriterRules {
     proposed: Option<Epoch>,
     /// The highest epoch that it must not use any more.
     left: Epoch,
-    /// Whether the input of this step is the end of the quorum timeout.
-    is_timeout: bool,
-    /// The follower and the entry, if the input of this step is a rejection.
-    rejected: Option<(NodeId, Offset)>,
+    cause: Cause,
+}
+
+/// The input of the present step, as far as a rule depends on it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Cause {
+    QuorumTimeout,
+    StepDown,
+    /// A follower lacks this entry.
+    Rejection(NodeId, Offset),
+    #[default]
+    Other,
 }
 
 impl WriterRules {
     pub(super) fn before_step(&mut self, input: &Input, replica: &Replica) {
-        self.is_timeout = matches!(input, Input::Timer(Timer::Release));
-        self.rejected = None;
+        self.cause = Cause::Other;
         match input {
             Input::Read { request, .. } => {
                 self.reads.insert(*request, self.round);
             }
-            Input::StepDown => self.is_stepping_down = replica.role_of().is_some(),
+            Input::Timer(Timer::Release) => self.cause = Cause::QuorumTimeout,
+            Input::StepDown => {
+                self.cause = Cause::StepDown;
+                self.is_stepping_down = replica.role_of().is_some();
+            }
             Input::Set(_) => self.proposed = None,
             Input::Message { from, message } => match message.body {
                 Body::Confirmed { round } => {
                     let confirmed = self.confirmed.entry(*from).or_default();
                     *confirmed = (message.epoch, round).max(*confirmed);
                 }
-                Body::PrepareRejected { prev, .. } => self.rejected = Some((*from, prev.offset)),
+                Body::PrepareRejected { prev, .. } => {
+                    self.cause = Cause::Rejection(*from, prev.offset);
+                }
                 _ => {}
             },
             _ => {}
@@ -67,7 +80,7 @@ impl WriterRules {
             },
             // A probe shows that the writer has not dropped the rejection as outdated.
             Effect::SendEntries { is_probe: true, .. } => {
-                if let Some((follower, lacked)) = self.rejected {
+                if let Cause::Rejection(follower, lacked) = self.cause {
                     check_not_counted(replica, follower, lacked)?;
                 }
             }
@@ -76,8 +89,12 @@ impl WriterRules {
                     self.check_confirmed(before, replica)?;
                 }
             }
-            Effect::Reply { request, .. } => {
+            Effect::Reply { request, outcome } => {
                 self.reads.remove(request);
+                let is_abandoned = self.cause == Cause::StepDown && *outcome == Outcome::Info(());
+                require(!is_abandoned, || {
+                    "steps down on request before its writes have a result (R17)".to_owned()
+                })?;
             }
             Effect::Append(entries) if self.is_stepping_down => {
                 if let Some(write) = entries.iter().find(|it| it.operation.key().is_some()) {
@@ -89,7 +106,7 @@ impl WriterRules {
             }
             Effect::SetRecord { record, .. } => self.proposed = Some(record.epoch),
             Effect::Emit(Event::Demoted(epoch)) => {
-                let proposed = self.proposed.filter(|_| self.is_timeout);
+                let proposed = self.proposed.filter(|_| self.cause == Cause::QuorumTimeout);
                 self.left = proposed.unwrap_or_default().max(*epoch);
                 self.is_stepping_down = false;
             }
