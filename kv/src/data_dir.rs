@@ -25,6 +25,8 @@ const UNFINISHED: &str = "identity.new";
 const ABANDONED_NOTE: &str = "An operator accepted a loss of data without this copy, so the shard went on without it.\n\
     The node has copied the present data from the other members. Delete this directory when it is no longer needed.\n";
 const SESSION: &str = "session";
+/// Sessions under which the node may be registered, one in each line. [`remember_session`] replaces the file.
+const NEW_SESSIONS: &str = "session.new";
 const SHARD: &str = "shard";
 
 /// Reason why a data directory cannot be used.
@@ -279,7 +281,20 @@ async fn move_aside(
     write_identity(file_system, &begun).await
 }
 
-/// Stores the session under which the node is registered.
+/// Stores a session before the node registers under it, since the process may be killed right afterwards. This needs no sync: after a reboot,
+/// no stored session counts.
+pub fn add_session(file_system: &dyn FileSystem, session: SessionId) -> io::Result<()> {
+    let is_new = !earlier_sessions(file_system).contains(&session);
+    let Some(instance) = file_system.instance().filter(|_| is_new) else {
+        return Ok(());
+    };
+    let session = session.0;
+    let line = serde_json::to_string(&SessionFile { session, instance })?;
+    let file = file_system.open(NEW_SESSIONS)?;
+    file.write_at(file.len()?, format!("\n{line}").as_bytes())
+}
+
+/// Stores the session under which the node is registered, in place of all others.
 pub async fn remember_session(file_system: &dyn FileSystem, session: SessionId) -> io::Result<()> {
     let Some(instance) = file_system.instance() else {
         return Ok(());
@@ -289,14 +304,19 @@ pub async fn remember_session(file_system: &dyn FileSystem, session: SessionId) 
     files::replace(file_system, SESSION, |file| file.write_at(0, &line)).await
 }
 
-/// Returns the session of an earlier process on this directory. That process has ended, since this one holds the lock. In a copy
-/// of the directory, here or on another machine, returns `None`: the process that has the session may still run.
+/// Returns the sessions of earlier processes on this directory. Those processes have ended, since this one holds the lock. In a copy
+/// of the directory, here or on another machine, returns none: the process that has the session may still run.
 #[must_use]
-pub fn earlier_session(file_system: &dyn FileSystem) -> Option<SessionId> {
-    let file = files::read(file_system, SESSION).ok()??;
-    let file: SessionFile = serde_json::from_slice(&file).ok()?;
-    let is_here = file_system.instance() == Some(file.instance);
-    is_here.then_some(SessionId(file.session))
+pub fn earlier_sessions(file_system: &dyn FileSystem) -> Vec<SessionId> {
+    let instance = file_system.instance();
+    let files = [SESSION, NEW_SESSIONS].map(|name| files::read(file_system, name).ok().flatten());
+    let lines = files
+        .iter()
+        .flatten()
+        .flat_map(|file| file.split(|byte| *byte == b'\n'));
+    let stored = lines.filter_map(|line| serde_json::from_slice::<SessionFile>(line).ok());
+    let here = stored.filter(|stored| instance.as_ref() == Some(&stored.instance));
+    here.map(|stored| SessionId(stored.session)).collect()
 }
 
 /// Stores the last shard record that the node observed.
@@ -407,8 +427,12 @@ mod tests {
         let (own, copy) = (place.path().join("own"), place.path().join("copy"));
         let dir = OsFileSystem::open(&own).unwrap();
         let _guard = lock_dir(&dir, NodeId(7)).await.unwrap();
+        add_session(&dir, SessionId(4)).unwrap();
         remember_session(&dir, SessionId(5)).await.unwrap();
-        assert_eq!(earlier_session(&dir), Some(SessionId(5)));
+        for session in [6, 7, 7] {
+            add_session(&dir, SessionId(session)).unwrap();
+        }
+        assert_eq!(earlier_sessions(&dir), [5, 6, 7].map(SessionId));
         std::fs::create_dir(&copy).unwrap();
         for file in std::fs::read_dir(&own).unwrap() {
             let file = file.unwrap();
@@ -416,7 +440,7 @@ mod tests {
         }
         let copied = OsFileSystem::open(&copy).unwrap();
         let _guard = lock_dir(&copied, NodeId(7)).await.unwrap();
-        assert_eq!(earlier_session(&copied), None, "its process may live");
+        assert_eq!(earlier_sessions(&copied), [], "its process may live");
     }
 
     #[tokio::test]

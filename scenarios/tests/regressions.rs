@@ -34,3 +34,8 @@ fn holds(file: &str) {
 fn a_node_that_starts_before_an_outage_keeps_its_id() {
     holds("restart-before-an-outage.toml");
 }
+
+#[test]
+fn a_node_that_is_killed_while_it_registers_rejoins_at_once() {
+    holds("restart-while-registering.toml");
+}

@@ -178,7 +178,7 @@ fn a_session_is_kept_from_the_write_before_the_last_answered_one() {
     for_each_seed(|| async {
         let world = World::new(1).await;
         let session = world.connect(0).await;
-        let registered = registry::register(session.as_ref(), NodeId(1), "a:1", None, None).await;
+        let registered = registry::register(session.as_ref(), NodeId(1), "a:1", &[], None).await;
         assert_eq!(registered, Ok(Registered::Yes));
         let (sender, mut kept_from) = mpsc::unbounded_channel();
         world.nodes[0].spawn(keep_lease(session, sender));
@@ -208,7 +208,7 @@ fn a_node_that_is_cut_off_loses_its_session_after_its_lease() {
             let cut_off = world.connect(0).await;
             let watcher = world.connect(1).await;
             let registered =
-                registry::register(cut_off.as_ref(), NodeId(1), "a:1", None, None).await;
+                registry::register(cut_off.as_ref(), NodeId(1), "a:1", &[], None).await;
             assert_eq!(registered, Ok(Registered::Yes));
             let mut events = record_events(&world.nodes[0], &cut_off);
             let (sender, mut kept_from) = mpsc::unbounded_channel();
@@ -380,7 +380,7 @@ fn a_session_is_lost_on_purpose() {
         let sessions = [world.connect(0).await, world.connect(1).await];
         for (session, node) in sessions.iter().zip(1..) {
             let registered =
-                registry::register(session.as_ref(), NodeId(node), "a:1", None, None).await;
+                registry::register(session.as_ref(), NodeId(node), "a:1", &[], None).await;
             assert_eq!(registered, Ok(Registered::Yes));
             let found = world.service.session_of(NodeId(node));
             assert_eq!(found, Some(session.id()));

@@ -208,7 +208,7 @@ async fn who_is_cut_off_loses_its_session_after_its_lease_and_learns_it_when_bac
     let service = client(&proxy.address());
     let cut_off = service.connect().await.unwrap();
     let watcher = client(&server.address()).connect().await.unwrap();
-    let registered = registry::register(cut_off.as_ref(), NodeId(1), "a:1", None, None).await;
+    let registered = registry::register(cut_off.as_ref(), NodeId(1), "a:1", &[], None).await;
     assert_eq!(registered, Ok(Registered::Yes));
     let lease_end = Instant::now() + lease_duration(cut_off.timeout(), 0);
     registry::renew_lease(cut_off.as_ref(), NodeId(1), None)
@@ -240,7 +240,7 @@ async fn who_is_cut_off_loses_its_session_after_its_lease_and_learns_it_when_bac
     assert_eq!(over, Err(CoordinationError::Expired));
     let fresh = service.connect().await.unwrap();
     assert_ne!(fresh.id(), cut_off.id());
-    let again = registry::register(fresh.as_ref(), NodeId(1), "a:1", None, None).await;
+    let again = registry::register(fresh.as_ref(), NodeId(1), "a:1", &[], None).await;
     assert_eq!(again, Ok(Registered::Yes));
 }
 

@@ -212,11 +212,14 @@ impl Opening<'_> {
         session: &dyn Session,
     ) -> Result<RegisteredDisk, CoordinationError> {
         let pause = session.timeout() / 4;
-        let earlier = data_dir::earlier_session(self.environment.file_system.as_ref());
+        let earlier = data_dir::earlier_sessions(self.environment.file_system.as_ref());
         let mut taken_since: Option<(SessionId, Instant)> = None;
         let mut is_marked = false;
         loop {
-            match self.try_to_register(session, earlier, &mut is_marked).await {
+            match self
+                .try_to_register(session, &earlier, &mut is_marked)
+                .await
+            {
                 Ok((Registered::Yes, registered)) => return Ok(registered),
                 Ok((Registered::TakenBy(owner), _)) => {
                     let now = Instant::now();
@@ -245,7 +248,7 @@ impl Opening<'_> {
     async fn try_to_register(
         &mut self,
         session: &dyn Session,
-        earlier: Option<SessionId>,
+        earlier: &[SessionId],
         is_marked: &mut bool,
     ) -> Result<(Registered, RegisteredDisk), CoordinationError> {
         let file_system = self.environment.file_system.as_ref();
@@ -287,6 +290,8 @@ impl Opening<'_> {
         };
         let change = registry::set_disk(node, compared.version, &registered.record());
         let address = &self.config.advertise;
+        let noted = data_dir::add_session(file_system, session.id());
+        noted.map_err(|_| self.dir_failed())?;
         let answer = registry::register(session, node, address, earlier, Some(change)).await?;
         if answer == Registered::Yes {
             self.disk.found_end = None;

@@ -119,8 +119,8 @@ pub fn decode_cluster(data: &[u8]) -> Result<u64, CoordinationError> {
     id.ok_or(CoordinationError::Unreadable)
 }
 
-/// Registers the session as the node, in one step with another change. If the id is taken, it sets a watch on `nodes/<id>`. `ended` is an
-/// earlier session of the node whose process has ended; it is replaced immediately.
+/// Registers the session as the node, in one step with another change. If the id is taken, it sets a watch on `nodes/<id>`. `ended` are
+/// earlier sessions of the node whose processes have ended; they are replaced immediately.
 ///
 /// After `Unknown` it may be registered; the next call finds out. After `Conflict` the caller can retry: the id was taken and became free
 /// meanwhile, or the other change was refused.
@@ -128,7 +128,7 @@ pub async fn register(
     session: &dyn Session,
     node: NodeId,
     address: &str,
-    ended: Option<SessionId>,
+    ended: &[SessionId],
     with: Option<Change>,
 ) -> Result<Registered, CoordinationError> {
     let path = node_path(node);
@@ -151,7 +151,7 @@ pub async fn register(
     }
     match session.read(&path).await?.and_then(|znode| znode.owner) {
         Some(owner) if owner == session.id() => Ok(Registered::Yes),
-        Some(owner) if Some(owner) == ended => {
+        Some(owner) if ended.contains(&owner) => {
             let delete = |path| Change::Delete {
                 path,
                 version: None,
