@@ -346,6 +346,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_long_key_is_not_text_and_keeps_its_slot() {
+        let (name, bytes) = (key(7), key_bytes(&key(7)));
+        assert_eq!(slot_of(&bytes), slot_of(name.as_bytes()));
+        assert!(String::from_utf8(bytes).is_err());
+    }
+
+    #[test]
     fn every_shard_has_a_probe_key_that_no_client_uses() {
         for shards in [1, 2, 5] {
             let text = format!("name = \"x\"\n[cluster]\nshards = {shards}\n");

@@ -413,7 +413,7 @@ impl fmt::Display for LinkConditions {
             ("reordered", self.reorder),
         ] {
             if rate > 0.0 {
-                parts.push(format!("{}% {name}", rate * 100.0));
+                parts.push(format!("{}% {name}", (rate * 1e8).round() / 1e6));
             }
         }
         if !self.delay.is_zero() {
