@@ -25,7 +25,8 @@ const UNFINISHED: &str = "identity.new";
 const ABANDONED_NOTE: &str = "An operator accepted a loss of data without this copy, so the shard went on without it.\n\
     The node has copied the present data from the other members. Delete this directory when it is no longer needed.\n";
 const SESSION: &str = "session";
-/// Sessions under which the node may be registered, one in each line. [`remember_session`] replaces the file.
+/// Sessions under which the node may be registered, one in each line. It is also the temporary file of
+/// [`remember_session`], which removes them that way.
 const NEW_SESSIONS: &str = "session.new";
 const SHARD: &str = "shard";
 

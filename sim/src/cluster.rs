@@ -423,11 +423,13 @@ impl Cluster {
 
     /// Cuts the machine's power. Writes that were not synced are lost at random, and the last one may be torn.
     pub fn power_loss(&mut self, node: NodeId) {
+        self.recorder.power_lost(node);
         self.stop(node, SimDisk::power_loss);
     }
 
     /// Cuts the machine's power. All writes that were not synced are lost.
     pub fn strict_power_loss(&mut self, node: NodeId) {
+        self.recorder.power_lost(node);
         self.stop(node, SimDisk::strict_power_loss);
     }
 

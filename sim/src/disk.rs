@@ -308,6 +308,10 @@ impl SimDisk {
         self.state().used_bytes()
     }
 
+    pub(crate) fn name(&self) -> String {
+        self.state().name.clone()
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
     }

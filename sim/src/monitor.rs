@@ -53,6 +53,9 @@ impl Monitor {
 
     /// The replica is about to handle an input.
     pub(crate) fn before_step(&mut self, input: &Input, replica: &Replica) -> Checked {
+        if replica.is_unfenced() {
+            return Ok(());
+        }
         self.follower.before_step(input, replica);
         self.writer.before_step(input, replica);
         self.outcomes.before_step(input);
@@ -68,6 +71,9 @@ impl Monitor {
         replica: &Replica,
         now: &dyn Fn() -> Duration,
     ) -> Checked {
+        if replica.is_unfenced() {
+            return Ok(());
+        }
         self.transfers.after_step(effects, replica);
         self.driver.after_step(effects, replica, now)?;
         self.outcomes.after_step(effects, replica)?;

@@ -56,6 +56,8 @@ struct State {
     /// Processes that have started and not joined their shard. None of them has waited for a late reply of the coordination service.
     starting: BTreeSet<Incarnation>,
     undelayed: BTreeSet<Incarnation>,
+    /// Nodes that have not joined their shard since a power loss. They may have to wait until their last session has expired.
+    rebooted: BTreeSet<NodeId>,
     /// The end of each session's lease, on the clock of its node.
     leases: BTreeMap<SessionId, (NodeId, SimClock, Duration)>,
     /// Time until which the coordination service keeps each session, whatever happens.
@@ -64,8 +66,8 @@ struct State {
     contents: BTreeMap<(Version, u32), (NodeId, u32)>,
     /// States of the slots by the committed log up to an entry, and the process that had them first.
     slots: BTreeMap<(ShardId, Version), (Incarnation, SlotTable)>,
-    /// Nodes that have begun to repair their disks, and not finished.
-    repairing: BTreeSet<NodeId>,
+    /// Names of the disks whose repair has begun, and not finished. A node and its copy have a disk each.
+    repairing: BTreeSet<String>,
     /// First lease that is longer than its session.
     long_lease: Option<String>,
     /// First violated invariant.
@@ -84,7 +86,8 @@ impl State {
     ) -> Result<(), Box<dyn Error>> {
         match *event {
             Event::ShardRecord(ref published) => {
-                if self.starting.remove(&process) {
+                let has_rebooted = self.rebooted.remove(&process.node);
+                if self.starting.remove(&process) && !has_rebooted {
                     self.undelayed.insert(process);
                 }
                 let newest = self.configurations.entry(shard);
@@ -128,26 +131,15 @@ impl State {
         }
         self.replies.observed(shard, process, event, replica)?;
         let invariants = &mut self.invariants;
-        let result = match *event {
+        match *event {
             Event::Promoted(epoch) | Event::RolledBack { epoch, .. } => {
-                invariants.promoted(shard, epoch, process, Some(replica.log()))
+                invariants.promoted(shard, epoch, process, Some(replica.log()))?;
             }
-            Event::Promised(epoch) => invariants.promised(shard, process, epoch),
-            Event::Truncated { after } => invariants.truncated(shard, process, after),
+            Event::Promised(epoch) => invariants.promised(shard, process, epoch)?,
+            Event::Truncated { after } => invariants.truncated(shard, process, after)?,
             Event::Committed { version, chain } => {
-                invariants.committed(shard, process, version, u64::from(chain))
-            }
-            _ => Ok(()),
-        };
-        result?;
-        match event {
-            Event::Committed { .. } => self.check_slots(shard, process, replica)?,
-            Event::DataLost { .. } => drop(self.repairing.insert(process.node)),
-            Event::RepairFinished => drop(self.repairing.remove(&process.node)),
-            Event::Synced(_) if self.repairing.contains(&process.node) => {
-                require(replica.is_repairing(), || {
-                    format!("{process} does not continue the repair of its disk (R18)")
-                })?;
+                invariants.committed(shard, process, version, u64::from(chain))?;
+                self.check_slots(shard, process, replica)?;
             }
             _ => {}
         }
@@ -277,7 +269,13 @@ impl Recorder {
         }
     }
 
-    /// Processes that have joined their shard after their start, and for which no reply of the coordination service was late.
+    /// The machine of a node has lost power.
+    pub fn power_lost(&self, node: NodeId) {
+        self.state().rebooted.insert(node);
+    }
+
+    /// Processes that have joined their shard after their start. Those that a late reply of the coordination service or a power loss may have
+    /// delayed are left out.
     #[must_use]
     pub fn undelayed(&self) -> BTreeSet<Incarnation> {
         self.state().undelayed.clone()
@@ -402,6 +400,22 @@ impl Observer {
         }
     }
 
+    /// R18: a repair continues after a restart.
+    fn check_repair(&self, event: &Event, replica: &Replica) -> Checked {
+        let repairing = &mut self.recorder.state().repairing;
+        match event {
+            Event::DataLost { .. } => drop(repairing.insert(self.disk.name())),
+            Event::RepairFinished => drop(repairing.remove(&self.disk.name())),
+            Event::Synced(_) if !repairing.is_empty() && !replica.is_repairing() => {
+                require(!repairing.contains(&self.disk.name()), || {
+                    "does not continue the repair of its disk (R18)".to_owned()
+                })?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
     /// Compares an event that reports durable data with the disk.
     fn check_disk(&self, event: &Event) -> Checked {
         match event {
@@ -419,6 +433,9 @@ impl Observer {
 impl Events for Observer {
     fn record(&self, event: ShardEvent, replica: &Replica) {
         self.report(self.check_disk(&event.event));
+        if event.shard.is_some() {
+            self.report(self.check_repair(&event.event, replica));
+        }
         let (index, time) = self.recorder.stamp();
         let mut sequence = lock(&self.sequence);
         let mut state = self.recorder.state();
@@ -472,13 +489,12 @@ impl Events for Observer {
         let mut state = self.recorder.state();
         let first = state.contents.entry((at.version, at.chain));
         let (first, expected) = *first.or_insert((self.process.node, digest));
-        let result = match digest == expected {
-            true => Ok(()),
-            false => Err(format!(
+        let result = require(digest == expected, || {
+            format!(
                 "the store of {} claims entry {}, but has other data than {first} had there",
                 self.process.node, at.version
-            )),
-        };
+            )
+        });
         state.check(time, result);
     }
 }

@@ -119,15 +119,16 @@ impl Backend for SimBackend {
                 sessions: Mutex::default(),
             };
             let mut played = script(Arc::new(cluster)).await;
-            if let Some(what) = recorder.violation().filter(|_| is_fenced) {
-                played.failures.insert(0, Failure::Invariant { what }); // The cause comes before its consequences.
-            }
             // In a directed run, steps end sessions before their time.
             let lease_holds = !is_directed
                 && expect.of(Fencing::Epoch, Guarantee::Linearizable) == Expected::Holds;
-            if let Some(what) = recorder.long_lease().filter(|_| lease_holds) {
-                played.failures.push(Failure::Invariant { what });
-            }
+            let violated = [
+                recorder.violation().filter(|_| is_fenced),
+                recorder.long_lease().filter(|_| lease_holds),
+            ];
+            let violated = violated.into_iter().flatten();
+            let causes = violated.map(|what| Failure::Invariant { what });
+            played.failures.splice(..0, causes); // A cause comes before its consequences.
             let failovers = recorder.failovers().into_iter();
             let failovers = failovers.map(|it| Failover {
                 shard: it.shard,

@@ -140,14 +140,18 @@ fn healthy_promotion(played: &RunResult, failover: &Failover) -> Option<u64> {
     checker::could_replace(&played.events, shard, failover.old.0, (since, at)).then_some(at)
 }
 
-/// A restarted node that rejoined its shard late, although it reached the coordination service all the time. After a power loss, a node
-/// may not know its last session, and waits until that has expired.
+/// A restarted node that rejoined its shard late, although it reached the coordination service all the time.
 fn slow_restart(scenario: &Scenario, played: &RunResult) -> Option<Failure> {
     let is_quick = |kind| {
         use FaultKind as Kind;
         matches!(
             kind,
-            Kind::Kill | Kind::Restart | Kind::Stop | Kind::Partition | Kind::Network
+            Kind::Kill
+                | Kind::PowerLoss
+                | Kind::Restart
+                | Kind::Stop
+                | Kind::Partition
+                | Kind::Network
         )
     };
     let mut kinds = scenario.faults.iter().map(|it| it.fault.kind());
