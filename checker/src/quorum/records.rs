@@ -4,6 +4,9 @@
 //! (`committed`), and the truncations (`truncated`, `data_lost`). Epochs never fall along a log. So a log that is
 //! durable up to (e2, o2) holds the entry (e, o) durably if o ≤ o2 and e ≤ e2, as long as it is not truncated below o:
 //! the member's own `committed` shows that the entry at o is of epoch e and not of another.
+//!
+//! Two processes of a member that use their logs at the same time have a disk each: one machine is a copy. The events
+//! of one say nothing about the log of the other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -139,6 +142,8 @@ struct MemberLog<'e> {
     /// The installed snapshots. From then on, everything up to their last entries was durable and committed on the
     /// member.
     installed: Vec<Committed<'e>>,
+    /// The indexes of the first and the last of these events, by incarnation.
+    spans: BTreeMap<u64, (u64, u64)>,
 }
 
 /// Evidence of a member's events for one entry, before a given index.
@@ -300,26 +305,30 @@ impl<'e> NodeEventIndex<'e> {
                 });
             }
             Event::Truncated { after } | Event::DataLost { after } => {
-                self.member(shard, node).cuts.push((after.0, event));
+                self.member(shard, node, event).cuts.push((after.0, event));
             }
             Event::Synced(version) => {
                 let synced = (version.into(), event);
-                self.member(shard, node).synced.push(synced);
+                self.member(shard, node, event).synced.push(synced);
             }
             Event::Committed { version, chain } => {
-                let member = self.member(shard, node);
+                let member = self.member(shard, node, event);
                 member.committed.push(committed(version, chain));
             }
             Event::Installed { version, chain } => {
-                let member = self.member(shard, node);
+                let member = self.member(shard, node, event);
                 member.installed.push(committed(version, chain));
             }
             _ => {}
         }
     }
 
-    fn member(&mut self, shard: u32, node: u64) -> &mut MemberLog<'e> {
-        self.members.entry((shard, node)).or_default()
+    /// The log that an event is about.
+    fn member(&mut self, shard: u32, node: u64, event: &NodeEvent) -> &mut MemberLog<'e> {
+        let log = self.members.entry((shard, node)).or_default();
+        let span = log.spans.entry(event.incarnation);
+        span.or_insert((event.index, event.index)).1 = event.index;
+        log
     }
 
     /// Whether there is any event that this node recorded itself.
@@ -450,12 +459,21 @@ impl<'e> MemberLog<'e> {
         &of_entry[..end]
     }
 
+    /// Whether two events are of one process, or of processes that ran one after the other.
+    fn are_of_one_disk(&self, one: &NodeEvent, other: &NodeEvent) -> bool {
+        let ends_before = |first: &NodeEvent, second: &NodeEvent| {
+            self.spans[&first.incarnation].1 < self.spans[&second.incarnation].0
+        };
+        one.incarnation == other.incarnation || ends_before(one, other) || ends_before(other, one)
+    }
+
     fn proof(&self, version: Version, before: u64) -> Proof<'e> {
-        let cut = self
-            .cuts
-            .iter()
-            .rfind(|(after, event)| event.index < before && *after < version.offset);
-        let durable_since = cut.map_or(0, |(_, event)| event.index);
+        let last_cut = |of: &NodeEvent| {
+            self.cuts.iter().rfind(|(after, cut)| {
+                cut.index < before && *after < version.offset && self.are_of_one_disk(cut, of)
+            })
+        };
+        let durable_since = |of: &NodeEvent| last_cut(of).map_or(0, |(_, cut)| cut.index);
         let committed = self.committed_before(version, before);
         let covers = |end: Version| end.offset >= version.offset && end.epoch >= version.epoch;
         let shown = committed.iter().find(|found| {
@@ -463,18 +481,21 @@ impl<'e> MemberLog<'e> {
                 .synced
                 .partition_point(|(_, event)| event.index < found.event.index);
             let earlier = self.synced[..end].iter().rev();
-            let mut since = earlier.take_while(|(_, event)| event.index >= durable_since);
-            since.any(|(end, _)| covers(*end))
+            let first = durable_since(found.event);
+            let mut since = earlier.take_while(|(_, event)| event.index >= first);
+            since.any(|(end, event)| covers(*end) && self.are_of_one_disk(event, found.event))
         });
         if let Some(shown) = shown {
             return Proof::Shown(*shown);
         }
         let installed = self.installed.iter().find(|snapshot| {
-            covers(snapshot.version) && (durable_since..before).contains(&snapshot.event.index)
+            covers(snapshot.version)
+                && (durable_since(snapshot.event)..before).contains(&snapshot.event.index)
         });
         if let Some(snapshot) = installed {
             return Proof::Installed(*snapshot);
         }
+        let cut = committed.last().and_then(|found| last_cut(found.event));
         match (committed.last(), cut) {
             (Some(_), Some((_, cut))) => Proof::Lacking {
                 why: "had removed it from its log, and did not sync and commit it again before",
