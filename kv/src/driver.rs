@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use kv_core::{
     Event, Input, NodeId, Operation, Outcome, Refusal, Replica, RequestId, SessionId, ShardEvent,
-    ShardId, Timer, Version,
+    ShardId, ShardRecord, Timer, Version,
 };
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -228,7 +228,12 @@ impl Driver {
                 None => return Err(NodeError::LogTaskEnded),
             },
             Some(done) = sources.done.recv() => self.on_done(done).await?,
-            Some(event) = sources.agent_events.recv() => self.on_agent_event(event)?,
+            Some(event) = sources.agent_events.recv() => {
+                if let AgentEvent::Shard(observed) = &event {
+                    self.reconnect_replaced(&observed.record, &sources.cluster.borrow());
+                }
+                self.on_agent_event(event)?;
+            }
             Some((from, message)) = sources.messages.recv() => self.on_message(from, message)?,
             Some(request) = sources.requests.recv(), if self.held.len() < BATCH_REQUESTS_MAX => {
                 let mut requests = vec![request];
@@ -332,6 +337,18 @@ impl Driver {
             self.phases.on_durable(version.offset);
         }
         self.step(Input::Synced(count))
+    }
+
+    /// Closes the links to members whose disks were replaced, and opens new ones (R18). Even with an unchanged host name, an open
+    /// connection may lead to the earlier machine.
+    fn reconnect_replaced(&self, record: &ShardRecord, cluster: &ClusterMap) {
+        let replaced = record.replaced_since(self.replica.observed().map(|seen| &seen.record));
+        if !replaced.is_empty() {
+            let mut others = cluster.nodes.clone();
+            others.retain(|node, _| !replaced.contains(node));
+            self.transport.set_addresses(&others);
+            self.transport.set_addresses(&cluster.nodes);
+        }
     }
 
     fn on_agent_event(&mut self, event: AgentEvent) -> Result<(), NodeError> {

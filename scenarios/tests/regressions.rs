@@ -12,16 +12,21 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use checker::Guarantee;
 use scenarios::backend::sim::SimBackend;
 use scenarios::runner::run_seed;
 use scenarios::scenario::Scenario;
 
-fn holds(file: &str) {
+fn load(file: &str) -> Arc<Scenario> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests")
         .join(file);
-    let scenario = Arc::new(Scenario::load(&path).unwrap());
-    for seed in 1..=5 {
+    Arc::new(Scenario::load(&path).unwrap())
+}
+
+fn holds(file: &str) {
+    let scenario = load(file);
+    for seed in 1..=20 {
         let (report, _) = run_seed(&SimBackend, &scenario, seed);
         assert_eq!(report.failures, [], "seed {seed}");
         for (guarantee, verdict) in &report.verdicts {
@@ -38,4 +43,23 @@ fn a_node_that_starts_before_an_outage_keeps_its_id() {
 #[test]
 fn a_node_that_is_killed_while_it_registers_rejoins_at_once() {
     holds("restart-while-registering.toml");
+}
+
+#[test]
+fn a_replaced_process_gets_no_seal_of_a_later_epoch() {
+    holds("election-during-a-takeover.toml");
+}
+
+#[test]
+fn the_copy_of_an_idle_member_does_not_count_as_intact() {
+    holds("copy-of-an-idle-member.toml");
+}
+
+/// A limit of the protocol (`docs/storage.md`).
+#[test]
+fn the_checker_reports_two_processes_that_vote_as_one_node() {
+    let scenario = load("copy-beside-a-cut-off-original.toml");
+    let (report, _) = run_seed(&SimBackend, &scenario, 1);
+    let mut violated = report.verdicts.iter().filter(|(_, it)| it.is_violated());
+    assert!(violated.any(|(guarantee, _)| *guarantee == Guarantee::OneLog));
 }

@@ -304,6 +304,24 @@ fn six_nodes_are_placed_once_though_messages_are_lost() {
     });
 }
 
+/// Regression: the node paused after the timeout, and was still behind at the end of a run (`step-down-under-load`, seed 234000047).
+#[test]
+fn a_registration_that_timed_out_is_repeated_at_once() {
+    for_each_seed(|| async {
+        let mut world = World::new(1, 1, 1).await;
+        let mut state = world.agents[0].handle.state();
+        let registers = state.wait_for(|state| *state == AgentState::Registering);
+        registers.await.unwrap();
+        let began = Instant::now();
+        world.cut_off(0);
+        tokio::time::sleep(TIMEOUT / 8).await;
+        world.heal(0);
+        world.agents[0].session().await.unwrap();
+        let (time, call_timeout) = (began.elapsed(), TIMEOUT / 4);
+        assert!((call_timeout..2 * call_timeout).contains(&time), "{time:?}");
+    });
+}
+
 #[test]
 fn an_idle_cluster_says_little() {
     for_each_seed(|| async {

@@ -1,6 +1,6 @@
 //! The shard record: the state of a shard in the coordination service. It changes only by conditional set.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::migration::{Migration, SlotRecord};
 use crate::{Epoch, Fencing, NodeId, SessionId, ShardId, Slot, SlotRange};
@@ -33,6 +33,9 @@ pub struct ShardRecord {
     pub requested: Option<Membership>,
     /// The migrations that take slots from the shard, or bring some (R24).
     pub migrations: Vec<Migration>,
+    /// The members whose disks were replaced, with the id of the present disk of each. The process on the earlier disk may still run, and
+    /// must get no messages of later epochs (R18).
+    pub replaced_disks: BTreeMap<NodeId, u64>,
 }
 
 /// Slots that a shard owns.
@@ -79,6 +82,15 @@ pub struct Membership {
 }
 
 impl ShardRecord {
+    /// The members whose disks were replaced since an earlier record, or at any time if there is none.
+    #[must_use]
+    pub fn replaced_since(&self, earlier: Option<&Self>) -> Vec<NodeId> {
+        let before = |node: &NodeId| earlier?.replaced_disks.get(node);
+        let disks = self.replaced_disks.iter();
+        let replaced = disks.filter(|(node, disk)| before(node) != Some(disk));
+        replaced.map(|(node, _)| *node).collect()
+    }
+
     /// Whether a node is a member: a voter, or a node that copies the log to become one (R18).
     #[must_use]
     pub fn has_member(&self, node: NodeId) -> bool {

@@ -185,6 +185,7 @@ fn record() -> impl Strategy<Value = Input> {
                 fencing: Fencing::Epoch,
                 requested: None,
                 migrations,
+                replaced_disks: [].into(),
             };
             Input::Record(ObservedRecord {
                 revision,

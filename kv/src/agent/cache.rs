@@ -237,7 +237,7 @@ impl Content {
                 let new = ids.into_iter().filter(|id| !self.shards.contains_key(id));
                 left.extend(new.map(CacheKey::Shard));
             }
-            CacheKey::Shard(shard) => self.read_shard(session, shard).await?,
+            CacheKey::Shard(shard) => self.read_shard(session, shard, left).await?,
             CacheKey::Nodes => {
                 let ids = registry::nodes(session).await?;
                 let gone = self.nodes.extract_if(.., |node, _| !ids.contains(node));
@@ -261,11 +261,18 @@ impl Content {
         &mut self,
         session: &dyn Session,
         shard: ShardId,
+        left: &mut BTreeSet<CacheKey>,
     ) -> Result<(), CoordinationError> {
         let Some((revision, record)) = registry::record(session, shard).await? else {
             self.shards.remove(&shard);
             return Ok(());
         };
+        // R18: the known address may be that of the process on the earlier disk.
+        for node in record.replaced_since(self.shards.get(&shard)) {
+            self.nodes.remove(&node);
+            self.last_known.remove(&node);
+            left.insert(CacheKey::Node(node));
+        }
         // A former member still observes the record that removed it from the shard.
         let is_own = match self.home {
             Some(home) => home == shard,

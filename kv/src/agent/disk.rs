@@ -11,10 +11,12 @@
 //! | is missing, and no shard record names the node | the first start |
 //! | is missing, and a shard record names the node | data may be lost, unless the directory predates disk ids |
 //!
+//! Data may also be lost if another process renews the lease of the node: then this disk is a copy, however new it is.
+//!
 //! If data may be lost, the node marks the log first. Then the disk gets a new id: it may be a copy, and the original must not count as
-//! intact when it returns without the writes of the copy. Then one step registers the node and records the disk. Only after that does
-//! the node get its session, so it takes part in nothing before it is known to need repair (`kv_core`, `replica/catch_up.rs`).
-//! After a crash at any point of this sequence, the next start finds the mark or the difference.
+//! intact when it returns without the writes of the copy. Then one step registers the node and records the disk, also in the shard record.
+//! Only after that does the node get its session, so it takes part in nothing before it is known to need repair (`kv_core`,
+//! `replica/catch_up.rs`). After a crash at any point of this sequence, the next start finds the mark or the difference.
 //!
 //! If an operator has accepted a loss of data since, the disk may hold writes that the shard has dropped. Unless the operator
 //! counted this disk in, the node abandons its data: it moves the data aside, and copies the present data from the other members.
@@ -54,6 +56,8 @@ pub(super) enum Finding {
 /// A disk compared with its record.
 pub(super) struct Comparison {
     pub(super) finding: Finding,
+    /// The shard that has the node as a member.
+    pub(super) shard: Option<ShardId>,
     /// Version of the disk's record, for the change that updates it. None if there is no record.
     pub(super) version: Option<u64>,
     /// Number of data losses that operators have accepted.
@@ -90,6 +94,7 @@ pub(super) async fn compare(
     let version = recorded.map(|(version, _)| version);
     Ok(Comparison {
         finding,
+        shard,
         version,
         losses,
     })

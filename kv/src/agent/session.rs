@@ -427,6 +427,13 @@ impl<'a> SessionLoop<'a> {
         if failed {
             self.refresh_at = now + self.session.timeout() / RETRIES_PER_TIMEOUT;
         }
+        // The driver needs the addresses before the record (R18).
+        let cluster = self.cache.cluster();
+        self.channels.cluster.send_if_modified(|map| {
+            let differs = *map != cluster;
+            *map = cluster;
+            differs
+        });
         let asked = std::mem::take(&mut self.read_under_way);
         let is_answer = asked && !failed && self.cache.own().is_some();
         self.read_asked |= asked && !is_answer;
@@ -440,12 +447,6 @@ impl<'a> SessionLoop<'a> {
                 self.write_record();
             }
         }
-        let cluster = self.cache.cluster();
-        self.channels.cluster.send_if_modified(|map| {
-            let differs = *map != cluster;
-            *map = cluster;
-            differs
-        });
         self.consider_placement();
     }
 

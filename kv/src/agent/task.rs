@@ -1,7 +1,7 @@
 //! The agent's task: it opens a session, serves it until it expires, and opens the next one.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use kv_core::{SessionId, SetResult};
 use rand::rngs::StdRng;
@@ -16,12 +16,15 @@ use super::{AgentEvent, AgentState, Command, Request};
 use crate::config::NodeConfig;
 use crate::coordination::registry::{self, Registered};
 use crate::coordination::{CoordinationError, Session, SessionEvent};
-use crate::data_dir;
+use crate::data_dir::{self, DiskIdentity};
 use crate::environment::Environment;
 use crate::status::ClusterMap;
 
 /// Number of timeouts within which an earlier session of the node must end. After that, another process uses the id.
 const EARLIER_SESSION_TIMEOUTS_MAX: u32 = 3;
+
+/// Number of lease writes that show that the process of a session runs. A single one may have been in flight when its machine failed.
+const LEASE_WRITES_OF_LIVE_PROCESS: u64 = 2;
 
 /// Separates the random numbers for disk ids from the other ones of the same seed.
 const DISK_IDS: u64 = 0x6469_736b_5f69_6473;
@@ -128,6 +131,15 @@ async fn answering<T>(
     }
 }
 
+/// State that the attempts to register under one session share.
+#[derive(Default)]
+struct Attempts {
+    /// Whether the log is marked as one that may lack data.
+    is_marked: bool,
+    /// Number of lease writes that each other session of the node had made when it was first seen.
+    lease_writes: BTreeMap<SessionId, u64>,
+}
+
 /// Opens a session and registers the node under it.
 struct Opening<'a> {
     config: &'a NodeConfig,
@@ -214,12 +226,10 @@ impl Opening<'_> {
         let pause = session.timeout() / 4;
         let earlier = data_dir::earlier_sessions(self.environment.file_system.as_ref());
         let mut taken_since: Option<(SessionId, Instant)> = None;
-        let mut is_marked = false;
+        let mut attempts = Attempts::default();
         loop {
-            match self
-                .try_to_register(session, &earlier, &mut is_marked)
-                .await
-            {
+            let retry_at = Instant::now() + pause; // A call that has timed out is repeated at once.
+            match self.try_to_register(session, &earlier, &mut attempts).await {
                 Ok((Registered::Yes, registered)) => return Ok(registered),
                 Ok((Registered::TakenBy(owner), _)) => {
                     let now = Instant::now();
@@ -240,7 +250,7 @@ impl Opening<'_> {
                 // An unreachable service ends no session. When it is back, it may restart the full timeout of each.
                 Err(_) => taken_since = None,
             }
-            wait_for_change(session, pause).await?;
+            wait_for_change(session, retry_at).await?;
         }
     }
 
@@ -249,27 +259,17 @@ impl Opening<'_> {
         &mut self,
         session: &dyn Session,
         earlier: &[SessionId],
-        is_marked: &mut bool,
+        attempts: &mut Attempts,
     ) -> Result<(Registered, RegisteredDisk), CoordinationError> {
         let file_system = self.environment.file_system.as_ref();
-        let seed = self.environment.seed ^ DISK_IDS;
-        let fresh_id = |stream| StdRng::seed_from_u64(seed ^ stream).random();
-        let identity = data_dir::disk(file_system, fresh_id(0)).await;
+        let identity = data_dir::disk(file_system, self.disk_id(0)).await;
         let mut identity = identity.map_err(|_| self.dir_failed())?;
         let node = self.config.id;
         let compared = disk::compare(session, node, identity, self.disk).await?;
         match compared.finding {
             Finding::Intact => {}
-            Finding::DataLost if *is_marked => {}
-            Finding::DataLost => {
-                let (sender, marked) = oneshot::channel();
-                self.channels.notify(AgentEvent::DataLost(sender));
-                // Without a reply, the node is stopping.
-                marked.await.map_err(|_| CoordinationError::Unreachable)?;
-                *is_marked = true;
-                let renewed = data_dir::renew_disk(file_system, fresh_id(session.id().0)).await;
-                identity = renewed.map_err(|_| self.dir_failed())?;
-            }
+            Finding::DataLost if attempts.is_marked => {}
+            Finding::DataLost => identity = self.mark_data_lost(session, attempts).await?,
             Finding::LossAccepted => {
                 self.channels.notify(AgentEvent::LossAccepted);
             }
@@ -288,32 +288,69 @@ impl Opening<'_> {
             shard: self.disk.shard,
             recorded: None,
         };
-        let change = registry::set_disk(node, compared.version, &registered.record());
+        let record = registered.record();
+        let mut changes = vec![registry::set_disk(node, compared.version, &record)];
+        if let (Finding::DataLost, Some(shard)) = (compared.finding, compared.shard) {
+            changes.extend(registry::replace_disk(session, shard, node, identity.id).await?);
+        }
         let address = &self.config.advertise;
         let noted = data_dir::add_session(file_system, session.id());
         noted.map_err(|_| self.dir_failed())?;
-        let answer = registry::register(session, node, address, earlier, Some(change)).await?;
+        let answer = registry::register(session, node, address, earlier, changes).await?;
         if answer == Registered::Yes {
             self.disk.found_end = None;
             let noted = data_dir::registered(file_system, compared.losses).await;
             noted.map_err(|_| self.dir_failed())?;
             let noted = data_dir::remember_session(file_system, session.id()).await;
             noted.map_err(|_| self.dir_failed())?;
+        } else if !attempts.is_marked
+            && let Some((owner, writes)) = registry::lease_writes(session, node).await?
+        {
+            let first = *attempts.lease_writes.entry(owner).or_insert(writes);
+            if writes >= first + LEASE_WRITES_OF_LIVE_PROCESS {
+                // This disk is a copy. The other process may sync writes that it never records (R18).
+                self.mark_data_lost(session, attempts).await?;
+            }
         }
         Ok((answer, registered))
     }
+
+    /// Marks the log as one that may lack data, and gives the disk a new id.
+    async fn mark_data_lost(
+        &self,
+        session: &dyn Session,
+        attempts: &mut Attempts,
+    ) -> Result<DiskIdentity, CoordinationError> {
+        let (sender, marked) = oneshot::channel();
+        self.channels.notify(AgentEvent::DataLost(sender));
+        // Without a reply, the node is stopping.
+        marked.await.map_err(|_| CoordinationError::Unreachable)?;
+        attempts.is_marked = true;
+        let file_system = self.environment.file_system.as_ref();
+        let renewed = data_dir::renew_disk(file_system, self.disk_id(session.id().0)).await;
+        renewed.map_err(|_| self.dir_failed())
+    }
+
+    /// Draws an id for the disk. Each `stream` gives another one.
+    fn disk_id(&self, stream: u64) -> u64 {
+        StdRng::seed_from_u64(self.environment.seed ^ DISK_IDS ^ stream).random()
+    }
 }
 
-/// Waits until a watch fires or the pause has passed.
-async fn wait_for_change(session: &dyn Session, pause: Duration) -> Result<(), CoordinationError> {
+/// Waits until a watch fires or the connection is restored, at most until `deadline`.
+async fn wait_for_change(
+    session: &dyn Session,
+    deadline: Instant,
+) -> Result<(), CoordinationError> {
     let changed = async {
         loop {
             match session.event().await {
-                SessionEvent::Changed { .. } => return Ok(()),
+                SessionEvent::Changed { .. } | SessionEvent::Connected => return Ok(()),
                 SessionEvent::Expired => return Err(CoordinationError::Expired),
-                SessionEvent::Connected | SessionEvent::Disconnected => {}
+                SessionEvent::Disconnected => {}
             }
         }
     };
+    let pause = deadline.saturating_duration_since(Instant::now());
     tokio::time::timeout(pause, changed).await.unwrap_or(Ok(()))
 }

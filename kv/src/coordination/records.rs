@@ -3,7 +3,7 @@
 //! The types here mirror those of `kv_core`, which does not support serialization. Decoding is strict: an unknown field is an error, since
 //! a conditional set by this version would drop it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::migration::Migration;
 use kv_core::{
@@ -59,6 +59,8 @@ struct ShardJson {
     requested: Option<MembershipJson>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     migrations: Vec<Migration>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    replaced_disks: BTreeMap<u64, u64>,
 }
 
 /// A half-open range of slots: the first one, and the one after the last. After a migration, the epoch since which the shard owns them
@@ -129,6 +131,7 @@ pub(super) fn decode<T: DeserializeOwned>(data: &[u8]) -> Result<T, Coordination
 
 #[must_use]
 pub fn encode_shard(record: &ShardRecord) -> Vec<u8> {
+    let disks = record.replaced_disks.iter();
     let json = ShardJson {
         shard: record.shard.0,
         epoch: record.epoch.0,
@@ -148,6 +151,7 @@ pub fn encode_shard(record: &ShardRecord) -> Vec<u8> {
             write_quorum: requested.write_quorum,
         }),
         migrations: record.migrations.clone(),
+        replaced_disks: disks.map(|(node, disk)| (node.0, *disk)).collect(),
     };
     encode(&json)
 }
@@ -168,6 +172,7 @@ pub fn decode_shard(data: &[u8]) -> Result<ShardRecord, CoordinationError> {
     let slots: Option<Vec<_>> = slots.map(SlotsJson::decode).collect();
     let mut modes = [Fencing::Epoch, Fencing::None].into_iter();
     let fencing = modes.find(|mode| mode.name() == json.fencing);
+    let disks = json.replaced_disks.into_iter();
     Ok(ShardRecord {
         shard: ShardId(json.shard),
         epoch: Epoch(json.epoch),
@@ -187,6 +192,7 @@ pub fn decode_shard(data: &[u8]) -> Result<ShardRecord, CoordinationError> {
             write_quorum: requested.write_quorum,
         }),
         migrations: json.migrations,
+        replaced_disks: disks.map(|(node, disk)| (NodeId(node), disk)).collect(),
     })
 }
 
@@ -213,6 +219,7 @@ mod tests {
             fencing: Fencing::Epoch,
             requested: None,
             migrations: Vec::new(),
+            replaced_disks: [].into(),
         }
     }
 
@@ -222,6 +229,7 @@ mod tests {
             writer: None,
             released_by: Some(NodeId(4)),
             last_writer: Some(NodeId(4)),
+            replaced_disks: [(NodeId(4), u64::MAX)].into(),
             fencing: Fencing::None,
             ..record()
         };

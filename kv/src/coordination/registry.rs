@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kv_core::migration::EndedMigration;
 use kv_core::placement::Assignment;
 use kv_core::{
-    Epoch, NodeId, ObservedRecord, OwnedSlots, SessionId, SetResult, ShardId, ShardRecord,
+    Epoch, Fencing, NodeId, ObservedRecord, OwnedSlots, SessionId, SetResult, ShardId, ShardRecord,
     WriterRecord,
 };
 use serde::de::DeserializeOwned;
@@ -119,17 +119,17 @@ pub fn decode_cluster(data: &[u8]) -> Result<u64, CoordinationError> {
     id.ok_or(CoordinationError::Unreadable)
 }
 
-/// Registers the session as the node, in one step with another change. If the id is taken, it sets a watch on `nodes/<id>`. `ended` are
+/// Registers the session as the node, in one step with other changes. If the id is taken, it sets a watch on `nodes/<id>`. `ended` are
 /// earlier sessions of the node whose processes have ended; they are replaced immediately.
 ///
 /// After `Unknown` it may be registered; the next call finds out. After `Conflict` the caller can retry: the id was taken and became free
-/// meanwhile, or the other change was refused.
+/// meanwhile, or another change was refused.
 pub async fn register(
     session: &dyn Session,
     node: NodeId,
     address: &str,
     ended: &[SessionId],
-    with: Option<Change>,
+    with: impl IntoIterator<Item = Change>,
 ) -> Result<Registered, CoordinationError> {
     let path = node_path(node);
     let address = address.to_owned();
@@ -191,6 +191,15 @@ pub async fn renew_lease(
     Ok(changed.get(1).map(|changed| changed.version))
 }
 
+/// The session that is registered as the node, and the number of its lease writes. Sets a watch.
+pub async fn lease_writes(
+    session: &dyn Session,
+    node: NodeId,
+) -> Result<Option<(SessionId, u64)>, CoordinationError> {
+    let znode = session.read(&lease_path(node)).await?;
+    Ok(znode.and_then(|znode| Some((znode.owner?, znode.version))))
+}
+
 /// Reads a znode and its version. Sets a watch.
 async fn read<T: DeserializeOwned>(
     session: &dyn Session,
@@ -229,6 +238,23 @@ pub async fn disk(
 #[must_use]
 pub fn set_disk(node: NodeId, version: Option<u64>, record: &DiskRecord) -> Change {
     write(disk_path(node), version, encode(record))
+}
+
+/// The change that names a member's new disk in the record of its shard (R18). `None` if the shard is gone or unfenced.
+pub async fn replace_disk(
+    session: &dyn Session,
+    shard: ShardId,
+    node: NodeId,
+    disk: u64,
+) -> Result<Option<Change>, CoordinationError> {
+    let found = record(session, shard).await?;
+    let fenced = found.filter(|(_, record)| record.fencing == Fencing::Epoch);
+    Ok(fenced.map(|(revision, mut record)| {
+        let members = record.members();
+        record.replaced_disks.retain(|of, _| members.contains(of));
+        record.replaced_disks.insert(node, disk);
+        change_shard(revision, &record)
+    }))
 }
 
 /// The accepted data losses of a shard, and the version of the list.
@@ -441,6 +467,7 @@ pub async fn create_shards(
             fencing: config.fencing,
             requested: None,
             migrations: Vec::new(),
+            replaced_disks: [].into(),
         };
         create_shard(&record)
     });
@@ -452,7 +479,7 @@ mod tests {
     use super::*;
     use crate::coordination::{Changed, SessionEvent, Znode};
     use async_trait::async_trait;
-    use kv_core::{Fencing, SlotRange};
+    use kv_core::SlotRange;
     use std::sync::Mutex;
     use std::time::Duration;
 
@@ -504,6 +531,7 @@ mod tests {
             fencing: Fencing::Epoch,
             requested: None,
             migrations: Vec::new(),
+            replaced_disks: [].into(),
         }
     }
 

@@ -303,6 +303,7 @@ impl Placement {
             fencing: like.fencing,
             requested: None,
             migrations: Vec::new(),
+            replaced_disks: [].into(),
         };
         session.multi(vec![create_shard(&record)]).await.map(drop)
     }

@@ -374,6 +374,7 @@ fn first_state(bounds: &Bounds, marks: &Marks) -> Result<State, Error> {
         fencing: bounds.fencing,
         requested: None,
         migrations: Vec::new(),
+        replaced_disks: [].into(),
     };
     let service = Service {
         revision: 1,

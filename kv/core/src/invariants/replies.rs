@@ -537,6 +537,7 @@ mod tests {
             fencing: Fencing::Epoch,
             requested: None,
             migrations: Vec::new(),
+            replaced_disks: [].into(),
         };
         let mut writer = Replica::new(Recovered::empty(NodeId(1), Fencing::Epoch));
         let record = Input::Record(ObservedRecord {

@@ -30,6 +30,8 @@ impl Renaming<'_> {
         }
         record.released_by = record.released_by.map(self.node);
         record.last_writer = record.last_writer.map(self.node);
+        let disks = record.replaced_disks.iter();
+        record.replaced_disks = disks.map(|(id, disk)| ((self.node)(*id), *disk)).collect();
         record.voters = record.voters.into_iter().map(self.node).collect();
         if let Some(requested) = &mut record.requested {
             let voters = std::mem::take(&mut requested.voters);

@@ -64,6 +64,7 @@ impl Service {
                 election_quorum,
                 slots: OwnedSlots::first(&SlotRange::partition(1).unwrap()),
                 migrations: Vec::new(),
+                replaced_disks: [].into(),
                 fencing,
                 requested: None,
             },
