@@ -7,6 +7,8 @@
 //!
 //! Evenly distributed times rarely hit the few milliseconds in which a timeout ends. So in half of the seeds, most faults start about one
 //! timeout after the start or the end of an earlier fault, and last for about one timeout.
+//!
+//! Some seeds begin with a copy of a machine. A fault of the original then lets the copy take its place, and the other faults follow.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -63,6 +65,10 @@ const WITHOUT_LEASE_WRITES: [FaultKind; 6] = [
     FaultKind::SessionLoss,
     FaultKind::SlowCoordination,
 ];
+/// One seed in this many has a copy of a machine, if its shards survive the loss of a disk.
+const CLONES_ONE_IN: u32 = 6;
+/// Time for which a copy runs after the fault of its original. A process that waits three session timeouts for its id stops.
+const CLONE_STAYS_MS: RangeInclusive<u64> = 2_000..=7_500;
 /// Maximum number of operations for which a fault waits.
 const OK_COUNT_MAX: u64 = 300;
 /// Earliest start of a fault. Half of it is the minimum duration.
@@ -109,6 +115,7 @@ impl Scenario {
             nodes: drawn.cluster.nodes,
             replacements_left: q - 1,
             copies_disks: false,
+            calm_until_ms: None,
             rng: &mut rng,
         };
         let all = Vec::from_iter(drawn_kinds());
@@ -118,8 +125,12 @@ impl Scenario {
             kinds.push(*all.choose(draw.rng).expect("there are kinds"));
         }
         draw.copies_disks = !WITHOUT_LEASE_WRITES.iter().any(|kind| kinds.contains(kind));
-        let count = draw.rng.random_range(1..=random.faults);
-        for _ in 0..count {
+        let count = draw.rng.random_range(1..=random.faults) as usize;
+        let has_clone = count >= 2 && stream(seed, "clone", 0).random_ratio(1, CLONES_ONE_IN);
+        let first = if has_clone { draw.takeover() } else { vec![] };
+        let rest = count - first.len();
+        drawn.faults.extend(first);
+        for _ in 0..rest {
             let fault = draw.scheduled(&kinds);
             if !drawn.faults.contains(&fault) {
                 drawn.faults.push(fault); // A duplicate has no effect.
@@ -150,8 +161,8 @@ impl Scenario {
     }
 }
 
-/// The types of faults that are drawn. A drawn cluster has no idle node that could replace a member. A copy of a machine could register as the
-/// node before a lease write shows that it is old.
+/// The types of faults that are drawn at any time. A drawn cluster has no idle node that could replace a member. For copies of machines, see
+/// [`Draw::takeover`].
 fn drawn_kinds() -> impl Iterator<Item = FaultKind> {
     let kinds = FaultKind::ALL.into_iter();
     let not_drawn = [
@@ -184,22 +195,65 @@ struct Draw<'a> {
     replacements_left: usize,
     /// Whether a disk may be replaced by an older copy.
     copies_disks: bool,
+    /// Time before which no further fault may start.
+    calm_until_ms: Option<u64>,
     rng: &'a mut StdRng,
 }
 
 impl Draw<'_> {
+    /// A copy of a machine, and a fault that ends the session of the original. No fault starts between the two, so a lease write shows that
+    /// the copy is old. Returns no faults if the cluster or the duration does not allow them.
+    fn takeover(&mut self) -> Vec<ScheduledFault> {
+        let copied_at = self.rng.random_range(SECOND_MS..=3 * SECOND_MS);
+        let fails_at = copied_at + self.rng.random_range(COPY_AGE_MS);
+        if self.replacements_left == 0 || fails_at + LASTS_MS_MAX > self.latest_ms {
+            return Vec::new();
+        }
+        self.replacements_left -= 1;
+        self.copies_disks = false;
+        self.calm_until_ms = Some(fails_at);
+        let node = Group(vec![Target::Node(self.rng.random_range(1..=self.nodes))]);
+        let clone = Fault::Clone(node.clone());
+        let failure = match self.rng.random_range(0..5) {
+            0 => Fault::Kill(node),
+            1 => Fault::PowerLoss(node),
+            2 => Fault::Stop(node),
+            3 => Fault::Pause(node),
+            _ => Fault::Isolate {
+                group: node,
+                from: Some(Group(vec![Target::Coordination])),
+            },
+        };
+        let removed_at = fails_at + self.rng.random_range(CLONE_STAYS_MS);
+        let healed_at = fails_at + self.rng.random_range(SECOND_MS..=LASTS_MS_MAX);
+        self.changes_ms.extend([fails_at, removed_at, healed_at]);
+        let during = |fault, from, until| ScheduledFault {
+            start: Start::At(Duration::from_millis(from)),
+            start_by: None,
+            fault,
+            end: End::Until(Duration::from_millis(until)),
+        };
+        vec![
+            during(clone, copied_at, removed_at),
+            during(failure, fails_at, healed_at),
+        ]
+    }
+
     fn scheduled(&mut self, kinds: &[FaultKind]) -> ScheduledFault {
         let kind = *kinds.choose(self.rng).expect("some kind is on");
         let fault = self.fault(kind);
         let delay = millis(fault.delay());
-        let at = SECOND_MS..self.latest_ms - SECOND_MS - delay;
+        let at = self.calm_until_ms.unwrap_or(SECOND_MS)..self.latest_ms - SECOND_MS - delay;
         let near = self.near_change().filter(|near| at.contains(near));
         let at = near.unwrap_or_else(|| self.rng.random_range(at));
         let lasts = match self.rng.random_bool(self.near_share) {
             true => self.near_timeout(),
             false => self.rng.random_range(SECOND_MS / 2..=LASTS_MS_MAX),
         };
-        let start = self.start(at);
+        let start = match self.calm_until_ms {
+            Some(_) => Start::At(Duration::from_millis(at)),
+            None => self.start(at),
+        };
         let is_elector = |target: Target| matches!(target, Target::Elector(_));
         let mut targets = fault.targets().into_iter().flat_map(|group| group.0);
         // A disk fault waits for the next use of the disk, which may come too late.
@@ -439,7 +493,7 @@ mod tests {
                 assert!(over <= Duration::from_secs(24), "{fault:?}");
             }
         }
-        assert_eq!(kinds, drawn_kinds().collect());
+        assert_eq!(kinds, drawn_kinds().chain([FaultKind::Clone]).collect());
         for word in [
             "when = ",
             "after = ",
