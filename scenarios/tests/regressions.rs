@@ -55,6 +55,11 @@ fn the_copy_of_an_idle_member_does_not_count_as_intact() {
     holds("copy-of-an-idle-member.toml");
 }
 
+#[test]
+fn a_member_copies_a_long_log_over_a_stream_in_time() {
+    holds("catch-up-over-a-stream.toml");
+}
+
 /// A limit of the protocol (`docs/storage.md`).
 #[test]
 fn the_checker_reports_two_processes_that_vote_as_one_node() {

@@ -202,7 +202,15 @@ impl Network {
         lock(&self.0.state)
     }
 
-    fn send(&self, from: NodeId, to: NodeId, address: Option<Arc<str>>, bytes: Bytes) {
+    /// Sends a message. `healthy` are the conditions of a link without a fault.
+    fn send(
+        &self,
+        from: NodeId,
+        to: NodeId,
+        address: Option<Arc<str>>,
+        bytes: Bytes,
+        healthy: LinkConditions,
+    ) {
         let mut state = self.state();
         let link = (Endpoint::Node(from), Endpoint::Node(to));
         if state.hold(from, to, &bytes) || state.cut.contains(&link) {
@@ -211,7 +219,7 @@ impl Network {
         let Some(address) = address else {
             return; // The receiver has never been registered.
         };
-        let conditions = state.links.get(&(from, to)).copied().unwrap_or_default();
+        let conditions = state.links.get(&(from, to)).copied().unwrap_or(healthy);
         if conditions.loss > 0.0 && state.rng.random_bool(conditions.loss) {
             return;
         }
@@ -321,6 +329,7 @@ impl Transport for SimTransport {
     fn send(&self, to: NodeId, message: PeerMessage) {
         let address = lock(&self.addresses).get(&to).cloned();
         let bytes = kv::wire::encode(&message);
-        self.network.send(self.node, to, address, bytes);
+        let healthy = LinkConditions::default();
+        self.network.send(self.node, to, address, bytes, healthy);
     }
 }

@@ -15,7 +15,7 @@ use kv::message::PeerMessage;
 use kv::transport::GrpcTransport;
 use kv_core::NodeId;
 
-use super::Network;
+use super::{LinkConditions, Network};
 
 impl Network {
     /// As [`transport`](Self::transport), with the links of production. `seed` is for the jitter of reconnects.
@@ -40,9 +40,12 @@ impl Transport for GrpcLinks {
     fn listen(&self, deliver: MessageHandler) -> MessageHandler {
         let (network, node, address) = (self.network.clone(), self.node, self.address.clone());
         network.listen(node, &address, deliver);
+        // The stream has its own latency. Random delays behind it would reorder most messages of a burst, which no connection does.
+        let mut healthy = LinkConditions::default();
+        healthy.latency_max = healthy.latency_min;
         self.links.listen(Arc::new(move |from, message| {
             let bytes = kv::wire::encode(&message);
-            network.send(from, node, Some(address.clone()), bytes);
+            network.send(from, node, Some(address.clone()), bytes, healthy);
         }))
     }
 
