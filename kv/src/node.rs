@@ -104,6 +104,7 @@ impl Node {
         let (done_sender, done) = mpsc::unbounded_channel();
         let disk = Disk {
             found_end: Some(recovered.found_end),
+            sent_ends: [].into(),
             log: log.durable(),
             is_blank: end == Version::ZERO,
             shard: data_dir::last_shard(&**file_system)

@@ -60,6 +60,14 @@ fn a_member_copies_a_long_log_over_a_stream_in_time() {
     holds("catch-up-over-a-stream.toml");
 }
 
+/// The reply to a registration is lost. The node took its own record for a sign of lost data, and never renewed its lease.
+#[test]
+fn a_registration_without_a_reply_is_no_loss_of_data() {
+    let scenario = load("../suite/disk-bit-flip-tail.toml");
+    let (report, _) = run_seed(&SimBackend, &scenario, 330_000_313);
+    assert_eq!(report.failures, []);
+}
+
 /// A limit of the protocol (`docs/storage.md`).
 #[test]
 fn the_checker_reports_two_processes_that_vote_as_one_node() {

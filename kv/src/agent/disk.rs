@@ -21,6 +21,8 @@
 //! If an operator has accepted a loss of data since, the disk may hold writes that the shard has dropped. Unless the operator
 //! counted this disk in, the node abandons its data: it moves the data aside, and copies the present data from the other members.
 
+use std::collections::BTreeSet;
+
 use kv_core::{NodeId, ShardId};
 
 use crate::coordination::registry::{self, DiskRecord};
@@ -33,6 +35,8 @@ use crate::wal::{DurableLog, LogPosition};
 pub struct Disk {
     /// End of the log when the node started, until the node has registered once.
     pub found_end: Option<LogPosition>,
+    /// Ends of the log in registrations without a reply. One of them may be recorded, and lie beyond `found_end`.
+    pub sent_ends: BTreeSet<LogPosition>,
     /// Part of the log that is on the disk now.
     pub log: DurableLog,
     /// Whether no data was ever stored on it.
@@ -79,8 +83,9 @@ pub(super) async fn compare(
     let recorded = registry::disk(session, node).await?;
     let end = disk.found_end.unwrap_or_else(|| disk.log.end());
     let is_own = |record: &DiskRecord| (record.disk, record.losses) == (identity.id, losses);
+    let is_ahead = |record: &DiskRecord| record.end > end && !disk.sent_ends.contains(&record.end);
     let finding = match &recorded {
-        Some((_, record)) if is_own(record) && record.end > end => Finding::DataLost,
+        Some((_, record)) if is_own(record) && is_ahead(record) => Finding::DataLost,
         Some((_, record)) if is_own(record) => match identity.losses < losses {
             true => Finding::LossAccepted,
             false => Finding::Intact,

@@ -296,9 +296,14 @@ impl Opening<'_> {
         let address = &self.config.advertise;
         let noted = data_dir::add_session(file_system, session.id());
         noted.map_err(|_| self.dir_failed())?;
-        let answer = registry::register(session, node, address, earlier, changes).await?;
+        let answer = registry::register(session, node, address, earlier, changes).await;
+        if answer.is_err() {
+            self.disk.sent_ends.insert(record.end);
+        }
+        let answer = answer?;
         if answer == Registered::Yes {
             self.disk.found_end = None;
+            self.disk.sent_ends.clear();
             let noted = data_dir::registered(file_system, compared.losses).await;
             noted.map_err(|_| self.dir_failed())?;
             let noted = data_dir::remember_session(file_system, session.id()).await;
