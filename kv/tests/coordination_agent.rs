@@ -386,7 +386,8 @@ async fn a_second_process_with_the_same_id_learns_that_it_is_taken() {
     let service = Embedded::in_memory(SESSION_TIMEOUT / 4);
     let mut first = Agent::start(&service, 1, 1, 1);
     let session = first.session().await.unwrap();
-    let second = Agent::start(&service, 1, 1, 1);
+    let mut second = Agent::start(&service, 1, 1, 1);
+    second.data_loss().await; // The first one renews its lease, so this disk is a copy.
     let mut state = second.handle.state();
     let taken = state.wait_for(|state| *state == AgentState::IdTaken(session));
     tokio::time::timeout(TIMEOUT, taken).await.unwrap().unwrap();
