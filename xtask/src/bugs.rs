@@ -125,8 +125,11 @@ fn plant_variants(
     );
     // With another version, cargo does not take the programs of the original for those of the copy. Both share one directory.
     let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
-    let version = manifest.replacen("\nversion = \"", "\nversion = \"0.0.0-planted.", 1);
-    files.insert("Cargo.toml".to_owned(), version);
+    let manifest = manifest.replacen("\nversion = \"", "\nversion = \"0.0.0-planted.", 1);
+    // The generated code has needless parentheses and unreachable statements.
+    let lints = "[workspace.lints.rust]\n";
+    let manifest = manifest.replacen(lints, &format!("{lints}unused = \"allow\"\n"), 1);
+    files.insert("Cargo.toml".to_owned(), manifest);
     let copy = root.join("target/planted/source");
     copy_tree(root, &copy, &files, &|_| false)?;
     Ok(copy)

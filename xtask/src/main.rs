@@ -199,11 +199,7 @@ fn lint() -> anyhow::Result<()> {
         docs.env("RUSTDOCFLAGS", "-Dwarnings");
         step("docs", docs)
     };
-    std::thread::scope(|scope| {
-        let simulated = scope.spawn(|| step_beside("lints, simulated", simulated));
-        let normal = normal();
-        normal.and(simulated.join().expect("no step panics"))
-    })
+    in_parallel(normal, || step_beside("lints, simulated", simulated))
 }
 
 /// Runs the unit tests, the protocol rules, small complete models and real processes; then a sample of seeds of every scenario.
@@ -235,11 +231,7 @@ fn test_all() -> anyhow::Result<()> {
     let missing = "librocksdb-dev is not installed; run `apt-get install clang libclang-dev g++ librocksdb-dev`";
     let has_rocksdb = is_installed("tests, with RocksDB", "/usr/include/rocksdb/c.h", missing)?;
     // Tests with real clocks, processes and servers often wait. Then the processors are free for the simulated ones.
-    std::thread::scope(|scope| {
-        let simulated = scope.spawn(test_simulated);
-        let real = test_real(has_rocksdb);
-        real.and(simulated.join().expect("no step panics"))
-    })
+    in_parallel(|| test_real(has_rocksdb), test_simulated)
 }
 
 fn test_real(has_rocksdb: bool) -> anyhow::Result<()> {
@@ -265,12 +257,11 @@ fn test_simulated() -> anyhow::Result<()> {
     };
     step_beside("build, simulated", test(&["--tests", "--no-run"]))?;
     // Many of the other tests use one core. The suite uses what they leave.
-    std::thread::scope(|scope| {
-        let suite = test(&["--test", "results", "--", "--ignored"]);
-        let suite = scope.spawn(|| step_beside("the whole suite of scenarios", suite));
-        let others = test_planted(&test);
-        others.and(suite.join().expect("no step panics"))
-    })
+    let suite = test(&["--test", "results", "--", "--ignored"]);
+    in_parallel(
+        || test_planted(&test),
+        || step_beside("the whole suite of scenarios", suite),
+    )
 }
 
 fn test_planted(test: &dyn Fn(&[&str]) -> Command) -> anyhow::Result<()> {
@@ -441,23 +432,38 @@ fn step(name: &str, mut command: Command) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs one named step beside others, with the lowest priority. Prints what it has written once it is over.
+/// Runs one named step beside others, with the lowest priority. It prints only a summary, so that it does not hide the failure of another
+/// step. If it fails, the error contains its output.
 fn step_beside(name: &str, command: Command) -> anyhow::Result<()> {
     let start = Instant::now();
     let output = with_low_priority(&command)
         .output()
         .with_context(|| format!("{name}: cannot start {command:?}"))?;
-    let (written, errors) = (&output.stdout, &output.stderr);
-    eprintln!(
-        "── {name}\n{}{}── {name}: {:.0} s",
-        String::from_utf8_lossy(errors),
-        String::from_utf8_lossy(written),
-        start.elapsed().as_secs_f64()
-    );
+    let seconds = start.elapsed().as_secs();
+    let stdout = String::from_utf8_lossy(&output.stdout);
     if !output.status.success() {
-        bail!("{name} failed: {command:?}");
+        eprintln!("── {name}: FAILED after {seconds} s; its output follows at the end");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        bail!("{name} failed: {command:?}\n{stderr}{stdout}");
     }
+    let lines = stdout.split_inclusive('\n');
+    let summary: String = lines.filter(|it| it.starts_with("test result")).collect();
+    eprintln!("{summary}── {name}: {seconds} s");
     Ok(())
+}
+
+/// Runs two jobs at the same time. Returns the errors of both.
+fn in_parallel(
+    first: impl FnOnce() -> anyhow::Result<()>,
+    second: impl FnOnce() -> anyhow::Result<()> + Send,
+) -> anyhow::Result<()> {
+    std::thread::scope(|scope| {
+        let second = scope.spawn(second);
+        match (first(), second.join().expect("no step panics")) {
+            (Err(first), Err(second)) => bail!("{first:#}\nerror: {second:#}"),
+            (first, second) => first.and(second),
+        }
+    })
 }
 
 #[cfg(test)]
@@ -470,6 +476,21 @@ mod tests {
         assert!(refuse_rustflags(Some("".as_ref())).is_ok());
         let refusal = refuse_rustflags(Some("-Ctarget-cpu=native".as_ref())).unwrap_err();
         assert!(refusal.to_string().contains("unset it"), "{refusal}");
+    }
+
+    #[test]
+    fn error_of_parallel_steps_has_the_output_of_each_failed_step() {
+        let fail = |name, sum| {
+            let mut command = Command::new("sh");
+            command.args(["-c", &format!("echo result $(({sum})); exit 1")]);
+            step_beside(name, command)
+        };
+        let error = in_parallel(|| fail("a", "1 + 1"), || fail("b", "1 + 2")).unwrap_err();
+        for output in ["result 2", "result 3"] {
+            assert!(error.to_string().contains(output), "{error}");
+        }
+        assert!(in_parallel(|| Ok(()), || fail("b", "0")).is_err());
+        assert!(in_parallel(|| fail("a", "0"), || Ok(())).is_err());
     }
 
     #[test]
