@@ -48,7 +48,8 @@ fn main() {
     let tick = Duration::from_millis(options.tick_ms);
     let timeout = &options.session_timeout;
     println!("session timeout {timeout}, tick {tick:?}, 3 nodes, N = 3, Q = 2, 4 clients");
-    let mut cluster = cluster::Cluster::start(tick, timeout, 1);
+    let zookeeper = server::Server::start_in(tempfile::tempdir().unwrap(), tick);
+    let mut cluster = cluster::Cluster::start(zookeeper, timeout, 1);
     let mut times = Vec::new();
     for kill in 1..=options.kills {
         let (node, took) = cluster.kill_writer();

@@ -32,6 +32,13 @@ fn client(address: &str) -> ZooKeeper {
     ZooKeeper::new(address.parse().unwrap(), None, SESSION_TIMEOUT)
 }
 
+/// A server, and a session with enough time to reconnect on a busy machine.
+async fn long_session() -> (Server, Box<dyn Session>) {
+    let server = Server::with_tick(server::TICK * 3); // A server grants at most 20 ticks.
+    let service = ZooKeeper::new(server.address().parse().unwrap(), None, SESSION_TIMEOUT * 3);
+    (server, service.connect().await.unwrap())
+}
+
 fn create(path: &str, mode: CreateMode) -> Vec<Change> {
     vec![Change::Create {
         path: path.to_owned(),
@@ -99,8 +106,7 @@ async fn a_server_that_pauses_for_a_moment_costs_no_session() {
     if !server::is_there() {
         return;
     }
-    let server = Server::start();
-    let session = client(&server.address()).connect().await.unwrap();
+    let (server, session) = long_session().await;
     session
         .multi(create("nodes/1", CreateMode::Ephemeral))
         .await
@@ -159,8 +165,7 @@ async fn a_restart_of_the_server_forgets_nothing() {
     if !server::is_there() {
         return;
     }
-    let mut server = Server::start();
-    let session = client(&server.address()).connect().await.unwrap();
+    let (mut server, session) = long_session().await;
     session
         .multi(create("shards/0", CreateMode::Persistent))
         .await
@@ -174,7 +179,7 @@ async fn a_restart_of_the_server_forgets_nothing() {
     assert_eq!(next(session.as_ref()).await, SessionEvent::Disconnected);
     let while_down = session.read("nodes/1").await;
     assert_eq!(while_down, Err(CoordinationError::Unreachable));
-    let silent = tokio::time::timeout(SESSION_TIMEOUT * 2, session.event()).await;
+    let silent = tokio::time::timeout(session.timeout() * 2, session.event()).await;
     assert!(
         silent.is_err(),
         "no server can report that it is over: {silent:?}"
@@ -281,7 +286,7 @@ async fn a_session_outlives_any_one_server_of_three() {
         server.wait();
     }
     servers[0].kill();
-    let fresh = client(&address).connect().await;
+    let fresh = service.connect().await;
     assert!(fresh.is_ok(), "two of three are enough");
 }
 

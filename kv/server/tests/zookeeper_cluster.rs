@@ -37,7 +37,7 @@ fn a_cluster_over_zookeeper_outlives_its_writers() {
     if !server::is_there() {
         return;
     }
-    let mut cluster = Cluster::start(server::TICK, SESSION_TIMEOUT, 1);
+    let mut cluster = Cluster::start(Server::start(), SESSION_TIMEOUT, 1);
     for kill in 1..=KILLS {
         let (node, took) = cluster.kill_writer();
         eprintln!("kill {kill}: n{} was the writer, {took:?}", node + 1);
@@ -55,7 +55,7 @@ fn a_writer_that_is_asked_to_stop_hands_over_and_leaves_nothing_behind() {
     if !server::is_there() {
         return;
     }
-    let mut cluster = Cluster::start(server::TICK * 2, "4s", 3);
+    let mut cluster = Cluster::start(Server::with_tick(server::TICK * 2), "4s", 3);
     let (node, said) = cluster.stop_writer();
     assert!(said.contains("is the writer now"), "{said}");
     let address = cluster.zookeeper_address().parse().unwrap();
@@ -78,7 +78,7 @@ fn writer_is_replaced_by_a_new_node_while_clients_write() {
     if !server::is_there() {
         return;
     }
-    let mut cluster = Cluster::start(server::TICK * 2, "4s", 5);
+    let mut cluster = Cluster::start(Server::with_tick(server::TICK * 2), "4s", 5);
     let (new, old) = (cluster.add_node(), cluster.writer());
     let [with, node] = [new, old].map(|index| (index + 1).to_string());
     let said = cluster.admin(&["replace", &node, "--with", &with]);
@@ -101,7 +101,7 @@ fn cluster_grows_and_shrinks_by_a_shard_while_clients_write() {
     if !server::is_there() {
         return;
     }
-    let mut cluster = Cluster::start(server::TICK * 2, "4s", 6);
+    let mut cluster = Cluster::start(Server::with_tick(server::TICK * 2), "4s", 6);
     for _ in 0..3 {
         cluster.add_node();
     }
@@ -137,7 +137,7 @@ fn all_nodes_asked_to_stop_at_once_stop_soon() {
     if !server::is_there() {
         return;
     }
-    let mut cluster = Cluster::start(server::TICK * 2, "4s", 4);
+    let mut cluster = Cluster::start(Server::with_tick(server::TICK * 2), "4s", 4);
     let took = cluster.stop_all();
     eprintln!("all have stopped after {took:?}");
     // Two seconds, and two more for a busy machine.
@@ -153,7 +153,7 @@ fn a_cluster_goes_on_when_zookeeper_comes_back() {
     if !server::is_there() {
         return;
     }
-    let mut cluster = Cluster::start(server::TICK, SESSION_TIMEOUT, 2);
+    let mut cluster = Cluster::start(Server::start(), SESSION_TIMEOUT, 2);
     cluster.zookeeper.kill();
     // Longer than a session survives without a server. The writer's lease ends, so `lease` reads wait. Writes need no lease.
     cluster.wait_for_writes(10);

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use checker::{History, Limits};
 use kv::client::Client;
 use kv::credentials::Credentials;
+use kv::status::Status;
 use kv::wire::Info;
 use kv_core::NodeId;
 use tokio::runtime::Runtime;
@@ -37,10 +38,10 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Starts a cluster, and waits until it acknowledges writes.
-    pub(crate) fn start(tick: Duration, session_timeout: &str, seed: u64) -> Self {
+    pub(crate) fn start(zookeeper: Server, session_timeout: &str, seed: u64) -> Self {
         let addresses: Vec<String> = (0..NODES).map(|_| free_address()).collect();
         let mut cluster = Self {
-            zookeeper: Server::with_tick(tick),
+            zookeeper,
             nodes: (0..NODES).map(|_| None).collect(),
             dir: tempfile::tempdir().unwrap(),
             session_timeout: session_timeout.to_owned(),
@@ -183,11 +184,15 @@ impl Cluster {
 
     /// Waits for a writer, and returns its index.
     pub(crate) fn writer(&self) -> usize {
+        self.writer_and_status().0
+    }
+
+    fn writer_and_status(&self) -> (usize, Status) {
         let mut found = None;
         wait("a node is the writer", || {
-            found = (0..self.nodes.len()).find(|index| {
-                let status = self.info(*index).and_then(|info| info.status);
-                status.is_some_and(|status| status.writer_of.is_some())
+            found = (0..self.nodes.len()).find_map(|index| {
+                let status = self.info(index)?.status?;
+                status.writer_of.is_some().then_some((index, status))
             });
             found.is_some()
         });
@@ -196,8 +201,7 @@ impl Cluster {
 
     /// Waits until a restarted node has all entries that the writer had.
     pub(crate) fn wait_until_caught_up(&self, index: usize) {
-        let writer = self.info(self.writer()).and_then(|info| info.status);
-        let writer = writer.unwrap();
+        let (_, writer) = self.writer_and_status();
         wait("the node has caught up", || {
             let status = self.info(index).and_then(|info| info.status);
             status.is_some_and(|status| {

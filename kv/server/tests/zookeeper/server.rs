@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 /// Short, so that short session timeouts are granted: the minimum is two ticks.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Number of lines of the server's log that a failed test prints.
+const LOG_LINES: usize = 20;
 const LIBRARY: &str = "/usr/share/java/zookeeper.jar";
 
 /// Reason why ZooKeeper cannot run on this machine, if there is one.
@@ -55,7 +57,12 @@ impl Server {
     }
 
     pub(crate) fn with_tick(tick: Duration) -> Self {
-        let mut server = Self::make(tick, free_port(), "");
+        Self::start_in(memory_dir(), tick)
+    }
+
+    /// Starts a server that keeps its data in `dir`.
+    pub(crate) fn start_in(dir: tempfile::TempDir, tick: Duration) -> Self {
+        let mut server = Self::make(dir, tick, free_port(), "");
         server.run();
         server.wait();
         server
@@ -72,7 +79,7 @@ impl Server {
         let mut servers = ports.map(|[port, ..]| {
             number += 1;
             // On a busy machine, servers need some time to start and to elect a leader. A session must survive that time.
-            let mut server = Self::make(TICK * 5, port, &members);
+            let mut server = Self::make(memory_dir(), TICK * 5, port, &members);
             std::fs::write(server.dir.path().join("data/myid"), number.to_string())
                 .expect("the directory can be written");
             server.run();
@@ -82,8 +89,7 @@ impl Server {
         servers
     }
 
-    fn make(tick: Duration, port: u16, members: &str) -> Self {
-        let dir = tempfile::tempdir().expect("a directory can be made");
+    fn make(dir: tempfile::TempDir, tick: Duration, port: u16, members: &str) -> Self {
         let path = dir.path();
         std::fs::create_dir(path.join("data")).expect("the directory can be written");
         let config = format!(
@@ -161,7 +167,7 @@ impl Server {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// Sends SIGKILL. Every change for which the server has replied is on its disk.
+    /// Sends SIGKILL. Every change for which the server has replied is in its directory.
     pub(crate) fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             // It may have ended by itself.
@@ -194,9 +200,17 @@ impl Drop for Server {
         self.kill();
         if std::thread::panicking() {
             let log = std::fs::read_to_string(self.log()).unwrap_or_default();
-            eprintln!("what ZooKeeper on port {} said:\n{log}", self.port);
+            let lines: Vec<&str> = log.lines().collect();
+            let end = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
+            eprintln!("end of the log of ZooKeeper on port {}:\n{end}", self.port);
         }
     }
+}
+
+/// Directory in memory, if the system has one. On a busy disk, one sync can take longer than the session timeout of a test.
+fn memory_dir() -> tempfile::TempDir {
+    let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+    dir.expect("a directory can be made")
 }
 
 /// Connect string with the addresses of all servers.
