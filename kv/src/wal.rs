@@ -290,6 +290,10 @@ impl Wal {
             return;
         };
         drop(progress);
+        assert!(
+            first <= upto.next().max(self.first),
+            "a trim keeps all entries above `upto`"
+        );
         self.first = self.first.max(first.min(self.end().offset.next()));
         let _ = self.commands.send(Command::Remove(files));
     }

@@ -124,6 +124,8 @@ pub struct Workload {
     pub keys: u32,
     /// Scripted operations in time order. Empty if the operations are random.
     pub script: Vec<Step>,
+    /// Minimum size of each value in bytes.
+    pub value_bytes: u64,
     /// Relative frequencies of the operations.
     pub mix: Mix,
     /// Relative frequencies of the read levels.
@@ -225,6 +227,7 @@ impl Default for Workload {
                 replica: 30,
             },
             duration: Duration::from_secs(30),
+            value_bytes: 0,
             ops_per_second: 2.0,
             deadline,
             min_ok: 300,

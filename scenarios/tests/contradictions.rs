@@ -160,7 +160,7 @@ fn disks_that_cannot_fail_like_that_are_refused() {
     let table = [
         (
             "fault = \"slow\"",
-            "4: unknown disk fault \"slow\"; allowed: failed-fsync, full, lost-writes, torn-tail, \
+            "4: unknown disk fault \"slow\"; allowed: failed-fsync, full, low-space, lost-writes, torn-tail, \
              power-loss-in-checkpoint, power-loss-in-snapshot, bit-flip, replaced, old-copy (a slow disk is slow_disk = ",
         ),
         ("where = \"tail\"", "4: missing field `fault`"),

@@ -38,6 +38,8 @@ use crate::tail::Tail;
 pub const SYNC_MIN: Duration = Duration::from_micros(500);
 /// Longest usual sync on a healthy disk.
 pub const SYNC_MAX: Duration = Duration::from_millis(5);
+/// Disk space that writes of clients leave free. The clients of a run write about as much in ten seconds.
+pub const RESERVE_BYTES: u64 = 128 * 1024;
 /// Time within which another member must become the writer before a node shuts down.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A varied size is not reduced below this.
@@ -109,7 +111,10 @@ impl Default for Storage {
             },
             log_retain_bytes: LOG_RETAIN_BYTES,
             engine: EngineKind::Memory,
-            store: store::StoreConfig::default(),
+            store: store::StoreConfig {
+                reserve_bytes: RESERVE_BYTES,
+                ..store::StoreConfig::default()
+            },
             vary_sizes: false,
         }
     }

@@ -15,6 +15,7 @@
 //! - **a failed sync**, once. The kernel may mark the pages as clean, so that they are readable until the next power loss and
 //!   gone after it (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020);
 //! - **full**: a write that grows a file beyond the free space is cut short and fails; a length beyond it is refused;
+//! - **low space**: as full, but the disk reports its free space, and removed files free some;
 //! - **ignored syncs**: syncs return `Ok` and make nothing durable. No store survives that; it is a planted bug for tests;
 //! - **a flipped bit** in durable bytes, of a file role that can be chosen (`disk/part.rs`);
 //! - **a replaced disk**: empty, or with a copy of this disk's earlier files (`disk/replacement.rs`).
@@ -85,6 +86,8 @@ pub struct DiskCounters {
     /// Changes of names that a power loss undid.
     pub names_undone: u64,
     pub bits_flipped: u64,
+    /// Checks of the free space while the disk reports it.
+    pub space_reports: u64,
     /// Power losses at a chosen moment.
     pub power_cuts: u64,
     pub power_losses: u64,
@@ -152,7 +155,10 @@ struct State {
     torn: Option<usize>,
     next_sync_fails: Option<DirtyPages>,
     syncs_lie: bool,
+    /// Space for all files while another program takes all that is freed.
     capacity_bytes: Option<u64>,
+    /// Space for all files while the disk reports its free space.
+    reported_capacity_bytes: Option<u64>,
     /// Description of the first wrong write to the log.
     wrong_write: Option<String>,
     counters: DiskCounters,
@@ -187,6 +193,7 @@ impl SimDisk {
             next_sync_fails: None,
             syncs_lie: false,
             capacity_bytes: None,
+            reported_capacity_bytes: None,
             wrong_write: None,
             counters: DiskCounters::default(),
             news: watch::Sender::default(),
@@ -284,6 +291,12 @@ impl SimDisk {
         self.state().capacity_bytes = None;
     }
 
+    /// Limits the free space to this many bytes, and reports it to the node. `None` removes this limit.
+    pub fn set_reported_space(&self, bytes_left: Option<u64>) {
+        let mut state = self.state();
+        state.reported_capacity_bytes = bytes_left.map(|left| state.used_bytes() + left);
+    }
+
     /// Flips a random bit among the durable bytes of the last file whose name begins with the prefix. Returns `None` if there
     /// is no such file, or it is empty.
     pub fn flip_bit(&self, name_begins: &str) -> Option<Flip> {
@@ -351,13 +364,16 @@ impl State {
 
     /// The free space, if it is limited.
     fn free_bytes(&self) -> Option<u64> {
-        let capacity = self.capacity_bytes?;
+        let limits = [self.capacity_bytes, self.reported_capacity_bytes];
+        let capacity = limits.into_iter().flatten().min()?;
         Some(capacity.saturating_sub(self.used_bytes()))
     }
 
     /// Makes a change that may free space. Another program fills that space at once.
     fn free_nothing(&mut self, change: impl FnOnce(&mut Self)) {
-        let free = self.free_bytes();
+        let free = self
+            .capacity_bytes
+            .map(|it| it.saturating_sub(self.used_bytes()));
         change(self);
         self.capacity_bytes = free.map(|free| self.used_bytes() + free);
     }

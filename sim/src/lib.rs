@@ -10,6 +10,7 @@
 //! | `tail.rs` | rare long delays of messages, syncs, jobs and replies, without any injected fault |
 //!
 //! `recorder.rs` orders the events of all nodes and checks the invariants of the cluster. `monitor.rs` checks each step of one process.
+//! `watchdog.rs` detects a run that never ends.
 //!
 //! The modules that need the simulator's runtime exist only under `--cfg madsim`, which `cargo sim` sets.
 
@@ -24,6 +25,7 @@ mod monitor;
 pub mod network;
 pub mod recorder;
 pub mod tail;
+pub mod watchdog;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -9,6 +9,8 @@
 //! | `writer.rs` | reads, stepping down, and followers that have lost data (R1, R16 to R18) |
 //! | `outcomes.rs` | outcomes of writes (R8, R10) |
 //! | `elections.rs` | promises and published writers (R3, R14) |
+//! | `records.rs` | changes of the shard record (R9, R12, R14, R17, R18) |
+//! | `repeats.rs` | heartbeats, probes and other messages that are due (R4, R7, R16, R18) |
 //! | `driver.rs` | timers, and results of the replica's requests |
 //! | `transfers.rs` | progress of snapshots and of copied slots (R22, R25) |
 
@@ -16,6 +18,8 @@ mod driver;
 mod elections;
 mod follower;
 mod outcomes;
+mod records;
+mod repeats;
 mod transfers;
 mod writer;
 
@@ -34,6 +38,8 @@ pub(crate) struct Monitor {
     writer: writer::WriterRules,
     outcomes: outcomes::Outcomes,
     elections: elections::ElectionRules,
+    records: records::RecordRules,
+    repeats: repeats::Repeats,
     driver: driver::DriverDuties,
     transfers: transfers::Transfers,
 }
@@ -46,6 +52,8 @@ impl Monitor {
             writer: writer::WriterRules::default(),
             outcomes: outcomes::Outcomes::default(),
             elections: elections::ElectionRules::default(),
+            records: records::RecordRules::default(),
+            repeats: repeats::Repeats::default(),
             driver: driver::DriverDuties::default(),
             transfers: transfers::Transfers::new(transfer_timeout),
         }
@@ -60,6 +68,8 @@ impl Monitor {
         self.writer.before_step(input, replica);
         self.outcomes.before_step(input);
         self.elections.before_step(input);
+        self.records.before_step(input);
+        self.repeats.before_step(input, replica);
         self.driver.before_step(input)?;
         self.transfers.before_step(input)
     }
@@ -79,7 +89,9 @@ impl Monitor {
         self.outcomes.after_step(effects, replica)?;
         self.elections.after_step(effects, replica)?;
         self.follower.after_step(effects, replica)?;
-        self.writer.after_step(effects, replica)
+        self.writer.after_step(effects, replica)?;
+        self.records.after_step(effects, replica)?;
+        self.repeats.after_step(effects, replica)
     }
 
     /// The process sends a message of a snapshot or of a migration.

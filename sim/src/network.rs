@@ -259,9 +259,11 @@ impl Network {
             return;
         };
         drop(state);
-        if let Ok(message) = kv::wire::decode(next.bytes) {
-            deliver(next.from, message);
-        }
+        let message = kv::wire::decode(next.bytes);
+        deliver(
+            next.from,
+            message.expect("the wire format reads what it writes"),
+        );
     }
 }
 

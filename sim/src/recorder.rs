@@ -38,6 +38,8 @@ pub struct Recorder {
 #[derive(Debug, Default)]
 struct State {
     next_index: u64,
+    /// The process of the last event, and its time.
+    last_event: Option<(Incarnation, Duration)>,
     recorded: Vec<RecordedEvent>,
     messages: Vec<RecordedMessage>,
     writers: BTreeMap<ShardId, (Epoch, NodeId)>,
@@ -200,6 +202,21 @@ impl Recorder {
         (index, self.start.elapsed())
     }
 
+    /// Number of events so far, and a description of the last one of a node. It may be called from another thread.
+    pub(crate) fn progress(&self) -> (u64, String) {
+        let state = self.state();
+        let last = state.last_event.map(|(process, time)| {
+            format!(
+                "the last event of a node was that of {process}, at {:.3} s",
+                time.as_secs_f64()
+            )
+        });
+        (
+            state.next_index,
+            last.unwrap_or("no node has started".to_owned()),
+        )
+    }
+
     /// Returns the events recorded since the last call, and removes them.
     pub fn drain(&self) -> Vec<RecordedEvent> {
         std::mem::take(&mut self.state().recorded)
@@ -243,6 +260,7 @@ impl Recorder {
             clock,
             disk,
             sequence: Mutex::new(0),
+            is_marking: Mutex::new(false),
             monitor: Mutex::new(Monitor::new(timing.transfer_timeout)),
         })
     }
@@ -380,6 +398,8 @@ pub struct Observer {
     clock: SimClock,
     disk: SimDisk,
     sequence: Mutex<u64>,
+    /// Whether the process has found a loss of data, and has not registered since.
+    is_marking: Mutex<bool>,
     monitor: Mutex<Monitor>,
 }
 
@@ -416,6 +436,18 @@ impl Observer {
         Ok(())
     }
 
+    /// R18: the mark for a loss of data is durable before the node registers.
+    fn check_loss_marked(&self, input: &Input) -> Checked {
+        match input {
+            Input::DataLost => *lock(&self.is_marking) = true,
+            Input::Session(Some(_)) if std::mem::take(&mut *lock(&self.is_marking)) => {
+                self.disk.check_synced(LOG)?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
     /// Compares an event that reports durable data with the disk.
     fn check_disk(&self, event: &Event) -> Checked {
         match event {
@@ -441,6 +473,7 @@ impl Events for Observer {
         let mut state = self.recorder.state();
         let process = self.process;
         let Incarnation { node, incarnation } = process;
+        state.last_event = Some((process, time));
         if let Event::Started { .. } = event.event {
             state.starting.insert(process);
         }
@@ -461,6 +494,7 @@ impl Events for Observer {
     }
 
     fn before_step(&self, input: &Input, replica: &Replica) {
+        self.report(self.check_loss_marked(input));
         self.report(lock(&self.monitor).before_step(input, replica));
     }
 

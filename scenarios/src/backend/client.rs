@@ -2,25 +2,24 @@
 //! converts the status of a node.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use checker::{EventKind, Function};
-use kv::client::ClientConfig;
 use kv::error::Outcome;
 use kv::request::Reply;
 use kv::status::Status;
-use kv_core::{Epoch, Level, ShardId};
+use kv_core::{Epoch, Level, ShardId, slot_of};
 
 use super::{Client, Completion, Invocation, NodeStatus};
-use crate::scenario::key_bytes;
+use crate::scenario::{Workload, key_bytes};
 use crate::seed::stream;
 
 /// Client of the store, for one session.
 pub struct StoreClient {
     client: kv::client::Client,
+    /// Minimum size of a value.
+    value_bytes: usize,
     /// The newest epoch of each shard that the client has known.
     epochs: BTreeMap<ShardId, Epoch>,
     /// The bytes of each key that was used.
@@ -28,21 +27,18 @@ pub struct StoreClient {
 }
 
 impl StoreClient {
-    /// Creates the client of a session, which knows these nodes. Its jitter comes from the run's seed.
+    /// Creates the client of a session. It shares the config and the connections of `base`. Its jitter comes from the run's seed.
     #[must_use]
     pub fn new(
-        nodes: Arc<[String]>,
-        deadline: Duration,
+        base: &kv::client::Client,
+        workload: &Workload,
         (seed, session): (u64, u64),
-        config: ClientConfig,
     ) -> Self {
-        let config = ClientConfig {
-            timeout: deadline,
-            seed: rand::Rng::random(&mut stream(seed, "client", session)),
-            ..config
-        };
+        let mut client = base.new_session(rand::Rng::random(&mut stream(seed, "client", session)));
+        client.set_timeout(workload.deadline);
         Self {
-            client: kv::client::Client::new(nodes.to_vec(), config),
+            client,
+            value_bytes: usize::try_from(workload.value_bytes).expect("a value fits into memory"),
             epochs: BTreeMap::new(),
             keys: BTreeMap::new(),
         }
@@ -72,16 +68,30 @@ impl Client for StoreClient {
             .clone();
         let client = &mut self.client;
         let before = client.attempt_count();
+        let owner = client.cluster().owner(slot_of(&key));
+        let token = client
+            .token(&key)
+            .filter(|_| invocation.level == Some(checker::Level::Replica));
         let outcome = match invocation.function {
             Function::Read => client.get(key, level(invocation.level)).await,
             Function::Write => {
-                let value = text(invocation.value.expect("a write has a value"));
+                let value = text(
+                    invocation.value.expect("a write has a value"),
+                    self.value_bytes,
+                );
                 client.set(key, value.into()).await
             }
             Function::Delete => client.delete(key).await,
         };
         let attempts = client.attempt_count() - before;
         self.check_map();
+        if let (Outcome::Ok(reply), Some(token)) = (&outcome, token) {
+            assert!(
+                owner != Some(reply.shard) || reply.token >= token,
+                "{} answers a read with an older session token than it was sent",
+                reply.node
+            );
+        }
         Completion {
             attempts,
             ..completion(outcome)
@@ -123,12 +133,14 @@ pub(super) fn completion(outcome: Outcome<Reply>) -> Completion {
 }
 
 /// The stored value for a number. The first one is empty, and some are long.
-fn text(number: i64) -> String {
-    match number {
-        1 => String::new(),
-        _ if number % 16 == 0 => format!("{number:2000}"),
-        _ => number.to_string(),
-    }
+fn text(number: i64, bytes_min: usize) -> String {
+    let bytes = match number {
+        1 => return String::new(),
+        _ if number % 16 == 0 => bytes_min.max(2000),
+        _ => bytes_min,
+    };
+    let digits = number.to_string();
+    " ".repeat(bytes.saturating_sub(digits.len())) + &digits
 }
 
 /// Parses the number that a session wrote. Any other value becomes -1, which no session writes.
@@ -136,7 +148,7 @@ fn integer(value: &[u8]) -> i64 {
     if value.is_empty() {
         return 1;
     }
-    let text = std::str::from_utf8(value).ok().map(str::trim_start);
+    let text = std::str::from_utf8(value.trim_ascii_start()).ok();
     text.and_then(|text| text.parse().ok()).unwrap_or(-1)
 }
 

@@ -7,9 +7,10 @@ mod direct_client;
 mod direction;
 mod disk;
 mod messages;
+mod restart;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -26,8 +27,8 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use sim::cluster::{Cluster, SYNC_MAX, SYNC_MIN, SimConfig, Storage};
 use sim::coordination::CoordinationService;
-use sim::network;
 use sim::recorder::Recorder;
+use sim::{network, watchdog};
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -41,7 +42,7 @@ use super::{
     wait_for_stop,
 };
 use crate::result::{Failover, Failure, RunResult};
-use crate::scenario::{DiskFault, Expected, Fault, FaultKind, LinkConditions, Scenario};
+use crate::scenario::{DiskFault, Expected, Fault, FaultKind, LinkConditions, Scenario, Workload};
 use crate::seed::stream;
 
 /// Timeout of a status request.
@@ -49,6 +50,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time for which members keep their logs for a node that fetches data. With the default, a run would have a single snapshot.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Poll interval of the watchdog, in real time.
+const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Backend that starts simulated clusters.
 #[derive(Clone, Copy, Debug)]
@@ -74,85 +78,114 @@ impl Backend for SimBackend {
     }
 
     fn run(&self, scenario: &Scenario, seed: u64, script: RunFn) -> RunResult {
-        let mut config = madsim::Config::default();
-        if scenario.cluster.grpc_links {
-            let healthy = network::LinkConditions::default();
-            config.net.send_latency = healthy.latency_min..healthy.latency_max;
-        }
-        let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, config);
-        let is_directed = !scenario.steps.is_empty();
-        let settings = SimConfig {
-            seed,
-            nodes: u64::from(scenario.cluster.nodes),
-            clients: u64::from(scenario.workload.clients) + 1, // One for the final checks.
-            cluster: scenario.cluster.config.clone(),
-            timing: match is_directed {
-                true => direction::timing(scenario),
-                false => Timing {
-                    session_timeout: scenario.cluster.session_timeout,
-                    lease_reads: scenario.cluster.lease_reads,
-                    transfer_timeout: TRANSFER_TIMEOUT,
-                    ..Timing::default()
-                },
-            },
-            storage: storage(scenario, seed),
-            holds_messages: is_directed,
-            grpc_links: scenario.cluster.grpc_links,
-        };
-        let deadline = scenario.workload.deadline;
-        let is_fenced = scenario.fencing() == Fencing::Epoch;
-        let expect = scenario.expect.clone();
-        runtime.block_on(async move {
-            let recorder = Recorder::new();
-            let start = Instant::now();
-            let cluster = Cluster::start(settings.clone(), recorder.clone());
-            let addresses = cluster.addresses().into_values().collect();
-            let coordination = cluster.coordination().clone();
-            let cluster = SimCluster {
-                settings,
-                deadline,
-                start,
-                recorder: recorder.clone(),
-                addresses,
-                coordination: coordination.clone(),
-                cluster: Mutex::new(cluster),
-                sessions: Mutex::default(),
-            };
-            let mut played = script(Arc::new(cluster)).await;
-            // In a directed run, steps end sessions before their time.
-            let lease_holds = !is_directed
-                && expect.of(Fencing::Epoch, Guarantee::Linearizable) == Expected::Holds;
-            let violated = [
-                recorder.violation().filter(|_| is_fenced),
-                recorder.long_lease().filter(|_| lease_holds),
-            ];
-            let violated = violated.into_iter().flatten();
-            let causes = violated.map(|what| Failure::Invariant { what });
-            played.failures.splice(..0, causes); // A cause comes before its consequences.
-            let failovers = recorder.failovers().into_iter();
-            let failovers = failovers.map(|it| Failover {
-                shard: it.shard,
-                old: it.old,
-                epoch: it.epoch,
-                time: it.time,
-                waited: it.waited,
-            });
-            played.failovers = failovers.collect();
-            played.undelayed = recorder.undelayed();
-            played.coordination_messages = coordination.message_count();
-            // The cluster is gone, and its machines are dead. The runtime needs a moment to drop their tasks.
-            tokio::time::sleep(Duration::from_millis(1)).await;
-            played
+        let run = |watched: &_| simulate(scenario, seed, script, watched);
+        // A thread cannot be stopped, so the program ends.
+        watchdog::watch(WATCHDOG_INTERVAL, run, |last| {
+            let (name, fencing) = (&scenario.address, scenario.fencing().name());
+            eprintln!(
+                "error: a run does not end, probably because of an endless loop: {last}; repeat it with \
+                 `cargo sim replay {name} --seed {seed} --fencing {fencing}` in a debugger"
+            );
+            std::process::exit(1);
         })
     }
 }
 
+fn simulate(
+    scenario: &Scenario,
+    seed: u64,
+    script: RunFn,
+    watched: &OnceLock<Weak<Recorder>>,
+) -> RunResult {
+    let mut config = madsim::Config::default();
+    if scenario.cluster.grpc_links {
+        let healthy = network::LinkConditions::default();
+        config.net.send_latency = healthy.latency_min..healthy.latency_max;
+    }
+    let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, config);
+    let is_directed = !scenario.steps.is_empty();
+    let settings = SimConfig {
+        seed,
+        nodes: u64::from(scenario.cluster.nodes),
+        clients: u64::from(scenario.workload.clients) + 1, // One for the final checks.
+        cluster: scenario.cluster.config.clone(),
+        timing: match is_directed {
+            true => direction::timing(scenario),
+            false => Timing {
+                session_timeout: scenario.cluster.session_timeout,
+                lease_reads: scenario.cluster.lease_reads,
+                transfer_timeout: TRANSFER_TIMEOUT,
+                ..Timing::default()
+            },
+        },
+        storage: storage(scenario, seed),
+        holds_messages: is_directed,
+        grpc_links: scenario.cluster.grpc_links,
+    };
+    let workload = scenario.workload.clone();
+    let is_fenced = scenario.fencing() == Fencing::Epoch;
+    let expect = scenario.expect.clone();
+    runtime.block_on(async move {
+        let recorder = Recorder::new();
+        watched.get_or_init(|| Arc::downgrade(&recorder));
+        let start = Instant::now();
+        let cluster = Cluster::start(settings.clone(), recorder.clone());
+        let addresses: Vec<String> = cluster.addresses().into_values().collect();
+        let shared = [0, 1].map(|session| new_client(&addresses, session, true));
+        let coordination = cluster.coordination().clone();
+        let cluster = Arc::new(SimCluster {
+            settings,
+            workload,
+            start,
+            recorder: recorder.clone(),
+            addresses,
+            shared,
+            coordination: coordination.clone(),
+            cluster: Mutex::new(cluster),
+            sessions: Mutex::default(),
+        });
+        let mut played = script(cluster.clone()).await;
+        // In a directed run, steps end sessions before their time.
+        let lease_holds =
+            !is_directed && expect.of(Fencing::Epoch, Guarantee::Linearizable) == Expected::Holds;
+        let violated = [
+            recorder.violation().filter(|_| is_fenced),
+            recorder.long_lease().filter(|_| lease_holds),
+        ];
+        let violated = violated.into_iter().flatten();
+        let causes = violated.map(|what| Failure::Invariant { what });
+        played.failures.splice(..0, causes); // A cause comes before its consequences.
+        let failovers = recorder.failovers().into_iter();
+        let failovers = failovers.map(|it| Failover {
+            shard: it.shard,
+            old: it.old,
+            epoch: it.epoch,
+            time: it.time,
+            waited: it.waited,
+        });
+        played.failovers = failovers.collect();
+        played.undelayed = recorder.undelayed();
+        played.coordination_messages = coordination.message_count();
+        let is_well = is_fenced && !is_directed && played.failures.is_empty();
+        let recovers = expect.of(Fencing::Epoch, Guarantee::Recovery) == Expected::Holds;
+        if is_well && recovers && seed % restart::SEEDS_ONE_IN == 1 {
+            played.failures = cluster.restart_all().await;
+        }
+        drop(cluster);
+        // The cluster is gone, and its machines are dead. The runtime needs a moment to drop their tasks.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        played
+    })
+}
+
 struct SimCluster {
     settings: SimConfig,
-    deadline: Duration,
+    workload: Workload,
     start: Instant,
     recorder: Arc<Recorder>,
-    addresses: Arc<[String]>,
+    addresses: Vec<String>,
+    /// The first two clients. With the links of production, all sessions share their connections.
+    shared: [kv::client::Client; 2],
     coordination: CoordinationService,
     cluster: Mutex<Cluster>,
     sessions: Mutex<Sessions>,
@@ -230,6 +263,12 @@ impl TestCluster for SimCluster {
         let handles: Vec<_> = handles.filter_map(|node| cluster.handle(node)).collect();
         let mut unfinished = cluster.unanswered();
         drop(cluster);
+        for handle in &handles {
+            let status = timeout(STATUS_TIMEOUT, handle.status()).await;
+            if status.ok().flatten().is_some_and(|it| it.is_repairing) {
+                unfinished.push(format!("{} still repairs its disk", handle.node));
+            }
+        }
         let operator = self.coordination.operator();
         for shard in registry::shards(&operator).await.unwrap_or_default() {
             if let Some(node) = self.coordination.holder_of(&shard_lock(shard)) {
@@ -254,14 +293,12 @@ impl TestCluster for SimCluster {
     }
 
     fn client(&self, session: u64) -> Box<dyn Client> {
-        let config = ClientConfig {
-            connect_each_time: !self.settings.grpc_links,
-            streams: session % 2 == 1, // Both ways to send a request are used.
-            ..ClientConfig::default()
+        let base = match self.settings.grpc_links {
+            true => &self.shared[usize::from(session % 2 == 1)],
+            false => &new_client(&self.addresses, session, false),
         };
         let run = (self.settings.seed, session);
-        let nodes = self.addresses.clone();
-        Box::new(StoreClient::new(nodes, self.deadline, run, config))
+        Box::new(StoreClient::new(base, &self.workload, run))
     }
 
     async fn spawn(&self, session: u64, work: Work<()>) -> JoinHandle<()> {
@@ -409,7 +446,7 @@ impl TestCluster for SimCluster {
 
     async fn client_at(&self, _session: u64, node: u64) -> Option<Box<dyn Client>> {
         let node = self.cluster.lock().await.handle(NodeId(node));
-        let deadline = self.deadline;
+        let deadline = self.workload.deadline;
         Some(Box::new(DirectClient { node, deadline }))
     }
 }
@@ -438,6 +475,15 @@ impl SimCluster {
     }
 }
 
+fn new_client(addresses: &[String], session: u64, keeps_connections: bool) -> kv::client::Client {
+    let config = ClientConfig {
+        connect_each_time: !keeps_connections,
+        streams: session % 2 == 1, // Both ways to send a request are used.
+        ..ClientConfig::default()
+    };
+    kv::client::Client::new(addresses.to_vec(), config)
+}
+
 /// Returns the storage config: the scenario's values. Half of the seeds have the production defaults for all others. The rest have small
 /// ones, so that the logs of short runs are trimmed, and members that were away need snapshots. Snapshots and copied slots always need several
 /// messages.
@@ -455,7 +501,9 @@ fn storage(scenario: &Scenario, seed: u64) -> Storage {
         storage.store.tombstones_max = rng.random_range(1..16);
         storage.log_retain_bytes = rng.random_range(0..8192);
     }
-    storage.store.part_bytes = rng.random_range(100..2000);
+    let value_bytes =
+        usize::try_from(scenario.workload.value_bytes).expect("a value fits into memory");
+    storage.store.part_bytes = rng.random_range(100..2000) + 2 * value_bytes;
     let said = &scenario.cluster.storage;
     let set = |to: &mut u64, said: Option<u64>| *to = said.unwrap_or(*to);
     set(&mut storage.wal.segment_bytes, said.segment_bytes);

@@ -134,7 +134,7 @@ impl Nemesis {
         self.note_disk("hit", disk, &what);
         let mut result = FaultResult::Fired;
         match fault {
-            DiskFault::LostWrites => return result, // The node does not notice.
+            DiskFault::LostWrites | DiskFault::LowSpace => return result, // The node keeps running.
             DiskFault::FailedFsync | DiskFault::Full => {
                 self.active.lock().await.faults.push((index, down));
                 if timeout(STOPS_TIMEOUT, self.stops(node)).await.is_err() {
@@ -200,6 +200,9 @@ impl Nemesis {
             return None;
         }
         self.repair(disk, &mut active).await;
+        if fault == DiskFault::LowSpace {
+            return None;
+        }
         let is_damaged = matches!(
             fault,
             DiskFault::BitFlip(BitFlipTarget::Sealed | BitFlipTarget::Engine)

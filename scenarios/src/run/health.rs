@@ -13,7 +13,7 @@ use kv_core::Event;
 use kv_core::invariants::Incarnation;
 
 use crate::result::{Failover, Failure, RunResult};
-use crate::scenario::{DiskFault, Fault, FaultKind, Scenario};
+use crate::scenario::{DiskFault, Fault, FaultKind, Scenario, Target};
 
 /// Time after a fault in which operations may be slow.
 const RECOVERY: Duration = Duration::from_secs(5);
@@ -26,6 +26,8 @@ const TIMES_MAX: [(usize, Duration); 2] = [
 ];
 /// Maximum percentage of operations that need several requests. Usually at most 9 % do.
 const REPEATED_PERCENT_MAX: usize = 20;
+/// Maximum number of writes without a reply, if clients always reach the nodes. A node whose disk is slow may miss a deadline of each client.
+const UNANSWERED_PER_CLIENT: usize = 1;
 /// Maximum time between the end of a writer's session and the promotion of the next writer. Half of them take 200 ms, and 99 of 100 at most
 /// 500 ms. A slow disk may add a second.
 const FAILOVER_MAX: Duration = Duration::from_millis(1500);
@@ -53,6 +55,7 @@ pub(crate) fn check(scenario: &Scenario, played: &RunResult) -> Vec<Failure> {
         slow_failover(scenario, played),
         slow_restart(scenario, played),
         repeated_requests(played, &faults),
+        unanswered_writes(scenario, played),
     ];
     found.into_iter().flatten().collect()
 }
@@ -213,6 +216,24 @@ fn repeated_requests(played: &RunResult, faults: &Faults) -> Option<Failure> {
     })
 }
 
+/// Clients that get no reply by their deadlines, although the nodes run and are reachable. A writer replies even if it knows no outcome.
+fn unanswered_writes(scenario: &Scenario, played: &RunResult) -> Option<Failure> {
+    let spares_clients = |fault: &Fault| {
+        let mut targets = fault.targets().into_iter().flat_map(|group| group.0);
+        matches!(fault.kind(), FaultKind::Partition | FaultKind::Network)
+            && targets.all(|target| target != Target::Clients)
+    };
+    if !scenario.faults.iter().all(|it| spares_clients(&it.fault)) {
+        return None;
+    }
+    let errors = played.history.iter().filter_map(|it| it.error.as_deref());
+    let count = errors.filter(|it| it.starts_with("no answer from")).count();
+    let most = UNANSWERED_PER_CLIENT * scenario.workload.clients as usize;
+    (count > most).then(|| Failure::Slow {
+        what: format!("{count} writes got no reply from a reachable node by their deadlines; at most {most} may"),
+    })
+}
+
 fn too_many(scenario: &Scenario, played: &RunResult, faults: &Faults) -> Option<Failure> {
     let count = |is_counted: fn(&Event) -> bool| {
         // The first writers are not the result of an election.
@@ -257,6 +278,7 @@ fn distrusted_data(scenario: &Scenario, played: &RunResult) -> Option<Failure> {
         Fault::Disk { fault, .. } => !matches!(
             fault,
             DiskFault::Full
+                | DiskFault::LowSpace
                 | DiskFault::TornTail
                 | DiskFault::PowerLossInCheckpoint
                 | DiskFault::PowerLossInSnapshot

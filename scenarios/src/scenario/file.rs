@@ -96,6 +96,8 @@ pub(super) struct Workload {
     pub(super) keys: Option<Spanned<u32>>,
     /// Operations with their times and clients; default random operations.
     pub(super) script: Option<Spanned<Vec<Step>>>,
+    /// Minimum size of each value; by default, most have a few bytes.
+    pub(super) value_bytes: Option<Spanned<ByteSize>>,
     /// Relative frequencies of the operations; default get 50, set 40, delete 10.
     pub(super) mix: Option<Spanned<Mix>>,
     /// Relative frequencies of the read levels; default lease 60, quorum 10, local 0, replica 30.

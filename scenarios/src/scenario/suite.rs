@@ -89,6 +89,12 @@ pub const SUITE: &[(&str, &str)] = suite![
     "step-down-in-rollback",
     "step-down-under-load",
     "reshard-small-logs",
+    "large-values",
+    "replica-far-behind",
+    "replicas-cut-from-coordination",
+    "failovers-under-load",
+    "disk-low-space",
+    "epochs-in-repair",
     "random",
 ];
 

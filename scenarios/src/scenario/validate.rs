@@ -299,10 +299,15 @@ fn workload(
         (ms, 60 * second),
         default.deadline,
     )?;
+    let value_sizes = (
+        ByteSize(1),
+        ByteSize(kv_core::limits::VALUE_BYTES_MAX as u64),
+    );
     let mut workload = Workload {
         script: Vec::new(),
         clients: in_range(written.clients, "clients", 1..=1000, clients_default)?,
         keys: in_range(written.keys, "keys", 1..=10_000, default.keys)?,
+        value_bytes: size_in_range(written.value_bytes, "value_bytes", value_sizes)?.unwrap_or(0),
         mix: mix(written.mix, default.mix)?,
         levels: levels(written.levels, default.levels)?,
         duration: length_in_range(

@@ -82,6 +82,9 @@ fn workload(text: &mut String, workload: &Workload) -> std::fmt::Result {
     writeln!(text, "duration = \"{}\"", HumanDuration(workload.duration))?;
     writeln!(text, "deadline = \"{}\"", HumanDuration(workload.deadline))?;
     writeln!(text, "min_ok = {}", workload.min_ok)?;
+    if workload.value_bytes > 0 {
+        writeln!(text, "value_bytes = \"{}\"", ByteSize(workload.value_bytes))?;
+    }
     writeln!(
         text,
         "recovery_timeout = \"{}\"",

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use kv::fs::memory::{is_at, names_in};
-use kv::fs::{File, FileSystem};
+use kv::fs::{DiskSpace, File, FileSystem};
 
 use super::inode::meaning;
 use super::power::Change;
@@ -15,6 +15,9 @@ use super::{DirtyPages, Inode, SimDisk, State};
 
 /// Poll interval of a sync that is held.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Size of a disk that reports its space. Other programs use most of it.
+const TOTAL_BYTES: u64 = 1 << 40;
 
 /// File system of one incarnation.
 #[derive(Clone, Debug)]
@@ -148,6 +151,17 @@ impl FileSystem for Mount {
     fn instance(&self) -> Option<String> {
         let state = self.disk.state();
         Some(format!("{}, disk {}", state.name, state.replacements))
+    }
+
+    fn disk_space(&self) -> Option<DiskSpace> {
+        let mut state = self.disk.state();
+        let free = state
+            .reported_capacity_bytes
+            .and_then(|_| state.free_bytes())?;
+        state.counters.space_reports += 1;
+        state.notify();
+        let total = TOTAL_BYTES;
+        Some(DiskSpace { free, total })
     }
 
     fn describe(&self) -> String {

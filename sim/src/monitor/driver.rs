@@ -17,6 +17,7 @@ pub(super) struct DriverDuties {
     set: Option<Duration>,
     read: Option<Duration>,
     lock: Option<Duration>,
+    has_lock: bool,
 }
 
 impl DriverDuties {
@@ -29,7 +30,7 @@ impl DriverDuties {
                 "gets a second result of one conditional set".to_owned()
             })?,
             Input::Record(_) => self.read = None,
-            Input::Lock(_) => self.lock = None,
+            Input::Lock(granted) => self.has_lock |= self.lock.take().is_some() && *granted,
             _ => {}
         }
         Ok(())
@@ -48,7 +49,7 @@ impl DriverDuties {
                 Effect::SetRecord { .. } => self.set = Some(now()),
                 Effect::ReadRecord => self.read = self.read.or_else(|| Some(now())),
                 Effect::Lock => self.lock = Some(now()),
-                Effect::Unlock => self.lock = None,
+                Effect::Unlock => (self.lock, self.has_lock) = (None, false),
                 _ => {}
             }
         }
@@ -59,6 +60,10 @@ impl DriverDuties {
             (Some(_), _) if awaits_flip(replica) => ("writer of frozen slots", &[Timer::Freeze]),
             (Some(_), _) => ("writer", &[Timer::Heartbeat, Timer::Release]),
             (None, Some(_)) => ("elector", &[Timer::Seal, Timer::Election]),
+            (None, None) if self.has_lock => ("elector", &[Timer::Election]),
+            (None, None) if self.is_idle() && must_elect(replica) => {
+                ("voter of a shard that has no writer", &[Timer::Backoff])
+            }
             (None, None) => return Ok(()),
         };
         needed.iter().try_for_each(|timer| {
@@ -66,6 +71,10 @@ impl DriverDuties {
                 format!("is the {role} without the timer `{timer:?}`")
             })
         })
+    }
+
+    fn is_idle(&self) -> bool {
+        [self.set, self.read, self.lock] == [None; 3]
     }
 
     pub(super) fn check_answered(&self, before: Duration) -> Checked {
@@ -84,6 +93,18 @@ impl DriverDuties {
             })
         })
     }
+}
+
+/// Whether the shard has no writer, and this member could run an election (R12).
+fn must_elect(replica: &Replica) -> bool {
+    let Some(seen) = replica.observed() else {
+        return false;
+    };
+    let has_writer = seen.record.writer.is_some_and(|writer| {
+        [seen.writer_session, replica.session()].contains(&Some(writer.session))
+    });
+    let is_voter = replica.session().is_some() && seen.record.voters.contains(&replica.id());
+    !has_writer && is_voter && !replica.is_repairing()
 }
 
 /// Whether the shard has frozen slots for a migration that has not ended (R29).

@@ -19,7 +19,7 @@ use super::registry::ZooKeeperView;
 use super::settings::{EVENTS, MESSAGES};
 use crate::backend::client::{StoreClient, status};
 use crate::backend::{NodeStatus, Roles};
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, Workload};
 
 /// Timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,9 +43,9 @@ pub struct Observer {
     clock: Arc<RunClock>,
     registry: Arc<ZooKeeperView>,
     nodes: BTreeMap<u64, NodeAddresses>,
-    fronts: Arc<[String]>,
+    fronts: Vec<String>,
     seed: u64,
-    deadline: Duration,
+    workload: Workload,
     /// Credentials and connector of the clients.
     access: Credentials,
     state: Mutex<State>,
@@ -81,7 +81,7 @@ impl Observer {
             )),
             fronts: nodes.values().map(|node| node.front.clone()).collect(),
             seed,
-            deadline: scenario.workload.deadline,
+            workload: scenario.workload.clone(),
             access,
             state: Mutex::new(State {
                 tails: tails.collect(),
@@ -180,8 +180,8 @@ impl Observer {
             access: self.access.clone(),
             ..ClientConfig::default()
         };
-        let run = (self.seed, session);
-        StoreClient::new(self.fronts.clone(), self.deadline, run, config)
+        let base = kv::client::Client::new(self.fronts.clone(), config);
+        StoreClient::new(&base, &self.workload, (self.seed, session))
     }
 
     /// Reads the events that the nodes have written so far.

@@ -6,6 +6,7 @@ use kv::coordination::registry::disk_path;
 use kv_core::NodeId;
 use rand::Rng as _;
 use rand::rngs::StdRng;
+use sim::cluster::RESERVE_BYTES;
 use sim::disk::{
     DirtyPages, DiskCopy, DiskCounters, FileRole, LOG, OperationFilter, SNAPSHOT, SimDisk,
 };
@@ -50,6 +51,13 @@ impl SimCluster {
                     |now| now.writes_refused,
                     "a write finds no space".to_owned(),
                 )
+            }
+            DiskFault::LowSpace => {
+                // Below half of the reserve, a follower accepts no entries either.
+                let free = rng.random_range(RESERVE_BYTES * 3 / 8..RESERVE_BYTES * 5 / 8);
+                disk.set_reported_space(Some(free));
+                let what = format!("the node sees that {} KiB are free", free / 1024);
+                (|now| now.space_reports, what)
             }
             DiskFault::LostWrites => {
                 disk.ignore_syncs(true);
@@ -134,6 +142,7 @@ pub(super) fn repair(disk: &SimDisk, fault: DiskFault) {
     match fault {
         DiskFault::FailedFsync => disk.fail_no_sync(),
         DiskFault::Full => disk.free_space(),
+        DiskFault::LowSpace => disk.set_reported_space(None),
         DiskFault::LostWrites => {
             disk.ignore_syncs(false);
             disk.be_strict(false);

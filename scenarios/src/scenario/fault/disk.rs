@@ -10,6 +10,7 @@
 //! |---|---|---|
 //! | `failed-fsync` | the next sync fails, and its data is lost | the node starts again |
 //! | `full` | no space is left, and the next write that needs some fails | there is space, and the node starts again |
+//! | `low-space` | less than the node's reserve is free, and the disk reports that; the node must keep running | there is space |
 //! | `lost-writes` | syncs report success and make nothing durable | power is lost and returns at once |
 //! | `torn-tail` | power is lost during the next write to the log | the node starts again |
 //! | `power-loss-in-checkpoint` | power is lost at an operation of the next checkpoints that is drawn from the seed | the node starts again |
@@ -39,6 +40,8 @@ pub enum DiskFault {
     FailedFsync,
     /// There is no space left.
     Full,
+    /// Less space is left than the node wants to keep free.
+    LowSpace,
     /// Syncs report success and make nothing durable. Then power is lost.
     LostWrites,
     /// Power is lost during a write to the log.
@@ -80,8 +83,8 @@ impl BitFlipTarget {
 /// Error: unknown disk fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "unknown disk fault \"{0}\"; allowed: failed-fsync, full, lost-writes, torn-tail, power-loss-in-checkpoint, power-loss-in-snapshot, \
-     bit-flip, replaced, old-copy (a slow disk is slow_disk = {{ node = \"writer(0)\", delay = \"50ms\" }})"
+    "unknown disk fault \"{0}\"; allowed: failed-fsync, full, low-space, lost-writes, torn-tail, power-loss-in-checkpoint, \
+     power-loss-in-snapshot, bit-flip, replaced, old-copy (a slow disk is slow_disk = {{ node = \"writer(0)\", delay = \"50ms\" }})"
 )]
 pub struct UnknownDiskFault(pub String);
 
@@ -106,9 +109,10 @@ impl TryFrom<String> for DiskFault {
 
 impl DiskFault {
     /// One value of each type, with bit flips in every part of the data.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::FailedFsync,
         Self::Full,
+        Self::LowSpace,
         Self::LostWrites,
         Self::TornTail,
         Self::PowerLossInCheckpoint,
@@ -126,6 +130,7 @@ impl DiskFault {
         match self {
             Self::FailedFsync => "failed-fsync",
             Self::Full => "full",
+            Self::LowSpace => "low-space",
             Self::LostWrites => "lost-writes",
             Self::TornTail => "torn-tail",
             Self::PowerLossInCheckpoint => "power-loss-in-checkpoint",
@@ -165,6 +170,7 @@ impl DiskFault {
         match self {
             Self::FailedFsync => format!("the next sync of {nodes} fails"),
             Self::Full => format!("the disk of {nodes} is full"),
+            Self::LowSpace => format!("the disk of {nodes} is nearly full"),
             Self::LostWrites => {
                 format!("syncs of {nodes} make nothing durable, until it loses power")
             }

@@ -1,0 +1,47 @@
+//! A last test of the disks: after a run, all nodes lose power and start again.
+//!
+//! A scenario restarts only a few nodes, at a few moments. This way, recovery reads what every scenario leaves on the disks: truncations,
+//! snapshots, repairs and migrations. The recorder checks the new processes like all others. Their events are not part of the run.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::SimCluster;
+use crate::result::Failure;
+
+/// One seed in this many ends with the restart. It makes a run about a tenth longer.
+pub(super) const SEEDS_ONE_IN: u64 = 4;
+/// Time in which most shards elect a writer, and their members apply their logs again.
+const RECOVERY: Duration = Duration::from_secs(1);
+
+impl SimCluster {
+    /// Restarts the nodes whose disks are intact. Returns the failures that this reveals.
+    pub(super) async fn restart_all(&self) -> Vec<Failure> {
+        let mut cluster = self.cluster.lock().await;
+        let mut nodes = cluster.nodes();
+        nodes.retain(|node| {
+            let flipped = cluster.disk(*node).map(|it| it.counters().bits_flipped);
+            cluster.is_up(*node) && flipped == Some(0)
+        });
+        for node in &nodes {
+            cluster.strict_power_loss(*node);
+            cluster.restart(*node);
+        }
+        sleep(RECOVERY).await;
+        let stopped = nodes.iter().filter_map(|node| {
+            let why = cluster.failure(*node)?;
+            Some(format!("{node} has stopped: {why}"))
+        });
+        let lost = self.recorder.drain().into_iter().filter_map(|event| {
+            let is_lost = matches!(event.kind.event, kv_core::Event::DataLost { .. });
+            let node = event.node.filter(|_| is_lost)?;
+            Some(format!("{node} repairs its disk, which has lost nothing"))
+        });
+        let found = self.recorder.violation().into_iter();
+        let failure = |what| Failure::Invariant {
+            what: format!("when all nodes lose power after the run and start again: {what}"),
+        };
+        found.chain(stopped).chain(lost).map(failure).collect()
+    }
+}
