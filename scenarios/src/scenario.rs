@@ -88,6 +88,8 @@ pub struct Cluster {
     pub grpc_links: bool,
     /// Whether each start of a node changes the sizes of its segments and checkpoints.
     pub vary_sizes: bool,
+    /// Whether each start of a node changes its address.
+    pub vary_addresses: bool,
 }
 
 impl Cluster {

@@ -44,7 +44,7 @@ fn unknown_fields_are_refused_with_the_allowed_ones() {
         refusal("name = \"x\"\n\n[cluster]\nshard = 2\n"),
         "bad.toml:4: unknown field `shard`; allowed: `shards`, `replication_factor`, `write_quorum`, \
          `election_quorum`, `fencing`, `engine`, `segment_bytes`, `checkpoint_bytes`, `log_retain_bytes`, `nodes`, \
-         `session_timeout`, `lease_reads`, `grpc_links`, `vary_sizes`"
+         `session_timeout`, `lease_reads`, `grpc_links`, `vary_sizes`, `vary_addresses`"
     );
     assert_eq!(
         refusal("name = \"x\"\n[workload]\nmix = { get = 1, put = 1 }"),

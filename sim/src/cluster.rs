@@ -71,6 +71,8 @@ pub struct SimConfig {
     pub holds_messages: bool,
     /// Whether messages between nodes go through the transport of production.
     pub grpc_links: bool,
+    /// Whether each process of a node listens on another port.
+    pub vary_addresses: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,7 +147,7 @@ enum ServiceState {
 struct Machine {
     id: madsim::task::NodeId,
     /// Address of the node's process.
-    address: String,
+    address: SocketAddr,
     disk: SimDisk,
     clock: SimClock,
     state: Arc<Mutex<NodeState>>,
@@ -271,7 +273,7 @@ impl Cluster {
         let offset = Duration::from_millis(mix(seed, 3, number) % 1_000_000);
         Machine {
             id: machine(&self.simulator, name, octets),
-            address: SocketAddr::new(address(octets), 7000).to_string(),
+            address: SocketAddr::new(address(octets), 7000),
             disk,
             clock: SimClock::new(offset, 0),
             state: Arc::default(),
@@ -303,7 +305,7 @@ impl Cluster {
     /// Kills the copy of a node, if there is one.
     pub fn kill_clone(&mut self, node: NodeId) {
         if let Some(clone) = self.clones.remove(&node) {
-            self.network.disconnect(&clone.address);
+            self.network.disconnect(&clone.address.to_string());
             self.simulator.kill(clone.id);
         }
     }
@@ -316,7 +318,7 @@ impl Cluster {
         machine.is_started = true;
         let state = Arc::new(Mutex::new(NodeState::default()));
         machine.state = state.clone();
-        let address = machine.address.clone();
+        let address = machine.address.to_string();
         let life_seed = mix(seed, 4, node.0 << 32 | machine.incarnation);
         let storage = self.config.storage.of_process(mix(life_seed, 6, 0));
         let config = NodeConfig {
@@ -380,7 +382,7 @@ impl Cluster {
 
     pub fn addresses(&self) -> BTreeMap<NodeId, String> {
         let nodes = self.nodes.iter();
-        let addresses = nodes.map(|(node, machine)| (*node, machine.address.clone()));
+        let addresses = nodes.map(|(node, machine)| (*node, machine.address.to_string()));
         addresses.collect()
     }
 
@@ -442,7 +444,7 @@ impl Cluster {
         let Some(machine) = self.nodes.get_mut(&node) else {
             return;
         };
-        self.network.disconnect(&machine.address);
+        self.network.disconnect(&machine.address.to_string());
         if std::mem::take(&mut machine.paused) {
             self.simulator.resume(machine.id);
         }
@@ -455,6 +457,9 @@ impl Cluster {
     /// Starts a node again after a kill or a power loss, with the data on its disk.
     pub fn restart(&mut self, node: NodeId) {
         if let Some(mut machine) = self.nodes.remove(&node) {
+            if self.config.vary_addresses {
+                machine.address.set_port(machine.address.port() + 1);
+            }
             self.simulator.restart(machine.id);
             self.launch(node, &mut machine);
             self.nodes.insert(node, machine);

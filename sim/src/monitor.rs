@@ -25,6 +25,7 @@ mod writer;
 
 use std::time::Duration;
 
+use kv::config::Timing;
 use kv::message::PeerMessage;
 use kv_core::{Effect, Input, NodeId, Replica};
 
@@ -45,8 +46,8 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    /// Creates the monitor of a process that keeps its log for `transfer_timeout` after a request for data.
-    pub(crate) fn new(transfer_timeout: Duration) -> Self {
+    /// Creates the monitor of a process with these timeouts.
+    pub(crate) fn new(timing: &Timing) -> Self {
         Self {
             follower: follower::FollowerRules::default(),
             writer: writer::WriterRules::default(),
@@ -54,13 +55,18 @@ impl Monitor {
             elections: elections::ElectionRules::default(),
             records: records::RecordRules::default(),
             repeats: repeats::Repeats::default(),
-            driver: driver::DriverDuties::default(),
-            transfers: transfers::Transfers::new(transfer_timeout),
+            driver: driver::DriverDuties::new(timing.heartbeat_interval),
+            transfers: transfers::Transfers::new(timing.transfer_timeout),
         }
     }
 
-    /// The replica is about to handle an input.
-    pub(crate) fn before_step(&mut self, input: &Input, replica: &Replica) -> Checked {
+    /// The replica is about to handle an input. `now` returns the time since the start of the run.
+    pub(crate) fn before_step(
+        &mut self,
+        input: &Input,
+        replica: &Replica,
+        now: &dyn Fn() -> Duration,
+    ) -> Checked {
         if replica.is_unfenced() {
             return Ok(());
         }
@@ -70,11 +76,11 @@ impl Monitor {
         self.elections.before_step(input);
         self.records.before_step(input);
         self.repeats.before_step(input, replica);
-        self.driver.before_step(input)?;
+        self.driver.before_step(input, now)?;
         self.transfers.before_step(input)
     }
 
-    /// The replica has handled the input. `now` returns the time since the start of the run.
+    /// The replica has handled the input.
     pub(crate) fn after_step(
         &mut self,
         effects: &[Effect],

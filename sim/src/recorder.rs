@@ -261,7 +261,7 @@ impl Recorder {
             disk,
             sequence: Mutex::new(0),
             is_marking: Mutex::new(false),
-            monitor: Mutex::new(Monitor::new(timing.transfer_timeout)),
+            monitor: Mutex::new(Monitor::new(timing)),
         })
     }
 
@@ -495,7 +495,8 @@ impl Events for Observer {
 
     fn before_step(&self, input: &Input, replica: &Replica) {
         self.report(self.check_loss_marked(input));
-        self.report(lock(&self.monitor).before_step(input, replica));
+        let now = || self.recorder.start.elapsed();
+        self.report(lock(&self.monitor).before_step(input, replica, &now));
     }
 
     fn after_step(&self, effects: &[Effect], replica: &Replica) {

@@ -40,6 +40,7 @@ fn start(seed: u64, recorder: &Arc<Recorder>) -> (Cluster, Client) {
         storage: Storage::default(),
         holds_messages: false,
         grpc_links: false,
+        vary_addresses: false,
     };
     let cluster = Cluster::start(config, recorder.clone());
     let addresses = cluster.addresses().into_values().collect();

@@ -54,6 +54,7 @@ async fn lose_records(seed: u64) -> bool {
         storage: Storage::default(),
         holds_messages: false,
         grpc_links: false,
+        vary_addresses: false,
     };
     let mut cluster = Cluster::start(config, recorder.clone());
     let addresses: Vec<String> = cluster.addresses().into_values().collect();

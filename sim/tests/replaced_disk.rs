@@ -41,6 +41,7 @@ async fn replace_disk(operations: u64) -> bool {
         storage: Storage::default(),
         holds_messages: false,
         grpc_links: false,
+        vary_addresses: false,
     };
     let mut cluster = Cluster::start(config, recorder.clone());
     let options = ClientConfig {

@@ -57,6 +57,23 @@ impl StoreClient {
             *newest = view.epoch;
         }
     }
+
+    /// # Panics
+    /// If the session token of a reply is older than the one that was sent, or the client does not keep it. A history shows that only if
+    /// a later read goes to a replica that is behind.
+    fn check_token(&self, key: &[u8], reply: &Reply, sent: Option<kv_core::Version>) {
+        let (node, token) = (reply.node, Some(reply.token));
+        assert!(
+            token >= sent,
+            "{node} answers a read with an older session token than it was sent"
+        );
+        let is_known = self.client.cluster().owner(slot_of(key)) == Some(reply.shard);
+        let is_kept = self.client.token(key) >= token;
+        assert!(
+            is_kept || !is_known,
+            "a client does not keep the session token of {node}"
+        );
+    }
 }
 
 #[async_trait]
@@ -69,28 +86,24 @@ impl Client for StoreClient {
         let client = &mut self.client;
         let before = client.attempt_count();
         let owner = client.cluster().owner(slot_of(&key));
-        let token = client
+        let sent = client
             .token(&key)
             .filter(|_| invocation.level == Some(checker::Level::Replica));
         let outcome = match invocation.function {
-            Function::Read => client.get(key, level(invocation.level)).await,
+            Function::Read => client.get(key.clone(), level(invocation.level)).await,
             Function::Write => {
                 let value = text(
                     invocation.value.expect("a write has a value"),
                     self.value_bytes,
                 );
-                client.set(key, value.into()).await
+                client.set(key.clone(), value.into()).await
             }
-            Function::Delete => client.delete(key).await,
+            Function::Delete => client.delete(key.clone()).await,
         };
         let attempts = client.attempt_count() - before;
         self.check_map();
-        if let (Outcome::Ok(reply), Some(token)) = (&outcome, token) {
-            assert!(
-                owner != Some(reply.shard) || reply.token >= token,
-                "{} answers a read with an older session token than it was sent",
-                reply.node
-            );
+        if let Outcome::Ok(reply) = &outcome {
+            self.check_token(&key, reply, sent.filter(|_| owner == Some(reply.shard)));
         }
         Completion {
             attempts,

@@ -121,6 +121,7 @@ fn simulate(
         storage: storage(scenario, seed),
         holds_messages: is_directed,
         grpc_links: scenario.cluster.grpc_links,
+        vary_addresses: scenario.cluster.vary_addresses,
     };
     let workload = scenario.workload.clone();
     let is_fenced = scenario.fencing() == Fencing::Epoch;

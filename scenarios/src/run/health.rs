@@ -227,7 +227,9 @@ fn unanswered_writes(scenario: &Scenario, played: &RunResult) -> Option<Failure>
         return None;
     }
     let errors = played.history.iter().filter_map(|it| it.error.as_deref());
-    let count = errors.filter(|it| it.starts_with("no answer from")).count();
+    let count = errors
+        .filter(|it| it.starts_with("no answer from") || it.starts_with("lost "))
+        .count();
     let most = UNANSWERED_PER_CLIENT * scenario.workload.clients as usize;
     (count > most).then(|| Failure::Slow {
         what: format!("{count} writes got no reply from a reachable node by their deadlines; at most {most} may"),

@@ -77,6 +77,8 @@ pub(super) struct Cluster {
     pub(super) grpc_links: Option<bool>,
     /// Whether each start of a node changes the sizes of its segments and checkpoints; default false.
     pub(super) vary_sizes: Option<bool>,
+    /// Whether each start of a node changes its address; default false.
+    pub(super) vary_addresses: Option<bool>,
 }
 
 #[derive(Clone, Copy, Deserialize)]

@@ -95,6 +95,9 @@ pub const SUITE: &[(&str, &str)] = suite![
     "failovers-under-load",
     "disk-low-space",
     "epochs-in-repair",
+    "restarts-after-damage",
+    "restarts-at-other-addresses",
+    "reshard-interrupted",
     "random",
 ];
 

@@ -264,6 +264,7 @@ fn cluster(written: Option<Spanned<file::Cluster>>) -> Located<Cluster> {
         lease_reads: written.lease_reads.unwrap_or(true),
         grpc_links: written.grpc_links.unwrap_or(false),
         vary_sizes: written.vary_sizes.unwrap_or(false),
+        vary_addresses: written.vary_addresses.unwrap_or(false),
     })
 }
 

@@ -69,6 +69,9 @@ fn head(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
     if cluster.vary_sizes {
         writeln!(text, "vary_sizes = true")?;
     }
+    if cluster.vary_addresses {
+        writeln!(text, "vary_addresses = true")?;
+    }
     workload(text, &scenario.workload)
 }
 

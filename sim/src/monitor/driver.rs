@@ -1,4 +1,4 @@
-//! The duties of the driver: each request of the replica gets one result, and only timers that are set fire.
+//! The duties of the driver: each request of the replica gets one result, only timers that are set fire, and they fire in time.
 //!
 //! A replica that waits for a result or for a timer that never comes stops taking part. Usually the other members hide that.
 
@@ -10,6 +10,11 @@ use kv_core::{Effect, Input, Replica, Timer};
 
 use super::{Checked, require};
 
+/// A timer that fires later than this after its time is late.
+const TIMER_DELAY_MAX: Duration = Duration::from_millis(5);
+/// Maximum number of consecutive late heartbeats. A pause, or a wait for a checkpoint, delays a single one.
+const LATE_HEARTBEATS_MAX: u32 = 12;
+
 /// The timers of a replica, and the times of its requests without a result.
 #[derive(Debug, Default)]
 pub(super) struct DriverDuties {
@@ -18,10 +23,27 @@ pub(super) struct DriverDuties {
     read: Option<Duration>,
     lock: Option<Duration>,
     has_lock: bool,
+    heartbeat_interval: Duration,
+    next_heartbeat: Duration,
+    late_heartbeats: u32,
 }
 
 impl DriverDuties {
-    pub(super) fn before_step(&mut self, input: &Input) -> Checked {
+    pub(super) fn new(heartbeat_interval: Duration) -> Self {
+        Self {
+            heartbeat_interval,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn before_step(&mut self, input: &Input, now: &dyn Fn() -> Duration) -> Checked {
+        if let Input::Timer(Timer::Heartbeat) = input {
+            let is_late = now() > self.next_heartbeat + TIMER_DELAY_MAX;
+            self.late_heartbeats = if is_late { self.late_heartbeats + 1 } else { 0 };
+            require(self.late_heartbeats <= LATE_HEARTBEATS_MAX, || {
+                format!("has sent its last {LATE_HEARTBEATS_MAX} heartbeats late")
+            })?;
+        }
         match input {
             Input::Timer(timer) => require(self.timers.remove(timer), || {
                 format!("fires the timer `{timer:?}`, which is not set")
@@ -44,7 +66,12 @@ impl DriverDuties {
     ) -> Checked {
         for effect in effects {
             match effect {
-                Effect::SetTimer(timer) => drop(self.timers.insert(*timer)),
+                Effect::SetTimer(timer) => {
+                    self.timers.insert(*timer);
+                    if *timer == Timer::Heartbeat {
+                        self.next_heartbeat = now() + self.heartbeat_interval;
+                    }
+                }
                 Effect::CancelTimer(timer) => drop(self.timers.remove(timer)),
                 Effect::SetRecord { .. } => self.set = Some(now()),
                 Effect::ReadRecord => self.read = self.read.or_else(|| Some(now())),

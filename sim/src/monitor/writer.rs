@@ -1,9 +1,11 @@
-//! The rules of a writer: it confirms `quorum` reads, steps down permanently, and counts no entry that a follower has lost.
+//! The rules of a writer: it confirms `quorum` reads, steps down permanently, appends no write to frozen slots, and counts no entry that a follower has lost.
 
 use std::collections::BTreeMap;
 
+use kv_core::migration::{SlotChange, SlotEntry};
 use kv_core::{
-    Body, Effect, Epoch, Event, Input, Level, NodeId, Offset, Outcome, Replica, RequestId, Timer,
+    Body, Effect, Entry, Epoch, Event, Input, Level, NodeId, Offset, Operation, Outcome, Replica,
+    RequestId, Timer, slot_of,
 };
 
 use super::{Checked, require};
@@ -26,6 +28,8 @@ pub(super) struct WriterRules {
     /// The highest epoch that it must not use any more.
     left: Epoch,
     cause: Cause,
+    /// The `Freeze` entries that it has appended in this epoch, until their migrations end.
+    frozen: Vec<SlotEntry>,
 }
 
 /// The input of the present step, as far as a rule depends on it.
@@ -96,13 +100,8 @@ impl WriterRules {
                     "steps down on request before its writes have a result (R17)".to_owned()
                 })?;
             }
-            Effect::Append(entries) if self.is_stepping_down => {
-                if let Some(write) = entries.iter().find(|it| it.operation.key().is_some()) {
-                    let version = write.version;
-                    return Err(format!(
-                        "accepts the write {version} while it steps down (R17)"
-                    ));
-                }
+            Effect::Append(entries) if replica.role_of().is_some() => {
+                entries.iter().try_for_each(|it| self.on_appended(it))?;
             }
             Effect::SetRecord { record, .. } => self.proposed = Some(record.epoch),
             Effect::Emit(Event::Demoted(epoch)) => {
@@ -114,6 +113,29 @@ impl WriterRules {
                 format!("becomes the writer of {epoch} after it has stepped down from it (R1, R17)")
             })?,
             _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_appended(&mut self, entry: &Entry) -> Checked {
+        let version = entry.version;
+        match &entry.operation {
+            Operation::EpochStart => self.frozen.clear(),
+            Operation::Slots(it) if it.change == SlotChange::Freeze => {
+                self.frozen.push(*it.clone())
+            }
+            Operation::Slots(it) => self
+                .frozen
+                .retain(|freeze| freeze.migration != it.migration),
+            Operation::Set { key, .. } | Operation::Delete { key } => {
+                require(!self.is_stepping_down, || {
+                    format!("accepts the write {version} while it steps down (R17)")
+                })?;
+                let mut frozen = self.frozen.iter().flat_map(|freeze| &freeze.slots);
+                require(!frozen.any(|range| range.contains(slot_of(key))), || {
+                    format!("appends the write {version} after the `Freeze` of its slot (R26)")
+                })?;
+            }
         }
         Ok(())
     }

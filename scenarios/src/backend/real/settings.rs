@@ -43,6 +43,8 @@ pub fn unsupported(scenario: &Scenario, nodes_max: u16) -> Option<String> {
         "it has the steps of a directed run".to_owned()
     } else if scenario.cluster.vary_sizes {
         "it has vary_sizes".to_owned()
+    } else if scenario.cluster.vary_addresses {
+        "it has vary_addresses".to_owned()
     } else if is_small(storage.segment_bytes) {
         "it has segment_bytes below 1MiB".to_owned()
     } else if is_small(storage.checkpoint_bytes) {
