@@ -106,6 +106,8 @@ pub trait Backend: Send + Sync {
 pub trait TestCluster: Send + Sync {
     /// Time since the test cluster was started.
     fn now(&self) -> Duration;
+    /// The workload begins now. Times in the messages of the backend count from here.
+    fn begin_workload(&self) {}
     /// Returns the next index in the total order of all events of the run.
     fn stamp(&self) -> u64;
     /// Returns the events of the nodes since the last call, in that order. Times count from the start of the test

@@ -77,6 +77,7 @@ impl RunRecorder {
     /// Creates the recorder of a workload that begins now.
     #[must_use]
     pub fn begin(cluster: Arc<dyn TestCluster>) -> Arc<Self> {
+        cluster.begin_workload();
         let record = Self {
             origin: cluster.now(),
             cluster,

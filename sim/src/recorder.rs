@@ -38,6 +38,8 @@ pub struct Recorder {
 #[derive(Debug, Default)]
 struct State {
     next_index: u64,
+    /// Start of the workload. Times in messages count from there, as those of a timeline do.
+    origin: Duration,
     /// The process of the last event, and its time.
     last_event: Option<(Incarnation, Duration)>,
     recorded: Vec<RecordedEvent>,
@@ -168,16 +170,20 @@ impl State {
     /// Checks how long a lease holds, on the clock of its node, and how long the coordination service keeps its session.
     fn check_lease(&mut self, time: Duration, node: NodeId, lease: Duration, session: Duration) {
         if lease > session {
-            let (seconds, beyond) = (time.as_secs_f64(), (lease - session).as_micros());
+            let (seconds, beyond) = (self.seconds(time), (lease - session).as_micros());
             self.long_lease.get_or_insert_with(|| {
                 format!("at {seconds:.3} s, the lease of {node} holds {beyond} µs longer than its session")
             });
         }
     }
 
+    fn seconds(&self, time: Duration) -> f64 {
+        time.saturating_sub(self.origin).as_secs_f64()
+    }
+
     fn check<E: Display>(&mut self, time: Duration, result: Result<(), E>) {
         if let Err(violation) = result {
-            let seconds = time.as_secs_f64();
+            let seconds = self.seconds(time);
             self.violation
                 .get_or_insert_with(|| format!("at {seconds:.3} s, {violation}"));
         }
@@ -194,6 +200,11 @@ impl Recorder {
         })
     }
 
+    /// The workload begins now.
+    pub fn begin_workload(&self) {
+        self.state().origin = self.start.elapsed();
+    }
+
     /// Next position in the global order, and the time since the start of the run.
     pub fn stamp(&self) -> (u64, Duration) {
         let mut state = self.state();
@@ -208,7 +219,7 @@ impl Recorder {
         let last = state.last_event.map(|(process, time)| {
             format!(
                 "the last event of a node was that of {process}, at {:.3} s",
-                time.as_secs_f64()
+                state.seconds(time)
             )
         });
         (

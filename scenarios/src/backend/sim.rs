@@ -198,6 +198,10 @@ impl TestCluster for SimCluster {
         self.start.elapsed()
     }
 
+    fn begin_workload(&self) {
+        self.recorder.begin_workload();
+    }
+
     fn stamp(&self) -> u64 {
         self.recorder.stamp().0
     }

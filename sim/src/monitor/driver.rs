@@ -111,12 +111,8 @@ impl DriverDuties {
             (self.lock, "the lock for elections"),
         ];
         requests.iter().try_for_each(|(since, awaited)| {
-            let since = since.unwrap_or(before);
-            require(since >= before, || {
-                format!(
-                    "has waited for {awaited} since {:.3} s",
-                    since.as_secs_f64()
-                )
+            require(since.is_none_or(|since| since >= before), || {
+                format!("has waited for {awaited} for more than a session timeout")
             })
         })
     }
