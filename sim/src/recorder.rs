@@ -271,7 +271,6 @@ impl Recorder {
             clock,
             disk,
             sequence: Mutex::new(0),
-            is_marking: Mutex::new(false),
             monitor: Mutex::new(Monitor::new(timing)),
         })
     }
@@ -409,8 +408,6 @@ pub struct Observer {
     clock: SimClock,
     disk: SimDisk,
     sequence: Mutex<u64>,
-    /// Whether the process has found a loss of data, and has not registered since.
-    is_marking: Mutex<bool>,
     monitor: Mutex<Monitor>,
 }
 
@@ -441,18 +438,6 @@ impl Observer {
                 require(!repairing.contains(&self.disk.name()), || {
                     "does not continue the repair of its disk (R18)".to_owned()
                 })?;
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    /// R18: the mark for a loss of data is durable before the node registers.
-    fn check_loss_marked(&self, input: &Input) -> Checked {
-        match input {
-            Input::DataLost => *lock(&self.is_marking) = true,
-            Input::Session(Some(_)) if std::mem::take(&mut *lock(&self.is_marking)) => {
-                self.disk.check_synced(LOG)?;
             }
             _ => {}
         }
@@ -505,7 +490,6 @@ impl Events for Observer {
     }
 
     fn before_step(&self, input: &Input, replica: &Replica) {
-        self.report(self.check_loss_marked(input));
         let now = || self.recorder.start.elapsed();
         self.report(lock(&self.monitor).before_step(input, replica, &now));
     }

@@ -91,13 +91,16 @@ pub const SUITE: &[(&str, &str)] = suite![
     "reshard-small-logs",
     "large-values",
     "replica-far-behind",
-    "replicas-cut-from-coordination",
+    "replicas-without-sessions",
     "failovers-under-load",
     "disk-low-space",
     "epochs-in-repair",
     "restarts-after-damage",
     "restarts-at-other-addresses",
     "reshard-interrupted",
+    "reshard-in-steps",
+    "disk-stalled-writer",
+    "elector-restart",
     "random",
 ];
 
