@@ -272,6 +272,8 @@ pub struct Completion {
     pub error: Option<String>,
     /// Number of requests that the client sent for the operation.
     pub attempts: u64,
+    /// Invariant of the client that the operation has broken. It continues a sentence that begins with the name of the client.
+    pub violation: Option<String>,
 }
 
 impl Completion {
@@ -288,6 +290,7 @@ impl Completion {
             node: None,
             error: None,
             attempts: 1,
+            violation: None,
         }
     }
 }

@@ -35,6 +35,8 @@ struct State {
     requests: u64,
     /// Times at which operations ended for which a client had sent several requests.
     repeated: Vec<u64>,
+    /// First broken invariant of a client.
+    violation: Option<String>,
 }
 
 /// Numbers of operations that were `ok`.
@@ -124,6 +126,11 @@ impl RunRecorder {
         event.shard = completion.shard;
         event.node = completion.node;
         event.error = completion.error;
+        if let Some(what) = completion.violation {
+            let (seconds, session) = (self.now().as_secs_f64(), who.session);
+            let what = format!("at {seconds:.3} s, client {session} {what}");
+            self.state().violation.get_or_insert(what);
+        }
         self.state().requests += completion.attempts;
         if completion.attempts > 1 {
             self.state().repeated.push(event.time);
@@ -221,6 +228,12 @@ impl RunRecorder {
     #[must_use]
     pub fn repeated(&self) -> Vec<u64> {
         std::mem::take(&mut self.state().repeated)
+    }
+
+    /// Takes the first broken invariant of a client, if there is one.
+    #[must_use]
+    pub fn violation(&self) -> Option<String> {
+        self.state().violation.take()
     }
 
     /// Takes the messages between the nodes. Their times count from the start of the workload, as all others.

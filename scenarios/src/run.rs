@@ -77,6 +77,11 @@ async fn run(scenario: Arc<Scenario>, cluster: Arc<dyn TestCluster>, seed: u64) 
         let unfinished = unfinished.map(|what| Failure::Unfinished { what });
         run.failures.extend(unfinished);
     }
+    let violation = run
+        .record
+        .violation()
+        .map(|what| Failure::Invariant { what });
+    run.failures.splice(..0, violation);
     let stopped = run.cluster.failures().await;
     let stopped = stopped
         .into_iter()

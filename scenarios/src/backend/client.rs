@@ -44,35 +44,37 @@ impl StoreClient {
         }
     }
 
-    /// # Panics
-    /// If the client has replaced its cluster map by an older one. It would heal that by another request, so no history shows it.
-    fn check_map(&mut self) {
+    /// Checks that the client has not replaced its cluster map by an older one. It would heal that by another request, so no history shows it.
+    fn check_map(&mut self) -> Result<(), String> {
         for (shard, view) in &self.client.cluster().shards {
             let newest = self.epochs.entry(*shard).or_default();
-            assert!(
-                view.epoch >= *newest,
-                "a client went back to {} of {shard}",
-                view.epoch
-            );
+            if view.epoch < *newest {
+                return Err(format!("returns to {} of {shard}", view.epoch));
+            }
             *newest = view.epoch;
         }
+        Ok(())
     }
 
-    /// # Panics
-    /// If the session token of a reply is older than the one that was sent, or the client does not keep it. A history shows that only if
-    /// a later read goes to a replica that is behind.
-    fn check_token(&self, key: &[u8], reply: &Reply, sent: Option<kv_core::Version>) {
-        let (node, token) = (reply.node, Some(reply.token));
-        assert!(
-            token >= sent,
-            "{node} answers a read with an older session token than it was sent"
-        );
+    /// Checks that the session token of a reply is not older than the one that the client had, and that the client keeps it. A history shows
+    /// that only if a read goes to a replica that is behind.
+    fn check_token(
+        &self,
+        key: &[u8],
+        reply: &Reply,
+        had: Option<kv_core::Version>,
+    ) -> Result<(), String> {
+        let (node, token) = (reply.node, reply.token);
+        if let Some(had) = had.filter(|had| *had > token) {
+            return Err(format!(
+                "has the session token {had}, and reads at {node} with the older {token}"
+            ));
+        }
         let is_known = self.client.cluster().owner(slot_of(key)) == Some(reply.shard);
-        let is_kept = self.client.token(key) >= token;
-        assert!(
-            is_kept || !is_known,
-            "a client does not keep the session token of {node}"
-        );
+        match is_known && self.client.token(key) < Some(token) {
+            true => Err(format!("does not keep the session token {token} of {node}")),
+            false => Ok(()),
+        }
     }
 }
 
@@ -86,7 +88,7 @@ impl Client for StoreClient {
         let client = &mut self.client;
         let before = client.attempt_count();
         let owner = client.cluster().owner(slot_of(&key));
-        let sent = client
+        let had = client
             .token(&key)
             .filter(|_| invocation.level == Some(checker::Level::Replica));
         let outcome = match invocation.function {
@@ -101,12 +103,14 @@ impl Client for StoreClient {
             Function::Delete => client.delete(key.clone()).await,
         };
         let attempts = client.attempt_count() - before;
-        self.check_map();
-        if let Outcome::Ok(reply) = &outcome {
-            self.check_token(&key, reply, sent.filter(|_| owner == Some(reply.shard)));
-        }
+        let had = |reply: &Reply| had.filter(|_| owner == Some(reply.shard));
+        let checked = self.check_map().and_then(|()| match &outcome {
+            Outcome::Ok(reply) => self.check_token(&key, reply, had(reply)),
+            Outcome::Fail(_) | Outcome::Info(_) => Ok(()),
+        });
         Completion {
             attempts,
+            violation: checked.err(),
             ..completion(outcome)
         }
     }
