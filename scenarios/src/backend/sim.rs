@@ -170,7 +170,7 @@ fn simulate(
         let is_well = is_fenced && !is_directed && played.failures.is_empty();
         let recovers = expect.of(Fencing::Epoch, Guarantee::Recovery) == Expected::Holds;
         if is_well && recovers && seed % restart::SEEDS_ONE_IN == 1 {
-            played.failures = cluster.restart_all().await;
+            played.failures.extend(cluster.restart_all().await);
         }
         drop(cluster);
         // The cluster is gone, and its machines are dead. The runtime needs a moment to drop their tasks.

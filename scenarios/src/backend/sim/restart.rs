@@ -5,19 +5,20 @@
 
 use std::time::Duration;
 
+use kv_core::Event;
 use tokio::time::sleep;
 
 use super::SimCluster;
 use crate::result::Failure;
 
-/// One seed in this many ends with the restart. It makes a run about a tenth longer.
+/// One seed in this many ends with the restart.
 pub(super) const SEEDS_ONE_IN: u64 = 4;
 /// Time in which most shards elect a writer, and their members apply their logs again.
 const RECOVERY: Duration = Duration::from_secs(1);
 
 impl SimCluster {
-    /// Restarts the nodes whose disks are intact. Returns the failures that this reveals.
-    pub(super) async fn restart_all(&self) -> Vec<Failure> {
+    /// Restarts the nodes whose disks are intact. Returns the first failure that this reveals.
+    pub(super) async fn restart_all(&self) -> Option<Failure> {
         let mut cluster = self.cluster.lock().await;
         let mut nodes = cluster.nodes();
         nodes.retain(|node| {
@@ -26,6 +27,10 @@ impl SimCluster {
         });
         for node in &nodes {
             cluster.strict_power_loss(*node);
+            // As after a longer outage. Otherwise the new process would wait for the end of that session.
+            if let Some(session) = self.coordination.session_of(*node) {
+                self.coordination.expire_session(session);
+            }
             cluster.restart(*node);
         }
         sleep(RECOVERY).await;
@@ -34,7 +39,7 @@ impl SimCluster {
             Some(format!("{node} has stopped: {why}"))
         });
         let lost = self.recorder.drain().into_iter().filter_map(|event| {
-            let is_lost = matches!(event.kind.event, kv_core::Event::DataLost { .. });
+            let is_lost = matches!(event.kind.event, Event::DataLost { .. });
             let node = event.node.filter(|_| is_lost)?;
             Some(format!("{node} repairs its disk, which has lost nothing"))
         });
@@ -42,6 +47,6 @@ impl SimCluster {
         let failure = |what| Failure::Invariant {
             what: format!("when all nodes lose power after the run and start again: {what}"),
         };
-        found.chain(stopped).chain(lost).map(failure).collect()
+        found.chain(stopped).chain(lost).next().map(failure)
     }
 }
