@@ -40,8 +40,9 @@ struct State {
     next_index: u64,
     /// Start of the workload. Times in messages count from there, as those of a timeline do.
     origin: Duration,
-    /// The process of the last event, and its time.
-    last_event: Option<(Incarnation, Duration)>,
+    /// Time of the last event of a node.
+    last_time: Duration,
+    last_step: Option<Incarnation>,
     recorded: Vec<RecordedEvent>,
     messages: Vec<RecordedMessage>,
     writers: BTreeMap<ShardId, (Epoch, NodeId)>,
@@ -213,19 +214,15 @@ impl Recorder {
         (index, self.start.elapsed())
     }
 
-    /// Number of events so far, and a description of the last one of a node. It may be called from another thread.
+    /// Number of events so far, and a description of the last step of a node. It may be called from another thread.
     pub(crate) fn progress(&self) -> (u64, String) {
         let state = self.state();
-        let last = state.last_event.map(|(process, time)| {
-            format!(
-                "the last event of a node was that of {process}, at {:.3} s",
-                state.seconds(time)
-            )
-        });
-        (
-            state.next_index,
-            last.unwrap_or("no node has started".to_owned()),
-        )
+        let seconds = state.seconds(state.last_time);
+        let last = match state.last_step {
+            Some(process) => format!("{process} has made the last step, after {seconds:.3} s"),
+            None => "no node has made a step".to_owned(),
+        };
+        (state.next_index, last)
     }
 
     /// Returns the events recorded since the last call, and removes them.
@@ -469,7 +466,7 @@ impl Events for Observer {
         let mut state = self.recorder.state();
         let process = self.process;
         let Incarnation { node, incarnation } = process;
-        state.last_event = Some((process, time));
+        state.last_time = time;
         if let Event::Started { .. } = event.event {
             state.starting.insert(process);
         }
@@ -490,6 +487,7 @@ impl Events for Observer {
     }
 
     fn before_step(&self, input: &Input, replica: &Replica) {
+        self.recorder.state().last_step = Some(self.process);
         let now = || self.recorder.start.elapsed();
         self.report(lock(&self.monitor).before_step(input, replica, &now));
     }

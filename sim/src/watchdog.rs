@@ -11,7 +11,7 @@ use crate::recorder::Recorder;
 const POLLS_MAX: u32 = 60;
 
 /// Calls `run`, which sets the recorder of its run. If the recorder gets no event for 60 poll intervals of real time, another thread calls
-/// `on_stuck` with a description of the last event.
+/// `on_stuck` with a description of the last step of a node.
 ///
 /// It must be called outside of the simulator's runtime, which allows no threads.
 pub fn watch<T>(
@@ -54,7 +54,7 @@ mod tests {
             reported.recv().unwrap()
         };
         let last = watch(POLL_INTERVAL, run, |last| sender.send(last).unwrap());
-        assert_eq!(last, "no node has started");
+        assert_eq!(last, "no node has made a step");
     }
 
     #[test]
