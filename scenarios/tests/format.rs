@@ -354,10 +354,12 @@ log_retain_bytes = "0B"
 nodes = 17
 session_timeout = "2s"
 lease_reads = false
+vary_addresses = true
 
 [workload]
 clients = 3
 keys = 5
+value_bytes = "3KiB"
 mix = { get = 1, set = 2 }
 levels = { lease = 1, local = 2, replica = 3 }
 duration = "90s"
@@ -441,6 +443,10 @@ disk = { node = "writer(0)", fault = "full" }
 
 [[fault]]
 at = "9s"
+disk = { node = "writer(0)", fault = "low-space" }
+
+[[fault]]
+at = "9s"
 disk = { node = "writer(0)", fault = "lost-writes" }
 
 [[fault]]
@@ -517,8 +523,10 @@ fn every_field_is_read() {
     assert_eq!(scenario.cluster.engine, EngineKind::Redb);
     assert_eq!(scenario.cluster.storage.checkpoint_bytes, Some(9000));
     assert!(!scenario.cluster.lease_reads);
-    assert_eq!(scenario.faults.len(), 28);
-    let disks = scenario.faults[15..27].iter();
+    assert!(scenario.cluster.vary_addresses);
+    assert_eq!(scenario.workload.value_bytes, 3072);
+    assert_eq!(scenario.faults.len(), 29);
+    let disks = scenario.faults[15..28].iter();
     let disks = disks.map(|fault| match &fault.fault {
         Fault::Disk { fault, .. } => *fault,
         other => panic!("{other:?}"),
@@ -526,7 +534,7 @@ fn every_field_is_read() {
     let copy = DiskFault::OldCopy(Duration::from_millis(750));
     let all = DiskFault::ALL.into_iter().chain([copy]);
     assert_eq!(disks.collect::<Vec<_>>(), all.collect::<Vec<_>>());
-    assert!(matches!(scenario.faults[27].fault, Fault::Suspend(_)));
+    assert!(matches!(scenario.faults[28].fault, Fault::Suspend(_)));
     assert!(matches!(scenario.faults[0].start, Start::At(_)));
     assert!(matches!(scenario.faults[1].end, End::WithTheWorkload));
     assert!(matches!(
