@@ -68,6 +68,13 @@ fn a_registration_without_a_reply_is_no_loss_of_data() {
     assert_eq!(report.failures, []);
 }
 
+#[test]
+fn a_restarted_node_is_not_compared_with_its_dead_copy() {
+    let scenario = load("original-outlives-its-copy.toml");
+    let (report, _) = run_seed(&SimBackend, &scenario, 421_000_545);
+    assert_eq!(report.failures, []);
+}
+
 /// A limit of the protocol (`docs/storage.md`).
 #[test]
 fn the_checker_reports_two_processes_that_vote_as_one_node() {

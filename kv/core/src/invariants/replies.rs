@@ -182,6 +182,8 @@ impl std::error::Error for ReplyViolation {}
 #[derive(Debug, Default)]
 pub struct Replies {
     senders: BTreeMap<Incarnation, Sender>,
+    /// The process of each node that was observed last. It need not be the newest one: a node may outlive its copy.
+    last: BTreeMap<NodeId, Incarnation>,
     reported: BTreeMap<(ShardId, Epoch, NodeId), Reported>,
 }
 
@@ -225,8 +227,9 @@ impl Replies {
         event: &Event,
         replica: &Replica,
     ) -> Result<(), ReplyViolation> {
-        let mut earlier = self.senders.range(..=process).rev();
-        let earlier = earlier.next().filter(|(it, _)| it.node == process.node);
+        let last = self.last.insert(process.node, process);
+        let own = self.senders.get_key_value(&process);
+        let earlier = own.or_else(|| self.senders.get_key_value(&last?));
         let (replied, synced, mut lost) =
             earlier.map_or_else(Default::default, |(_, it)| (it.replied, it.synced, it.lost));
         let is_restarted = earlier.is_some_and(|(it, _)| *it != process);
