@@ -2,8 +2,9 @@
 #
 #   docker build -t splitbrain/kv .
 #
-# The order of the stages matters. The builder of Docker 20.10 goes through them from the top up to the one that is asked for, so
-# `--target prebuilt` neither needs the image with the compiler nor runs it. docker/offline-images.sh lives on that.
+# The order of the stages matters. The builder of Docker 20.10 goes through them from the top up to
+# the one that is asked for, so `--target prebuilt` neither needs the image with the compiler nor
+# runs it. docker/offline-images.sh lives on that.
 
 # Where there is no registry, these name images that are there already.
 ARG RUNTIME_IMAGE=debian:bookworm-slim
@@ -31,7 +32,8 @@ STOPSIGNAL SIGTERM
 ENTRYPOINT ["kv"]
 CMD ["--help"]
 
-# The program as it was built on the host. Where this stage is not asked for, the directory is empty.
+# The program as it was built on the host. Where this stage is not asked for, the directory is
+# empty.
 FROM base AS prebuilt
 ARG PREBUILT=docker/bin/
 COPY ${PREBUILT} /usr/local/bin/

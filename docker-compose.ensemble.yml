@@ -1,9 +1,10 @@
-# Three ZooKeeper servers instead of one: any one of them may fail. Use this file together with the other one:
+# Three ZooKeeper servers instead of one: any one of them may fail. Use this file together with the
+# other one:
 #
 #   docker compose -f docker-compose.yml -f docker-compose.ensemble.yml up -d
 #
-# It has its own ZooKeeper data. Start with empty volumes (`docker compose down -v`): nodes that belong to the cluster in the single server
-# would find an empty ensemble, and refuse to join it.
+# It has its own ZooKeeper data. Start with empty volumes (`docker compose down -v`): nodes that
+# belong to the cluster in the single server would find an empty ensemble, and refuse to join it.
 
 x-zookeeper: &zookeeper
   image: ${ZOOKEEPER_IMAGE:-zookeeper:3.8}

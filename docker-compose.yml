@@ -1,4 +1,5 @@
-# ZooKeeper and six nodes: two shards of three members, of which two must have a write before it is acknowledged (N = 3, Q = 2).
+# ZooKeeper and six nodes: two shards of three members, of which two must have a write before it is
+# acknowledged (N = 3, Q = 2).
 #
 #   docker compose up -d                                          (or docker-compose, from 1.29 on)
 #   docker compose exec n1 kv set greeting hello --node n1:7001
@@ -6,9 +7,9 @@
 #
 # See docs/compose.md for more. Without access to a registry, run docker/offline-images.sh first.
 #
-# Environment variables, also in a file .env:
-#   KV_ENGINE=rocksdb      the storage engine, fixed at the first start: redb, sled, rocksdb or memory
-#   ZOOKEEPER_IMAGE, RUNTIME_IMAGE, BUILD_IMAGE, BUILD_TARGET      other images, and the build stage (Dockerfile)
+# Environment variables, also in a file .env: KV_ENGINE=rocksdb the storage engine, fixed at the
+# first start: redb, sled, rocksdb or memory ZOOKEEPER_IMAGE, RUNTIME_IMAGE, BUILD_IMAGE,
+# BUILD_TARGET other images, and the build stage (Dockerfile)
 
 x-node: &node
   image: splitbrain/kv
@@ -22,13 +23,14 @@ x-node: &node
   depends_on:
     zookeeper:
       condition: service_healthy
-  # A node that crashes is restarted. A node that stops because of a corrupt disk or the wrong cluster would fail again. After three
-  # attempts it stays down, so that an operator can read its log. A node that was stopped by `kv kill` or `docker stop` stays down.
+  # A node that crashes is restarted. A node that stops because of a corrupt disk or the wrong
+  # cluster would fail again. After three attempts it stays down, so that an operator can read its
+  # log. A node that was stopped by `kv kill` or `docker stop` stays down.
   restart: on-failure:3
   # A writer that is stopped waits up to ten seconds for its successor.
   stop_grace_period: 15s
-  # Healthy means ready for clients: the node is registered, and its shard has a writer. During a failover the nodes of the shard are
-  # unhealthy for a few seconds.
+  # Healthy means ready for clients: the node is registered, and its shard has a writer. During a
+  # failover the nodes of the shard are unhealthy for a few seconds.
   healthcheck:
     test: ["CMD", "kv-ready"]
     interval: 5s
@@ -54,8 +56,9 @@ services:
       timeout: 5s
       retries: 15
 
-  # A node listens on the same port inside and outside. So a client on this machine can follow the nodes' addresses, if /etc/hosts has the
-  # line `127.0.0.1 n1 n2 n3 n4 n5 n6`. HTTP does not need this: any node answers for any key.
+  # A node listens on the same port inside and outside. So a client on this machine can follow the
+  # nodes' addresses, if /etc/hosts has the line `127.0.0.1 n1 n2 n3 n4 n5 n6`. HTTP does not need
+  # this: any node answers for any key.
   n1:
     <<: *node
     command: serve --config /etc/kv.toml --node-id 1 --listen 0.0.0.0:7001 --advertise n1:7001 --engine ${KV_ENGINE:-redb}

@@ -1,6 +1,7 @@
 #!/bin/bash
-# Starts ZooKeeper as the public image `zookeeper` does, as far as the compose files need it: settings in /conf/zoo.cfg, data in /data,
-# its number from ZOO_MY_ID, its memory from ZK_SERVER_HEAP (MiB). Goes into the image that offline-images.sh makes.
+# Starts ZooKeeper as the public image `zookeeper` does, as far as the compose files need it:
+# settings in /conf/zoo.cfg, data in /data, its number from ZOO_MY_ID, its memory from
+# ZK_SERVER_HEAP (MiB). Goes into the image that offline-images.sh makes.
 set -euo pipefail
 
 if [[ ! -f /conf/zoo.cfg ]]; then

@@ -1,5 +1,6 @@
-//! Generates the Rust code of `proto/kv.proto` from its descriptors. Compiling those as well would take a tenth of a clean build, so they
-//! are kept beside it; `xtask/tests/proto.rs` checks that they are current.
+//! Generates the Rust code of `proto/kv.proto` from its descriptors. Compiling those as well would
+//! take a tenth of a clean build, so they are kept beside it; `xtask/tests/proto.rs` checks that
+//! they are current.
 
 fn main() -> std::io::Result<()> {
     const DESCRIPTORS: &str = "proto/kv.descriptors";

@@ -1,12 +1,12 @@
-//! Memory usage of a store with 10 million small keys. It must stay below the configured cache plus 200 MB, independent of the
-//! number of keys.
+//! Memory usage of a store with 10 million small keys. It must stay below the configured cache plus
+//! 200 MB, independent of the number of keys.
 //!
 //! ```text
 //! cargo run --release -p bench --example big_store -- redb 10000000
 //! ```
 //!
-//! The keys are written through a log and a store as a driver uses them, then some are read at random. The test measures the
-//! peak memory of the process (`VmHWM`).
+//! The keys are written through a log and a store as a driver uses them, then some are read at
+//! random. The test measures the peak memory of the process (`VmHWM`).
 #![allow(clippy::unwrap_used, reason = "what goes wrong here ends it")]
 
 use std::process::ExitCode;
@@ -18,8 +18,8 @@ mod load;
 use kv::store::StoreConfig;
 use load::{Plan, overwrite};
 
-/// The same allocator as in the server. glibc's does not reuse memory that another thread freed, which adds up to several
-/// hundred MB.
+/// The same allocator as in the server. glibc's does not reuse memory that another thread freed,
+/// which adds up to several hundred MB.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -29,9 +29,7 @@ const BESIDE_BYTES_MAX: u64 = 200_000_000;
 #[tokio::main]
 async fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
-    let kind = arguments
-        .next()
-        .map_or(Ok(Default::default()), |it| it.parse());
+    let kind = arguments.next().map_or(Ok(Default::default()), |it| it.parse());
     let keys = arguments.next().map_or(Ok(10_000_000), |it| it.parse());
     let options = StoreConfig::default();
     let plan = Plan {
@@ -54,10 +52,7 @@ async fn main() -> ExitCode {
         peak / 1_000_000,
         cache / 1_000_000
     );
-    match peak < cache + BESIDE_BYTES_MAX {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
-    }
+    if peak < cache + BESIDE_BYTES_MAX { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Peak memory usage of this process, in bytes.

@@ -1,4 +1,5 @@
-//! An etcd cluster of three members with default settings, on loopback, without TLS, like Splitbrain's; and a client of its leader.
+//! An etcd cluster of three members with default settings, on loopback, without TLS, like
+//! Splitbrain's; and a client of its leader.
 
 use std::path::Path;
 use std::process::Command;
@@ -46,9 +47,8 @@ impl Etcd {
         let (client_ports, peer_ports) = ports.split_at(MEMBERS);
         let peer = |index: usize| format!("http://127.0.0.1:{}", peer_ports[index]);
         let client = |index: usize| format!("http://127.0.0.1:{}", client_ports[index]);
-        let cluster: Vec<_> = (0..MEMBERS)
-            .map(|index| format!("m{index}={}", peer(index)))
-            .collect();
+        let cluster: Vec<_> =
+            (0..MEMBERS).map(|index| format!("m{index}={}", peer(index))).collect();
         let cluster = cluster.join(",");
         let mut members = Vec::new();
         for index in 0..MEMBERS {

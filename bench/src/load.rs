@@ -1,4 +1,5 @@
-//! Load generator: each client writes again as soon as its last write is answered. It is the same for every store.
+//! Load generator: each client writes again as soon as its last write is answered. It is the same
+//! for every store.
 
 use std::time::{Duration, Instant};
 
@@ -47,9 +48,7 @@ pub(crate) async fn run<S: Store>(
                 if began >= until {
                     return anyhow::Ok((latencies, ok, failed, writes));
                 }
-                number = number
-                    .wrapping_mul(6_364_136_223_846_793_005)
-                    .wrapping_add(1);
+                number = number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 let key = format!("key-{:08}", (number >> 33) % KEYS);
                 let is_ok = client.put(key.into(), value.clone()).await;
                 let over = Instant::now();
@@ -57,12 +56,11 @@ pub(crate) async fn run<S: Store>(
                 if began < from {
                     continue;
                 }
-                match is_ok {
-                    true => {
-                        latencies.record(micros(over - began))?;
-                        ok += u64::from(over <= until);
-                    }
-                    false => failed += 1,
+                if is_ok {
+                    latencies.record(micros(over - began))?;
+                    ok += u64::from(over <= until);
+                } else {
+                    failed += 1
                 }
             }
         })
@@ -79,11 +77,7 @@ pub(crate) async fn run<S: Store>(
     ensure!(failed == 0, "{failed} writes were not acknowledged");
     ensure!(ok > 0, "no write was acknowledged");
     let rate = ok as f64 / duration.as_secs_f64();
-    Ok(Load {
-        rate,
-        writes,
-        latencies,
-    })
+    Ok(Load { rate, writes, latencies })
 }
 
 fn micros(time: Duration) -> u64 {

@@ -9,12 +9,11 @@ use std::time::{Duration, Instant};
 /// Number of timed syncs.
 const SYNCS: usize = 200;
 
-/// Describes the processor, the kernel, the file system, the duration of a sync, and the other load.
+/// Describes the processor, the kernel, the file system, the duration of a sync, and the other
+/// load.
 pub(crate) fn describe(dir: &Path) -> anyhow::Result<String> {
     let cpus = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let model = cpus
-        .lines()
-        .find_map(|line| line.strip_prefix("model name"));
+    let model = cpus.lines().find_map(|line| line.strip_prefix("model name"));
     let model = model
         .and_then(|rest| rest.split_once(": "))
         .map_or("unknown processor", |(_, model)| model);
@@ -22,10 +21,7 @@ pub(crate) fn describe(dir: &Path) -> anyhow::Result<String> {
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let load = load.split(' ').next().unwrap_or("?");
-    let stat = Command::new("stat")
-        .args(["-f", "-c", "%T"])
-        .arg(dir)
-        .output()?;
+    let stat = Command::new("stat").args(["-f", "-c", "%T"]).arg(dir).output()?;
     let file_system = String::from_utf8_lossy(&stat.stdout);
     let sync = sync_time(dir)?;
     Ok(format!(

@@ -1,5 +1,5 @@
-//! Benchmarks Splitbrain and other stores. All stores are measured in one run, in many alternating rounds, so that other load on the
-//! machine affects them equally.
+//! Benchmarks Splitbrain and other stores. All stores are measured in one run, in many alternating
+//! rounds, so that other load on the machine affects them equally.
 
 mod etcd;
 mod load;
@@ -22,7 +22,8 @@ use splitbrain::SplitbrainCluster;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Compare writes to three Splitbrain nodes, over streams and by unary calls, with writes to three etcd members.
+/// Compare writes to three Splitbrain nodes, over streams and by unary calls, with writes to three
+/// etcd members.
 #[derive(Parser)]
 struct Compare {
     /// Run this `kv` program; build it in release mode.
@@ -117,11 +118,7 @@ struct Rounds {
 
 impl Rounds {
     fn new() -> anyhow::Result<Self> {
-        Ok(Self {
-            rates: Vec::new(),
-            cpu_micros: Vec::new(),
-            latencies: Histogram::new(3)?,
-        })
+        Ok(Self { rates: Vec::new(), cpu_micros: Vec::new(), latencies: Histogram::new(3)? })
     }
 
     fn add(&mut self, measured: Measured) -> anyhow::Result<()> {
@@ -138,14 +135,11 @@ impl Rounds {
         format!("{rate:>12.0}  {p50:>8.2}  {p99:>8.2}  {cpu:>7.0}")
     }
 
-    /// Formats the ratios to another store: median and range of the rates over the rounds, and the latencies.
+    /// Formats the ratios to another store: median and range of the rates over the rounds, and the
+    /// latencies.
     fn over(&self, other: &Self) -> String {
-        let ratios: Vec<_> = self
-            .rates
-            .iter()
-            .zip(&other.rates)
-            .map(|(mine, others)| mine / others)
-            .collect();
+        let ratios: Vec<_> =
+            self.rates.iter().zip(&other.rates).map(|(mine, others)| mine / others).collect();
         let least = ratios.iter().copied().fold(f64::INFINITY, f64::min);
         let most = ratios.iter().copied().fold(0.0, f64::max);
         let latency = |quantile| {
@@ -178,17 +172,8 @@ mod tests {
                 let mut latencies = Histogram::new(3).unwrap();
                 latencies.record(rate as u64).unwrap();
                 let writes = rate as u64;
-                let load = Load {
-                    rate,
-                    writes,
-                    latencies,
-                };
-                rounds
-                    .add(Measured {
-                        load,
-                        cpu_micros: 50.0,
-                    })
-                    .unwrap();
+                let load = Load { rate, writes, latencies };
+                rounds.add(Measured { load, cpu_micros: 50.0 }).unwrap();
             }
             rounds
         };

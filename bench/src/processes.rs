@@ -1,4 +1,5 @@
-//! The measured servers: each is a process of its own, on free ports, in a directory that is removed afterwards.
+//! The measured servers: each is a process of its own, on free ports, in a directory that is
+//! removed afterwards.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -35,7 +36,8 @@ impl Process {
     /// Processor time used so far. The kernel counts it in hundredths of a second.
     pub(crate) fn cpu_time(&self) -> anyhow::Result<Duration> {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.child.id()))?;
-        // The name, in brackets, may hold anything; user and system time are the 12th and 13th field after it.
+        // The name, in brackets, may hold anything; user and system time are the 12th and 13th
+        // field after it.
         let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
         let ticks = fields.split_whitespace().skip(11).take(2);
         let ticks: Result<Vec<u64>, _> = ticks.map(str::parse).collect();
@@ -63,9 +65,8 @@ impl Drop for Process {
 
 /// Returns ports that were free a moment ago.
 pub(crate) fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
-    let listeners: Result<Vec<_>, _> = (0..count)
-        .map(|_| TcpListener::bind("127.0.0.1:0"))
-        .collect();
+    let listeners: Result<Vec<_>, _> =
+        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect();
     let ports = listeners?.into_iter().map(|listener| listener.local_addr());
     let ports: Result<Vec<_>, _> = ports.collect();
     Ok(ports?.iter().map(std::net::SocketAddr::port).collect())

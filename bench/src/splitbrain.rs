@@ -1,5 +1,5 @@
-//! A Splitbrain cluster of one shard on three nodes, N = 3 and Q = 2, each a process of its own, coordinated by a ZooKeeper server; and
-//! clients of it.
+//! A Splitbrain cluster of one shard on three nodes, N = 3 and Q = 2, each a process of its own,
+//! coordinated by a ZooKeeper server; and clients of it.
 
 use std::path::Path;
 use std::process::Command;
@@ -52,11 +52,7 @@ impl SplitbrainCluster {
             }
             let mut client = Client::new(addresses.clone(), ClientConfig::default());
             if client.put("ready".into(), "".into()).await {
-                return Ok(Self {
-                    nodes,
-                    addresses,
-                    _zookeeper: zookeeper,
-                });
+                return Ok(Self { nodes, addresses, _zookeeper: zookeeper });
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -79,9 +75,7 @@ impl SplitbrainCluster {
             connected.push(Client::connect(self.addresses.clone(), options).await?);
         }
         let clients = (0..).zip(connected.iter().cycle()).take(count);
-        Ok(clients
-            .map(|(seed, client)| client.new_session(seed))
-            .collect())
+        Ok(clients.map(|(seed, client)| client.new_session(seed)).collect())
     }
 }
 

@@ -1,6 +1,8 @@
-//! Duration of the checks of a run: each guarantee alone, and all of them. `cargo bench -p checker`.
+//! Duration of the checks of a run: each guarantee alone, and all of them.
+//! `cargo bench -p checker`.
 //!
-//! The run keeps every guarantee. That is the common case, and the most expensive one, since no check stops early.
+//! The run keeps every guarantee. That is the common case, and the most expensive one, since no
+//! check stops early.
 
 #[path = "../tests/whole_run/run.rs"]
 mod run;
@@ -19,20 +21,14 @@ const ROUNDS: usize = 300;
 fn main() {
     let run = Run::play(7, OPERATIONS);
     let history = History::from_events(run.history.clone()).expect("a possible history");
-    println!(
-        "{} operations, {} node events",
-        history.operations().len(),
-        run.events.len()
-    );
+    println!("{} operations, {} node events", history.operations().len(), run.events.len());
     let measure = |name: &str, guarantees: &[Guarantee]| {
         let mut times: Vec<Duration> = (0..ROUNDS)
             .map(|_| {
                 let start = Instant::now();
                 let checked = check_all(&history, &run.events, guarantees, &Limits::default());
                 let elapsed = start.elapsed();
-                let all_hold = checked
-                    .iter()
-                    .all(|(_, verdict)| *verdict == Verdict::Holds);
+                let all_hold = checked.iter().all(|(_, verdict)| *verdict == Verdict::Holds);
                 assert!(black_box(all_hold), "the run keeps every promise");
                 elapsed
             })

@@ -27,16 +27,12 @@ pub enum Error {
 
 impl Error {
     pub(crate) fn in_line(file: &str, line: usize, problem: &Problem) -> Self {
-        Self::Line {
-            file: file.to_owned(),
-            line,
-            problem: problem.to_string(),
-        }
+        Self::Line { file: file.to_owned(), line, problem: problem.to_string() }
     }
 }
 
-/// Problem with one line: it is malformed, or describes an event that cannot have happened under any store. `since` is
-/// the earlier line that it contradicts.
+/// Problem with one line: it is malformed, or describes an event that cannot have happened under
+/// any store. `since` is the earlier line that it contradicts.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub(crate) enum Problem {
     #[error("this is not JSON ({detail}); each line must be one event as a JSON object")]
@@ -64,11 +60,7 @@ pub(crate) enum Problem {
         "this line completes the operation that process {process} invoked on line {since}, but the field {field} \
          differs; make the two lines agree"
     )]
-    Mismatch {
-        process: u64,
-        field: &'static str,
-        since: usize,
-    },
+    Mismatch { process: u64, field: &'static str, since: usize },
     #[error(
         "process {process} ended in info on line {since}, so its operation may still take effect; \
          continue as a new process of the same session"
@@ -82,12 +74,7 @@ pub(crate) enum Problem {
         "this operation of process {process} ends at {completed} ns, before its invocation on line {since} at \
          {invoked} ns; correct the field time"
     )]
-    NegativeInterval {
-        process: u64,
-        invoked: u64,
-        completed: u64,
-        since: usize,
-    },
+    NegativeInterval { process: u64, invoked: u64, completed: u64, since: usize },
     #[error("the offset 0 is invalid, since a log begins with offset 1; correct the offset")]
     OffsetZero,
     #[error("an event \"{kind}\" needs a node; set the field node")]
@@ -96,19 +83,12 @@ pub(crate) enum Problem {
         "incarnation {incarnation} of node {node} starts here, but has recorded an event on line {since}; \
          correct the field incarnation, or the order of the lines"
     )]
-    StartedLate {
-        node: u64,
-        incarnation: u64,
-        since: usize,
-    },
+    StartedLate { node: u64, incarnation: u64, since: usize },
     #[error(
         "a write quorum of {write_quorum} among {voter_count} voters is impossible; \
          it must be between 1 and the number of voters"
     )]
-    Quorum {
-        write_quorum: usize,
-        voter_count: usize,
-    },
+    Quorum { write_quorum: usize, voter_count: usize },
     #[error(
         "node {node} acknowledges a write of shard {shard}, but is a voter in no configuration of it; \
          add the event \"shard_record\" of that epoch, or correct the field node"
@@ -119,10 +99,7 @@ pub(crate) enum Problem {
     #[error(
         "the run {run:?} does not come after {previous:?}; correct the runs: offsets rise, and epochs never fall"
     )]
-    RunsFall {
-        run: (u64, u64, u64),
-        previous: (u64, u64, u64),
-    },
+    RunsFall { run: (u64, u64, u64), previous: (u64, u64, u64) },
     #[error(
         "the log ends at offset {end}, so it cannot be committed up to {committed}; correct the field committed"
     )]

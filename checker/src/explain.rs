@@ -1,4 +1,5 @@
-//! Explanations of the guarantees for users: definition, source, required input, and evidence of a violation.
+//! Explanations of the guarantees for users: definition, source, required input, and evidence of a
+//! violation.
 //!
 //! The exact rules are documented in the modules that check them.
 

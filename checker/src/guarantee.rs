@@ -1,4 +1,5 @@
-//! The guarantees that this checker checks, with the names that scenario files and the command line use.
+//! The guarantees that this checker checks, with the names that scenario files and the command line
+//! use.
 
 use std::{fmt, str::FromStr};
 
@@ -12,15 +13,19 @@ use crate::history::{EventKind, History};
 pub enum Guarantee {
     /// After its own write, a session reads nothing older ([`crate::sessions::read_your_writes`]).
     ReadYourWrites,
-    /// Like `ReadYourWrites`, but only while one node stays the writer ([`crate::sessions::read_your_writes`]).
+    /// Like `ReadYourWrites`, but only while one node stays the writer
+    /// ([`crate::sessions::read_your_writes`]).
     ReadYourWritesStable,
-    /// A session's later reads return nothing older than its earlier ones ([`crate::sessions::monotonic_reads`]).
+    /// A session's later reads return nothing older than its earlier ones
+    /// ([`crate::sessions::monotonic_reads`]).
     MonotonicReads,
     /// A session's writes of a key take effect in its order ([`crate::sessions::write_order`]).
     MonotonicWrites,
-    /// A session's write comes after the writes that the session has read ([`crate::sessions::write_order`]).
+    /// A session's write comes after the writes that the session has read
+    /// ([`crate::sessions::write_order`]).
     WritesFollowReads,
-    /// A quorum has synced and committed each write before its `ok` ([`crate::quorum::durability`]).
+    /// A quorum has synced and committed each write before its `ok`
+    /// ([`crate::quorum::durability`]).
     QuorumDurability,
     /// No write is acknowledged while no quorum is connected ([`crate::quorum::connectivity`]).
     NoQuorumNoAck,
@@ -28,11 +33,14 @@ pub enum Guarantee {
     NoLostWrite,
     /// A failed write is never read or committed ([`crate::phantom`]).
     NoPhantom,
-    /// All members commit the same entries, and an epoch has one writer ([`crate::quorum::one_log`]).
+    /// All members commit the same entries, and an epoch has one writer
+    /// ([`crate::quorum::one_log`]).
     OneLog,
-    /// After a period without writes all live members hold the same data ([`crate::quorum::convergence`]).
+    /// After a period without writes all live members hold the same data
+    /// ([`crate::quorum::convergence`]).
     Convergence,
-    /// While enough members are healthy, clients do not wait too long for a write ([`crate::quorum::availability`]).
+    /// While enough members are healthy, clients do not wait too long for a write
+    /// ([`crate::quorum::availability`]).
     Availability,
     /// After the last fault each shard accepts writes again in time ([`crate::quorum::recovery`]).
     Recovery,
@@ -114,12 +122,8 @@ impl FromStr for Guarantee {
     /// Accepts the name in snake_case or kebab-case.
     fn from_str(name: &str) -> Result<Self, UnknownGuarantee> {
         let snake = name.replace('-', "_");
-        let found = Self::ALL
-            .into_iter()
-            .find(|guarantee| guarantee.name() == snake);
-        found.ok_or_else(|| UnknownGuarantee {
-            name: name.to_owned(),
-        })
+        let found = Self::ALL.into_iter().find(|guarantee| guarantee.name() == snake);
+        found.ok_or_else(|| UnknownGuarantee { name: name.to_owned() })
     }
 }
 
@@ -132,10 +136,7 @@ mod tests {
         for guarantee in Guarantee::ALL {
             assert_eq!(guarantee.name().parse(), Ok(guarantee));
             assert_eq!(guarantee.name().replace('_', "-").parse(), Ok(guarantee));
-            assert_eq!(
-                serde_json::to_string(&guarantee).unwrap(),
-                format!("\"{guarantee}\"")
-            );
+            assert_eq!(serde_json::to_string(&guarantee).unwrap(), format!("\"{guarantee}\""));
         }
     }
 

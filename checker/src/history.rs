@@ -1,8 +1,9 @@
 //! A history: the events of many clients, paired into operations, with keys and values interned.
 //!
-//! The order of the lines is real time: `a < b`, a precedes b, means that the line of a's completion comes before the
-//! line of b's invocation. A process has at most one open operation. A process that ended in `info` never returns,
-//! since its operation stays open permanently; the client continues as a new process in the same session.
+//! The order of the lines is real time: `a < b`, a precedes b, means that the line of a's
+//! completion comes before the line of b's invocation. A process has at most one open operation. A
+//! process that ended in `info` never returns, since its operation stays open permanently; the
+//! client continues as a new process in the same session.
 
 mod builder;
 mod event;
@@ -108,7 +109,8 @@ pub struct History {
 }
 
 impl History {
-    /// Pairs events, given in real-time order, into a history. Errors name the event, counted from 1, as the line.
+    /// Pairs events, given in real-time order, into a history. Errors name the event, counted from
+    /// 1, as the line.
     pub fn from_events(events: Vec<Event>) -> Result<Self, Error> {
         Self::build("history", (1..).zip(events))
     }
@@ -125,8 +127,7 @@ impl History {
 
     /// The `ok` writes and deletes.
     pub(crate) fn acknowledged_writes(&self) -> impl Iterator<Item = &Operation> {
-        let operations = self.operations.iter();
-        operations.filter(|operation| operation.is_write() && operation.is_ok())
+        self.operations.iter().filter(|operation| operation.is_write() && operation.is_ok())
     }
 
     /// Time of the last event, in nanoseconds.
@@ -136,9 +137,7 @@ impl History {
 
     /// The operations on one key, in the order of their invocations.
     pub(crate) fn on_key(&self, key: KeyId) -> impl DoubleEndedIterator<Item = &Operation> + Clone {
-        self.by_key[key.0 as usize]
-            .iter()
-            .map(|&index| &self.operations[index as usize])
+        self.by_key[key.0 as usize].iter().map(|&index| &self.operations[index as usize])
     }
 
     /// Every key.
@@ -154,9 +153,7 @@ impl History {
 
     /// Name of a key for messages.
     pub(crate) fn key_name(&self, key: KeyId) -> &str {
-        self.keys[key.0 as usize]
-            .as_deref()
-            .unwrap_or("the register")
+        self.keys[key.0 as usize].as_deref().unwrap_or("the register")
     }
 
     /// Whether every event has the global index that node events share.

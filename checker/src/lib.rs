@@ -1,9 +1,10 @@
 //! Checks recorded histories: session guarantees, quorum guarantees, linearizability.
 //!
-//! The checker is independent of the store. It reads a history in Jepsen's format ([`history`]), and optionally the
-//! events that the nodes recorded ([`node_events`]). For each guarantee it reports that it holds, that it is violated
-//! (with the few events that prove it), or that the result is unknown ([`verdict`]). [`explain`] explains the
-//! guarantees. `FORMAT.md`, beside the crate's manifest, describes both files field by field.
+//! The checker is independent of the store. It reads a history in Jepsen's format ([`history`]),
+//! and optionally the events that the nodes recorded ([`node_events`]). For each guarantee it
+//! reports that it holds, that it is violated (with the few events that prove it), or that the
+//! result is unknown ([`verdict`]). [`explain`] explains the guarantees. `FORMAT.md`, beside the
+//! crate's manifest, describes both files field by field.
 
 #![warn(missing_docs)]
 
@@ -41,7 +42,8 @@ use self::{
     versions::VersionIndex,
 };
 
-/// Checks guarantees of one history, in the given order. `events` are the nodes' own, and may be empty.
+/// Checks guarantees of one history, in the given order. `events` are the nodes' own, and may be
+/// empty.
 pub fn check_all(
     history: &History,
     events: &[NodeEvent],
@@ -73,20 +75,20 @@ pub fn check_all(
             Guarantee::Linearizable => linearizable::check(history, limits),
         }
     };
-    let verdicts = guarantees
-        .iter()
-        .map(|&guarantee| (guarantee, check(guarantee)));
+    let verdicts = guarantees.iter().map(|&guarantee| (guarantee, check(guarantee)));
     verdicts.collect()
 }
 
-/// The longest time that clients waited for an acknowledged write of a shard while enough of its members were healthy.
+/// The longest time that clients waited for an acknowledged write of a shard while enough of its
+/// members were healthy.
 ///
 /// `None` if the events do not show which members were healthy, or if no client waited for a write.
 pub fn longest_gap(history: &History, events: &[NodeEvent]) -> Option<Gap> {
     availability::longest_gap(history, &NodeEventIndex::new(events))
 }
 
-/// Whether the same members of a shard were healthy during a whole period, in nanoseconds, and enough to replace a writer without its help.
+/// Whether the same members of a shard were healthy during a whole period, in nanoseconds, and
+/// enough to replace a writer without its help.
 #[must_use]
 pub fn could_replace(events: &[NodeEvent], shard: u32, writer: u64, period: (u64, u64)) -> bool {
     availability::could_replace(&NodeEventIndex::new(events), shard, writer, period)

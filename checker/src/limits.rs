@@ -11,13 +11,11 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self {
-            states_max: 500_000,
-            memo_bytes_max: 128 << 20,
-        }
+        Self { states_max: 500_000, memo_bytes_max: 128 << 20 }
     }
 }
 
-/// Default grace period of a `links` event: the maximum distance between the event and the real change, in nanoseconds.
-/// The nemesis acts shortly before or after it writes, and messages in flight when a link is cut may still arrive.
+/// Default grace period of a `links` event: the maximum distance between the event and the real
+/// change, in nanoseconds. The nemesis acts shortly before or after it writes, and messages in
+/// flight when a link is cut may still arrive.
 pub const LINK_GRACE_NS: u64 = 200_000_000;

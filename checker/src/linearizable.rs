@@ -1,21 +1,25 @@
-//! Linearizability: for each key, some order of the operations respects real time and explains every result.
+//! Linearizability: for each key, some order of the operations respects real time and explains
+//! every result.
 //!
-//! The check covers reads of level lease and quorum (and those without a level), and all writes and deletes. Operations
-//! that ended `info`, or have no completion, stay open permanently: they may take effect at any time after their
-//! invocation, or never. Failed operations are left out, and so are reads without a result. A missing key reads as no
-//! value. A history is linearizable if and only if it is so for each key (Horn and Kroening 2015), so each key is
-//! checked alone.
+//! The check covers reads of level lease and quorum (and those without a level), and all writes and
+//! deletes. Operations that ended `info`, or have no completion, stay open permanently: they may
+//! take effect at any time after their invocation, or never. Failed operations are left out, and so
+//! are reads without a result. A missing key reads as no value. A history is linearizable if and
+//! only if it is so for each key (Horn and Kroening 2015), so each key is checked alone.
 //!
-//! The verdict depends on values and real time only, and is exact: versions guide the search, but prove nothing. A key
-//! goes through these steps until one decides:
+//! The verdict depends on values and real time only, and is exact: versions guide the search, but
+//! prove nothing. A key goes through these steps until one decides:
 //! 1. *Stale reads* (`stale`): the most common violation, found without a search.
-//! 2. *Zones* (`zones`): values that were written once need no search. This step decides every key whose values are
-//!    unique and that has no reads of a deleted key. It also finds most violations of the others, together with the
-//!    evidence.
-//! 3. *Versions* (`witness`): if the completions carry versions, their order is tried as the linearization.
-//! 4. *Search* (`search`): the algorithm of Wing and Gong, bounded by [`Limits`]. Beyond them the verdict is `unknown`.
+//! 2. *Zones* (`zones`): values that were written once need no search. This step decides every key
+//!    whose values are unique and that has no reads of a deleted key. It also finds most violations
+//!    of the others, together with the evidence.
+//! 3. *Versions* (`witness`): if the completions carry versions, their order is tried as the
+//!    linearization.
+//! 4. *Search* (`search`): the algorithm of Wing and Gong, bounded by [`Limits`]. Beyond them the
+//!    verdict is `unknown`.
 //!
-//! A violation found by the search is reduced to the few operations that contradict each other (`minimise`).
+//! A violation found by the search is reduced to the few operations that contradict each other
+//! (`minimise`).
 
 mod explanation;
 mod minimise;
@@ -54,13 +58,15 @@ pub(crate) fn check(history: &History, limits: &Limits) -> Verdict {
     }))
 }
 
-/// Longest beginning of an order that explains the results of a key, and the operation that cannot follow.
+/// Longest beginning of an order that explains the results of a key, and the operation that cannot
+/// follow.
 pub(crate) struct LongestOrder<'h> {
     pub(crate) placed: Vec<&'h Operation>,
     pub(crate) misfit: Option<&'h Operation>,
 }
 
-/// Maximum cost of the search for the longest order, as states times operations. The first attempts find a good one.
+/// Maximum cost of the search for the longest order, as states times operations. The first attempts
+/// find a good one.
 const LONGEST_ORDER_WORK_MAX: usize = 20_000_000;
 
 /// Finds the longest order for a key without a linearization.
@@ -107,8 +113,8 @@ mod tests {
     use super::{register::Action, *};
     use crate::history::NEVER;
 
-    /// Creates a register from a valid execution, in which each action takes effect during its time, and then corrupts
-    /// some reads.
+    /// Creates a register from a valid execution, in which each action takes effect during its
+    /// time, and then corrupts some reads.
     fn ran(plans: &[(u8, u32, u32, u32)], value_count: u32, spoilt: &[(usize, u32)]) -> Register {
         let mut moments: Vec<(u32, usize, u8)> = Vec::new();
         for (index, &(_, begin, before, after)) in plans.iter().enumerate() {
@@ -119,13 +125,7 @@ mod tests {
             ]);
         }
         moments.sort_by_key(|&(at, index, what)| (at, what, index));
-        let blank = Action {
-            is_write: false,
-            value: 0,
-            invoked: 0,
-            completed: 0,
-            version: None,
-        };
+        let blank = Action { is_write: false, value: 0, invoked: 0, completed: 0, version: None };
         let mut actions = vec![blank; plans.len()];
         let (mut value, mut version) = (0, None);
         for (position, (_, index, what)) in moments.into_iter().enumerate() {
@@ -155,20 +155,13 @@ mod tests {
         for &(at, value) in spoilt {
             let action = &mut actions[at % plans.len()];
             if !action.is_write {
-                action.value = value
-                    % if value_count == 0 {
-                        plans.len() as u32 + 1
-                    } else {
-                        value_count
-                    };
+                action.value =
+                    value % if value_count == 0 { plans.len() as u32 + 1 } else { value_count };
             }
         }
         actions.sort_by_key(|action| action.invoked);
         let value_count = value_count.max(plans.len() as u32 + 1) as usize;
-        let mut register = Register {
-            actions,
-            value_count,
-        };
+        let mut register = Register { actions, value_count };
         register.drop_unread_open_writes();
         register
     }
@@ -231,13 +224,7 @@ mod tests {
             .map(|index| (if index % 2 == 0 { 5 } else { 0 }, index % 3, 30, 30))
             .collect();
         let register = ran(&plans, 6, &[(1, 3), (3, 2), (5, 5)]);
-        let limits = Limits {
-            states_max: 1,
-            ..Limits::default()
-        };
-        assert!(matches!(
-            search::decide(&register, &limits),
-            (Decision::Unknown, _)
-        ));
+        let limits = Limits { states_max: 1, ..Limits::default() };
+        assert!(matches!(search::decide(&register, &limits), (Decision::Unknown, _)));
     }
 }

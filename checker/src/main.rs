@@ -1,8 +1,9 @@
-//! `checker check HISTORY` checks a recorded history of any store; `checker report HISTORY` writes a page about it;
-//! `checker explain` explains the guarantees.
+//! `checker check HISTORY` checks a recorded history of any store; `checker report HISTORY` writes
+//! a page about it; `checker explain` explains the guarantees.
 //!
-//! Verdicts go to stdout, errors in the input to stderr. The exit code reports the worst result: 0 all hold, 1 one is
-//! violated, 2 the command or the input is invalid, 3 none is violated but one is unknown.
+//! Verdicts go to stdout, errors in the input to stderr. The exit code reports the worst result: 0
+//! all hold, 1 one is violated, 2 the command or the input is invalid, 3 none is violated but one
+//! is unknown.
 
 use std::{
     fs,
@@ -38,12 +39,14 @@ struct Cli {
 enum Command {
     /// Check one history, a file of JSON lines.
     ///
-    /// Exits with 0 if every selected guarantee holds, 1 if one is violated, 2 if the input cannot be read, and 3 if
-    /// none is violated but one is unknown.
+    /// Exits with 0 if every selected guarantee holds, 1 if one is violated, 2 if the input cannot
+    /// be read, and 3 if none is violated but one is unknown.
     Check {
-        /// Read this history: one event per line, {"process", "type", "f", "key", "value", "time"} and more.
+        /// Read this history: one event per line, {"process", "type", "f", "key", "value", "time"}
+        /// and more.
         history: PathBuf,
-        /// Read the nodes' events from this file [default: events.jsonl beside the history, if it exists].
+        /// Read the nodes' events from this file [default: events.jsonl beside the history, if it
+        /// exists].
         #[arg(long, value_name = "FILE")]
         events: Option<PathBuf>,
         /// Check only this guarantee; may be repeated [default: all that the input allows].
@@ -57,22 +60,25 @@ enum Command {
     },
     /// Write a page about one history: the verdicts, a timeline, rates and latencies.
     ///
-    /// The page is one file that works offline. Exits with 0 if it is written, and with 2 if the history cannot be read.
-    /// An invalid history gets a page, too: it shows the error and the valid lines.
+    /// The page is one file that works offline. Exits with 0 if it is written, and with 2 if the
+    /// history cannot be read. An invalid history gets a page, too: it shows the error and the
+    /// valid lines.
     Report {
         /// Read this history, and the files beside it.
         history: PathBuf,
         /// Write to this file [default: report.html, trace.json or messages.svg].
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
-        /// Read the nodes' events from this file [default: events.jsonl beside the history, if it exists].
+        /// Read the nodes' events from this file [default: events.jsonl beside the history, if it
+        /// exists].
         #[arg(long, value_name = "FILE")]
         events: Option<PathBuf>,
         /// Write this format.
         #[arg(long, value_enum, default_value_t = Format::Html)]
         format: Format,
     },
-    /// Explain a guarantee: its meaning, its source, the required input, and the evidence of a violation.
+    /// Explain a guarantee: its meaning, its source, the required input, and the evidence of a
+    /// violation.
     Explain {
         /// Explain this guarantee; without it, list all of them, one per line.
         guarantee: Option<Guarantee>,
@@ -92,18 +98,12 @@ enum Format {
 
 fn main() -> ExitCode {
     let done = match Cli::parse().command {
-        Command::Check {
-            history,
-            events,
-            guarantee,
-            json,
-        } => check(&history, events, guarantee, json),
-        Command::Report {
-            history,
-            output,
-            events,
-            format,
-        } => write_report(&history, events.as_deref(), output, format),
+        Command::Check { history, events, guarantee, json } => {
+            check(&history, events, guarantee, json)
+        }
+        Command::Report { history, output, events, format } => {
+            write_report(&history, events.as_deref(), output, format)
+        }
         Command::Explain { guarantee } => {
             println!("{}", guarantee.map_or_else(summaries, explain));
             Ok(0)
@@ -131,16 +131,13 @@ fn check(
         Some(path) => node_events::read(path)?,
         None => Vec::new(),
     };
-    let guarantees = match selected.is_empty() {
-        true => Guarantee::for_input(&history, events_path.is_some()),
-        false => selected,
+    let guarantees = if selected.is_empty() {
+        Guarantee::for_input(&history, events_path.is_some())
+    } else {
+        selected
     };
     let verdicts = check_all(&history, &events, &guarantees, &Limits::default());
-    let text = if json {
-        as_json(path, &verdicts)
-    } else {
-        as_text(&history, &events, &verdicts)
-    };
+    let text = if json { as_json(path, &verdicts) } else { as_text(&history, &events, &verdicts) };
     println!("{text}");
     let code = match () {
         () if verdicts.iter().any(|(_, verdict)| verdict.is_violated()) => EXIT_VIOLATED,
@@ -191,13 +188,7 @@ fn summaries() -> String {
 }
 
 fn explain(guarantee: Guarantee) -> String {
-    let Explanation {
-        summary,
-        definition,
-        source,
-        needs,
-        evidence,
-    } = guarantee.explanation();
+    let Explanation { summary, definition, source, needs, evidence } = guarantee.explanation();
     let part = |title: &str, text: &str| format!("\n\n{title}\n{}", wrapped(text));
     [
         format!("{guarantee}: {summary}"),
@@ -226,31 +217,19 @@ fn wrapped(text: &str) -> String {
 
 fn as_text(history: &History, events: &[NodeEvent], verdicts: &[(Guarantee, Verdict)]) -> String {
     let operations = history.operations().len();
-    let ok = history
-        .operations()
-        .iter()
-        .filter(|operation| operation.is_ok())
-        .count();
-    let mut lines = vec![format!(
-        "{operations} operations ({ok} ok), {} node events",
-        events.len()
-    )];
-    lines.extend(
-        verdicts
-            .iter()
-            .map(|(guarantee, verdict)| format!("{guarantee:<24} {verdict}")),
-    );
+    let ok = history.operations().iter().filter(|operation| operation.is_ok()).count();
+    let mut lines =
+        vec![format!("{operations} operations ({ok} ok), {} node events", events.len())];
+    lines.extend(verdicts.iter().map(|(guarantee, verdict)| format!("{guarantee:<24} {verdict}")));
     let left_out = not_checked(verdicts);
     if !left_out.is_empty() {
-        lines.push(format!(
-            "not checked: {}; select them with --guarantee",
-            left_out.join(", ")
-        ));
+        lines.push(format!("not checked: {}; select them with --guarantee", left_out.join(", ")));
     }
     lines.join("\n")
 }
 
-/// The guarantees that were not checked. They are reported, so that users do not take a missing verdict for a good one.
+/// The guarantees that were not checked. They are reported, so that users do not take a missing
+/// verdict for a good one.
 fn not_checked(verdicts: &[(Guarantee, Verdict)]) -> Vec<&'static str> {
     let is_checked =
         |guarantee: &Guarantee| verdicts.iter().any(|(checked, _)| checked == guarantee);
@@ -268,9 +247,7 @@ fn as_json(path: &Path, verdicts: &[(Guarantee, Verdict)]) -> String {
         #[serde(flatten)]
         verdict: &'a Verdict,
     }
-    let checked = verdicts
-        .iter()
-        .map(|&(guarantee, ref verdict)| Checked { guarantee, verdict });
+    let checked = verdicts.iter().map(|&(guarantee, ref verdict)| Checked { guarantee, verdict });
     json!({
         "history": path.display().to_string(),
         "verdicts": checked.collect::<Vec<_>>(),

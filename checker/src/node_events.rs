@@ -1,22 +1,25 @@
-//! Events recorded by the nodes, and faults injected by the nemesis: `events.jsonl`, beside the history and in one
-//! global order with it.
+//! Events recorded by the nodes, and faults injected by the nemesis: `events.jsonl`, beside the
+//! history and in one global order with it.
 //!
-//! `FORMAT.md`, beside the crate's manifest, describes both files field by field. In short, the events have three
-//! sources:
-//! - the *nodes*: `started`, `synced`, `committed`, `acknowledged`, `truncated`, `data_lost`, `promoted`, `demoted`,
-//!   and `shard_record` for each configuration that they see published;
-//! - the *nemesis*: `links` (the complete current state of the links between nodes: once before the first operation,
-//!   and again after each change), `availability` (the maximum time that clients may wait while enough members are
-//!   healthy), `fault`, and `healed` (the last fault is over, and coordination is up);
-//! - the *end of the run*: `probe` (the session that shows that a shard works again), `final_state` of each member
-//!   after a period without writes, and `final_log` of each shard.
+//! `FORMAT.md`, beside the crate's manifest, describes both files field by field. In short, the
+//! events have three sources:
+//! - the *nodes*: `started`, `synced`, `committed`, `acknowledged`, `truncated`, `data_lost`,
+//!   `promoted`, `demoted`, and `shard_record` for each configuration that they see published;
+//! - the *nemesis*: `links` (the complete current state of the links between nodes: once before the
+//!   first operation, and again after each change), `availability` (the maximum time that clients
+//!   may wait while enough members are healthy), `fault`, and `healed` (the last fault is over, and
+//!   coordination is up);
+//! - the *end of the run*: `probe` (the session that shows that a shard works again), `final_state`
+//!   of each member after a period without writes, and `final_log` of each shard.
 //!
-//! Nodes write their events as [`kv_core::Event`], which also defines how they are read here. Events of unknown kinds are
-//! kept unchanged, so that no information is lost between reading and writing: see [`NodeEventKind::other`].
+//! Nodes write their events as [`kv_core::Event`], which also defines how they are read here.
+//! Events of unknown kinds are kept unchanged, so that no information is lost between reading and
+//! writing: see [`NodeEventKind::other`].
 //!
-//! The order of events is their index. Times are used by the checks that need a bound: those of `links`, `probe`,
-//! `final_state` and `availability`. They compare times that the nemesis and the clients recorded on one clock.
-//! `availability` also uses the times of `started`, `stopped`, `data_lost` and `repair_finished`.
+//! The order of events is their index. Times are used by the checks that need a bound: those of
+//! `links`, `probe`, `final_state` and `availability`. They compare times that the nemesis and the
+//! clients recorded on one clock. `availability` also uses the times of `started`, `stopped`,
+//! `data_lost` and `repair_finished`.
 
 mod impossible;
 mod sentence;
@@ -54,28 +57,33 @@ pub enum NodeEventKind {
         /// The last committed offset.
         committed: u64,
     },
-    /// Complete state of the links between nodes from now on: all nodes and links that are not listed are up.
+    /// Complete state of the links between nodes from now on: all nodes and links that are not
+    /// listed are up.
     Links {
         /// The nodes that are down or paused.
         down: Vec<u64>,
         /// The links that are cut, each in one direction: `[from, to]`.
         cut: Vec<(u64, u64)>,
-        /// Maximum distance between this event and the real change, in either direction, in nanoseconds.
+        /// Maximum distance between this event and the real change, in either direction, in
+        /// nanoseconds.
         #[serde(default = "link_grace_ns")]
         grace_ns: u64,
-        /// The nodes that cannot exchange messages with the coordination service; all nodes while it is down or paused.
+        /// The nodes that cannot exchange messages with the coordination service; all nodes while
+        /// it is down or paused.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         without_coordination: Option<Vec<u64>>,
         /// The nodes that cannot exchange messages with the clients.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         without_clients: Option<Vec<u64>>,
     },
-    /// Maximum time that clients may wait for an acknowledged write of a shard while enough of its members are healthy.
+    /// Maximum time that clients may wait for an acknowledged write of a shard while enough of its
+    /// members are healthy.
     Availability {
         /// In nanoseconds.
         timeout_ns: u64,
     },
-    /// A session that shows that a shard works again: after `healed` it writes this key until a write is `ok`.
+    /// A session that shows that a shard works again: after `healed` it writes this key until a
+    /// write is `ok`.
     Probe {
         /// The shard.
         shard: u32,
@@ -96,7 +104,8 @@ pub enum NodeEventKind {
         committed: u64,
         /// Checksum of all its data.
         digest: u64,
-        /// Whether the member is up and has reported its state. If not, `epoch`, `committed` and `digest` mean nothing.
+        /// Whether the member is up and has reported its state. If not, `epoch`, `committed` and
+        /// `digest` mean nothing.
         live: bool,
         /// Length of the period without writes, in nanoseconds.
         #[serde(default)]
@@ -115,7 +124,8 @@ pub enum NodeEventKind {
 /// Kinds that the test records, and that the checks use.
 const TEST_KINDS: [&str; 5] = ["final_log", "links", "availability", "probe", "final_state"];
 
-/// Former names of kinds, with the present ones. They are errors, since an ignored event can change a verdict.
+/// Former names of kinds, with the present ones. They are errors, since an ignored event can change
+/// a verdict.
 const RENAMED: [(&str, &str); 6] = [
     ("shard", "shard_record"),
     ("lost", "data_lost"),
@@ -132,14 +142,8 @@ fn link_grace_ns() -> u64 {
 impl NodeEventKind {
     /// Creates an event whose details the checks do not use, such as `fault`.
     pub fn other(kind: &str, fields: impl IntoIterator<Item = (&'static str, Value)>) -> Self {
-        let fields = fields
-            .into_iter()
-            .map(|(name, value)| (name.to_owned(), value))
-            .collect();
-        Self::Other {
-            kind: kind.to_owned(),
-            fields,
-        }
+        let fields = fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+        Self::Other { kind: kind.to_owned(), fields }
     }
 
     /// The event, if a node recorded it.
@@ -165,10 +169,7 @@ impl NodeEventKind {
 
 /// Reads the events of a run from a file of JSON Lines.
 pub fn read(path: &Path) -> Result<Vec<NodeEvent>, Error> {
-    let unreadable = |reason| Error::Unreadable {
-        path: path.to_owned(),
-        reason,
-    };
+    let unreadable = |reason| Error::Unreadable { path: path.to_owned(), reason };
     let bytes = fs::read(path).map_err(unreadable)?;
     parse(&bytes, &path.display().to_string())
 }
@@ -180,10 +181,7 @@ pub fn parse(bytes: &[u8], file: &str) -> Result<Vec<NodeEvent>, Error> {
     for_each_line(bytes, file, |line, text| {
         let event: NodeEvent = serde_json::from_slice(text).map_err(|error| diagnose(&error))?;
         if let Some(last) = events.last().filter(|last| last.index >= event.index) {
-            return Err(Problem::IndexNotIncreasing {
-                index: event.index,
-                previous: last.index,
-            });
+            return Err(Problem::IndexNotIncreasing { index: event.index, previous: last.index });
         }
         validator.check(&event, line)?;
         events.push(event);
@@ -201,19 +199,12 @@ pub(crate) fn numbers<'n>(nodes: impl IntoIterator<Item = &'n NodeId>) -> Vec<u6
 
 fn diagnose(error: &serde_json::Error) -> Problem {
     let message = error.to_string();
-    let detail = message
-        .split(" at line ")
-        .next()
-        .unwrap_or(&message)
-        .to_owned();
-    if error.is_data() {
-        Problem::Field { detail }
-    } else {
-        Problem::NotJson { detail }
-    }
+    let detail = message.split(" at line ").next().unwrap_or(&message).to_owned();
+    if error.is_data() { Problem::Field { detail } } else { Problem::NotJson { detail } }
 }
 
-// `remote = "Self"` derives the code for `TEST_KINDS` as functions of the type; these two add all the others.
+// `remote = "Self"` derives the code for `TEST_KINDS` as functions of the type; these two add all
+// the others.
 impl Serialize for NodeEventKind {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (kind, fields) = match self {
@@ -233,11 +224,7 @@ impl Serialize for NodeEventKind {
 impl<'de> Deserialize<'de> for NodeEventKind {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut fields = Map::deserialize(deserializer)?;
-        let Some(kind) = fields
-            .get("event")
-            .and_then(Value::as_str)
-            .map(str::to_owned)
-        else {
+        let Some(kind) = fields.get("event").and_then(Value::as_str).map(str::to_owned) else {
             return Err(de::Error::custom("the field event is missing or no text"));
         };
         if TEST_KINDS.contains(&kind.as_str()) {
@@ -314,17 +301,11 @@ mod tests {
     fn known_kinds_are_strict_and_unknown_fields_tolerated() {
         let parse = |line: String| parse(line.as_bytes(), "events.jsonl");
         let more = parse(format!("{HEADER},\"event\":\"started\",\"mood\":1}}\n")).unwrap();
-        assert!(matches!(
-            more[0].kind.node_event(),
-            Some(Event::Started { .. })
-        ));
+        assert!(matches!(more[0].kind.node_event(), Some(Event::Started { .. })));
         let error = parse(format!("{HEADER},\"event\":\"synced\",\"shard\":0}}\n"))
             .unwrap_err()
             .to_string();
-        assert!(
-            error.contains("events.jsonl, line 1") && error.contains("epoch"),
-            "{error}"
-        );
+        assert!(error.contains("events.jsonl, line 1") && error.contains("epoch"), "{error}");
     }
 
     #[test]
@@ -341,10 +322,7 @@ mod tests {
 
     #[test]
     fn the_shard_of_any_event_is_found() {
-        assert_eq!(
-            NodeEventKind::other("sealed", [("shard", Value::from(4))]).shard(),
-            Some(4)
-        );
+        assert_eq!(NodeEventKind::other("sealed", [("shard", Value::from(4))]).shard(), Some(4));
         let of_node =
             |event| NodeEventKind::Node(ShardEvent::new(Some(ShardId(4)), event).unwrap());
         assert_eq!(of_node(Event::RepairFinished).shard(), Some(4));
@@ -355,11 +333,6 @@ mod tests {
     fn an_index_that_does_not_rise_is_refused() {
         let line = format!("{HEADER},\"event\":\"started\"}}\n");
         let error = parse(line.repeat(2).as_bytes(), "events.jsonl").unwrap_err();
-        assert!(
-            error
-                .to_string()
-                .contains("line 2: the index 3 does not come after 3"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("line 2: the index 3 does not come after 3"), "{error}");
     }
 }

@@ -1,16 +1,18 @@
 //! No phantom: an operation that ended `fail` is never read or committed.
 //!
-//! `fail` means that an operation never happened and never will. The guarantee is violated if an `ok` read of any
-//! level, at any time, returned the value of a failed write and no other write explains it: every other write of that
-//! value that began before the read ended has failed, too. A failed delete can be seen only by a read of no value that
-//! carries a version, which is that of a delete. That is a violation if every delete that began before the read ended
-//! has failed. A read of no value without a version may also be lost data, which other guarantees check.
+//! `fail` means that an operation never happened and never will. The guarantee is violated if an
+//! `ok` read of any level, at any time, returned the value of a failed write and no other write
+//! explains it: every other write of that value that began before the read ended has failed, too. A
+//! failed delete can be seen only by a read of no value that carries a version, which is that of a
+//! delete. That is a violation if every delete that began before the read ended has failed. A read
+//! of no value without a version may also be lost data, which other guarantees check.
 //!
-//! Only reads can show that a failed write was committed, since the nodes' own events contain no values. So the verdict
-//! is `unknown` if a key has a failed write and no `ok` read since that write began.
+//! Only reads can show that a failed write was committed, since the nodes' own events contain no
+//! values. So the verdict is `unknown` if a key has a failed write and no `ok` read since that
+//! write began.
 //!
-//! The meaning of `fail` is Jepsen's. The forbidden anomaly is the aborted read, G1a, of Adya, Liskov and O'Neil,
-//! *Generalized isolation level definitions* (ICDE 2000).
+//! The meaning of `fail` is Jepsen's. The forbidden anomaly is the aborted read, G1a, of Adya,
+//! Liskov and O'Neil, *Generalized isolation level definitions* (ICDE 2000).
 
 use crate::{
     history::{EventKind, Function, History, KeyId, Operation, ValueId},

@@ -8,9 +8,9 @@
 //! - [`availability`]: while enough members are healthy, clients do not wait too long for a write;
 //! - [`recovery`]: after the last fault, each shard accepts writes again in time.
 //!
-//! All use the nodes' own [`records`]. [`durability`] and [`lost_write`] look entries up there by shard and version. So
-//! one version must belong to one write: two `ok` writes of a shard with one version violate whichever of the two
-//! guarantees is checked, since one entry cannot hold both.
+//! All use the nodes' own [`records`]. [`durability`] and [`lost_write`] look entries up there by
+//! shard and version. So one version must belong to one write: two `ok` writes of a shard with one
+//! version violate whichever of the two guarantees is checked, since one entry cannot hold both.
 
 pub mod availability;
 pub mod connectivity;
@@ -51,10 +51,7 @@ impl<'a, 'e> Claim<'a, 'e> {
             history,
             records,
             write,
-            shard: write
-                .shard
-                .or(records.only_shard)
-                .ok_or_else(|| unknown("its shard"))?,
+            shard: write.shard.or(records.only_shard).ok_or_else(|| unknown("its shard"))?,
             version: write.version.ok_or_else(|| unknown("its version"))?,
         })
     }

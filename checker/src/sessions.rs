@@ -1,16 +1,18 @@
 //! Session guarantees: consistency of the results that one client gets.
 //!
-//! The four of Terry et al., *Session guarantees for weakly consistent replicated data* (PDIS 1994, section 3), each
-//! within a session and key:
-//! - [`read_your_writes`]: a read sees the session's earlier writes; in a second form, only while the writer is stable;
+//! The four of Terry et al., *Session guarantees for weakly consistent replicated data* (PDIS 1994,
+//! section 3), each within a session and key:
+//! - [`read_your_writes`]: a read sees the session's earlier writes; in a second form, only while
+//!   the writer is stable;
 //! - [`monotonic_reads`]: a read sees everything that the session had read before;
-//! - [`write_order`]: a write comes after the session's earlier writes (monotonic writes), and after everything that
-//!   the session had read before (writes follow reads).
+//! - [`write_order`]: a write comes after the session's earlier writes (monotonic writes), and
+//!   after everything that the session had read before (writes follow reads).
 //!
-//! The checks cover writes and reads at the writer (levels local, lease, quorum, or no level), and replica reads whose
-//! invocation carried a token. A replica read without a token has no guarantee: it neither binds nor is bound. A local
-//! read has no guarantee across a failover, but it is checked all the same: the verdict is about the results that the
-//! client got. Only `ok` operations count; an `info` write binds nothing.
+//! The checks cover writes and reads at the writer (levels local, lease, quorum, or no level), and
+//! replica reads whose invocation carried a token. A replica read without a token has no guarantee:
+//! it neither binds nor is bound. A local read has no guarantee across a failover, but it is
+//! checked all the same: the verdict is about the results that the client got. Only `ok` operations
+//! count; an `info` write binds nothing.
 
 pub mod monotonic_reads;
 pub mod read_your_writes;
@@ -54,8 +56,8 @@ fn sources<'a, 'h>(
         .take_while(move |write| write.value == value && write.invoked < read.completed)
 }
 
-/// Whether the values alone show that a read is older than a write that began at `begun`: all writes that may explain
-/// its result had ended before.
+/// Whether the values alone show that a read is older than a write that began at `begun`: all
+/// writes that may explain its result had ended before.
 fn is_older_than(begun: Position, writers: &[&Operation], read: &Operation) -> bool {
     let mut sources = sources(writers, read.value, read).peekable();
     if read.value != ValueId::ABSENT && sources.peek().is_none() {

@@ -1,7 +1,7 @@
 //! Verdict of a check, and the few events that prove it.
 //!
-//! A violation consists of one sentence with the reason, then two to five witnesses in the order in which they
-//! happened. Each is an operation of a client or an event of a node.
+//! A violation consists of one sentence with the reason, then two to five witnesses in the order in
+//! which they happened. Each is an operation of a client or an event of a node.
 
 use std::fmt;
 
@@ -68,9 +68,7 @@ impl Evidence {
 
 impl Verdict {
     pub(crate) fn unknown(reason: impl Into<String>) -> Self {
-        Self::Unknown(Reason {
-            reason: reason.into(),
-        })
+        Self::Unknown(Reason { reason: reason.into() })
     }
 
     /// Whether the guarantee was shown to hold.
@@ -97,7 +95,8 @@ impl Verdict {
         }
     }
 
-    /// The verdict on several parts together: the first violation, otherwise the first `Unknown`, otherwise `Holds`.
+    /// The verdict on several parts together: the first violation, otherwise the first `Unknown`,
+    /// otherwise `Holds`.
     pub(crate) fn of_all(parts: impl IntoIterator<Item = Self>) -> Self {
         let mut verdict = Self::Holds;
         for part in parts {
@@ -148,9 +147,8 @@ impl History {
             (index, Witness::Operation { invoke, completion })
         };
         let events = events.into_iter().map(of_node);
-        let mut events: Vec<(u64, Witness)> = events
-            .chain(operations.into_iter().map(of_client))
-            .collect();
+        let mut events: Vec<(u64, Witness)> =
+            events.chain(operations.into_iter().map(of_client)).collect();
         events.sort_by_key(|(index, _)| *index);
         let events = events.into_iter().map(|(_, witness)| witness).collect();
         Verdict::Violated(Evidence { why, events })
@@ -199,12 +197,7 @@ fn write_operation(
     completion: Option<&Event>,
 ) -> fmt::Result {
     match completion {
-        Some(end) => write!(
-            f,
-            "{} to {} ms",
-            Milliseconds(invoke.time),
-            Milliseconds(end.time)
-        )?,
+        Some(end) => write!(f, "{} to {} ms", Milliseconds(invoke.time), Milliseconds(end.time))?,
         None => write!(f, "{} ms", Milliseconds(invoke.time))?,
     }
     write!(f, "  process {}", invoke.process)?;
@@ -212,12 +205,7 @@ fn write_operation(
     if let Some(session) = invoke.session.or(last.session) {
         write!(f, " (session {session})")?;
     }
-    write!(
-        f,
-        "  {} {}",
-        invoke.f,
-        invoke.key.as_deref().unwrap_or("the register")
-    )?;
+    write!(f, "  {} {}", invoke.f, invoke.key.as_deref().unwrap_or("the register"))?;
     match (invoke.f, last.kind) {
         (Function::Write, _) => write!(f, " = {}", invoke.value)?,
         (Function::Read, EventKind::Ok) if last.value == Value::Null => {
@@ -255,10 +243,7 @@ mod tests {
         let mut ok = Event::new(3, EventKind::Ok, Function::Read, "a", Value::from(4));
         ok.time = 12_345_678;
         ok.node = Some(2);
-        Witness::Operation {
-            invoke: Box::new(invoke),
-            completion: Some(Box::new(ok)),
-        }
+        Witness::Operation { invoke: Box::new(invoke), completion: Some(Box::new(ok)) }
     }
 
     fn violated(events: Vec<Witness>) -> Verdict {
@@ -268,25 +253,14 @@ mod tests {
 
     #[test]
     fn a_witness_reads_like_a_sentence() {
-        assert_eq!(
-            witness().to_string(),
-            "1.500 to 12.345 ms  process 3  read a = 4  node 2  ok"
-        );
+        assert_eq!(witness().to_string(), "1.500 to 12.345 ms  process 3  read a = 4  node 2  ok");
     }
 
     #[test]
     fn a_verdict_survives_json() {
-        for verdict in [
-            Verdict::Holds,
-            Verdict::unknown("no events"),
-            violated(vec![witness()]),
-        ] {
+        for verdict in [Verdict::Holds, Verdict::unknown("no events"), violated(vec![witness()])] {
             let text = serde_json::to_string(&verdict).unwrap();
-            assert_eq!(
-                serde_json::from_str::<Verdict>(&text).unwrap(),
-                verdict,
-                "{text}"
-            );
+            assert_eq!(serde_json::from_str::<Verdict>(&text).unwrap(), verdict, "{text}");
         }
     }
 

@@ -1,20 +1,23 @@
-//! Consistency of versions: one version belongs to one write, and later writes of a key have higher versions.
+//! Consistency of versions: one version belongs to one write, and later writes of a key have higher
+//! versions.
 //!
-//! The version in a completion is only the node's claim. Before a check relies on versions, it asks this module whether
-//! they contradict each other:
+//! The version in a completion is only the node's claim. Before a check relies on versions, it asks
+//! this module whether they contradict each other:
 //! 1. two `ok` writes of a shard never carry the same version;
 //! 2. all operations with one version have one key and one value;
 //! 3. `w1 < w2` on a key implies `version(w1) < version(w2)`.
 //!
-//! A contradiction does not by itself violate a guarantee: a split brain can give two entries one version, while every
-//! session still reads its own writes. So each check treats it in its own way. [`crate::sessions`] uses the values
-//! instead, and returns `unknown` if those do not decide. [`crate::quorum`] needs rule 1, since one entry cannot be two
-//! writes, and reports a breach as a violation. [`crate::linearizable`] uses versions only as a hint that it verifies,
-//! and needs none of the rules.
+//! A contradiction does not by itself violate a guarantee: a split brain can give two entries one
+//! version, while every session still reads its own writes. So each check treats it in its own way.
+//! [`crate::sessions`] uses the values instead, and returns `unknown` if those do not decide.
+//! [`crate::quorum`] needs rule 1, since one entry cannot be two writes, and reports a breach as a
+//! violation. [`crate::linearizable`] uses versions only as a hint that it verifies, and needs none
+//! of the rules.
 //!
-//! A key may move from one shard to another. It keeps its version then, and later writes have higher ones. So the
-//! versions of one key are comparable, and those of different keys only within a shard. Without the field `shard`, only
-//! operations on the same key are assumed to be of the same shard.
+//! A key may move from one shard to another. It keeps its version then, and later writes have
+//! higher ones. So the versions of one key are comparable, and those of different keys only within
+//! a shard. Without the field `shard`, only operations on the same key are assumed to be of the
+//! same shard.
 
 use std::{cell::OnceCell, collections::BTreeMap};
 
@@ -23,7 +26,8 @@ use crate::{
     verdict::Verdict,
 };
 
-/// Index of the versions in a history. It is computed once for all checks, on first use. Contradictions are sentences.
+/// Index of the versions in a history. It is computed once for all checks, on first use.
+/// Contradictions are sentences.
 pub(crate) struct VersionIndex<'h> {
     history: &'h History,
     duplicate_versions: OnceCell<Option<Verdict>>,
@@ -50,9 +54,7 @@ impl<'h> VersionIndex<'h> {
     /// The violation that two acknowledged writes have one version, anywhere in the history.
     pub(crate) fn duplicate_versions(&self) -> Option<Verdict> {
         let found = &self.duplicate_versions;
-        found
-            .get_or_init(|| duplicate_versions(self.history))
-            .clone()
+        found.get_or_init(|| duplicate_versions(self.history)).clone()
     }
 
     /// Contradiction between the versions on a key, if there is one.
@@ -85,9 +87,7 @@ fn duplicate_versions(history: &History) -> Option<Verdict> {
     let writes = history.acknowledged_writes();
     let mut writes: Vec<&Operation> = writes.filter(|write| write.version.is_some()).collect();
     writes.sort_by_key(|write| (entry(write), write.invoked));
-    let pair = writes
-        .windows(2)
-        .find(|pair| entry(pair[0]) == entry(pair[1]))?;
+    let pair = writes.windows(2).find(|pair| entry(pair[0]) == entry(pair[1]))?;
     let why = format!(
         "two acknowledged writes have the same version {}: {} and {}",
         pair[0].version?,
@@ -97,11 +97,13 @@ fn duplicate_versions(history: &History) -> Option<Verdict> {
     Some(history.violation(why, [], pair.iter().copied()))
 }
 
-/// Finds the keys that share a version with another key of their shard (rule 2 across keys), each with the proof.
+/// Finds the keys that share a version with another key of their shard (rule 2 across keys), each
+/// with the proof.
 fn shared(history: &History) -> BTreeMap<KeyId, String> {
     let entry = |operation: &Operation| Some((operation.version_shard?, operation.version?));
-    let operations = history.operations().iter();
-    let mut versioned: Vec<&Operation> = operations
+    let mut versioned: Vec<&Operation> = history
+        .operations()
+        .iter()
         .filter(|operation| operation.is_ok() && entry(operation).is_some())
         .collect();
     versioned.sort_by_key(|operation| (entry(operation), operation.invoked));
@@ -128,13 +130,8 @@ pub(crate) fn contradiction(history: &History, operations: &[&Operation]) -> Opt
         .copied()
         .filter(|operation| operation.is_ok() && operation.version.is_some())
         .collect();
-    versioned.sort_by_key(|operation| {
-        (
-            operation.version_shard,
-            operation.version,
-            operation.invoked,
-        )
-    });
+    versioned
+        .sort_by_key(|operation| (operation.version_shard, operation.version, operation.invoked));
     two_meanings(history, &versioned).or_else(|| wrong_order(history, &mut versioned))
 }
 
@@ -157,7 +154,8 @@ fn two_meanings(history: &History, versioned: &[&Operation]) -> Option<String> {
     })
 }
 
-/// Rule 3: sweeps over the writes in the order of their invocations, with the highest version that has ended before.
+/// Rule 3: sweeps over the writes in the order of their invocations, with the highest version that
+/// has ended before.
 fn wrong_order(history: &History, versioned: &mut Vec<&Operation>) -> Option<String> {
     versioned.retain(|operation| operation.is_write());
     versioned.sort_by_key(|write| write.invoked);
@@ -167,9 +165,7 @@ fn wrong_order(history: &History, versioned: &mut Vec<&Operation>) -> Option<Str
     let mut highest: Option<&Operation> = None;
     for &write in versioned.iter() {
         while let Some(before) = ended.next_if(|before| before.precedes(write)) {
-            highest = highest
-                .filter(|highest| highest.version > before.version)
-                .or(Some(before));
+            highest = highest.filter(|highest| highest.version > before.version).or(Some(before));
         }
         let Some(before) = highest.filter(|before| before.version >= write.version) else {
             continue;
@@ -242,9 +238,7 @@ mod tests {
         );
         assert!(duplicate_versions(&apart.history()).is_none());
         let unsaid =
-            Answered(vec![])
-                .then(Write, "a", 1, None, (1, 1))
-                .then(Write, "b", 2, None, (1, 1));
+            Answered(vec![]).then(Write, "a", 1, None, (1, 1)).then(Write, "b", 2, None, (1, 1));
         assert!(duplicate_versions(&unsaid.history()).is_none());
     }
 
@@ -254,10 +248,7 @@ mod tests {
             .then(Write, "a", 1, Some(0), (1, 1))
             .then(Read, "b", 1, Some(0), (1, 1))
             .history();
-        assert_eq!(
-            shared(&history).into_keys().collect::<Vec<_>>(),
-            [KeyId(0), KeyId(1)]
-        );
+        assert_eq!(shared(&history).into_keys().collect::<Vec<_>>(), [KeyId(0), KeyId(1)]);
         let apart = Answered(vec![]).then(Write, "a", 1, Some(0), (1, 1)).then(
             Read,
             "b",
@@ -271,23 +262,13 @@ mod tests {
     #[test]
     fn one_version_for_two_values_is_found() {
         let history =
-            Answered(vec![])
-                .then(Write, "a", 1, None, (1, 1))
-                .then(Read, "a", 2, None, (1, 1));
-        assert!(
-            why(&history.history())
-                .unwrap()
-                .contains("claimed for 1 and for 2")
-        );
+            Answered(vec![]).then(Write, "a", 1, None, (1, 1)).then(Read, "a", 2, None, (1, 1));
+        assert!(why(&history.history()).unwrap().contains("claimed for 1 and for 2"));
         let history =
-            Answered(vec![])
-                .then(Write, "a", 1, None, (1, 1))
-                .then(Write, "a", 1, None, (1, 1));
+            Answered(vec![]).then(Write, "a", 1, None, (1, 1)).then(Write, "a", 1, None, (1, 1));
         assert!(why(&history.history()).is_some());
         let history =
-            Answered(vec![])
-                .then(Write, "a", 1, None, (1, 1))
-                .then(Read, "a", 1, None, (1, 1));
+            Answered(vec![]).then(Write, "a", 1, None, (1, 1)).then(Read, "a", 1, None, (1, 1));
         assert_eq!(why(&history.history()), None);
     }
 
@@ -297,10 +278,6 @@ mod tests {
             .then(Write, "a", 1, None, (1, 5))
             .then(Write, "a", 2, None, (2, 1))
             .then(Write, "a", 3, None, (1, 6));
-        assert!(
-            why(&history.history())
-                .unwrap()
-                .contains("version (2, 1) had ended before")
-        );
+        assert!(why(&history.history()).unwrap().contains("version (2, 1) had ended before"));
     }
 }

@@ -1,4 +1,5 @@
-//! The page of a run in a real browser: from a verdict to its place, filters, zoom, keys, and no error or request.
+//! The page of a run in a real browser: from a verdict to its place, filters, zoom, keys, and no
+//! error or request.
 
 #[path = "browser/chromium.rs"]
 mod chromium;
@@ -35,34 +36,19 @@ fn reader_gets_from_a_verdict_to_its_evidence() {
     // The last step of the open verdict is the stale read.
     browser.run("[...document.querySelectorAll('[open] [data-step]')].at(-1).click()");
     let read = browser.run(SHOWN);
-    assert!(
-        number(&read, "from") > 5e9 && number(&read, "to") >= 10e9,
-        "{read}"
-    );
+    assert!(number(&read, "from") > 5e9 && number(&read, "to") >= 10e9, "{read}");
     let tip = browser.run("document.getElementById('tip').textContent");
-    assert!(
-        tip.as_str()
-            .expect("text")
-            .starts_with("read a = 1\nclient 1: ok"),
-        "{tip}"
-    );
+    assert!(tip.as_str().expect("text").starts_with("read a = 1\nclient 1: ok"), "{tip}");
 
     browser.run("document.querySelector('[data-zoom=all]').click()");
     browser.run("document.querySelector('[name=outcome][value=\"0\"]').click()");
-    assert_eq!(
-        number(&browser.run(SHOWN), "visible"),
-        2.0,
-        "a failed and an unknown operation"
-    );
+    assert_eq!(number(&browser.run(SHOWN), "visible"), 2.0, "a failed and an unknown operation");
     browser.run("document.querySelector('[name=outcome][value=\"0\"]').click()");
     let press = "document.getElementById('lanes').dispatchEvent(new KeyboardEvent('keydown', { key: '+' }))";
     browser.run(press);
     let closer = browser.run(SHOWN);
     let length = |shown: &Value| number(shown, "to") - number(shown, "from");
-    assert!(
-        (length(&whole) / length(&closer) - 2.0).abs() < 1e-6,
-        "{closer}"
-    );
+    assert!((length(&whole) / length(&closer) - 2.0).abs() < 1e-6, "{closer}");
 
     let diagram = "[...document.querySelectorAll('[data-diagram]')].filter((figure) => !figure.hidden).length";
     assert_eq!(browser.run(diagram), 1);

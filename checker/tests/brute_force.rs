@@ -1,7 +1,9 @@
-//! Linearizability agrees with a brute-force search of all orders, on small random histories of one key.
+//! Linearizability agrees with a brute-force search of all orders, on small random histories of one
+//! key.
 //!
-//! The histories repeat values, delete, leave operations open, and carry versions that are right, wrong or missing. The
-//! oracle below is independent of the checker: it tries all orders of all subsets of the open writes.
+//! The histories repeat values, delete, leave operations open, and carry versions that are right,
+//! wrong or missing. The oracle below is independent of the checker: it tries all orders of all
+//! subsets of the open writes.
 
 use checker::{Event, EventKind, Function, Guarantee, History, Level, Limits, Verdict, check_all};
 use proptest::prelude::*;
@@ -27,31 +29,18 @@ fn plan(values: i64, deletes: u32, replicas: bool) -> impl Strategy<Value = Plan
     ];
     let outcome = prop_oneof![8 => Just(EventKind::Ok), 2 => Just(EventKind::Info), 1 => Just(EventKind::Fail)];
     let version = prop_oneof![1 => Just(None), 2 => (0..8u64).prop_map(Some)];
-    let is_replica = if replicas {
-        prop::bool::weighted(0.1).boxed()
-    } else {
-        Just(false).boxed()
-    };
-    (
-        function,
-        0..=values,
-        outcome,
-        0..40u32,
-        1..14u32,
-        version,
-        is_replica,
+    let is_replica = if replicas { prop::bool::weighted(0.1).boxed() } else { Just(false).boxed() };
+    (function, 0..=values, outcome, 0..40u32, 1..14u32, version, is_replica).prop_map(
+        |(function, value, outcome, begin, length, version, is_replica)| Plan {
+            function,
+            value,
+            outcome,
+            begin,
+            length,
+            version,
+            is_replica,
+        },
     )
-        .prop_map(
-            |(function, value, outcome, begin, length, version, is_replica)| Plan {
-                function,
-                value,
-                outcome,
-                begin,
-                length,
-                version,
-                is_replica,
-            },
-        )
 }
 
 /// Creates the events of the planned operations. Each operation has a process of its own.
@@ -66,7 +55,8 @@ fn events(plans: &[Plan], versions: bool) -> Vec<Event> {
         let plan = &plans[process];
         let value = match (plan.function, kind) {
             (Function::Delete, _) | (Function::Read, EventKind::Invoke) => Value::Null,
-            // Value 0 means no value: reading a missing key returns it, and writing it equals a delete.
+            // Value 0 means no value: reading a missing key returns it, and writing it equals a
+            // delete.
             _ if plan.value == 0 => Value::Null,
             _ => Value::from(plan.value),
         };
@@ -91,18 +81,13 @@ struct Step {
 
 fn oracle(events: &[Event]) -> bool {
     let mut steps: Vec<Step> = Vec::new();
-    for (begin, invoke) in events
-        .iter()
-        .enumerate()
-        .filter(|(_, event)| event.kind == EventKind::Invoke)
+    for (begin, invoke) in
+        events.iter().enumerate().filter(|(_, event)| event.kind == EventKind::Invoke)
     {
         let is_end =
             |event: &&(usize, &Event)| event.1.process == invoke.process && event.0 > begin;
-        let (end, completion) = events
-            .iter()
-            .enumerate()
-            .find(|event| is_end(&event))
-            .expect("every plan has an end");
+        let (end, completion) =
+            events.iter().enumerate().find(|event| is_end(&event)).expect("every plan has an end");
         let is_write = invoke.f != Function::Read;
         let is_weak = !is_write && invoke.level == Some(Level::Replica);
         let end = match completion.kind {
@@ -112,12 +97,7 @@ fn oracle(events: &[Event]) -> bool {
             _ if is_weak => continue,
             _ => end,
         };
-        steps.push(Step {
-            is_write,
-            value: completion.value.as_i64().unwrap_or(0),
-            begin,
-            end,
-        });
+        steps.push(Step { is_write, value: completion.value.as_i64().unwrap_or(0), begin, end });
     }
     explains(&mut steps, 0)
 }
@@ -145,9 +125,7 @@ fn explains(left: &mut Vec<Step>, register: i64) -> bool {
 fn checked(events: Vec<Event>) -> Verdict {
     let history = History::from_events(events).expect("plans make a history");
     let guarantees = [Guarantee::Linearizable];
-    check_all(&history, &[], &guarantees, &Limits::default())
-        .remove(0)
-        .1
+    check_all(&history, &[], &guarantees, &Limits::default()).remove(0).1
 }
 
 fn agree(plans: &[Plan], versions: bool) {
@@ -199,16 +177,13 @@ proptest! {
     }
 }
 
-/// Simulates a register: each operation takes effect at some moment between its begin and its end, and reads return the
-/// current value.
+/// Simulates a register: each operation takes effect at some moment between its begin and its end,
+/// and reads return the current value.
 fn run(mut plans: Vec<Plan>, unique: bool) -> Vec<Plan> {
     let mut order: Vec<usize> = (0..plans.len()).collect();
     // The spare random number of each plan determines the moment at which it takes effect.
     order.sort_by_key(|&at| {
-        (
-            plans[at].begin * 8 + plans[at].length * plans[at].version.unwrap_or(3) as u32 + 1,
-            at,
-        )
+        (plans[at].begin * 8 + plans[at].length * plans[at].version.unwrap_or(3) as u32 + 1, at)
     });
     let (mut register, mut version) = (0, None);
     for (offset, at) in order.into_iter().enumerate() {
@@ -219,11 +194,7 @@ fn run(mut plans: Vec<Plan>, unique: bool) -> Vec<Plan> {
         if plan.function == Function::Read {
             (plan.value, plan.version) = (register, version);
         } else if plan.outcome != EventKind::Fail {
-            register = if plan.function == Function::Delete {
-                0
-            } else {
-                plan.value
-            };
+            register = if plan.function == Function::Delete { 0 } else { plan.value };
             version = Some(offset as u64);
             plan.version = version;
         }
@@ -242,12 +213,7 @@ fn the_oracle_itself_tells_right_from_wrong() {
         version: None,
         is_replica: false,
     };
-    let read = |value| Plan {
-        function: Function::Read,
-        value,
-        begin: 5,
-        ..write.clone()
-    };
+    let read = |value| Plan { function: Function::Read, value, begin: 5, ..write.clone() };
     assert!(oracle(&events(&[write.clone(), read(1)], false)));
     assert!(!oracle(&events(&[write.clone(), read(0)], false)));
     assert!(!oracle(&events(&[write.clone(), read(2)], false)));

@@ -1,4 +1,5 @@
-//! Command line for use in scripts: exit codes, machine-readable output, and one clear line for each invalid input.
+//! Command line for use in scripts: exit codes, machine-readable output, and one clear line for
+//! each invalid input.
 
 use std::{
     fs,
@@ -14,11 +15,7 @@ fn checker(arguments: &[&str]) -> Output {
 }
 
 fn testdata(name: &str) -> String {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("testdata")
-        .join(name)
-        .display()
-        .to_string()
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(name).display().to_string()
 }
 
 fn code(output: &Output) -> Option<i32> {
@@ -40,25 +37,17 @@ fn file(dir: &tempfile::TempDir, name: &str, content: &str) -> PathBuf {
 
 #[test]
 fn what_holds_exits_with_0() {
-    let output = checker(&[
-        "check",
-        &testdata("linearizable.holds.an_open_write_takes_effect_late.jsonl"),
-    ]);
+    let output =
+        checker(&["check", &testdata("linearizable.holds.an_open_write_takes_effect_late.jsonl")]);
     assert_eq!(code(&output), Some(0), "{output:?}");
     let out = text(&output.stdout);
     assert!(out.contains("linearizable             holds"), "{out}");
-    assert!(
-        out.contains("not checked: ") && out.contains("quorum_durability"),
-        "{out}"
-    );
+    assert!(out.contains("not checked: ") && out.contains("quorum_durability"), "{out}");
 }
 
 #[test]
 fn a_violation_exits_with_1_and_tells_its_story() {
-    let output = checker(&[
-        "check",
-        &testdata("linearizable.violated.a_stale_read.jsonl"),
-    ]);
+    let output = checker(&["check", &testdata("linearizable.violated.a_stale_read.jsonl")]);
     assert_eq!(code(&output), Some(1), "{output:?}");
     assert!(text(&output.stdout).contains("5.000 to 6.000 ms  process 1  read a = 1  ok"));
 }
@@ -68,14 +57,7 @@ fn what_is_unknown_exits_with_3_and_a_violation_beats_it() {
     let stale = testdata("linearizable.violated.a_stale_read.jsonl");
     let output = checker(&["check", &stale, "--guarantee", "quorum-durability"]);
     assert_eq!(code(&output), Some(3), "{output:?}");
-    let both = [
-        "check",
-        &stale,
-        "--guarantee",
-        "quorum_durability",
-        "--guarantee",
-        "linearizable",
-    ];
+    let both = ["check", &stale, "--guarantee", "quorum_durability", "--guarantee", "linearizable"];
     assert_eq!(code(&checker(&both)), Some(1));
 }
 
@@ -88,42 +70,22 @@ fn events_are_found_beside_the_history_and_by_name() {
     assert!(!text(&output.stdout).contains("not checked"));
 
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let beside = file(
-        &dir,
-        "history.jsonl",
-        &fs::read_to_string(history).expect("the history"),
-    );
-    file(
-        &dir,
-        "events.jsonl",
-        &fs::read_to_string(events).expect("the events"),
-    );
-    let output = checker(&[
-        "check",
-        &beside.display().to_string(),
-        "--guarantee",
-        "quorum_durability",
-    ]);
+    let beside = file(&dir, "history.jsonl", &fs::read_to_string(history).expect("the history"));
+    file(&dir, "events.jsonl", &fs::read_to_string(events).expect("the events"));
+    let output =
+        checker(&["check", &beside.display().to_string(), "--guarantee", "quorum_durability"]);
     assert_eq!(code(&output), Some(1), "{output:?}");
 }
 
 #[test]
 fn report_is_written_for_a_cut_history_and_refused_without_one() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let cut = file(
-        &dir,
-        "cut.jsonl",
-        &format!("{INVOKE}\n{OK}\n{}", &INVOKE[..40]),
-    );
+    let cut = file(&dir, "cut.jsonl", &format!("{INVOKE}\n{OK}\n{}", &INVOKE[..40]));
     let page = dir.path().join("page.html").display().to_string();
     let output = checker(&["report", &cut.display().to_string(), "-o", &page]);
     assert_eq!(code(&output), Some(0), "{output:?}");
     assert!(text(&output.stderr).contains("line 3: the file is cut"));
-    assert!(
-        fs::read_to_string(&page)
-            .expect("the page")
-            .contains("line 3: the file is cut")
-    );
+    assert!(fs::read_to_string(&page).expect("the page").contains("line 3: the file is cut"));
     let output = checker(&["report", "no-such-file.jsonl", "-o", &page]);
     assert_eq!(code(&output), Some(2), "{output:?}");
     let stale = testdata("linearizable.violated.a_stale_read.jsonl");
@@ -142,10 +104,7 @@ fn json_is_for_machines() {
     let value: serde_json::Value = serde_json::from_slice(&output.stdout).expect("one JSON object");
     assert_eq!(value["verdicts"][0]["guarantee"], "linearizable");
     assert_eq!(value["verdicts"][0]["verdict"], "violated");
-    assert_eq!(
-        value["verdicts"][0]["events"].as_array().map(Vec::len),
-        Some(3)
-    );
+    assert_eq!(value["verdicts"][0]["events"].as_array().map(Vec::len), Some(3));
     let others = checker::Guarantee::ALL.len() - 1;
     assert_eq!(value["not_checked"].as_array().map(Vec::len), Some(others));
 }
@@ -154,10 +113,7 @@ fn json_is_for_machines() {
 fn an_unknown_guarantee_is_answered_with_the_allowed_ones() {
     let output = checker(&["check", "history.jsonl", "--guarantee", "serializable"]);
     assert_eq!(code(&output), Some(2));
-    assert!(
-        text(&output.stderr).contains("the guarantees are read_your_writes, "),
-        "{output:?}"
-    );
+    assert!(text(&output.stderr).contains("the guarantees are read_your_writes, "), "{output:?}");
 }
 
 #[test]
@@ -173,34 +129,19 @@ fn a_history_that_is_empty_is_no_pass() {
 fn each_bad_history_gets_one_clear_line_and_exit_code_2() {
     let info = OK.replace("\"ok\"", "\"info\"");
     let cases = [
-        (
-            format!("{OK}\n"),
-            "line 1: process 1 has no open operation, so its invoke is missing",
-        ),
+        (format!("{OK}\n"), "line 1: process 1 has no open operation, so its invoke is missing"),
         (
             format!("{INVOKE}\n{INVOKE}\n"),
             "line 2: process 1 already has an open operation, invoked on line 1",
         ),
-        (
-            format!("{INVOKE}\n{}", &OK[..30]),
-            "line 2: the file is cut in the middle of this line",
-        ),
-        (
-            format!("{INVOKE}\nhello\n{OK}\n"),
-            "line 2: this is not JSON",
-        ),
+        (format!("{INVOKE}\n{}", &OK[..30]), "line 2: the file is cut in the middle of this line"),
+        (format!("{INVOKE}\nhello\n{OK}\n"), "line 2: this is not JSON"),
         (
             format!("{INVOKE}\n{}\n", OK.replace("\"a\"", "\"b\"")),
             "line 2: this line completes the operation",
         ),
-        (
-            format!("{INVOKE}\n{}\n", OK.replace("write", "delete")),
-            "but the field f differs",
-        ),
-        (
-            format!("{INVOKE}\n{info}\n{INVOKE}\n"),
-            "line 3: process 1 ended in info on line 2",
-        ),
+        (format!("{INVOKE}\n{}\n", OK.replace("write", "delete")), "but the field f differs"),
+        (format!("{INVOKE}\n{info}\n{INVOKE}\n"), "line 3: process 1 ended in info on line 2"),
         (
             INVOKE.replace("invoke", "begin"),
             "unknown variant `begin`, expected one of `invoke`, `ok`, `fail`, `info`",
@@ -226,10 +167,7 @@ fn each_bad_history_gets_one_clear_line_and_exit_code_2() {
             "line 2: this operation of process 1 ends at 1 ns, before its invocation on line 1 at 7 ns",
         ),
         (
-            format!(
-                "{INVOKE}\n{}\n",
-                OK.replace("\"time\":1", "\"time\":1,\"version\":[1,0]")
-            ),
+            format!("{INVOKE}\n{}\n", OK.replace("\"time\":1", "\"time\":1,\"version\":[1,0]")),
             "line 2: the offset 0 is invalid",
         ),
         ("\u{0}\u{1}".to_owned(), "line 1"),
@@ -253,26 +191,21 @@ fn each_bad_history_gets_one_clear_line_and_exit_code_2() {
 fn a_missing_file_and_bad_events_exit_with_2() {
     let output = checker(&["check", "no/such/history.jsonl"]);
     assert_eq!(code(&output), Some(2));
-    assert!(
-        text(&output.stderr).contains("cannot read no/such/history.jsonl"),
-        "{output:?}"
-    );
+    assert!(text(&output.stderr).contains("cannot read no/such/history.jsonl"), "{output:?}");
 
     let dir = tempfile::tempdir().expect("a temporary directory");
     let history = file(&dir, "history.jsonl", &format!("{INVOKE}\n{OK}\n"));
     file(&dir, "events.jsonl", "{\"index\":1,\"event\":\"synced\"}\n");
     let output = checker(&["check", &history.display().to_string()]);
     assert_eq!(code(&output), Some(2));
-    assert!(
-        text(&output.stderr).contains("events.jsonl, line 1: missing field"),
-        "{output:?}"
-    );
+    assert!(text(&output.stderr).contains("events.jsonl, line 1: missing field"), "{output:?}");
 }
 
 /// Node events, one per line, each with its index.
 fn node_events(lines: &[&str]) -> String {
-    let numbered = lines.iter().enumerate();
-    numbered
+    lines
+        .iter()
+        .enumerate()
         .map(|(index, rest)| format!("{{\"index\":{index},{rest}}}\n"))
         .collect()
 }
@@ -286,10 +219,7 @@ fn impossible_node_events_get_one_clear_line_and_exit_code_2() {
         format!(r#""node":1,"event":"final_log","shard":0,"runs":{runs},"committed":{committed}"#)
     };
     let cases = [
-        (
-            committed.replace("\"offset\":1", "\"offset\":0"),
-            "line 2: the offset 0 is invalid",
-        ),
+        (committed.replace("\"offset\":1", "\"offset\":0"), "line 2: the offset 0 is invalid"),
         (
             committed.replace("\"node\":1", "\"node\":null"),
             "line 2: an event \"committed\" needs a node",
@@ -319,14 +249,8 @@ fn impossible_node_events_get_one_clear_line_and_exit_code_2() {
             final_log("[[2,1,4],[1,5,9]]", 9),
             "line 2: the run (1, 5, 9) does not come after (2, 1, 4)",
         ),
-        (
-            final_log("[[1,4,1]]", 1),
-            "line 2: the run (1, 4, 1) is invalid",
-        ),
-        (
-            final_log("[[1,0,1]]", 1),
-            "line 2: the run (1, 0, 1) is invalid",
-        ),
+        (final_log("[[1,4,1]]", 1), "line 2: the run (1, 4, 1) is invalid"),
+        (final_log("[[1,0,1]]", 1), "line 2: the run (1, 0, 1) is invalid"),
         (
             final_log("[[1,1,4]]", 5),
             "line 2: the log ends at offset 4, so it cannot be committed up to 5",
@@ -349,10 +273,7 @@ fn impossible_node_events_get_one_clear_line_and_exit_code_2() {
         let output = checker(&["check", &history.display().to_string()]);
         let error = text(&output.stderr);
         assert_eq!(code(&output), Some(2), "{line}: {output:?}");
-        assert!(
-            error.contains("events.jsonl, ") && error.contains(expected),
-            "{line}: {error}"
-        );
+        assert!(error.contains("events.jsonl, ") && error.contains(expected), "{line}: {error}");
         assert_eq!(error.trim().lines().count(), 1, "{error}");
     }
 }
@@ -397,10 +318,7 @@ fn every_guarantee_is_explained() {
 fn what_is_no_guarantee_is_not_explained() {
     let output = checker(&["explain", "serializable"]);
     assert_eq!(code(&output), Some(2));
-    assert!(
-        text(&output.stderr).contains("the guarantees are read_your_writes, "),
-        "{output:?}"
-    );
+    assert!(text(&output.stderr).contains("the guarantees are read_your_writes, "), "{output:?}");
 }
 
 #[test]
@@ -414,10 +332,7 @@ fn without_node_events_what_clients_see_is_judged() {
         let name = |verdict: &serde_json::Value| verdict["guarantee"].as_str().map(str::to_owned);
         verdicts.iter().filter_map(name).collect::<Vec<String>>()
     };
-    assert_eq!(
-        judged(&plain),
-        ["read_your_writes", "monotonic_reads", "linearizable"]
-    );
+    assert_eq!(judged(&plain), ["read_your_writes", "monotonic_reads", "linearizable"]);
     let versions = testdata("monotonic_writes.holds.rising.jsonl");
     assert!(judged(&versions).contains(&"writes_follow_reads".to_owned()));
     let failed = testdata("no_phantom.holds.a_failed_write_is_not_read.jsonl");

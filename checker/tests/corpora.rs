@@ -1,4 +1,5 @@
-//! Histories and verdicts of other projects: every history of read-write registers in the shared corpora.
+//! Histories and verdicts of other projects: every history of read-write registers in the shared
+//! corpora.
 
 use std::{fs, io::Write as _, path::Path};
 
@@ -13,9 +14,7 @@ fn the_corpora_are_judged_right() {
         return;
     };
     let manifest: Vec<Value> = serde_json::from_str(&manifest).unwrap();
-    let registers = manifest
-        .iter()
-        .filter(|entry| entry["model"] == "kv-register");
+    let registers = manifest.iter().filter(|entry| entry["model"] == "kv-register");
     let mut judged = [0, 0];
     for entry in registers {
         let file = entry["file"].as_str().unwrap();
@@ -29,17 +28,11 @@ fn the_corpora_are_judged_right() {
         }
         if let Verdict::Violated(evidence) = &verdict {
             println!("{file}: {evidence}");
-            assert!(
-                (2..=5).contains(&evidence.events.len()),
-                "{file}: {evidence}"
-            );
+            assert!((2..=5).contains(&evidence.events.len()), "{file}: {evidence}");
         }
         judged[usize::from(verdict.is_violated())] += 1;
     }
-    assert!(
-        judged[0] > 0 && judged[1] > 0,
-        "vacuous: {judged:?} were judged right and wrong"
-    );
+    assert!(judged[0] > 0 && judged[1] > 0, "vacuous: {judged:?} were judged right and wrong");
 }
 
 #[test]
@@ -53,13 +46,9 @@ fn the_corpora_of_other_models_are_refused_and_not_guessed_at() {
     assert!(message.contains("\"cas\" is not supported"), "{message}");
 }
 
-/// Reports the skipped test on stderr, bypassing the capture of output, which hides the output of a test that passes.
+/// Reports the skipped test on stderr, bypassing the capture of output, which hides the output of a
+/// test that passes.
 fn say_skipped(path: &Path) {
-    let message = format!(
-        "SKIPPED: {} is absent, so nothing of it was judged\n",
-        path.display()
-    );
-    std::io::stderr()
-        .write_all(message.as_bytes())
-        .expect("stderr");
+    let message = format!("SKIPPED: {} is absent, so nothing of it was judged\n", path.display());
+    std::io::stderr().write_all(message.as_bytes()).expect("stderr");
 }

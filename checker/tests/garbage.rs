@@ -19,10 +19,8 @@ fn line() -> impl Strategy<Value = String> {
     let process = 0..3u64;
     let kind = mostly(&["invoke", "ok", "fail", "info"], &["maybe"]);
     let f = mostly(&["read", "write", "delete"], &["cas"]);
-    let value = mostly(
-        &["null", "1", "2", "\"x\"", "[1,[2]]", "{\"a\":{}}", "-0.0"],
-        &["1e400", ""],
-    );
+    let value =
+        mostly(&["null", "1", "2", "\"x\"", "[1,[2]]", "{\"a\":{}}", "-0.0"], &["1e400", ""]);
     let version = ",\"version\":[18446744073709551615,18446744073709551615],\"shard\":4294967295";
     let more = mostly(
         &[
@@ -76,11 +74,8 @@ fn node_line() -> impl Strategy<Value = String> {
 /// A complete operation made from a line, with a process of its own.
 fn answered(process: usize, line: &str) -> String {
     let line = line.split_once(',').map_or(line, |(_, rest)| rest);
-    let with = |kind: &str| {
-        line.replace("maybe", kind)
-            .replace("invoke", kind)
-            .replace("cas", "read")
-    };
+    let with =
+        |kind: &str| line.replace("maybe", kind).replace("invoke", kind).replace("cas", "read");
     let invoke = with("invoke")
         .replace("\"ok\"", "\"invoke\"")
         .replace("fail", "invoke")

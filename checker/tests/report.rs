@@ -1,4 +1,5 @@
-//! Report of a run: what a reader learns from the page, for valid and for invalid input, and the size of the page.
+//! Report of a run: what a reader learns from the page, for valid and for invalid input, and the
+//! size of the page.
 
 #[path = "whole_run/run.rs"]
 mod run;
@@ -15,9 +16,7 @@ fn page_of(history: &str) -> String {
 
 /// Data of the page's script.
 fn data(page: &str) -> Value {
-    let (_, rest) = page
-        .split_once("type=\"application/json\">")
-        .expect("the data");
+    let (_, rest) = page.split_once("type=\"application/json\">").expect("the data");
     let (data, _) = rest.split_once("</script>").expect("the end of the data");
     serde_json::from_str(data).expect("JSON")
 }
@@ -82,11 +81,8 @@ fn invalid_history_gets_its_timeline_with_the_error() {
 
 #[test]
 fn history_without_times_is_shown_in_its_order() {
-    let page = page_of(
-        &WRITE
-            .replace("\"time\":1", "\"time\":0")
-            .replace("\"time\":2", "\"time\":0"),
-    );
+    let page =
+        page_of(&WRITE.replace("\"time\":1", "\"time\":0").replace("\"time\":2", "\"time\":0"));
     let data = data(&page);
     assert_eq!(data["clock"]["unit"], "event");
     assert_eq!(data["operations"]["length"], serde_json::json!([1]));
@@ -98,11 +94,7 @@ fn texts_are_harmless_and_short() {
     let script = "</script><script>alert(1)</script><b>";
     let page = page_of(&WRITE.replace("\"a\"", &format!("\"{script}\"")));
     assert!(!page.contains("<script>alert") && !page.contains("<b>alert"));
-    assert_eq!(
-        page.matches("<script").count(),
-        2,
-        "the data and the program"
-    );
+    assert_eq!(page.matches("<script").count(), 2, "the data and the program");
     assert_eq!(data(&page)["texts"][1], script);
     let long = page_of(&WRITE.replace(":7", &format!(":\"{}\"", "x".repeat(1 << 20))));
     assert!(long.len() < 100_000 && long.contains("(1048576 bytes)"));
@@ -117,10 +109,7 @@ fn page_stays_small() {
         let run = Run::parse(history.as_bytes(), "history.jsonl", events);
         assert!(run.errors().is_empty(), "{:?}", run.errors());
         let length = page(&run).len();
-        assert!(
-            length <= bytes_max,
-            "{operations} operations: {length} bytes"
-        );
+        assert!(length <= bytes_max, "{operations} operations: {length} bytes");
     }
 }
 
@@ -130,8 +119,8 @@ fn trace_has_a_slice_for_each_operation_writer_and_fault() {
     let events = Some((files.events.as_bytes(), "events.jsonl"));
     let run = Run::parse(files.history.as_bytes(), "history.jsonl", events);
     let trace: Value = serde_json::from_str(&trace(&run)).expect("JSON");
-    let slices = trace["traceEvents"].as_array().expect("events").iter();
-    let slices = slices.filter(|event| event["ph"] == "X");
+    let slices =
+        trace["traceEvents"].as_array().expect("events").iter().filter(|event| event["ph"] == "X");
     let names: Vec<&str> = slices.filter_map(|slice| slice["name"].as_str()).collect();
     assert_eq!(names.len(), 5 + 2 + 1, "{names:?}");
     assert!(names.contains(&"writer of shard 0, epoch 2") && names.contains(&"n1 is paused"));

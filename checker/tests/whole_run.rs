@@ -1,5 +1,5 @@
-//! A complete run, as the scenarios record it: every guarantee holds, and each single corrupted event violates the
-//! expected one.
+//! A complete run, as the scenarios record it: every guarantee holds, and each single corrupted
+//! event violates the expected one.
 
 #[path = "whole_run/run.rs"]
 mod run;
@@ -18,8 +18,8 @@ fn check(run: &Run) -> Vec<(Guarantee, Verdict)> {
 }
 
 fn violated(run: &Run) -> Vec<Guarantee> {
-    let violated = check(run).into_iter();
-    violated
+    check(run)
+        .into_iter()
         .filter(|(_, verdict)| verdict.is_violated())
         .map(|(guarantee, _)| guarantee)
         .collect()
@@ -46,16 +46,14 @@ fn what_is_written_out_reads_back_and_holds() {
     assert_eq!(read.expect("possible events"), run.events);
 }
 
-/// Each case corrupts the last matching event of the run, and names the guarantee that must then be violated.
+/// Each case corrupts the last matching event of the run, and names the guarantee that must then be
+/// violated.
 #[test]
 fn one_thing_that_goes_wrong_breaks_what_it_should() {
     type Spoil = fn(&mut Kind) -> bool;
     let cases: [(&str, Guarantee, Spoil); 7] = [
         ("another entry", Guarantee::OneLog, |kind| match kind {
-            Kind::Node(ShardEvent {
-                event: Event::Committed { chain, .. },
-                ..
-            }) => {
+            Kind::Node(ShardEvent { event: Event::Committed { chain, .. }, .. }) => {
                 *chain += 1;
                 true
             }
@@ -90,10 +88,7 @@ fn one_thing_that_goes_wrong_breaks_what_it_should() {
             _ => false,
         }),
         ("lonely", Guarantee::QuorumDurability, |kind| match kind {
-            Kind::Node(ShardEvent {
-                event: Event::Acknowledged { members, .. },
-                ..
-            }) => {
+            Kind::Node(ShardEvent { event: Event::Acknowledged { members, .. }, .. }) => {
                 members.truncate(1);
                 true
             }
@@ -110,11 +105,7 @@ fn one_thing_that_goes_wrong_breaks_what_it_should() {
     ];
     for (what, guarantee, spoil) in cases {
         let mut run = Run::play(7, OPERATIONS);
-        let spoilt = run
-            .events
-            .iter_mut()
-            .rev()
-            .any(|event| spoil(&mut event.kind));
+        let spoilt = run.events.iter_mut().rev().any(|event| spoil(&mut event.kind));
         assert!(spoilt, "vacuous: nothing to spoil for {what}");
         assert_eq!(violated(&run), [guarantee], "{what}");
     }

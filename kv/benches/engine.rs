@@ -1,8 +1,9 @@
 //! Cost of the engine layer: engines and bare libraries, compared in one run.
 //!
-//! `cargo bench -p kv --bench engine`, with `--features rocksdb` for both. *warm* is a store that fits in the cache. *cold* is
-//! one that does not fit, and is read from the page cache of the operating system. *bare* uses the library as its manual shows.
-//! redb's *held* keeps one read transaction for all reads, as the engine layer does.
+//! `cargo bench -p kv --bench engine`, with `--features rocksdb` for both. *warm* is a store that
+//! fits in the cache. *cold* is one that does not fit, and is read from the page cache of the
+//! operating system. *bare* uses the library as its manual shows. redb's *held* keeps one read
+//! transaction for all reads, as the engine layer does.
 
 use std::hint::black_box;
 use std::path::Path;
@@ -67,11 +68,7 @@ fn bench_scan(bencher: &mut Bencher<'_>, mut scan: impl FnMut(&[u8]) -> usize) {
 
 fn bench_write(bencher: &mut Bencher<'_>, mut write: impl FnMut(Vec<Change>)) {
     let mut rng = StdRng::seed_from_u64(1);
-    bencher.iter_batched(
-        || random_batch(&mut rng),
-        &mut write,
-        BatchSize::PerIteration,
-    );
+    bencher.iter_batched(|| random_batch(&mut rng), &mut write, BatchSize::PerIteration);
 }
 
 fn engine_in(kind: EngineKind, dir: &Path, cache_bytes: u64) -> Arc<dyn Engine> {
@@ -179,7 +176,8 @@ mod bare_redb {
 
 #[cfg(feature = "rocksdb")]
 mod bare_rocksdb {
-    //! RocksDB with its default settings, except for the cache, and without its log, like the `rocksdb` engine.
+    //! RocksDB with its default settings, except for the cache, and without its log, like the
+    //! `rocksdb` engine.
 
     use rocksdb::{
         BlockBasedOptions, Cache, DB, Direction, IteratorMode, WriteBatch, WriteOptions,

@@ -1,12 +1,10 @@
-//! Cost of the log, compared with the minimum that the disk requires: `cargo bench -p kv --bench wal`.
+//! Cost of the log, compared with the minimum that the disk requires:
+//! `cargo bench -p kv --bench wal`.
 //!
-//! The first table compares all cases in one run, in many short rounds, so that a temporarily slow disk affects all of them.
-//! The numbers in `docs/performance.md` are from it. Criterion's later output compares with its own last run.
-#![allow(
-    clippy::unwrap_used,
-    missing_docs,
-    reason = "a benchmark is no library"
-)]
+//! The first table compares all cases in one run, in many short rounds, so that a temporarily slow
+//! disk affects all of them. The numbers in `docs/performance.md` are from it. Criterion's later
+//! output compares with its own last run.
+#![allow(clippy::unwrap_used, missing_docs, reason = "a benchmark is no library")]
 
 use std::hint::black_box;
 use std::os::unix::fs::FileExt as _;
@@ -67,8 +65,8 @@ impl Running {
         self.log.append(vec![Entry { version, operation }]);
     }
 
-    /// Writes `count` entries from `writers` concurrent writers. Each waits for its write before the next one. Returns the
-    /// number of writes that each sync covered.
+    /// Writes `count` entries from `writers` concurrent writers. Each waits for its write before
+    /// the next one. Returns the number of writes that each sync covered.
     async fn write(&mut self, writers: usize, count: usize) -> Vec<usize> {
         let mut batches = Vec::new();
         let (mut issued, mut done) = (0, 0);
@@ -90,8 +88,8 @@ impl Running {
 /// Directories of a run.
 static DIRS: Mutex<Option<TempDir>> = Mutex::new(None);
 
-/// Creates a directory on this disk. It is removed only at the end of the run, since the next case's syncs would otherwise wait
-/// for the removal.
+/// Creates a directory on this disk. It is removed only at the end of the run, since the next
+/// case's syncs would otherwise wait for the removal.
 fn dir() -> PathBuf {
     let mut dirs = DIRS.lock().unwrap();
     let all = dirs.get_or_insert_with(|| tempfile::tempdir_in(".").unwrap());
@@ -130,9 +128,7 @@ fn time_bare(sizes: impl Iterator<Item = usize>) -> Duration {
 }
 
 fn batch_bytes(batches: &[usize]) -> impl Iterator<Item = usize> {
-    batches
-        .iter()
-        .map(|count| MARK_BYTES + count * RECORD_BYTES)
+    batches.iter().map(|count| MARK_BYTES + count * RECORD_BYTES)
 }
 
 fn median(mut numbers: Vec<f64>) -> f64 {
@@ -170,24 +166,12 @@ fn compare() {
         median(grouped),
         median(batch_sizes)
     );
-    println!(
-        "the same batches, bare: {:>9.0} writes/s",
-        median(bare_batches)
-    );
+    println!("the same batches, bare: {:>9.0} writes/s", median(bare_batches));
     println!("one sync a write, bare: {:>9.0} writes/s", median(single));
     println!("one writer alone: {:>9.0} writes/s", median(alone));
-    println!(
-        "{WRITERS} writers over one sync a write: {:.1}  (20 at least)",
-        median(over_single)
-    );
-    println!(
-        "{WRITERS} writers of the same batches:   {:.2}  (0.8 at least)",
-        median(of_batches)
-    );
-    println!(
-        "one writer's time over a bare one: {:.2}  (1.2 at most)",
-        median(over_bare)
-    );
+    println!("{WRITERS} writers over one sync a write: {:.1}  (20 at least)", median(over_single));
+    println!("{WRITERS} writers of the same batches:   {:.2}  (0.8 at least)", median(of_batches));
+    println!("one writer's time over a bare one: {:.2}  (1.2 at most)", median(over_bare));
 }
 
 fn appends(criterion: &mut Criterion) {
@@ -219,9 +203,7 @@ fn recovery(criterion: &mut Criterion) {
     large_log(&runtime, &dir);
     let files: Arc<dyn FileSystem> = Arc::new(OsFileSystem::open(&dir).unwrap());
     let mut group = criterion.benchmark_group("recovery");
-    group
-        .sample_size(10)
-        .throughput(Throughput::Bytes(RECOVERED_BYTES as u64));
+    group.sample_size(10).throughput(Throughput::Bytes(RECOVERED_BYTES as u64));
     group.bench_function("open, from a warm cache", |bencher| {
         bencher.iter(|| {
             let opened =

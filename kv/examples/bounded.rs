@@ -4,10 +4,11 @@
 //! cargo run --release -p kv --example bounded -- redb 10000000 400
 //! ```
 //!
-//! Arguments: the engine, the number of overwrites, the size of a value in bytes, and the KiB of log after which a checkpoint
-//! is due (default: 4096). Smaller values increase the relative overhead of the engine. After 500,000 overwrites with values of
-//! 100, 400 and 1000 bytes, redb used at most 5.4, 3.6 and 2.5 times the live data. sled used 8.1, 4.8 and 4.1 times as much,
-//! and memory 3.1, 2.3 and 2.1 times. So with small values only `memory` exits with 0.
+//! Arguments: the engine, the number of overwrites, the size of a value in bytes, and the KiB of
+//! log after which a checkpoint is due (default: 4096). Smaller values increase the relative
+//! overhead of the engine. After 500,000 overwrites with values of 100, 400 and 1000 bytes, redb
+//! used at most 5.4, 3.6 and 2.5 times the live data. sled used 8.1, 4.8 and 4.1 times as much, and
+//! memory 3.1, 2.3 and 2.1 times. So with small values only `memory` exits with 0.
 #![allow(clippy::unwrap_used, reason = "what goes wrong here ends it")]
 
 use std::process::ExitCode;
@@ -43,8 +44,5 @@ async fn main() -> ExitCode {
     let times = measured.disk_bytes_max as f64 / live as f64;
     println!("{kind}: {live} bytes are live; at most {times:.2} times that on disk; {measured:#?}");
     println!("{:.0?}", started.elapsed());
-    match times < TIMES_MAX {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
-    }
+    if times < TIMES_MAX { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -1,11 +1,12 @@
-//! Enumeration of the log's crashes with wider bounds than the tests have time for: millions of crashes.
+//! Enumeration of the log's crashes with wider bounds than the tests have time for: millions of
+//! crashes.
 //!
 //! ```text
 //! cargo run --release -p kv --example wal_crashes -- 40
 //! ```
 //!
-//! The argument is the number of workloads to try; each has entries of different sizes. The crashes and the checks after them
-//! are defined in `kv/tests/wal_crashes/`, whose code this example runs.
+//! The argument is the number of workloads to try; each has entries of different sizes. The crashes
+//! and the checks after them are defined in `kv/tests/wal_crashes/`, whose code this example runs.
 
 use std::process::ExitCode;
 
@@ -28,12 +29,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let bounds = Bounds {
-        exhaustive: 12,
-        exhaustive_in_recovery: 8,
-        tear_step: 1,
-        rounds,
-    };
+    let bounds = Bounds { exhaustive: 12, exhaustive_in_recovery: 8, tear_step: 1, rounds };
     match enumerate(bounds, None) {
         Ok(counts) => {
             println!("the log recovers from every one: {counts:#?}");

@@ -5,7 +5,8 @@
 //! | `admission/limiter.rs` | requests in flight, and their bytes from arrival until the reply has left |
 //! | `admission/stop.rs` | signal that stops the work for a caller |
 //!
-//! A server that listens on a real network adds limits on connections, and authentication (`kv_server::admission`).
+//! A server that listens on a real network adds limits on connections, and authentication
+//! (`kv_server::admission`).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

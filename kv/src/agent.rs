@@ -1,5 +1,5 @@
-//! Coordination agent of a node: a task that maintains the session, the registration and the lease. It watches the shard record
-//! and sends the replica's requests to the coordination service.
+//! Coordination agent of a node: a task that maintains the session, the registration and the lease.
+//! It watches the shard record and sends the replica's requests to the coordination service.
 //!
 //! ```text
 //!            Command                 reads, conditional sets
@@ -11,13 +11,17 @@
 //!                       ClusterMap
 //! ```
 //!
-//! - `task.rs` is the outer loop: it opens a session, serves it until it expires, and opens the next one.
+//! - `task.rs` is the outer loop: it opens a session, serves it until it expires, and opens the
+//!   next one.
 //! - `session.rs` is the inner loop: commands, calls in progress, watches, timers.
-//! - `cache.rs` is a cache of the service's data. It reads again what a watch reports as changed, and polls the rest slowly.
+//! - `cache.rs` is a cache of the service's data. It reads again what a watch reports as changed,
+//!   and polls the rest slowly.
 //! - `lock.rs` is the agent's position in the queue of a lock.
-//! - `disk.rs` checks, before the node registers, whether the node's disk has all data that it had synced.
+//! - `disk.rs` checks, before the node registers, whether the node's disk has all data that it had
+//!   synced.
 //!
-//! No call blocks another: each runs as its own future and ends with the session's timeout at the latest.
+//! No call blocks another: each runs as its own future and ends with the session's timeout at the
+//! latest.
 
 mod cache;
 mod disk;
@@ -38,25 +42,30 @@ use crate::coordination::CoordinationError;
 use crate::environment::Environment;
 use crate::status::ClusterMap;
 
-/// A lease is shorter than the granted timeout by this fraction (1/20), the resolution of the service's clock (R16).
+/// A lease is shorter than the granted timeout by this fraction (1/20), the resolution of the
+/// service's clock (R16).
 const LEASE_TICK_PART: u32 = 20;
-/// Delay between a reply and the next lease write, in percent of the session timeout. It is a little more than a quarter, so that
-/// each write proves the one before ([`lease_renewal_interval`]) although clocks differ. One lost reply does not end the lease.
+/// Delay between a reply and the next lease write, in percent of the session timeout. It is a
+/// little more than a quarter, so that each write proves the one before
+/// ([`lease_renewal_interval`]) although clocks differ. One lost reply does not end the lease.
 const TOUCH_AFTER_PERCENT: u32 = 28;
 
 const _: () = assert!(3 * TOUCH_AFTER_PERCENT < 100 - 100 / LEASE_TICK_PART);
 
-/// Commands of the driver to the agent. The agent answers each with one [`AgentEvent`], after about a session timeout at the
-/// latest. Without a session, it refuses `Lock` and `Set` at once, and answers `Read` when there is a session again.
+/// Commands of the driver to the agent. The agent answers each with one [`AgentEvent`], after about
+/// a session timeout at the latest. Without a session, it refuses `Lock` and `Set` at once, and
+/// answers `Read` when there is a session again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Acquire the shard's election lock. The reply is `Lock`.
     Lock,
     /// Release the lock, or stop waiting for it. There is no reply.
     Unlock,
-    /// Read the record, then the liveness of the session that it names, in this order (R12). The reply is `Shard`.
+    /// Read the record, then the liveness of the session that it names, in this order (R12). The
+    /// reply is `Shard`.
     Read,
-    /// Replace the record if it still has this revision. The reply is `Set`. Replies to several commands may come in any order.
+    /// Replace the record if it still has this revision. The reply is `Set`. Replies to several
+    /// commands may come in any order.
     Set {
         revision: u64,
         record: Box<ShardRecord>,
@@ -68,13 +77,16 @@ pub enum Command {
 /// Messages of the agent to the driver.
 #[derive(Debug)]
 pub enum AgentEvent {
-    /// The disk may lack data that the node had synced (R18). The node registers after the driver has marked the log and replied.
+    /// The disk may lack data that the node had synced (R18). The node registers after the driver
+    /// has marked the log and replied.
     DataLost(oneshot::Sender<()>),
     /// An operator has accepted the loss of the data that the disk lacks.
     LossAccepted,
-    /// A session has begun, with the node registered, or the last one has ended. The end of a session releases every lock.
+    /// A session has begun, with the node registered, or the last one has ended. The end of a
+    /// session releases every lock.
     Session(Option<SessionId>),
-    /// Record of the shard that this node is a member of. Sent whenever the record or the liveness of its writer changes.
+    /// Record of the shard that this node is a member of. Sent whenever the record or the liveness
+    /// of its writer changes.
     Shard(ObservedRecord),
     /// Whether the lock was granted.
     Lock(bool),
@@ -90,7 +102,8 @@ pub enum AgentEvent {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AgentState {
-    /// There is no session: the agent has not reached the service yet, or the last session has expired.
+    /// There is no session: the agent has not reached the service yet, or the last session has
+    /// expired.
     Connecting,
     /// There is a session. An earlier session of the same node has not ended yet.
     Registering,
@@ -107,7 +120,8 @@ pub enum AgentState {
     Abandoned,
     /// The service refuses the node, or holds data that the agent cannot read.
     Refused(CoordinationError),
-    /// Another running process is registered under this node's id: the earlier session has not ended within its timeout.
+    /// Another running process is registered under this node's id: the earlier session has not
+    /// ended within its timeout.
     IdTaken(SessionId),
     /// The node is registered under this session.
     Registered(SessionId),
@@ -115,8 +129,8 @@ pub enum AgentState {
     Disconnected(SessionId),
 }
 
-/// Handle to a node's agent. Dropping it stops the agent, and the session times out. [`AgentHandle::close`] ends the session at
-/// once.
+/// Handle to a node's agent. Dropping it stops the agent, and the session times out.
+/// [`AgentHandle::close`] ends the session at once.
 #[derive(Debug)]
 pub struct AgentHandle {
     requests: mpsc::UnboundedSender<Request>,
@@ -153,13 +167,7 @@ impl AgentHandle {
         };
         let (config, environment) = (config.clone(), environment.clone());
         let task = tokio::spawn(task::run(config, environment, disk, incoming, channels));
-        let handle = Self {
-            requests,
-            cluster,
-            state,
-            joined,
-            task: task.abort_handle(),
-        };
+        let handle = Self { requests, cluster, state, joined, task: task.abort_handle() };
         (handle, agent_events)
     }
 
@@ -169,8 +177,8 @@ impl AgentHandle {
         let _ = self.requests.send(Request::Command(command));
     }
 
-    /// Returns the agent's cluster map, kept up to date. The address of a member stays while it is not registered: the member may
-    /// be disconnected from the coordination service only.
+    /// Returns the agent's cluster map, kept up to date. The address of a member stays while it is
+    /// not registered: the member may be disconnected from the coordination service only.
     #[must_use]
     pub fn cluster(&self) -> watch::Receiver<ClusterMap> {
         self.cluster.clone()
@@ -212,9 +220,10 @@ pub fn lease_duration(session_timeout: Duration, clock_drift_ppm_max: u32) -> Du
     session_timeout.saturating_sub(drift + tick)
 }
 
-/// Minimum time between the reply to one lease write and the next write, if a reply alone does not prove the lease (R16). By then
-/// the server that answered has told the server that keeps the sessions about this one. That takes a quarter of the timeout by
-/// the fastest clock. A margin is added, since messages may be late.
+/// Minimum time between the reply to one lease write and the next write, if a reply alone does not
+/// prove the lease (R16). By then the server that answered has told the server that keeps the
+/// sessions about this one. That takes a quarter of the timeout by the fastest clock. A margin is
+/// added, since messages may be late.
 fn lease_renewal_interval(session_timeout: Duration, clock_drift_ppm_max: u32) -> Duration {
     let words_apart = session_timeout / 4;
     words_apart + words_apart * clock_drift_ppm_max / 1_000_000 + session_timeout / 100

@@ -1,7 +1,7 @@
 //! Waits between retries. They grow, and are jittered so that clients do not retry in step.
 //!
-//! Half of each wait is fixed and half is random ("equal jitter"). The caller passes the random generator, so a simulated run
-//! waits the same on each replay.
+//! Half of each wait is fixed and half is random ("equal jitter"). The caller passes the random
+//! generator, so a simulated run waits the same on each replay.
 
 use std::time::Duration;
 
@@ -18,11 +18,7 @@ pub(crate) struct Backoff {
 impl Backoff {
     /// The first wait is at most `first`, later ones at most `max`.
     pub(crate) fn new(first: Duration, max: Duration) -> Self {
-        Self {
-            first,
-            max,
-            next: first,
-        }
+        Self { first, max, next: first }
     }
 
     pub(crate) fn draw(&mut self, rng: &mut impl Rng) -> Duration {

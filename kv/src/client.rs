@@ -1,11 +1,13 @@
-//! Client of a cluster: finds the right node, retries where that helps, and reports the outcome of each operation.
+//! Client of a cluster: finds the right node, retries where that helps, and reports the outcome of
+//! each operation.
 //!
-//! An operation is a sequence of attempts within one deadline. After each attempt, [`Outcome::may_retry`] decides whether there may
-//! be another one (R19). So a write that ends as [`Outcome::Fail`] never happens. A write that may have happened ends as
-//! [`Outcome::Info`].
+//! An operation is a sequence of attempts within one deadline. After each attempt,
+//! [`Outcome::may_retry`] decides whether there may be another one (R19). So a write that ends as
+//! [`Outcome::Fail`] never happens. A write that may have happened ends as [`Outcome::Info`].
 //!
-//! The cluster map of any node gives the writer of a key (`client/routes.rs`). Each `Moved` corrects the map. The caller sets the
-//! seed for the jitter of all waits, so a client behaves the same on each replay in the simulator.
+//! The cluster map of any node gives the writer of a key (`client/routes.rs`). Each `Moved`
+//! corrects the map. The caller sets the seed for the jitter of all waits, so a client behaves the
+//! same on each replay in the simulator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,11 +38,11 @@ use routes::Routes;
 /// Config of a client.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// Deadline of an operation, all attempts and waits included. The writer's own timeout for a rollback is shorter, so that a
-    /// rollback ends as `fail` and not as `info`.
+    /// Deadline of an operation, all attempts and waits included. The writer's own timeout for a
+    /// rollback is shorter, so that a rollback ends as `fail` and not as `info`.
     pub timeout: Duration,
-    /// Time limit for the connection of one attempt, and for the whole attempt of a read. So an unreachable node cannot use up
-    /// the whole deadline.
+    /// Time limit for the connection of one attempt, and for the whole attempt of a read. So an
+    /// unreachable node cannot use up the whole deadline.
     pub attempt_timeout: Duration,
     /// Number of `Moved` replies that an operation follows before it fails.
     pub moved_max: u32,
@@ -50,13 +52,15 @@ pub struct ClientConfig {
     pub backoff_max: Duration,
     /// Replica that answers reads of level `replica`.
     pub replica: ReplicaChoice,
-    /// Whether reads of level `replica` require at least the state that this client has written and read before (read-your-writes
-    /// and monotonic reads).
+    /// Whether reads of level `replica` require at least the state that this client has written and
+    /// read before (read-your-writes and monotonic reads).
     pub sessions: bool,
-    /// Whether to open a new connection for every attempt. In the simulator, a kept connection does not show that its peer is
-    /// gone until something is sent. A write that was never sent would then end as `info`.
+    /// Whether to open a new connection for every attempt. In the simulator, a kept connection does
+    /// not show that its peer is gone until something is sent. A write that was never sent would
+    /// then end as `info`.
     pub connect_each_time: bool,
-    /// Whether requests go over one stream to each node, which several sessions share, instead of separate calls.
+    /// Whether requests go over one stream to each node, which several sessions share, instead of
+    /// separate calls.
     pub streams: bool,
     /// Seed for jitter and for the choice of replicas.
     pub seed: u64,
@@ -104,14 +108,16 @@ pub struct Client {
     tokens: BTreeMap<ShardId, Version>,
     /// The latest owners of slots that have moved, by the epochs in which they got the slots (R30).
     owners: BTreeMap<Slot, Epoch>,
-    /// The node that did not answer the last operation. It may be paused or disconnected, and no longer the writer.
+    /// The node that did not answer the last operation. It may be paused or disconnected, and no
+    /// longer the writer.
     silent: Option<String>,
     attempt_count: u64,
     rng: StdRng,
 }
 
 impl Client {
-    /// Creates a client from the addresses (`HOST:PORT`) of some nodes. It connects when it first needs to.
+    /// Creates a client from the addresses (`HOST:PORT`) of some nodes. It connects when it first
+    /// needs to.
     #[must_use]
     pub fn new(nodes: Vec<String>, config: ClientConfig) -> Self {
         Self {
@@ -141,16 +147,13 @@ impl Client {
         Ok(client)
     }
 
-    /// Creates another client with a separate session. It starts with this client's cluster map and shares its connections, so
-    /// many clients need few connections.
+    /// Creates another client with a separate session. It starts with this client's cluster map and
+    /// shares its connections, so many clients need few connections.
     #[must_use]
     pub fn new_session(&self, seed: u64) -> Self {
         Self {
             seeds: self.seeds.clone(),
-            config: ClientConfig {
-                seed,
-                ..self.config.clone()
-            },
+            config: ClientConfig { seed, ..self.config.clone() },
             routes: self.routes.clone(),
             pool: self.pool.clone(),
             tokens: BTreeMap::new(),
@@ -166,7 +169,8 @@ impl Client {
         self.config.timeout = timeout;
     }
 
-    /// Continues a session of another or an earlier client: this client sees no older state of the shard.
+    /// Continues a session of another or an earlier client: this client sees no older state of the
+    /// shard.
     pub fn resume(&mut self, shard: ShardId, token: Version) {
         self.remember(shard, token);
     }
@@ -180,13 +184,7 @@ impl Client {
 
     /// Reads a key.
     pub async fn get(&mut self, key: Bytes, level: Level) -> Outcome<Reply> {
-        self.perform(Request::Get {
-            key,
-            level,
-            token: None,
-            since: Epoch(0),
-        })
-        .await
+        self.perform(Request::Get { key, level, token: None, since: Epoch(0) }).await
     }
 
     /// Sets a key to a value.
@@ -202,7 +200,8 @@ impl Client {
         self.perform(Request::Delete { key }).await
     }
 
-    /// Returns the number of requests that this client has sent for its operations so far, redirects and retries included.
+    /// Returns the number of requests that this client has sent for its operations so far,
+    /// redirects and retries included.
     #[must_use]
     pub fn attempt_count(&self) -> u64 {
         self.attempt_count
@@ -225,13 +224,12 @@ impl Client {
         }
         match retry.refused.take() {
             Some(refused) => Err(refused),
-            None => Err(ClientError::Unreachable {
-                tried: self.addresses(),
-            }),
+            None => Err(ClientError::Unreachable { tried: self.addresses() }),
         }
     }
 
-    /// Fetches the cluster map and status of the node at an address. With `digest`, the node reads all data that it stores.
+    /// Fetches the cluster map and status of the node at an address. With `digest`, the node reads
+    /// all data that it stores.
     ///
     /// # Errors
     /// If the node does not answer in time.
@@ -247,9 +245,7 @@ impl Client {
 
     /// Stops the node at an address, if it allows that.
     pub async fn kill(address: &str, timeout: Duration, access: &Credentials) -> Outcome<NodeId> {
-        ConnectionPool::new(false, false, access.clone())
-            .kill(address, timeout)
-            .await
+        ConnectionPool::new(false, false, access.clone()).kill(address, timeout).await
     }
 
     /// Runs one operation: makes attempts until one decides the outcome or the deadline has passed.
@@ -306,16 +302,12 @@ impl Client {
         outcome
     }
 
-    /// Adds what this session has seen to a read of level `replica` (R30). The token is that of the shard to which this attempt goes: a
-    /// position in the log of another one would mean nothing there.
+    /// Adds what this session has seen to a read of level `replica` (R30). The token is that of the
+    /// shard to which this attempt goes: a position in the log of another one would mean nothing
+    /// there.
     fn in_session(&self, slot: Slot, request: &Request) -> Request {
         let mut request = request.clone();
-        if let Request::Get {
-            key,
-            level: Level::Replica,
-            token,
-            since,
-        } = &mut request
+        if let Request::Get { key, level: Level::Replica, token, since } = &mut request
             && self.config.sessions
         {
             *token = self.token(key);
@@ -326,11 +318,10 @@ impl Client {
 
     /// Returns the address for the next attempt.
     fn route(&mut self, slot: Slot, request: &Request, retry: &RetryState) -> Option<String> {
-        match is_replica_read(request) {
-            true => self
-                .routes
-                .replica(slot, self.config.replica, retry.failed(), &mut self.rng),
-            false => self.routes.writer(slot),
+        if is_replica_read(request) {
+            self.routes.replica(slot, self.config.replica, retry.failed(), &mut self.rng)
+        } else {
+            self.routes.writer(slot)
         }
     }
 
@@ -343,10 +334,7 @@ impl Client {
             },
             (None, ..) if self.routes.map().lacks_nodes() => {
                 let map = self.routes.map();
-                ClientError::TooFewNodes {
-                    up: map.nodes.len(),
-                    needed: map.nodes_needed,
-                }
+                ClientError::TooFewNodes { up: map.nodes.len(), needed: map.nodes_needed }
             }
             (Some(_), ReplicaChoice::Node(node)) if is_replica_read(request) => {
                 ClientError::NoSuchNode(node)
@@ -375,16 +363,19 @@ impl Client {
         *known = token.max(*known);
     }
 
-    /// Waits after a failed attempt, and fetches the cluster map again. Returns whether to make another attempt.
+    /// Waits after a failed attempt, and fetches the cluster map again. Returns whether to make
+    /// another attempt.
     async fn wait(&mut self, failed: &Outcome<Reply>, retry: &mut RetryState) -> bool {
         match failed {
-            // It would fail again. After a rollback, the shard has just used its whole timeout for the write, so the caller decides.
+            // It would fail again. After a rollback, the shard has just used its whole timeout for
+            // the write, so the caller decides.
             Outcome::Fail(
                 ClientError::Rejected(_)
                 | ClientError::PlainToken { .. }
                 | ClientError::Refused(Refusal::DiskFull | Refusal::RolledBack),
             ) => return false,
-            // The first redirects are followed at once, later ones after a wait, to slow down a loop.
+            // The first redirects are followed at once, later ones after a wait, to slow down a
+            // loop.
             Outcome::Fail(ClientError::RedirectLoop { .. }) if retry.moved_count <= 2 => {
                 return retry.has_time();
             }
@@ -406,8 +397,8 @@ impl Client {
         }
     }
 
-    /// Requests the cluster map from one node after another, starting with a random one, until one answers. Failed nodes come
-    /// last.
+    /// Requests the cluster map from one node after another, starting with a random one, until one
+    /// answers. Failed nodes come last.
     async fn fetch_map(&mut self, retry: &mut RetryState) -> bool {
         let addresses = self.addresses();
         if addresses.is_empty() {
@@ -427,7 +418,8 @@ impl Client {
                     self.routes.merge(info.cluster);
                     return true;
                 }
-                // A node answered with a refusal, or its TLS failed. Report that instead of an unreachable node.
+                // A node answered with a refusal, or its TLS failed. Report that instead of an
+                // unreachable node.
                 Err(
                     refused @ (ClientError::Rejected(_)
                     | ClientError::TlsFailed { .. }
@@ -456,11 +448,5 @@ impl Client {
 
 /// Whether any member of the shard may serve a request.
 fn is_replica_read(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::Get {
-            level: Level::Replica,
-            ..
-        }
-    )
+    matches!(request, Request::Get { level: Level::Replica, .. })
 }

@@ -11,7 +11,8 @@ use crate::{store, wal};
 /// Config that all nodes of a cluster share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterConfig {
-    /// Number of shards in the first assignment, which waits until there are enough nodes for all of them.
+    /// Number of shards in the first assignment, which waits until there are enough nodes for all
+    /// of them.
     pub shards: u16,
     /// N: nodes in a shard, the writer included.
     pub replication_factor: usize,
@@ -77,19 +78,23 @@ impl ClusterConfig {
 /// Timeouts and intervals. The coordination service applies `session_timeout`, the node all others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// Time after which the coordination service ends a silent session. It bounds how fast a dead writer is detected.
+    /// Time after which the coordination service ends a silent session. It bounds how fast a dead
+    /// writer is detected.
     pub session_timeout: Duration,
     /// Maximum drift between two clocks, in parts per million. The lease is shorter by that (R16).
     pub clock_drift_ppm_max: u32,
-    /// Whether the writer serves `lease` reads under its lease (R16). If not, they are `quorum` reads.
+    /// Whether the writer serves `lease` reads under its lease (R16). If not, they are `quorum`
+    /// reads.
     pub lease_reads: bool,
     /// Heartbeat interval of an idle writer, which sends empty Prepares (R7).
     pub heartbeat_interval: Duration,
-    /// Time that a write may wait for Q voters before the writer rolls it back (R9). Shorter than the clients' deadline.
+    /// Time that a write may wait for Q voters before the writer rolls it back (R9). Shorter than
+    /// the clients' deadline.
     pub commit_timeout: Duration,
     /// Time without Q voters after which a writer releases the role (R17).
     pub quorum_timeout: Duration,
-    /// Time within which an election must reach E voters. After that, the candidate releases the lock (R12).
+    /// Time within which an election must reach E voters. After that, the candidate releases the
+    /// lock (R12).
     pub election_timeout: Duration,
     /// Interval at which an unanswered seal is repeated.
     pub seal_interval: Duration,
@@ -97,7 +102,8 @@ pub struct Timing {
     pub election_backoff: Duration,
     /// Time for which slots may be frozen before their migration is aborted (R29).
     pub freeze_timeout: Duration,
-    /// Time for which a member keeps its log for a node that fetches a snapshot or slots, since that node's last request.
+    /// Time for which a member keeps its log for a node that fetches a snapshot or slots, since
+    /// that node's last request.
     pub transfer_timeout: Duration,
 }
 
@@ -137,7 +143,8 @@ pub struct NodeConfig {
     pub cluster: ClusterConfig,
     pub timing: Timing,
     pub wal: wal::WalConfig,
-    /// Bytes of log that are kept for members that lack them, beyond what the node's own engine needs.
+    /// Bytes of log that are kept for members that lack them, beyond what the node's own engine
+    /// needs.
     pub log_retain_bytes: u64,
     pub engine: EngineKind,
     pub store: store::StoreConfig,
@@ -150,12 +157,14 @@ pub struct NodeConfig {
 /// Default rate of a migration in bytes per second.
 pub const MIGRATION_BYTES_PER_SECOND: u64 = 64 * 1024 * 1024;
 
-/// A segment, a checkpoint and the spare log each take at most about this fraction (1/32) of a small disk.
+/// A segment, a checkpoint and the spare log each take at most about this fraction (1/32) of a
+/// small disk.
 const DISK_PARTS: u64 = 32;
 const SEGMENT_BYTES_MIN: u64 = 1024 * 1024;
 
 impl NodeConfig {
-    /// Adapts the config to the size of the disk: on a small one, the log and the checkpoints are smaller.
+    /// Adapts the config to the size of the disk: on a small one, the log and the checkpoints are
+    /// smaller.
     #[must_use]
     pub fn fitting(mut self, disk: Option<DiskSpace>) -> Self {
         let part = disk.map_or(u64::MAX, |disk| disk.total / DISK_PARTS);

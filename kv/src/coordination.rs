@@ -1,7 +1,8 @@
-//! Interface to the coordination service: a small tree of versioned znodes, and sessions that can expire.
+//! Interface to the coordination service: a small tree of versioned znodes, and sessions that can
+//! expire.
 //!
-//! The interface follows ZooKeeper (Hunt et al., "ZooKeeper: Wait-free coordination for Internet-scale systems", ATC 2010), reduced to what
-//! the store needs.
+//! The interface follows ZooKeeper (Hunt et al., "ZooKeeper: Wait-free coordination for
+//! Internet-scale systems", ATC 2010), reduced to what the store needs.
 //!
 //! ```text
 //! registry.rs (lock.rs, records.rs)   what the store keeps there: nodes, shards, locks
@@ -10,7 +11,8 @@
 //!        └───── tree.rs ─────┘
 //! ```
 //!
-//! `tree.rs` is the service itself as a pure state machine. `conformance.rs` tests the contract for every implementation.
+//! `tree.rs` is the service itself as a pure state machine. `conformance.rs` tests the contract for
+//! every implementation.
 //!
 //! A path consists of names joined by slashes, without a leading or trailing one: `shards/3`.
 
@@ -35,26 +37,32 @@ pub trait Coordination: Send + Sync {
     }
 }
 
-/// Start of the time for which the service keeps a session (its timeout), as proved by an answered write of that session.
+/// Start of the time for which the service keeps a session (its timeout), as proved by an answered
+/// write of that session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseProof {
     /// The send time of that write.
     Write,
-    /// The send time of the write before it, if that one was answered at least a quarter of the timeout before this one was sent. The
-    /// server that answers may take up to that time to report the session as alive to the server that keeps the sessions.
+    /// The send time of the write before it, if that one was answered at least a quarter of the
+    /// timeout before this one was sent. The server that answers may take up to that time to report
+    /// the session as alive to the server that keeps the sessions.
     NextWrite,
 }
 
-/// A session with the coordination service. If it is dropped without `close`, it ends after its timeout.
+/// A session with the coordination service. If it is dropped without `close`, it ends after its
+/// timeout.
 ///
 /// Contract, asserted for every implementation by `conformance::check`:
-/// 1. a session id is never used twice; the session's ephemeral znodes are removed when it is closed, or has not been heard from for its
-///    timeout;
-/// 2. `multi` is atomic: all of its changes happen or none; a failed version or existence check is `Conflict`;
+/// 1. a session id is never used twice; the session's ephemeral znodes are removed when it is
+///    closed, or has not been heard from for its timeout;
+/// 2. `multi` is atomic: all of its changes happen or none; a failed version or existence check is
+///    `Conflict`;
 /// 3. within a session, a later call never returns older data than an earlier one;
-/// 4. `read` and `children` set a one-shot watch in the same step: a later change causes one [`SessionEvent::Changed`] for that path;
+/// 4. `read` and `children` set a one-shot watch in the same step: a later change causes one
+///    [`SessionEvent::Changed`] for that path;
 /// 5. after `Expired` every further call fails with `Expired`;
-/// 6. a call that is not answered in time fails with `Unknown`: it may have happened, or may still happen.
+/// 6. a call that is not answered in time fails with `Unknown`: it may have happened, or may still
+///    happen.
 #[async_trait]
 pub trait Session: Send + Sync {
     fn id(&self) -> SessionId;
@@ -62,12 +70,15 @@ pub trait Session: Send + Sync {
     fn timeout(&self) -> Duration;
     /// Reads a znode and sets a watch on it, also if it does not exist yet.
     async fn read(&self, path: &str) -> Result<Option<Znode>, CoordinationError>;
-    /// Returns the sorted names of a znode's children and sets a watch on the list. The list is empty if there is no such znode.
+    /// Returns the sorted names of a znode's children and sets a watch on the list. The list is
+    /// empty if there is no such znode.
     async fn children(&self, path: &str) -> Result<Vec<String>, CoordinationError>;
-    /// Applies all changes or none. Creates missing parents of a new znode as persistent znodes; these may remain if the changes fail.
-    /// Returns the znode's new version (0 after a delete) and its final path for each change.
+    /// Applies all changes or none. Creates missing parents of a new znode as persistent znodes;
+    /// these may remain if the changes fail. Returns the znode's new version (0 after a delete) and
+    /// its final path for each change.
     async fn multi(&self, changes: Vec<Change>) -> Result<Vec<Changed>, CoordinationError>;
-    /// Waits for the next event. Cancel-safe. After the end of the session, each call returns `Expired`.
+    /// Waits for the next event. Cancel-safe. After the end of the session, each call returns
+    /// `Expired`.
     async fn event(&self) -> SessionEvent;
     /// Ends the session immediately, best effort.
     async fn close(&self);
@@ -104,7 +115,8 @@ pub enum CreateMode {
     Persistent,
     /// Exists as long as the session that created it.
     Ephemeral,
-    /// Like `Ephemeral`, with a ten-digit number appended to the path. The number grows with each such child of the parent.
+    /// Like `Ephemeral`, with a ten-digit number appended to the path. The number grows with each
+    /// such child of the parent.
     EphemeralSequential,
 }
 

@@ -1,6 +1,7 @@
 //! Credentials and connections of a client, or of a node that calls another one.
 //!
-//! The default is plain text without credentials. A [`Connector`] adds TLS and certificates (`kv_server::security`).
+//! The default is plain text without credentials. A [`Connector`] adds TLS and certificates
+//! (`kv_server::security`).
 
 use std::fmt;
 use std::net::IpAddr;
@@ -33,7 +34,8 @@ pub fn error_chain(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// Whether only this machine can reach an address, `HOST:PORT`. Judges by the text; it does not resolve names.
+/// Whether only this machine can reach an address, `HOST:PORT`. Judges by the text; it does not
+/// resolve names.
 #[must_use]
 pub fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
@@ -55,7 +57,8 @@ pub trait Connector: Send + Sync {
 pub struct Credentials {
     /// Token that is sent with each request.
     pub token: Option<MetadataValue<Ascii>>,
-    /// Whether the token may be sent in plain text beyond this machine. Set on nodes whose operator allows it (`auth.insecure`).
+    /// Whether the token may be sent in plain text beyond this machine. Set on nodes whose operator
+    /// allows it (`auth.insecure`).
     pub allows_plain_token: bool,
     /// Makes the connections. If `None`, they are plain TCP.
     pub connector: Option<Arc<dyn Connector>>,
@@ -118,13 +121,8 @@ mod tests {
         for inside in ["127.0.0.1:1", "127.9.9.9:1", "[::1]:1", "localhost:1"] {
             assert!(is_loopback(inside), "{inside}");
         }
-        for outside in [
-            "0.0.0.0:1",
-            "[::]:1",
-            "10.0.0.1:1",
-            "localhost.example.org:1",
-            "node-1:1",
-        ] {
+        for outside in ["0.0.0.0:1", "[::]:1", "10.0.0.1:1", "localhost.example.org:1", "node-1:1"]
+        {
             assert!(!is_loopback(outside), "{outside}");
         }
     }

@@ -1,12 +1,14 @@
-//! The data directory: its lock, and the identity of its node. A node locks its directory before it reads or writes anything in
-//! it.
+//! The data directory: its lock, and the identity of its node. A node locks its directory before it
+//! reads or writes anything in it.
 //!
-//! A node is its disk (R18): a directory that is started under another id would vote twice. So the file `identity` holds the
-//! node's id, the format of the directory and a random id of the disk, as a line of JSON. The coordination service stores the
-//! disk id, too, so that the node detects a replaced disk (`agent/disk.rs`).
+//! A node is its disk (R18): a directory that is started under another id would vote twice. So the
+//! file `identity` holds the node's id, the format of the directory and a random id of the disk, as
+//! a line of JSON. The coordination service stores the disk id, too, so that the node detects a
+//! replaced disk (`agent/disk.rs`).
 //!
-//! Two more files help after a restart. `session` names the last session with the coordination service. `shard` holds the last
-//! shard record that the node observed, in case the service loses its data.
+//! Two more files help after a restart. `session` names the last session with the coordination
+//! service. `shard` holds the last shard record that the node observed, in case the service loses
+//! its data.
 
 use std::io::{self, ErrorKind};
 
@@ -25,8 +27,8 @@ const UNFINISHED: &str = "identity.new";
 const ABANDONED_NOTE: &str = "An operator accepted a loss of data without this copy, so the shard went on without it.\n\
     The node has copied the present data from the other members. Delete this directory when it is no longer needed.\n";
 const SESSION: &str = "session";
-/// Sessions under which the node may be registered, one in each line. It is also the temporary file of
-/// [`remember_session`], which removes them that way.
+/// Sessions under which the node may be registered, one in each line. It is also the temporary file
+/// of [`remember_session`], which removes them that way.
 const NEW_SESSIONS: &str = "session.new";
 const SHARD: &str = "shard";
 
@@ -53,10 +55,7 @@ pub enum DataDirError {
     #[error(
         "the file `{IDENTITY}` in {dir} is unreadable: {source}; restore the directory from a copy, or choose another directory"
     )]
-    Unreadable {
-        dir: String,
-        source: serde_json::Error,
-    },
+    Unreadable { dir: String, source: serde_json::Error },
     /// The directory has files but no identity.
     #[error(
         "{dir} contains files (`{file}`) but no `{IDENTITY}`: it is not a data directory, or an incomplete one; choose an empty \
@@ -92,7 +91,8 @@ struct Identity {
     /// Number of data losses that operators had accepted when the node last registered.
     #[serde(default, skip_serializing_if = "is_zero")]
     losses: u64,
-    /// Set if the data was abandoned: the number of accepted data losses at that time. The next start moves the data aside.
+    /// Set if the data was abandoned: the number of accepted data losses at that time. The next
+    /// start moves the data aside.
     #[serde(skip_serializing_if = "Option::is_none")]
     abandoned_by: Option<u64>,
 }
@@ -128,7 +128,8 @@ struct Format {
 /// Locks a data directory for a node. An empty directory gets the node's identity.
 ///
 /// # Errors
-/// If the directory cannot be used. The message is one line with the reason and what to do. The directory is unchanged.
+/// If the directory cannot be used. The message is one line with the reason and what to do. The
+/// directory is unchanged.
 pub async fn lock_dir(file_system: &dyn FileSystem, node: NodeId) -> Result<DirLock, DataDirError> {
     let dir = || file_system.describe();
     let lock = file_system.lock().map_err(|error| match error.kind() {
@@ -152,26 +153,20 @@ pub async fn lock_dir(file_system: &dyn FileSystem, node: NodeId) -> Result<DirL
                 let dir = dir();
                 return Err(DataDirError::NoIdentity { dir, file });
             }
-            let identity = Identity {
-                format: FORMAT,
-                node: node.0,
-                ..Identity::default()
-            };
+            let identity = Identity { format: FORMAT, node: node.0, ..Identity::default() };
             write_identity(file_system, &identity).await?;
         }
     }
     if file_system.make_private()? {
-        tracing::warn!(
-            dir = dir(),
-            "other users had access to the data; removed it"
-        );
+        tracing::warn!(dir = dir(), "other users had access to the data; removed it");
     }
     // The name may come from a process that was killed before it synced the names.
     file_system.sync_names().await?;
     Ok(DirLock { _lock: lock })
 }
 
-/// Locks a data directory for work on it while its node is down. Returns the node that it belongs to.
+/// Locks a data directory for work on it while its node is down. Returns the node that it belongs
+/// to.
 pub async fn claim_as_owner(
     file_system: &dyn FileSystem,
 ) -> Result<(DirLock, NodeId), DataDirError> {
@@ -216,7 +211,8 @@ pub async fn renew_disk(
     disk(file_system, fresh).await
 }
 
-/// Records that the disk is registered, and the number of data losses that had been accepted by then.
+/// Records that the disk is registered, and the number of data losses that had been accepted by
+/// then.
 pub async fn registered(file_system: &dyn FileSystem, losses: u64) -> Result<(), DataDirError> {
     let changed = change_identity(file_system, |identity| {
         (identity.format, identity.losses) = (FORMAT, losses);
@@ -224,7 +220,8 @@ pub async fn registered(file_system: &dyn FileSystem, losses: u64) -> Result<(),
     changed.await.map(drop)
 }
 
-/// Abandons the data of a directory: the next start moves it aside, and the node begins without data.
+/// Abandons the data of a directory: the next start moves it aside, and the node begins without
+/// data.
 pub async fn abandon(file_system: &dyn FileSystem, losses: u64) -> Result<(), DataDirError> {
     let changed = change_identity(file_system, |identity| {
         identity.abandoned_by = Some(losses);
@@ -232,7 +229,8 @@ pub async fn abandon(file_system: &dyn FileSystem, losses: u64) -> Result<(), Da
     changed.await.map(drop)
 }
 
-/// Changes the identity of a locked directory durably. Without an identity, no data is stored in the directory, and nothing happens.
+/// Changes the identity of a locked directory durably. Without an identity, no data is stored in
+/// the directory, and nothing happens.
 async fn change_identity(
     file_system: &dyn FileSystem,
     change: impl FnOnce(&mut Identity),
@@ -282,8 +280,8 @@ async fn move_aside(
     write_identity(file_system, &begun).await
 }
 
-/// Stores a session before the node registers under it, since the process may be killed right afterwards. This needs no sync: after a reboot,
-/// no stored session counts.
+/// Stores a session before the node registers under it, since the process may be killed right
+/// afterwards. This needs no sync: after a reboot, no stored session counts.
 pub fn add_session(file_system: &dyn FileSystem, session: SessionId) -> io::Result<()> {
     let is_new = !earlier_sessions(file_system).contains(&session);
     let Some(instance) = file_system.instance().filter(|_| is_new) else {
@@ -305,16 +303,14 @@ pub async fn remember_session(file_system: &dyn FileSystem, session: SessionId) 
     files::replace(file_system, SESSION, |file| file.write_at(0, &line)).await
 }
 
-/// Returns the sessions of earlier processes on this directory. Those processes have ended, since this one holds the lock. In a copy
-/// of the directory, here or on another machine, returns none: the process that has the session may still run.
+/// Returns the sessions of earlier processes on this directory. Those processes have ended, since
+/// this one holds the lock. In a copy of the directory, here or on another machine, returns none:
+/// the process that has the session may still run.
 #[must_use]
 pub fn earlier_sessions(file_system: &dyn FileSystem) -> Vec<SessionId> {
     let instance = file_system.instance();
     let files = [SESSION, NEW_SESSIONS].map(|name| files::read(file_system, name).ok().flatten());
-    let lines = files
-        .iter()
-        .flatten()
-        .flat_map(|file| file.split(|byte| *byte == b'\n'));
+    let lines = files.iter().flatten().flat_map(|file| file.split(|byte| *byte == b'\n'));
     let stored = lines.filter_map(|line| serde_json::from_slice::<SessionFile>(line).ok());
     let here = stored.filter(|stored| instance.as_ref() == Some(&stored.instance));
     here.map(|stored| SessionId(stored.session)).collect()
@@ -402,13 +398,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_unreadable_identity_is_refused() {
-        for content in [
-            "",
-            "{",
-            "7",
-            r#"{"node": 7}"#,
-            r#"{"format": 1, "node": 7, "x": 1}"#,
-        ] {
+        for content in ["", "{", "7", r#"{"node": 7}"#, r#"{"format": 1, "node": 7, "x": 1}"#] {
             let line = refusal(&dir_with_identity(content), 7).await;
             assert!(line.contains("unreadable"), "{line}");
         }

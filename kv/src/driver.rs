@@ -1,8 +1,10 @@
-//! Event loop around a replica: takes the next input, steps the replica, and performs the effects in order.
+//! Event loop around a replica: takes the next input, steps the replica, and performs the effects
+//! in order.
 //!
-//! While the writer syncs its log, further writes wait here. They are then proposed as one batch (group commit). They could not
-//! become durable any sooner, and a batch costs every member one append, one sync and two messages, whatever its size. The driver
-//! never waits for a disk or a peer: the log task, the agent and the transport do.
+//! While the writer syncs its log, further writes wait here. They are then proposed as one batch
+//! (group commit). They could not become durable any sooner, and a batch costs every member one
+//! append, one sync and two messages, whatever its size. The driver never waits for a disk or a
+//! peer: the log task, the agent and the transport do.
 
 mod copies;
 mod elections;
@@ -50,7 +52,8 @@ use space::Space;
 pub(crate) use storage::JobResult;
 use storage::Jobs;
 
-/// Maximum number of requests in one batch. While this many writes wait for the log, the driver accepts no more requests.
+/// Maximum number of requests in one batch. While this many writes wait for the log, the driver
+/// accepts no more requests.
 const BATCH_REQUESTS_MAX: usize = 256;
 
 /// Inputs of a driver.
@@ -110,7 +113,8 @@ pub(crate) struct Driver {
     space: Space,
     /// Start of the last checkpoint of this process.
     last_checkpoint: Option<Instant>,
-    /// Size of the engine's files after the last checkpoint. It is cached because reading it may take long.
+    /// Size of the engine's files after the last checkpoint. It is cached because reading it may
+    /// take long.
     engine_bytes: u64,
     transport: Arc<dyn Transport>,
     clock: Arc<dyn Clock>,
@@ -146,15 +150,7 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) fn new(config: NodeConfig, environment: &Environment, parts: Parts) -> Self {
-        let Parts {
-            replica,
-            log,
-            store,
-            agent,
-            dir_lock,
-            done,
-            metrics,
-        } = parts;
+        let Parts { replica, log, store, agent, dir_lock, done, metrics } = parts;
         let file_system = Arc::clone(&environment.file_system);
         Self {
             jobs: Jobs::new(file_system, dir_lock, done),
@@ -192,7 +188,8 @@ impl Driver {
         }
     }
 
-    /// Runs until a permanent error or until the node leaves. Clients whose requests are still in flight get no result then.
+    /// Runs until a permanent error or until the node leaves. Clients whose requests are still in
+    /// flight get no result then.
     pub(crate) async fn run(mut self, mut sources: Sources) -> NodeError {
         let error = loop {
             if let Err(error) = self.turn(&mut sources).await {
@@ -203,7 +200,8 @@ impl Driver {
         self.waiting.clear();
         let why = error.to_string();
         self.record(Event::Stopped { why });
-        // The node serves nothing any more, so it needs no lease. The others need not wait for the end of its session.
+        // The node serves nothing any more, so it needs no lease. The others need not wait for the
+        // end of its session.
         self.agent.close().await;
         if let Some(left) = self.leaving {
             let _ = left.send(()); // The caller may have stopped waiting.
@@ -285,11 +283,7 @@ impl Driver {
             }
             PeerMessage::CopyReply { epoch, reply } => self.on_copy_reply(epoch, reply),
             _ if !self.replica.accepts_from(from) => Ok(()),
-            PeerMessage::SnapshotRequest {
-                epoch,
-                at,
-                position,
-            } => {
+            PeerMessage::SnapshotRequest { epoch, at, position } => {
                 self.step(Input::SnapshotRequested { by: from, epoch })?;
                 self.send_chunk(from, epoch, at, position)
             }
@@ -339,8 +333,8 @@ impl Driver {
         self.step(Input::Synced(count))
     }
 
-    /// Closes the links to members whose disks were replaced, and opens new ones (R18). Even with an unchanged host name, an open
-    /// connection may lead to the earlier machine.
+    /// Closes the links to members whose disks were replaced, and opens new ones (R18). Even with
+    /// an unchanged host name, an open connection may lead to the earlier machine.
     fn reconnect_replaced(&self, record: &ShardRecord, cluster: &ClusterMap) {
         let replaced = record.replaced_since(self.replica.observed().map(|seen| &seen.record));
         if !replaced.is_empty() {
@@ -442,9 +436,7 @@ impl Driver {
             Timer::Rollback => timing.commit_timeout,
             Timer::Election => timing.election_timeout,
             Timer::Seal => timing.seal_interval,
-            Timer::Backoff => timing
-                .election_backoff
-                .mul_f64(self.rng.random_range(0.5..1.5)),
+            Timer::Backoff => timing.election_backoff.mul_f64(self.rng.random_range(0.5..1.5)),
             Timer::Freeze => timing.freeze_timeout,
         };
         self.timers.insert(timer, Instant::now() + base);

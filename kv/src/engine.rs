@@ -1,8 +1,9 @@
 //! Storage engines: they hold committed data on disk, below the write-ahead log.
 //!
-//! An engine is an ordered map of bytes and does not know the protocol. The store (`store.rs`) defines the meaning of the bytes, the
-//! batches, and the applied position of the log. It collects committed entries in memory and writes them in one batch at each checkpoint.
-//! So an engine gets few and large writes, and needs no log of its own.
+//! An engine is an ordered map of bytes and does not know the protocol. The store (`store.rs`)
+//! defines the meaning of the bytes, the batches, and the applied position of the log. It collects
+//! committed entries in memory and writes them in one batch at each checkpoint. So an engine gets
+//! few and large writes, and needs no log of its own.
 //!
 //! | Kind | Description |
 //! |---|---|
@@ -38,20 +39,24 @@ pub use error::EngineError;
 /// A durable, ordered map of bytes.
 ///
 /// Contract, asserted for every implementation by `conformance::check`:
-/// 1. `write` is atomic and durable: once it has returned `Ok`, the whole batch survives a crash; if a crash interrupts it, all of the
-///    batch is there or nothing; within a batch, the last change of a key counts;
-/// 2. `get` and `scan` see every `write` that returned before them; other threads may call them while a `write` runs, and they see all of
-///    it or nothing;
-/// 3. `scan` returns pairs in the byte order of their keys, and at least one pair if there is one; an empty or reversed range has none;
+/// 1. `write` is atomic and durable: once it has returned `Ok`, the whole batch survives a crash;
+///    if a crash interrupts it, all of the batch is there or nothing; within a batch, the last
+///    change of a key counts;
+/// 2. `get` and `scan` see every `write` that returned before them; other threads may call them
+///    while a `write` runs, and they see all of it or nothing;
+/// 3. `scan` returns pairs in the byte order of their keys, and at least one pair if there is one;
+///    an empty or reversed range has none;
 /// 4. after any `Err` the engine is poisoned: each later call fails until the engine is reopened;
 /// 5. a reopened engine has the same content as before.
 pub trait Engine: Send + Sync {
     /// The value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
-    /// The pairs whose keys are in the range, in order: as many as fit into `bytes_max` bytes, or the first alone if it is larger. More
-    /// pairs may follow the last one; only an empty result marks the end.
+    /// The pairs whose keys are in the range, in order: as many as fit into `bytes_max` bytes, or
+    /// the first alone if it is larger. More pairs may follow the last one; only an empty result
+    /// marks the end.
     fn scan(&self, keys: Range<&[u8]>, bytes_max: usize) -> Result<Vec<Pair>, EngineError>;
-    /// Applies all changes durably, or none. Only one thread may call it at a time. It blocks until the disk is done.
+    /// Applies all changes durably, or none. Only one thread may call it at a time. It blocks until
+    /// the disk is done.
     ///
     /// # Errors
     /// If the disk or the library fails. The engine is poisoned then.
@@ -127,16 +132,16 @@ pub struct EngineConfig {
 
 impl Default for EngineConfig {
     fn default() -> Self {
-        Self {
-            cache_bytes: 64 * 1024 * 1024,
-        }
+        Self { cache_bytes: 64 * 1024 * 1024 }
     }
 }
 
-/// Opens the engine with this name, or creates an empty one. The caller must hold the lock of the data directory.
+/// Opens the engine with this name, or creates an empty one. The caller must hold the lock of the
+/// data directory.
 ///
 /// # Errors
-/// If this build lacks the engine, the engine needs a real directory and this is none, or its files cannot be read.
+/// If this build lacks the engine, the engine needs a real directory and this is none, or its files
+/// cannot be read.
 pub fn open(
     kind: EngineKind,
     config: EngineConfig,
@@ -172,7 +177,8 @@ pub fn files(kind: EngineKind, name: &str) -> [String; 2] {
     [file, unfinished]
 }
 
-/// Removes the files of an engine durably, even if this build lacks that engine. The engine must not be open.
+/// Removes the files of an engine durably, even if this build lacks that engine. The engine must
+/// not be open.
 pub fn remove(
     kind: EngineKind,
     file_system: &dyn FileSystem,
@@ -233,10 +239,7 @@ struct Page {
 
 impl Page {
     fn new(bytes_max: usize) -> Self {
-        Self {
-            pairs: Vec::new(),
-            bytes_left: bytes_max,
-        }
+        Self { pairs: Vec::new(), bytes_left: bytes_max }
     }
 
     /// Adds a pair, unless the page is full. Returns whether it did.
@@ -262,11 +265,7 @@ mod tests {
         conformance::check(kind, &file_system);
         conformance::check_readers(kind, &file_system);
         assert!(
-            file_system
-                .list("")
-                .unwrap()
-                .iter()
-                .all(|name| !name.contains(kind.name())),
+            file_system.list("").unwrap().iter().all(|name| !name.contains(kind.name())),
             "a removed engine leaves nothing"
         );
     }
@@ -310,10 +309,7 @@ mod tests {
     #[test]
     fn an_engine_that_this_build_lacks_says_what_to_build_with() {
         let refusal = refusal(EngineKind::Rocksdb);
-        assert!(
-            refusal.contains("build with --features rocksdb"),
-            "{refusal}"
-        );
+        assert!(refusal.contains("build with --features rocksdb"), "{refusal}");
     }
 
     #[cfg(feature = "sled")]

@@ -31,13 +31,16 @@ pub type MessageHandler = Arc<dyn Fn(NodeId, PeerMessage) + Send + Sync>;
 
 /// Links to the other members. Delivery is not guaranteed.
 ///
-/// Contract: `send` never blocks. It may drop, duplicate, delay or reorder messages. The protocol tolerates that.
+/// Contract: `send` never blocks. It may drop, duplicate, delay or reorder messages. The protocol
+/// tolerates that.
 pub trait Transport: Send + Sync {
-    /// Starts passing incoming messages to `deliver`. Returns the handler for messages that arrive through the node's server.
+    /// Starts passing incoming messages to `deliver`. Returns the handler for messages that arrive
+    /// through the node's server.
     fn listen(&self, deliver: MessageHandler) -> MessageHandler {
         deliver
     }
-    /// Sets the id of the node's cluster, once it is known. For transports that send it to the peer.
+    /// Sets the id of the node's cluster, once it is known. For transports that send it to the
+    /// peer.
     fn set_cluster_id(&self, _cluster: u64) {}
     /// Sets the addresses of the cluster's nodes. Called whenever they change.
     fn set_addresses(&self, addresses: &BTreeMap<NodeId, String>);
@@ -45,8 +48,8 @@ pub trait Transport: Send + Sync {
     fn send(&self, to: NodeId, message: PeerMessage);
 }
 
-/// A node's own monotonic clock. It may start at any value and drift. Readings of two nodes are not comparable. It must continue
-/// while the machine is suspended, since it measures leases (R16).
+/// A node's own monotonic clock. It may start at any value and drift. Readings of two nodes are not
+/// comparable. It must continue while the machine is suspended, since it measures leases (R16).
 pub trait Clock: Send + Sync {
     /// Returns the time since an arbitrary fixed moment.
     fn now(&self) -> Duration;

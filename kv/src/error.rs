@@ -1,6 +1,7 @@
 //! Errors of clients and nodes.
 //!
-//! The checker relies on the difference between `fail` and `info`, so in doubt an outcome is [`Outcome::Info`].
+//! The checker relies on the difference between `fail` and `info`, so in doubt an outcome is
+//! [`Outcome::Info`].
 
 use kv_core::{NodeId, Refusal, Slot};
 
@@ -10,7 +11,8 @@ use crate::store::StoreError;
 use crate::wal::WalError;
 use crate::wire::WireError;
 
-/// Outcome of an operation, as its client sees it. A read without a reply ends as `Fail`, because it has no effect.
+/// Outcome of an operation, as its client sees it. A read without a reply ends as `Fail`, because
+/// it has no effect.
 pub type Outcome<T> = kv_core::Outcome<T, ClientError, Indeterminate>;
 
 /// Returns the outcome for the client of a node that replied with this one.
@@ -66,7 +68,8 @@ pub enum ClientError {
         /// The nodes that the first shards need.
         needed: usize,
     },
-    /// The node was reached, but the TLS handshake failed: one side does not trust the other, or does not speak TLS.
+    /// The node was reached, but the TLS handshake failed: one side does not trust the other, or
+    /// does not speak TLS.
     #[error("cannot speak with {address}: {why}")]
     TlsFailed {
         /// Address of the node.
@@ -201,10 +204,7 @@ impl ServerError {
         match source.kind() {
             std::io::ErrorKind::AddrInUse => Self::InUse { listen },
             std::io::ErrorKind::AddrNotAvailable => Self::Address { listen },
-            kind => Self::Listen {
-                listen,
-                source: kind.into(),
-            },
+            kind => Self::Listen { listen, source: kind.into() },
         }
     }
 }

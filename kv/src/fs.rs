@@ -1,10 +1,12 @@
 //! Interface to the file system: one data directory that belongs to one node.
 //!
-//! Writes are buffered in the page cache, and only [`File::sync`] makes them durable. After a failed write or sync a file must not be used
-//! again. The kernel may have dropped the dirty pages (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020), so a
-//! successful retry proves nothing.
+//! Writes are buffered in the page cache, and only [`File::sync`] makes them durable. After a
+//! failed write or sync a file must not be used again. The kernel may have dropped the dirty pages
+//! (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020), so a successful
+//! retry proves nothing.
 //!
-//! A file's name is `name` or `directory/name`; there are no deeper levels. A directory is created with its first file.
+//! A file's name is `name` or `directory/name`; there are no deeper levels. A directory is created
+//! with its first file.
 
 use std::io;
 use std::path::PathBuf;
@@ -42,11 +44,13 @@ impl<T> Context<T> for io::Result<T> {
 ///
 /// Contract, asserted for every implementation by `conformance::check`:
 /// 1. `open` creates a missing file, empty, and its directory;
-/// 2. `list` returns the sorted names in a directory: files and directories for the data directory itself (`""`), and nothing for a missing
-///    directory;
+/// 2. `list` returns the sorted names in a directory: files and directories for the data directory
+///    itself (`""`), and nothing for a missing directory;
 /// 3. `rename` atomically replaces an existing target;
-/// 4. changes of names by `open`, `rename` and `remove` survive a crash once `sync_names` or `sync_names_now` has returned;
-/// 5. `lock` fails with [`io::ErrorKind::WouldBlock`] while another holder has the directory's lock.
+/// 4. changes of names by `open`, `rename` and `remove` survive a crash once `sync_names` or
+///    `sync_names_now` has returned;
+/// 5. `lock` fails with [`io::ErrorKind::WouldBlock`] while another holder has the directory's
+///    lock.
 #[async_trait]
 pub trait FileSystem: Send + Sync {
     /// Opens a file for reading and writing.
@@ -62,9 +66,11 @@ pub trait FileSystem: Send + Sync {
     fn sync_names_now(&self) -> io::Result<()>;
     /// Locks the directory until the returned guard is dropped.
     fn lock(&self) -> io::Result<Box<dyn Send + Sync>>;
-    /// Takes the time of a job on this disk, such as a checkpoint. Only a simulated disk needs it: there, the work itself takes no time.
+    /// Takes the time of a job on this disk, such as a checkpoint. Only a simulated disk needs it:
+    /// there, the work itself takes no time.
     async fn spend_job_time(&self) {}
-    /// Id that distinguishes this directory from every copy of it until the machine restarts. `None` if there is no such id.
+    /// Id that distinguishes this directory from every copy of it until the machine restarts.
+    /// `None` if there is no such id.
     fn instance(&self) -> Option<String> {
         None
     }
@@ -78,8 +84,8 @@ pub trait FileSystem: Send + Sync {
     }
     /// The location of the directory, for error messages.
     fn describe(&self) -> String;
-    /// The path of a subdirectory, for a library that does its own I/O. Creates it if it is missing. Fails with
-    /// [`io::ErrorKind::Unsupported`] if there is no real directory.
+    /// The path of a subdirectory, for a library that does its own I/O. Creates it if it is
+    /// missing. Fails with [`io::ErrorKind::Unsupported`] if there is no real directory.
     fn real_dir(&self, name: &str) -> io::Result<PathBuf>;
 }
 
@@ -103,8 +109,8 @@ impl DiskSpace {
 /// One open file.
 ///
 /// Contract, asserted for every implementation by `conformance::check`:
-/// 1. `read_at` sees every `write_at` and `set_len` that returned before it; it returns fewer bytes than requested only at the end of the
-///    file;
+/// 1. `read_at` sees every `write_at` and `set_len` that returned before it; it returns fewer bytes
+///    than requested only at the end of the file;
 /// 2. once `sync` or `sync_now` has returned `Ok`, all earlier writes survive a crash;
 /// 3. without a sync, a crash may lose any part of the writes and tear the last one.
 #[async_trait]

@@ -45,8 +45,9 @@ pub enum DriverRequest {
     Leave(oneshot::Sender<()>),
 }
 
-/// Sender for the outcome of a request. The request counts as in flight until this has been used or dropped. So a client that
-/// disconnects does not make room for another one before the driver has finished its request.
+/// Sender for the outcome of a request. The request counts as in flight until this has been used or
+/// dropped. So a client that disconnects does not make room for another one before the driver has
+/// finished its request.
 #[derive(Debug)]
 pub struct ReplyTo {
     sender: oneshot::Sender<(Outcome<Reply>, Option<ReplyPermit>)>,
@@ -57,7 +58,8 @@ pub struct ReplyTo {
 impl ReplyTo {
     /// Sends the outcome. If the limit on bytes is reached, sends `Busy` instead.
     pub fn send(self, outcome: Outcome<Reply>) {
-        let _ = self.sender.send(self.limiter.with_permit(outcome)); // The caller may have stopped waiting.
+        // The caller may have stopped waiting.
+        let _ = self.sender.send(self.limiter.with_permit(outcome));
     }
 }
 
@@ -96,7 +98,8 @@ pub struct NodeHandle {
 }
 
 impl NodeHandle {
-    /// Creates a handle to the node whose driver receives `requests`, and which keeps `cluster` up to date.
+    /// Creates a handle to the node whose driver receives `requests`, and which keeps `cluster` up
+    /// to date.
     #[must_use]
     pub fn new(
         node: NodeId,
@@ -126,7 +129,8 @@ impl NodeHandle {
     /// Requests a change of the shards, their slots or their replicas, as [`Commands::run`].
     ///
     /// # Errors
-    /// If the change is not possible. Nothing has changed then, unless the coordination service did not answer.
+    /// If the change is not possible. Nothing has changed then, unless the coordination service did
+    /// not answer.
     pub async fn change(
         &self,
         command: Command,
@@ -166,11 +170,12 @@ impl NodeHandle {
         Self { limiter, ..self }
     }
 
-    /// Sends a request and waits for its outcome, at most a little longer than the deadline. A large reply has a permit, which must
-    /// be held until the reply has been sent.
+    /// Sends a request and waits for its outcome, at most a little longer than the deadline. A
+    /// large reply has a permit, which must be held until the reply has been sent.
     ///
-    /// There is no queue for requests beyond the limit: they are refused with `Busy`. A request that the driver never received is
-    /// refused. A write that the driver received but did not answer ends as `Info`.
+    /// There is no queue for requests beyond the limit: they are refused with `Busy`. A request
+    /// that the driver never received is refused. A write that the driver received but did not
+    /// answer ends as `Info`.
     pub async fn request(
         &self,
         request: Request,
@@ -187,23 +192,14 @@ impl NodeHandle {
         request: Request,
         deadline: Duration,
     ) -> (Outcome<Reply>, Option<ReplyPermit>) {
-        let unanswered = match request.is_read() {
-            true => Outcome::Fail(Refusal::NotReady),
-            false => Outcome::Info(()),
-        };
+        let unanswered =
+            if request.is_read() { Outcome::Fail(Refusal::NotReady) } else { Outcome::Info(()) };
         let Some(permit) = self.limiter.request(&request) else {
             return (Outcome::Fail(Refusal::Busy), None);
         };
         let (sender, replied) = oneshot::channel();
-        let reply = ReplyTo {
-            sender,
-            limiter: self.limiter.clone(),
-            _permit: permit,
-        };
-        match self
-            .requests
-            .try_send(DriverRequest::Request(request, deadline, reply))
-        {
+        let reply = ReplyTo { sender, limiter: self.limiter.clone(), _permit: permit };
+        match self.requests.try_send(DriverRequest::Request(request, deadline, reply)) {
             Ok(()) => {}
             Err(TrySendError::Full(_)) => return (Outcome::Fail(Refusal::Busy), None),
             // The node is stopping, and the request never reached the log.
@@ -215,8 +211,8 @@ impl NodeHandle {
         }
     }
 
-    /// Takes the permit for a reply of another node that this one forwards, if it needs one. If the limit is reached, the outcome is
-    /// `Busy`.
+    /// Takes the permit for a reply of another node that this one forwards, if it needs one. If the
+    /// limit is reached, the outcome is `Busy`.
     pub fn forward<F: From<Refusal>, I>(
         &self,
         outcome: Outcome<Reply, F, I>,
@@ -227,15 +223,12 @@ impl NodeHandle {
     /// Returns the node's status report, without a digest. `None` if the node has stopped.
     pub async fn status(&self) -> Option<Status> {
         let (reply, status) = oneshot::channel();
-        self.requests
-            .send(DriverRequest::Status(reply))
-            .await
-            .ok()?;
+        self.requests.send(DriverRequest::Status(reply)).await.ok()?;
         status.await.ok()
     }
 
-    /// Returns the status report with the digest of all data, or without one if there are too many writes. Reads all data,
-    /// outside of the driver.
+    /// Returns the status report with the digest of all data, or without one if there are too many
+    /// writes. Reads all data, outside of the driver.
     pub async fn status_with_digest(&self) -> Option<Status> {
         let mut permit = self.digest.clone().acquire_owned().await.ok()?;
         for _ in 0..DIGEST_ATTEMPTS_MAX {
@@ -264,10 +257,7 @@ impl NodeHandle {
     /// Returns a snapshot of the engine's data. `None` if the node has stopped.
     pub async fn snapshot(&self) -> Option<OfferedSnapshot> {
         let (reply, snapshot) = oneshot::channel();
-        self.requests
-            .send(DriverRequest::Snapshot(reply))
-            .await
-            .ok()?;
+        self.requests.send(DriverRequest::Snapshot(reply)).await.ok()?;
         snapshot.await.ok()
     }
 
@@ -282,8 +272,8 @@ impl NodeHandle {
         tokio::time::timeout(STATUS_TIMEOUT, asked).await.ok()?
     }
 
-    /// Checks whether clients should use this node: it responds, is not shutting down, needs no repair, and its shard has a
-    /// serving writer, as far as the node knows.
+    /// Checks whether clients should use this node: it responds, is not shutting down, needs no
+    /// repair, and its shard has a serving writer, as far as the node knows.
     ///
     /// # Errors
     /// Returns the reason why they should not.

@@ -1,9 +1,10 @@
 //! Checks whether a data directory is complete.
 //!
-//! The engine, the file that names the current engine, and the log belong together. If one of them is missing, the others hold
-//! only part of the acknowledged data. Creating the missing one again would lose the rest. So a node creates them in a fixed
-//! order: the empty log, the engine, and last the file that names the engine. This distinguishes an interrupted first start from
-//! a directory that has lost data.
+//! The engine, the file that names the current engine, and the log belong together. If one of them
+//! is missing, the others hold only part of the acknowledged data. Creating the missing one again
+//! would lose the rest. So a node creates them in a fixed order: the empty log, the engine, and
+//! last the file that names the engine. This distinguishes an interrupted first start from a
+//! directory that has lost data.
 
 use kv_core::{Epoch, Version};
 
@@ -13,7 +14,8 @@ use crate::store::{self, Generation, StoreError};
 use crate::wal::inspection::inspect;
 use crate::wal::{self, WalError};
 
-/// Returns the current generation of engine files of a complete directory. `None` if no node has completed its first start there.
+/// Returns the current generation of engine files of a complete directory. `None` if no node has
+/// completed its first start there.
 ///
 /// # Errors
 /// If a file is missing or cannot be read. The directory is not changed.
@@ -33,7 +35,8 @@ pub fn check(file_system: &dyn FileSystem) -> Result<Option<Generation>, NodeErr
     Ok(generation)
 }
 
-/// Checks the directory of a node that starts. In a new directory, creates the log, but not the engine.
+/// Checks the directory of a node that starts. In a new directory, creates the log, but not the
+/// engine.
 pub(crate) async fn check_or_begin(file_system: &dyn FileSystem) -> Result<(), NodeError> {
     if check(file_system)?.is_none() && !wal::exists(file_system)? {
         wal::create(file_system).await?;

@@ -1,5 +1,6 @@
-//! A replicated key-value store around `kv_core::Replica`, as a library: storage, drivers, services, client. The simulator runs
-//! it unchanged. `kv_server` adds the program and the parts that a real network needs.
+//! A replicated key-value store around `kv_core::Replica`, as a library: storage, drivers,
+//! services, client. The simulator runs it unchanged. `kv_server` adds the program and the parts
+//! that a real network needs.
 //!
 //! | file | content |
 //! |---|---|

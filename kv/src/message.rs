@@ -1,4 +1,5 @@
-//! Messages between nodes: those of the protocol, the bytes of snapshots, and the data that a migration copies to another shard.
+//! Messages between nodes: those of the protocol, the bytes of snapshots, and the data that a
+//! migration copies to another shard.
 
 use bytes::Bytes;
 use kv_core::migration::{Migration, MigrationId, SlotEntry};
@@ -113,11 +114,6 @@ impl SnapshotChunk {
     #[must_use]
     pub fn new(at: Version, position: u64, bytes: Bytes) -> Self {
         let crc = crc32fast::hash(&bytes);
-        Self {
-            at,
-            position,
-            bytes,
-            crc,
-        }
+        Self { at, position, bytes, crc }
     }
 }

@@ -1,10 +1,12 @@
 //! Metrics of a node for operators, in the text format of Prometheus.
 //!
-//! Counters are updated where the events occur: requests in `handle.rs`, the phases of a write in `driver/phases.rs`, elections
-//! and the rest by the node's own events. Gauges are read when the metrics are requested ([`Metrics::render`]).
+//! Counters are updated where the events occur: requests in `handle.rs`, the phases of a write in
+//! `driver/phases.rs`, elections and the rest by the node's own events. Gauges are read when the
+//! metrics are requested ([`Metrics::render`]).
 //!
-//! All names begin with `splitbrain_`. Times are in seconds, sizes in bytes, and log positions are offsets. There is no global
-//! registry: two nodes in one process count separately. The metrics read no clock, and no decision depends on them.
+//! All names begin with `splitbrain_`. Times are in seconds, sizes in bytes, and log positions are
+//! offsets. There is no global registry: two nodes in one process count separately. The metrics
+//! read no clock, and no decision depends on them.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
@@ -89,11 +91,7 @@ impl Metrics {
 
     fn register(mut self) -> Self {
         let registry = &mut self.registry;
-        registry.register(
-            "requests",
-            "Answered requests, by outcome",
-            self.requests.clone(),
-        );
+        registry.register("requests", "Answered requests, by outcome", self.requests.clone());
         registry.register_with_unit(
             "request_duration",
             "Time from the arrival of a request to its reply",
@@ -142,7 +140,8 @@ impl Metrics {
         duration.observe(took.as_secs_f64());
     }
 
-    /// Returns all metrics as text, with gauges from the status report. Without a report, the gauges keep their last values.
+    /// Returns all metrics as text, with gauges from the status report. Without a report, the
+    /// gauges keep their last values.
     #[must_use]
     pub fn render(&self, status: Option<&Status>) -> String {
         let mut last = self.status.lock().unwrap_or_else(PoisonError::into_inner);
@@ -164,9 +163,10 @@ fn current_values(admission: &Counters, status: Option<&Status>) -> Registry {
     let mut registry = Registry::with_prefix(PREFIX);
     let (connections, denied) = (Counts::<1>::default(), Counts::<1>::default());
     for (result, name) in AdmissionResult::ALL {
-        let counter = match result.is_of_request() {
-            true => denied.get_or_create_owned(&[("reason", name)]),
-            false => connections.get_or_create_owned(&[("result", name)]),
+        let counter = if result.is_of_request() {
+            denied.get_or_create_owned(&[("reason", name)])
+        } else {
+            connections.get_or_create_owned(&[("result", name)])
         };
         counter.inc_by(admission.get(result));
     }
@@ -189,36 +189,16 @@ fn current_values(admission: &Counters, status: Option<&Status>) -> Registry {
 fn register_status(registry: &mut Registry, status: &Status) {
     let stats = &status.gauges;
     for (name, help, value) in [
-        (
-            "promised_epoch",
-            "Highest promised epoch",
-            status.promised.0,
-        ),
+        ("promised_epoch", "Highest promised epoch", status.promised.0),
         (
             "writer_epoch",
             "Epoch in which the node serves as the writer; 0 if it does not",
             status.writer_of.map_or(0, |epoch| epoch.0),
         ),
-        (
-            "log_end_offset",
-            "Last entry of the log",
-            status.end.offset.0,
-        ),
-        (
-            "committed_offset",
-            "Last committed entry",
-            status.committed.0,
-        ),
-        (
-            "applied_offset",
-            "Last applied entry, which is visible to reads",
-            stats.applied.0,
-        ),
-        (
-            "checkpoint_offset",
-            "Last entry that the engine has durably applied",
-            stats.checkpoint.0,
-        ),
+        ("log_end_offset", "Last entry of the log", status.end.offset.0),
+        ("committed_offset", "Last committed entry", status.committed.0),
+        ("applied_offset", "Last applied entry, which is visible to reads", stats.applied.0),
+        ("checkpoint_offset", "Last entry that the engine has durably applied", stats.checkpoint.0),
         (
             "repairing",
             "1 while the disk may have lost synced data, 0 otherwise",
@@ -239,10 +219,9 @@ fn register_status(registry: &mut Registry, status: &Status) {
         registry.register_with_unit(name, help, Unit::Bytes, ConstGauge::new(bytes));
     }
     let (queued, matched, lag) = (Gauges::default(), Gauges::default(), Gauges::default());
-    for (queue, length) in [
-        ("requests", stats.requests_queued),
-        ("messages", stats.messages_queued),
-    ] {
+    for (queue, length) in
+        [("requests", stats.requests_queued), ("messages", stats.messages_queued)]
+    {
         queued.get_or_create(&[("queue", queue)]).set(length);
     }
     for replica in &stats.followers {
@@ -267,7 +246,8 @@ fn register_status(registry: &mut Registry, status: &Status) {
     );
 }
 
-/// Converts the metrics to the older text format of Prometheus, in which a counter has the same name in all lines.
+/// Converts the metrics to the older text format of Prometheus, in which a counter has the same
+/// name in all lines.
 #[must_use]
 pub fn as_prometheus_text(metrics: &str) -> String {
     let types = metrics.lines().filter_map(|l| l.strip_prefix("# TYPE "));

@@ -1,4 +1,5 @@
-//! A node: its data directory, its replica's driver, its coordination agent and its server, in one [`Environment`].
+//! A node: its data directory, its replica's driver, its coordination agent and its server, in one
+//! [`Environment`].
 
 pub mod shutdown;
 
@@ -24,10 +25,11 @@ use crate::server::{self, GrpcServer, PlainServer, Server, ServerEnd};
 use crate::store::{Store, StoreError};
 use crate::{data_dir, integrity, wal};
 
-/// Maximum number of requests about the node itself that wait for the driver, beside clients' requests. Further ones wait for a
-/// free slot in the same queue.
+/// Maximum number of requests about the node itself that wait for the driver, beside clients'
+/// requests. Further ones wait for a free slot in the same queue.
 const QUESTIONS_MAX: usize = 64;
-/// Maximum number of messages of other members that wait for the driver. Further ones are dropped, and the protocol repeats them.
+/// Maximum number of messages of other members that wait for the driver. Further ones are dropped,
+/// and the protocol repeats them.
 const MESSAGES_MAX: usize = 16 * 1024;
 
 /// A running node. Dropping it stops its tasks, as if the process had been killed.
@@ -43,13 +45,15 @@ impl Node {
     /// Starts a node: locks and recovers its data directory, joins the cluster, and serves.
     ///
     /// # Errors
-    /// If the directory belongs to another node, is locked, or is damaged; if the node cannot listen on its address.
+    /// If the directory belongs to another node, is locked, or is damaged; if the node cannot
+    /// listen on its address.
     pub async fn start(config: NodeConfig, environment: Environment) -> Result<Self, NodeError> {
         let requests = RequestLimiter::default();
         Self::start_with(config, environment, requests, &PlainServer).await
     }
 
-    /// Starts a node with these limits on its requests. Clients and members connect through `server`.
+    /// Starts a node with these limits on its requests. Clients and members connect through
+    /// `server`.
     pub async fn start_with(
         config: NodeConfig,
         mut environment: Environment,
@@ -57,18 +61,14 @@ impl Node {
         server: &dyn GrpcServer,
     ) -> Result<Self, NodeError> {
         let metrics = Arc::new(Metrics::new(requests.counters().clone()));
-        environment.events = Arc::new(CountedEvents {
-            metrics: metrics.clone(),
-            events: environment.events,
-        });
+        environment.events =
+            Arc::new(CountedEvents { metrics: metrics.clone(), events: environment.events });
         let file_system = &environment.file_system;
         let config = config.fitting(file_system.disk_space());
         let dir_lock = Arc::new(data_dir::lock_dir(&**file_system, config.id).await?);
         integrity::check_or_begin(&**file_system).await?;
         let cleaned = driver::snapshots::clean_up(&**file_system);
-        cleaned
-            .context("remove old snapshots")
-            .map_err(StoreError::Io)?;
+        cleaned.context("remove old snapshots").map_err(StoreError::Io)?;
         // Under the unfenced protocol, committed entries can change, so there are no checkpoints.
         let is_kept = config.cluster.fencing == Fencing::Epoch;
         let store = Store::open(file_system, config.engine, config.store, is_kept).await?;
@@ -91,10 +91,7 @@ impl Node {
             suspect: recovered.suspect.is_some(),
         });
         let end = replica.log().end();
-        let event = Event::Started {
-            cut: recovered.cut,
-            suspect: recovered.suspect,
-        };
+        let event = Event::Started { cut: recovered.cut, suspect: recovered.suspect };
         let started = ShardEvent { shard: None, event };
         environment.events.record(started, &replica);
 
@@ -125,33 +122,14 @@ impl Node {
             .with_limiter(requests);
         handle.metrics = metrics.clone();
         let deliver = environment.transport.listen(deliver);
-        let server = server::serve(
-            &config.listen,
-            handle.clone(),
-            deliver,
-            config.allow_kill,
-            server,
-        )
-        .await?;
+        let server =
+            server::serve(&config.listen, handle.clone(), deliver, config.allow_kill, server)
+                .await?;
         let (cluster, agent_state) = (agent.cluster(), agent.state());
-        let parts = Parts {
-            replica,
-            log,
-            store,
-            agent,
-            dir_lock,
-            done: done_sender,
-            metrics,
-        };
+        let parts = Parts { replica, log, store, agent, dir_lock, done: done_sender, metrics };
         let driver = Driver::new(config, &environment, parts);
-        let sources = Sources {
-            requests: driver_requests,
-            messages,
-            synced,
-            agent_events,
-            cluster,
-            done,
-        };
+        let sources =
+            Sources { requests: driver_requests, messages, synced, agent_events, cluster, done };
         Ok(Self {
             handle,
             agent: agent_state,
@@ -172,7 +150,8 @@ impl Node {
         self.agent.clone()
     }
 
-    /// Stops the node as dropping it does, and waits until its tasks have released the data directory.
+    /// Stops the node as dropping it does, and waits until its tasks have released the data
+    /// directory.
     pub async fn end(self) {
         for task in [&self.driver.abort_handle(), &self.log_task.abort_handle()] {
             task.abort();
@@ -187,10 +166,9 @@ impl Node {
         let id = self.handle.node;
         let is_refused = |state: &AgentState| match state {
             AgentState::IdTaken(_) => Some(NodeError::IdTaken(id)),
-            AgentState::OtherCluster { dir, service } => Some(NodeError::OtherCluster {
-                dir: *dir,
-                service: *service,
-            }),
+            AgentState::OtherCluster { dir, service } => {
+                Some(NodeError::OtherCluster { dir: *dir, service: *service })
+            }
             AgentState::NoDir => Some(NodeError::NoDir),
             AgentState::Abandoned => Some(NodeError::Abandoned),
             AgentState::Refused(error) => Some(NodeError::Coordination(*error)),

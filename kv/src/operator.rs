@@ -2,8 +2,8 @@
 //!
 //! - `command.rs`: the changes below as an operator requests them at a node, over gRPC or HTTP.
 //! - `members.rs`: a replica is added, removed or replaced, or the write quorum changes (R18).
-//! - `placement.rs`: slots move between shards, shards come and go, nodes are drained. An operator's request is kept in the service, and the
-//!   nodes carry it out.
+//! - `placement.rs`: slots move between shards, shards come and go, nodes are drained. An
+//!   operator's request is kept in the service, and the nodes carry it out.
 //! - `restore.rs`: the coordination service has lost its data, and the nodes still have theirs.
 
 pub mod command;
@@ -19,8 +19,5 @@ use kv_core::NodeId;
 #[must_use]
 pub fn names(nodes: &BTreeSet<NodeId>) -> String {
     let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
-    match names.is_empty() {
-        true => "no node".to_owned(),
-        false => names.join(", "),
-    }
+    if names.is_empty() { "no node".to_owned() } else { names.join(", ") }
 }

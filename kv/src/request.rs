@@ -14,7 +14,8 @@ pub enum Request {
         level: Level,
         /// For level `replica`: the version that must be applied before the node replies.
         token: Option<Version>,
-        /// For level `replica`: the highest `since` of the key's slot that the session has seen. An earlier owner refuses the read (R30).
+        /// For level `replica`: the highest `since` of the key's slot that the session has seen. An
+        /// earlier owner refuses the read (R30).
         since: Epoch,
     },
     /// Sets a key to a value.
@@ -53,7 +54,8 @@ pub struct Reply {
     pub value: Option<Bytes>,
     /// Version of the entry that wrote or deleted the key, if that is known.
     pub version: Option<Version>,
-    /// Session token: after a read, the version up to which the node had applied; after a write, the version of its entry.
+    /// Session token: after a read, the version up to which the node had applied; after a write,
+    /// the version of its entry.
     pub token: Version,
     /// Shard of the token.
     pub shard: ShardId,

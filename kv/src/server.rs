@@ -1,8 +1,8 @@
 //! The gRPC API of a node: two services on one port, in front of a [`NodeHandle`].
 //!
-//! The services check requests against the limits, so the node receives only valid ones, each with a deadline. A [`GrpcServer`]
-//! accepts connections and serves them. If a request outlives the server, its connection is closed, and its client must assume
-//! that it may have happened.
+//! The services check requests against the limits, so the node receives only valid ones, each with
+//! a deadline. A [`GrpcServer`] accepts connections and serves them. If a request outlives the
+//! server, its connection is closed, and its client must assume that it may have happened.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -37,7 +37,8 @@ pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(5);
 /// Maximum time limit of a request, even if its client sets a longer one.
 pub const DEADLINE_MAX: Duration = Duration::from_secs(60);
 
-/// A running server. Dropping it stops it: it accepts no more requests, and closes the connections of unanswered ones.
+/// A running server. Dropping it stops it: it accepts no more requests, and closes the connections
+/// of unanswered ones.
 #[derive(Debug)]
 pub struct Server {
     address: SocketAddr,
@@ -66,15 +67,18 @@ impl Server {
     pub async fn ended(&mut self) -> ServerEnd {
         match self.ends.recv().await {
             Some(end) => end,
-            None => std::future::pending().await, // The server was stopped from outside, so no caller waits for this.
+            // The server was stopped from outside, so no caller waits for this.
+            None => std::future::pending().await,
         }
     }
 
-    /// Accepts no more requests. Waits at most `timeout` until all replies have been sent and the connections are closed.
+    /// Accepts no more requests. Waits at most `timeout` until all replies have been sent and the
+    /// connections are closed.
     pub(crate) async fn drain(&mut self, timeout: Duration) {
         self.shutdown.set();
         let closed = async { while self.ends.recv().await.is_some() {} };
-        let _ = tokio::time::timeout(timeout, closed).await; // The remaining connections are closed then.
+        // The remaining connections are closed then.
+        let _ = tokio::time::timeout(timeout, closed).await;
     }
 }
 
@@ -99,7 +103,8 @@ pub struct Services {
     pub shutdown: Shutdown,
 }
 
-/// Accepts connections and serves a node's services on them: [`PlainServer`] for any caller, `kv_server` with admission control.
+/// Accepts connections and serves a node's services on them: [`PlainServer`] for any caller,
+/// `kv_server` with admission control.
 #[async_trait]
 pub trait GrpcServer: Send + Sync {
     /// Listens on an address and returns the actual one. Errors contain `listen`.
@@ -114,10 +119,12 @@ pub trait GrpcServer: Send + Sync {
     ) -> Result<(SocketAddr, Serving), ServerError>;
 }
 
-/// Starts a node's server on `listen` (`HOST:PORT`). Clients' requests go to `handle`, members' messages to `deliver`.
+/// Starts a node's server on `listen` (`HOST:PORT`). Clients' requests go to `handle`, members'
+/// messages to `deliver`.
 ///
 /// # Errors
-/// If it cannot listen there. In the simulator, where listening takes time, [`Server::ended`] returns that error instead.
+/// If it cannot listen there. In the simulator, where listening takes time, [`Server::ended`]
+/// returns that error instead.
 pub async fn serve(
     listen: &str,
     handle: NodeHandle,
@@ -130,12 +137,7 @@ pub async fn serve(
     let (ended, ends) = mpsc::channel(2);
     let peer = PeerService::new(handle.clone(), deliver, shutdown.clone());
     let kv = KvService::new(handle.clone(), allow_kill, ended.clone(), shutdown.clone());
-    let services = Services {
-        kv,
-        peer,
-        node: handle,
-        shutdown: shutdown.clone(),
-    };
+    let services = Services { kv, peer, node: handle, shutdown: shutdown.clone() };
     let (address, serving) = server.serve(address, listen, services).await?;
     let listen = listen.to_owned();
     tokio::spawn(async move {
@@ -144,11 +146,7 @@ pub async fn serve(
             let _ = ended.try_send(end); // If it is full or closed, the node stops anyway.
         }
     });
-    Ok(Server {
-        address,
-        shutdown,
-        ends,
-    })
+    Ok(Server { address, shutdown, ends })
 }
 
 /// Resolves a `HOST:PORT` to its first address.
@@ -156,12 +154,8 @@ pub async fn serve(
 /// # Errors
 /// If it cannot be resolved.
 pub async fn resolve(listen: &str) -> Result<SocketAddr, ServerError> {
-    let refused = || ServerError::Address {
-        listen: listen.to_owned(),
-    };
-    let mut addresses = tokio::net::lookup_host(listen)
-        .await
-        .map_err(|_| refused())?;
+    let refused = || ServerError::Address { listen: listen.to_owned() };
+    let mut addresses = tokio::net::lookup_host(listen).await.map_err(|_| refused())?;
     addresses.next().ok_or_else(refused)
 }
 
@@ -174,8 +168,5 @@ fn broken(listen: &str, error: tonic::transport::Error) -> ServerError {
         }
         cause = current.source();
     }
-    ServerError::Broken {
-        listen: listen.to_owned(),
-        source: error,
-    }
+    ServerError::Broken { listen: listen.to_owned(), source: error }
 }

@@ -10,7 +10,8 @@ use kv_core::{Epoch, Fencing, NodeId, Offset, OwnedSlots, ShardId, Slot, Version
 /// The cluster, as one node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterMap {
-    /// RPC addresses of the registered nodes, and of the members that are not registered at the moment.
+    /// RPC addresses of the registered nodes, and of the members that are not registered at the
+    /// moment.
     pub nodes: BTreeMap<NodeId, String>,
     /// The shards.
     pub shards: BTreeMap<ShardId, ShardView>,
@@ -46,11 +47,13 @@ impl ClusterMap {
         self.shards.is_empty() && self.nodes.len() < self.nodes_needed
     }
 
-    /// Returns the shard that owns a slot. If two shards seem to own it, the data of one is old, and the later owner counts.
+    /// Returns the shard that owns a slot. If two shards seem to own it, the data of one is old,
+    /// and the later owner counts.
     #[must_use]
     pub fn owner(&self, slot: Slot) -> Option<ShardId> {
-        let owners = self.shards.iter();
-        let owners = owners
+        let owners = self
+            .shards
+            .iter()
             .filter_map(|(shard, view)| Some((OwnedSlots::since(&view.slots, slot)?, *shard)));
         owners.max().map(|(_, shard)| shard)
     }
@@ -77,7 +80,8 @@ pub struct Status {
     pub digest: Option<u32>,
     /// Positions, sizes and queue lengths.
     pub gauges: NodeStats,
-    /// Whether the node's disk may have lost data that it had synced. The node then takes no part in elections.
+    /// Whether the node's disk may have lost data that it had synced. The node then takes no part
+    /// in elections.
     pub is_repairing: bool,
     /// Progress of the migrations whose data the node copies.
     pub imports: Vec<ImportProgress>,

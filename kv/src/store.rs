@@ -1,4 +1,5 @@
-//! The store: the state machine over an [`Engine`]. Committed entries are applied to it, and reads are answered from it.
+//! The store: the state machine over an [`Engine`]. Committed entries are applied to it, and reads
+//! are answered from it.
 //!
 //! ```text
 //!   apply ──► active ── begin_checkpoint ──► frozen ── one batch, on a thread of its own ──► engine
@@ -6,15 +7,18 @@
 //!   get ────────┴── not there? ────────────────┴── not there? ─────────────────────────────────┘
 //! ```
 //!
-//! Rows applied since the last checkpoint are in memory, and in the write-ahead log. A checkpoint writes all of them to the engine in one
-//! atomic, durable batch, together with the position that the engine reaches. So after a crash the replay of the log continues exactly
-//! there, and no entry is applied twice. The engine gets few and large writes, a key that is written often is written once, and the node's
-//! driver never waits for the engine's disk.
+//! Rows applied since the last checkpoint are in memory, and in the write-ahead log. A checkpoint
+//! writes all of them to the engine in one atomic, durable batch, together with the position that
+//! the engine reaches. So after a crash the replay of the log continues exactly there, and no entry
+//! is applied twice. The engine gets few and large writes, a key that is written often is written
+//! once, and the node's driver never waits for the engine's disk.
 //!
-//! The unfenced protocol may roll back committed entries, so no state is certain enough for a checkpoint. There the store is kept in memory
-//! only, and is rebuilt from the whole log after a restart.
+//! The unfenced protocol may roll back committed entries, so no state is certain enough for a
+//! checkpoint. There the store is kept in memory only, and is rebuilt from the whole log after a
+//! restart.
 //!
-//! Each new store, and each installed snapshot, is a *generation* of engine files (`generation.rs`). One small file names the current one.
+//! Each new store, and each installed snapshot, is a *generation* of engine files
+//! (`generation.rs`). One small file names the current one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -82,15 +86,16 @@ pub struct StoredValue {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreConfig {
-    /// Size in bytes of the log applied since the last checkpoint at which the next one is due. It bounds the replay after a restart.
-    /// Default: 32 MiB.
+    /// Size in bytes of the log applied since the last checkpoint at which the next one is due. It
+    /// bounds the replay after a restart. Default: 32 MiB.
     pub checkpoint_bytes: u64,
     /// Maximum number of tombstones. The oldest is removed first. Default: 65,536.
     pub tombstones_max: u64,
-    /// Disk space in bytes that writes of clients leave free. Deletes and restarts need some. Default: 64 MiB.
+    /// Disk space in bytes that writes of clients leave free. Deletes and restarts need some.
+    /// Default: 64 MiB.
     pub reserve_bytes: u64,
-    /// Size in bytes of the messages in which other nodes get entries, a snapshot, or the data of slots. No row or entry is divided. Default:
-    /// 256 KiB.
+    /// Size in bytes of the messages in which other nodes get entries, a snapshot, or the data of
+    /// slots. No row or entry is divided. Default: 256 KiB.
     pub part_bytes: usize,
     pub engine: engine::EngineConfig,
 }
@@ -139,7 +144,8 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens the store of a data directory, or creates one. Without `is_kept` it starts empty and takes no checkpoints.
+    /// Opens the store of a data directory, or creates one. Without `is_kept` it starts empty and
+    /// takes no checkpoints.
     pub async fn open(
         file_system: &Arc<dyn FileSystem>,
         kind: EngineKind,
@@ -168,10 +174,7 @@ impl Store {
     pub fn get(&self, key: &[u8]) -> Result<Option<StoredValue>, StoreError> {
         self.refuse_if_poisoned()?;
         let row = rows::row_key(key);
-        for table in [Some(&self.active), self.frozen.as_ref()]
-            .into_iter()
-            .flatten()
-        {
+        for table in [Some(&self.active), self.frozen.as_ref()].into_iter().flatten() {
             if let Some(found) = table.get(&row) {
                 return Ok(Some(found.clone()));
             }
@@ -191,10 +194,7 @@ impl Store {
         let mut last = self.applied.version.offset;
         for entry in &batch.entries {
             if entry.version.offset != last.next() {
-                let gap = StoreError::Gap {
-                    starts: entry.version.offset,
-                    applied: last,
-                };
+                let gap = StoreError::Gap { starts: entry.version.offset, applied: last };
                 self.poisoned = Some(gap.to_string());
                 return Err(gap);
             }
@@ -220,17 +220,10 @@ impl Store {
                 Operation::Set { key, value } => (key, Some(value.clone())),
                 Operation::Delete { key } => (key, None),
             };
-            let found = StoredValue {
-                version: entry.version,
-                shard: None,
-                value,
-            };
+            let found = StoredValue { version: entry.version, shard: None, value };
             active.set(rows::row_key(key), found);
         }
-        self.applied = Applied {
-            version: end.version,
-            chain: batch.chain,
-        };
+        self.applied = Applied { version: end.version, chain: batch.chain };
         Ok(())
     }
 
@@ -256,8 +249,9 @@ impl Store {
         &self.engine
     }
 
-    /// Moves the position back to `to` without undoing the entries that were applied after it. Only the unfenced protocol truncates applied
-    /// entries. Keys then keep values that the log no longer has.
+    /// Moves the position back to `to` without undoing the entries that were applied after it. Only
+    /// the unfenced protocol truncates applied entries. Keys then keep values that the log no
+    /// longer has.
     ///
     /// # Panics
     /// If the store has not reached `to`, or has taken a checkpoint after it.
@@ -279,8 +273,9 @@ impl Store {
         self.is_kept && self.frozen.is_none() && self.is_heavy(1)
     }
 
-    /// Whether the node must apply no further entries until the next checkpoint begins. It must wait for whatever delays that checkpoint,
-    /// such as a running one. This holds at twice the size at which a checkpoint is due.
+    /// Whether the node must apply no further entries until the next checkpoint begins. It must
+    /// wait for whatever delays that checkpoint, such as a running one. This holds at twice the
+    /// size at which a checkpoint is due.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.is_kept && self.is_heavy(2)
@@ -304,16 +299,13 @@ impl Store {
             || self.active.memory_bytes() >= times * MEMTABLE_BYTES_MAX
     }
 
-    /// Begins a checkpoint, which [`Flush::run`] writes on any thread. `names` are the versions of the applied log. Returns `None` if there
-    /// is nothing to write or a checkpoint is running.
+    /// Begins a checkpoint, which [`Flush::run`] writes on any thread. `names` are the versions of
+    /// the applied log. Returns `None` if there is nothing to write or a checkpoint is running.
     ///
     /// # Panics
     /// If `names` do not end at the last applied entry.
     pub fn begin_checkpoint(&mut self, names: LogEpochs) -> Option<Flush> {
-        assert!(
-            names.end() == self.applied.version,
-            "the versions end at the last applied entry"
-        );
+        assert!(names.end() == self.applied.version, "the versions end at the last applied entry");
         if !self.is_kept || self.frozen.is_some() || names.end() == self.durable.names.end() {
             return None;
         }
@@ -340,7 +332,8 @@ impl Store {
         self.durable = position;
     }
 
-    /// Switches to another generation of engine files, into which a snapshot was loaded, and makes it the current one.
+    /// Switches to another generation of engine files, into which a snapshot was loaded, and makes
+    /// it the current one.
     ///
     /// # Errors
     /// If the file system or the new engine fails. No data is lost then, and the node must stop.

@@ -1,8 +1,9 @@
 //! Links to the other members over gRPC: the [`Transport`] of production.
 //!
-//! A link has one bounded queue and one stream per peer. Messages that do not fit into the queue are dropped. So are those in the
-//! queue while the peer is unreachable: they would be stale on arrival, and the protocol repeats the important ones. Incoming
-//! messages arrive through the server's `Peer` service, on streams that the other members opened.
+//! A link has one bounded queue and one stream per peer. Messages that do not fit into the queue
+//! are dropped. So are those in the queue while the peer is unreachable: they would be stale on
+//! arrival, and the protocol repeats the important ones. Incoming messages arrive through the
+//! server's `Peer` service, on streams that the other members opened.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -38,8 +39,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval of keepalive pings on an idle link, and the timeout of each.
 const KEEPALIVE: Duration = Duration::from_secs(2);
 
-/// Time after which a stream that accepts no messages is reconnected, even if its connection is alive. In three of a hundred runs
-/// with real processes, the messages of a restarted member no longer arrived: its link hung without an error.
+/// Time after which a stream that accepts no messages is reconnected, even if its connection is
+/// alive. In three of a hundred runs with real processes, the messages of a restarted member no
+/// longer arrived: its link hung without an error.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
 /// Links to the other members. Dropping it closes them.
@@ -73,16 +75,8 @@ impl GrpcTransport {
     /// Creates the links of a node that authenticates to the others.
     #[must_use]
     pub fn with_access(node: NodeId, seed: u64, access: Credentials) -> Arc<Self> {
-        let peers = Peers {
-            links: BTreeMap::new(),
-            rng: StdRng::seed_from_u64(seed),
-        };
-        Arc::new(Self {
-            node,
-            access,
-            cluster: watch::channel(None).0,
-            peers: Mutex::new(peers),
-        })
+        let peers = Peers { links: BTreeMap::new(), rng: StdRng::seed_from_u64(seed) };
+        Arc::new(Self { node, access, cluster: watch::channel(None).0, peers: Mutex::new(peers) })
     }
 }
 
@@ -124,7 +118,8 @@ impl Transport for GrpcTransport {
     fn send(&self, to: NodeId, message: PeerMessage) {
         let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(link) = peers.links.get(&to) {
-            let _ = link.queue.try_send(message); // If the queue is full, the message is dropped, as the contract allows.
+            // If the queue is full, the message is dropped, as the contract allows.
+            let _ = link.queue.try_send(message);
         }
     }
 }
@@ -310,8 +305,8 @@ mod tests {
         }
     }
 
-    /// Regression test: a link hung for the rest of a run, although its connection was alive. No further messages of the member
-    /// arrived.
+    /// Regression test: a link hung for the rest of a run, although its connection was alive. No
+    /// further messages of the member arrived.
     #[tokio::test]
     async fn a_stream_that_takes_no_messages_is_made_anew() {
         let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -325,10 +320,7 @@ mod tests {
         let talking = async {
             loop {
                 let body = Body::Commit { upto: Offset(1) };
-                let message = Message {
-                    epoch: Epoch(1),
-                    body,
-                };
+                let message = Message { epoch: Epoch(1), body };
                 transport.send(NodeId(2), message.into());
                 tokio::task::yield_now().await;
             }

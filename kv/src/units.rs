@@ -1,4 +1,5 @@
-//! Durations and byte sizes for config files, such as `"30s"` and `"8KiB"`: a number with its unit, which makes values unambiguous.
+//! Durations and byte sizes for config files, such as `"30s"` and `"8KiB"`: a number with its unit,
+//! which makes values unambiguous.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -19,17 +20,13 @@ const TIME_UNITS: &Units = &[
     ("ms", 1_000_000),
     ("us", 1_000),
 ];
-const BYTE_UNITS: &Units = &[
-    ("GiB", 1 << 30),
-    ("MiB", 1 << 20),
-    ("KiB", 1 << 10),
-    ("B", 1),
-];
+const BYTE_UNITS: &Units = &[("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
 const DURATION: &str = "a duration such as \"30s\" (units: us, ms, s, m, h)";
 const BYTE_SIZE: &str = "a whole number of bytes such as \"8KiB\" (units: B, KiB, MiB, GiB)";
 
-/// Maximum duration, a week. It is longer than any useful run, and short enough to prevent overflows.
+/// Maximum duration, a week. It is longer than any useful run, and short enough to prevent
+/// overflows.
 const DURATION_NS_MAX: f64 = 7.0 * 24.0 * 3_600e9;
 
 /// A duration that is parsed from text and formatted as text.
@@ -58,10 +55,7 @@ impl FromStr for HumanDuration {
             let is_valid = (0.0..=DURATION_NS_MAX).contains(&ns);
             is_valid.then(|| Self(Duration::from_nanos(ns.round() as u64)))
         };
-        parse().ok_or_else(|| ParseQuantityError {
-            text: text.to_owned(),
-            expected: DURATION,
-        })
+        parse().ok_or_else(|| ParseQuantityError { text: text.to_owned(), expected: DURATION })
     }
 }
 
@@ -73,10 +67,7 @@ impl FromStr for ByteSize {
             let (number, unit) = split(text, BYTE_UNITS)?;
             number.parse::<u64>().ok()?.checked_mul(unit).map(Self)
         };
-        parse().ok_or_else(|| ParseQuantityError {
-            text: text.to_owned(),
-            expected: BYTE_SIZE,
-        })
+        parse().ok_or_else(|| ParseQuantityError { text: text.to_owned(), expected: BYTE_SIZE })
     }
 }
 
@@ -90,8 +81,7 @@ fn split<'a>(text: &'a str, units: &Units) -> Option<(&'a str, u64)> {
 
 /// Returns the largest unit that divides an amount.
 fn unit_of(amount: u64, units: &Units) -> Option<(&'static str, u64)> {
-    let mut units = units.iter().copied();
-    units.find(|(_, size)| amount >= *size && amount.is_multiple_of(*size))
+    units.iter().copied().find(|(_, size)| amount >= *size && amount.is_multiple_of(*size))
 }
 
 impl fmt::Display for HumanDuration {
@@ -155,9 +145,7 @@ mod tests {
     use super::*;
 
     fn parse(text: &str) -> Option<Duration> {
-        text.parse::<HumanDuration>()
-            .ok()
-            .map(|duration| duration.0)
+        text.parse::<HumanDuration>().ok().map(|duration| duration.0)
     }
 
     #[test]
@@ -196,16 +184,7 @@ mod tests {
 
     #[test]
     fn what_is_no_size_is_refused() {
-        for text in [
-            "",
-            "8",
-            "KiB",
-            "8 KiB",
-            "8kb",
-            "-1B",
-            "1.5MiB",
-            "99999999999GiB",
-        ] {
+        for text in ["", "8", "KiB", "8 KiB", "8kb", "-1B", "1.5MiB", "99999999999GiB"] {
             assert!(text.parse::<ByteSize>().is_err(), "{text}");
         }
     }

@@ -1,4 +1,5 @@
-//! The write-ahead log. A node writes every entry and every promise (R3) to it before any other node can depend on them.
+//! The write-ahead log. A node writes every entry and every promise (R3) to it before any other
+//! node can depend on them.
 //!
 //! The log has two halves, so that the node's driver never waits for the disk:
 //!
@@ -11,12 +12,14 @@
 //!     └───────────────────── Synced(commands) ◄───────────┘
 //! ```
 //!
-//! [`Wal`] applies each change in memory at once. [`WalWriter`] drains the queue, writes all of it, syncs once (group commit) and reports
-//! the number of commands that became durable. A crash loses what is only in the queue; no other node depends on it yet.
+//! [`Wal`] applies each change in memory at once. [`WalWriter`] drains the queue, writes all of it,
+//! syncs once (group commit) and reports the number of commands that became durable. A crash loses
+//! what is only in the queue; no other node depends on it yet.
 //!
-//! Files only grow: a truncation is a record like any other, and so is a promise. Synced bytes are never overwritten, except for
-//! preallocated zeros, and old bytes never follow new ones. So a reader needs no lock, and one sync covers entries and promises in the
-//! order in which they were issued. When a file is full, the log continues in another one (`segment.rs`).
+//! Files only grow: a truncation is a record like any other, and so is a promise. Synced bytes are
+//! never overwritten, except for preallocated zeros, and old bytes never follow new ones. So a
+//! reader needs no lock, and one sync covers entries and promises in the order in which they were
+//! issued. When a file is full, the log continues in another one (`segment.rs`).
 //!
 //! ```text
 //!              dropped   │          there           │ not written yet
@@ -25,11 +28,13 @@
 //!                        └ first                                └ end
 //! ```
 //!
-//! The log need not keep entries that the engine holds durably, up to the **checkpoint**. Leading files whose entries are all in the
-//! checkpoint may be dropped ([`Wal::trim`]). When a snapshot was installed that is ahead of the log, the log restarts after it
-//! ([`Wal::restart`]). The versions of dropped entries stay known, since the protocol compares logs by their versions.
+//! The log need not keep entries that the engine holds durably, up to the **checkpoint**. Leading
+//! files whose entries are all in the checkpoint may be dropped ([`Wal::trim`]). When a snapshot
+//! was installed that is ahead of the log, the log restarts after it ([`Wal::restart`]). The
+//! versions of dropped entries stay known, since the protocol compares logs by their versions.
 //!
-//! Recovery (`recovery.rs`) accepts records by R21 (`kv_core::follows`). `torn_tail.rs` distinguishes a torn tail from damage.
+//! Recovery (`recovery.rs`) accepts records by R21 (`kv_core::follows`). `torn_tail.rs`
+//! distinguishes a torn tail from damage.
 //!
 //! After a failed write or sync the writer stops permanently, and the log must be reopened.
 
@@ -75,17 +80,15 @@ const TAIL_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub struct WalConfig {
     /// Segment size in bytes at which the next batch starts a new segment. Default: 64 MiB.
     pub segment_bytes: u64,
-    /// Number of zero bytes that a small batch preallocates behind it; 0 disables this. Default: 1 MiB. Syncs of the batches that follow do
-    /// not change the file's length, so they do not wait for the file system's journal.
+    /// Number of zero bytes that a small batch preallocates behind it; 0 disables this. Default: 1
+    /// MiB. Syncs of the batches that follow do not change the file's length, so they do not wait
+    /// for the file system's journal.
     pub preallocate_bytes: u64,
 }
 
 impl Default for WalConfig {
     fn default() -> Self {
-        Self {
-            segment_bytes: 64 * 1024 * 1024,
-            preallocate_bytes: 1024 * 1024,
-        }
+        Self { segment_bytes: 64 * 1024 * 1024, preallocate_bytes: 1024 * 1024 }
     }
 }
 
@@ -112,19 +115,21 @@ pub struct Recovered {
     pub found_end: LogPosition,
     /// Start of a torn tail that recovery cut off: file and byte. It was never synced.
     pub cut: Option<(String, u64)>,
-    /// Start of a damaged tail that may have been synced: file and byte. It was found now or in an earlier incarnation. The member must not
-    /// count in any quorum until it has restored all that it may have lost, promises included; then [`Wal::finish_repair`] clears this.
+    /// Start of a damaged tail that may have been synced: file and byte. It was found now or in an
+    /// earlier incarnation. The member must not count in any quorum until it has restored all that
+    /// it may have lost, promises included; then [`Wal::finish_repair`] clears this.
     pub suspect: Option<(String, u64)>,
 }
 
-/// Opens the log of a data directory, or creates one. `checkpoint` has the versions of all entries that the engine holds durably; it is
-/// empty if the engine holds nothing. If the log does not contain the last of them, it is restarted there.
+/// Opens the log of a data directory, or creates one. `checkpoint` has the versions of all entries
+/// that the engine holds durably; it is empty if the engine holds nothing. If the log does not
+/// contain the last of them, it is restarted there.
 ///
 /// The writer does nothing until its [`run`](WalWriter::run) is polled.
 ///
 /// # Errors
-/// If the file system fails, the log is damaged before its tail, or entries are missing between the checkpoint and the log. The node must
-/// not serve then.
+/// If the file system fails, the log is damaged before its tail, or entries are missing between the
+/// checkpoint and the log. The node must not serve then.
 pub async fn open(
     file_system: &Arc<dyn FileSystem>,
     config: WalConfig,
@@ -160,10 +165,7 @@ pub async fn open(
         end: state.end,
         last: recovered.log.end().offset,
         commands_written: 0,
-        synced: LogPosition {
-            file: last.header.sequence,
-            byte: state.end,
-        },
+        synced: LogPosition { file: last.header.sequence, byte: state.end },
         is_suspect: recovered.suspect.is_some(),
     };
     let file_system = Arc::clone(file_system);
@@ -175,9 +177,7 @@ pub async fn open(
 /// Whether a data directory has a log.
 pub(crate) fn exists(file_system: &dyn FileSystem) -> Result<bool, WalError> {
     let names = file_system.list(segment::DIR).context("find the log")?;
-    Ok(names
-        .iter()
-        .any(|name| segment::sequence_of(name).is_some()))
+    Ok(names.iter().any(|name| segment::sequence_of(name).is_some()))
 }
 
 pub(crate) async fn create(file_system: &dyn FileSystem) -> Result<(), WalError> {
@@ -190,7 +190,8 @@ enum Command {
     Truncate(Version),
     Promise(Epoch),
     Restart(LogEpochs),
-    /// Marks the log as one that may lack synced data. The sender is notified once the mark is durable.
+    /// Marks the log as one that may lack synced data. The sender is notified once the mark is
+    /// durable.
     DataLost(oneshot::Sender<()>),
     Whole,
     /// Removes files that the log has dropped.
@@ -243,16 +244,10 @@ impl Wal {
     /// # Panics
     /// If the log ends before `after`.
     pub fn truncate(&mut self, after: Offset) {
-        assert!(
-            after <= self.end().offset,
-            "a log is truncated within its length"
-        );
+        assert!(after <= self.end().offset, "a log is truncated within its length");
         self.epochs.truncate(after);
         self.first = self.first.min(after.next());
-        while let Some(last) = self
-            .tail
-            .pop_back_if(|last| last.entry.version.offset > after)
-        {
+        while let Some(last) = self.tail.pop_back_if(|last| last.entry.version.offset > after) {
             self.tail_bytes -= entry_bytes(&last.entry);
         }
         self.issue(Command::Truncate(self.epochs.end()));
@@ -268,8 +263,9 @@ impl Wal {
         self.issue(Command::Promise(epoch));
     }
 
-    /// Replaces the log by entries with these versions, without their bytes: an installed snapshot holds them durably. The promise stays.
-    /// [`Synced`] counts this as one command; when it is durable, all older files are removed.
+    /// Replaces the log by entries with these versions, without their bytes: an installed snapshot
+    /// holds them durably. The promise stays. [`Synced`] counts this as one command; when it is
+    /// durable, all older files are removed.
     pub fn restart(&mut self, names: LogEpochs) {
         self.epochs = names;
         self.first = self.end().offset.next();
@@ -279,8 +275,9 @@ impl Wal {
         self.restarted_by = self.commands_issued;
     }
 
-    /// Drops leading files that have no entry above `upto`; the engine holds their entries durably. If there is no such file, nothing
-    /// happens. The dropped entries cannot be read any more, and the files are removed later. [`Synced`] does not count this.
+    /// Drops leading files that have no entry above `upto`; the engine holds their entries durably.
+    /// If there is no such file, nothing happens. The dropped entries cannot be read any more, and
+    /// the files are removed later. [`Synced`] does not count this.
     pub fn trim(&mut self, upto: Offset) {
         let mut progress = self.shared.progress();
         if progress.commands_written < self.restarted_by {
@@ -290,16 +287,13 @@ impl Wal {
             return;
         };
         drop(progress);
-        assert!(
-            first <= upto.next().max(self.first),
-            "a trim keeps all entries above `upto`"
-        );
+        assert!(first <= upto.next().max(self.first), "a trim keeps all entries above `upto`");
         self.first = self.first.max(first.min(self.end().offset.next()));
         let _ = self.commands.send(Command::Remove(files));
     }
 
-    /// Marks the log as one that may lack data that an earlier disk had synced. `marked` is notified once the mark is durable. [`Synced`]
-    /// does not count this.
+    /// Marks the log as one that may lack data that an earlier disk had synced. `marked` is
+    /// notified once the mark is durable. [`Synced`] does not count this.
     pub fn mark_data_lost(&mut self, marked: oneshot::Sender<()>) {
         let _ = self.commands.send(Command::DataLost(marked));
     }
@@ -310,8 +304,8 @@ impl Wal {
         self.shared.clone()
     }
 
-    /// Finishes the repair: the log again has all that it may have lost in a damaged tail. [`Synced`] does not count this. If a crash loses
-    /// it, the node repeats the repair.
+    /// Finishes the repair: the log again has all that it may have lost in a damaged tail.
+    /// [`Synced`] does not count this. If a crash loses it, the node repeats the repair.
     pub fn finish_repair(&mut self) {
         let _ = self.commands.send(Command::Whole);
     }
@@ -328,7 +322,8 @@ impl Wal {
         self.epochs.end()
     }
 
-    /// The epoch of the entry at `offset`, if the log has one. Offset 0, before the first entry, has epoch 0.
+    /// The epoch of the entry at `offset`, if the log has one. Offset 0, before the first entry,
+    /// has epoch 0.
     #[must_use]
     pub fn epoch_at(&self, offset: Offset) -> Option<Epoch> {
         self.epochs.version_at(offset).map(|version| version.epoch)
@@ -340,14 +335,16 @@ impl Wal {
         self.shared.progress().bytes()
     }
 
-    /// Approximate size in bytes of the files from the entry at `offset` on: the cost of keeping it and all later ones.
+    /// Approximate size in bytes of the files from the entry at `offset` on: the cost of keeping it
+    /// and all later ones.
     #[must_use]
     pub fn bytes_from(&self, offset: Offset) -> u64 {
         self.shared.progress().bytes_from(offset)
     }
 
-    /// The entries from `first` to `last`, or to the end of the log. They have at most `bytes_max` bytes, where each counts slightly more
-    /// than its key and value. If there is an entry, at least one is returned.
+    /// The entries from `first` to `last`, or to the end of the log. They have at most `bytes_max`
+    /// bytes, where each counts slightly more than its key and value. If there is an entry, at
+    /// least one is returned.
     ///
     /// # Panics
     /// If `first` is before [`Wal::first`] or zero.
@@ -360,10 +357,8 @@ impl Wal {
         assert!(first > Offset::ZERO, "the first entry has offset one");
         assert!(first >= self.first, "dropped entries cannot be read");
         let last = last.min(self.end().offset);
-        let tail_first = self
-            .tail
-            .front()
-            .map_or(self.end().offset.next(), |front| front.entry.version.offset);
+        let tail_first =
+            self.tail.front().map_or(self.end().offset.next(), |front| front.entry.version.offset);
         let mut picked = Picked::new(bytes_max);
         if first < tail_first {
             let last_in_file = last.min(tail_first.previous());

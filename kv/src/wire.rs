@@ -1,7 +1,8 @@
 //! Conversion between protobuf messages and the types of the store.
 //!
-//! Only this module uses both. Decoding is total: for any bytes, the result is a value within the limits or a [`WireError`],
-//! never a panic. A decoded value may still be stale or forged; the protocol handles that.
+//! Only this module uses both. Decoding is total: for any bytes, the result is a value within the
+//! limits or a [`WireError`], never a panic. A decoded value may still be stale or forged; the
+//! protocol handles that.
 
 use bytes::Bytes;
 use kv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -52,7 +53,8 @@ pub const DESCRIPTORS: &[u8] = include_bytes!("../proto/kv.descriptors");
 /// Maximum size of a gRPC message that a node or a client accepts, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Maximum size of a request of a client, in bytes: the largest key and value, and the fields around them.
+/// Maximum size of a request of a client, in bytes: the largest key and value, and the fields
+/// around them.
 pub const REQUEST_MESSAGE_BYTES_MAX: usize = KEY_BYTES_MAX + VALUE_BYTES_MAX + 1024;
 
 /// Maximum epoch and offset in a message. Additions to it cannot overflow.
@@ -109,15 +111,12 @@ pub fn check_key(key: &[u8]) -> Result<(), WireError> {
 /// # Errors
 /// Names the length and the limit.
 pub fn check_value(value: &[u8]) -> Result<(), WireError> {
-    if value.len() <= VALUE_BYTES_MAX {
-        Ok(())
-    } else {
-        Err(WireError::ValueLength(value.len()))
-    }
+    if value.len() <= VALUE_BYTES_MAX { Ok(()) } else { Err(WireError::ValueLength(value.len())) }
 }
 
-/// Copies a key and a value into separate memory. A received field is a slice of its network buffer, which has kilobytes even for
-/// a request of a hundred bytes. The slice would keep the whole buffer in memory as long as the value exists.
+/// Copies a key and a value into separate memory. A received field is a slice of its network
+/// buffer, which has kilobytes even for a request of a hundred bytes. The slice would keep the
+/// whole buffer in memory as long as the value exists.
 fn own(key: &[u8], value: &[u8]) -> (Bytes, Bytes) {
     let mut both = Vec::with_capacity(key.len() + value.len());
     both.extend_from_slice(key);
@@ -157,12 +156,7 @@ fn in_range(field: &'static str, value: u64, min: u64, max: u64) -> Result<u64, 
     if (min..=max).contains(&value) {
         Ok(value)
     } else {
-        Err(WireError::OutOfRange {
-            field,
-            value,
-            min,
-            max,
-        })
+        Err(WireError::OutOfRange { field, value, min, max })
     }
 }
 
@@ -175,16 +169,10 @@ fn offset(field: &'static str, value: u64) -> Result<Offset, WireError> {
 }
 
 fn version_to_proto(version: Version) -> proto::Version {
-    proto::Version {
-        epoch: version.epoch.0,
-        offset: version.offset.0,
-    }
+    proto::Version { epoch: version.epoch.0, offset: version.offset.0 }
 }
 
 fn version(field: &'static str, version: Option<proto::Version>) -> Result<Version, WireError> {
     let version = version.ok_or(WireError::Missing(field))?;
-    Ok(Version::new(
-        epoch(field, version.epoch)?,
-        offset(field, version.offset)?,
-    ))
+    Ok(Version::new(epoch(field, version.epoch)?, offset(field, version.offset)?))
 }

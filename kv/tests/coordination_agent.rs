@@ -1,4 +1,5 @@
-//! The agent over the embedded service: a node registers, assigns its shards, watches them, and executes commands.
+//! The agent over the embedded service: a node registers, assigns its shards, watches them, and
+//! executes commands.
 #![allow(clippy::unwrap_used, reason = "this file is a test")]
 
 use std::collections::BTreeMap;
@@ -102,11 +103,7 @@ impl Agent {
             seed: id,
         };
         let (handle, notices) = AgentHandle::start(&config, &environment, disk);
-        Self {
-            handle,
-            notices,
-            clock,
-        }
+        Self { handle, notices, clock }
     }
 
     /// Waits for the next event that `choose` accepts.
@@ -193,14 +190,9 @@ async fn six_nodes_are_placed_once_and_the_seventh_stays_idle() {
         assert_eq!((observed.revision, observed.record.epoch), (0, Epoch(1)));
     }
     let mut map = agents[6].handle.cluster();
-    map.wait_for(|map| map.shards.len() == 2 && map.nodes.len() == 7)
-        .await
-        .unwrap();
+    map.wait_for(|map| map.shards.len() == 2 && map.nodes.len() == 7).await.unwrap();
     while let Ok(notice) = agents[6].notices.try_recv() {
-        assert!(
-            !matches!(notice, AgentEvent::Shard(_)),
-            "an idle node has no shard"
-        );
+        assert!(!matches!(notice, AgentEvent::Shard(_)), "an idle node has no shard");
     }
 }
 
@@ -280,11 +272,7 @@ async fn a_set_of_an_old_revision_is_a_conflict() {
     let observed = agent.shard().await;
     let mut record = observed.record.clone();
     record.epoch = record.epoch.next();
-    let set = Command::Set {
-        revision: observed.revision,
-        record: Box::new(record),
-        ends: None,
-    };
+    let set = Command::Set { revision: observed.revision, record: Box::new(record), ends: None };
     agent.handle.command(set.clone());
     assert_eq!(agent.set().await, SetResult::Done(observed.revision + 1));
     agent.handle.command(set);
@@ -315,10 +303,7 @@ async fn the_lock_passes_on_when_its_holder_dies() {
     agents[0].handle.command(Command::Lock);
     drop(agents.remove(1));
     assert!(agents[0].lock().await);
-    assert!(
-        released_at.elapsed() < ELECTION_TIMEOUT,
-        "the queue of a dead session goes with it"
-    );
+    assert!(released_at.elapsed() < ELECTION_TIMEOUT, "the queue of a dead session goes with it");
 }
 
 #[tokio::test]
@@ -354,10 +339,7 @@ async fn an_expired_session_is_followed_by_a_new_one() {
     let second = agent.session().await.unwrap();
     assert!(second > first);
     let again = agent.shard().await;
-    assert_eq!(
-        again.record, observed.record,
-        "the record names the session that is over"
-    );
+    assert_eq!(again.record, observed.record, "the record names the session that is over");
     assert_eq!(again.writer_session, Some(second));
 }
 
@@ -374,11 +356,7 @@ async fn a_restarted_node_waits_for_its_earlier_session() {
 
     agent.handle.close().await;
     let session = service.connect().await.unwrap();
-    assert_eq!(
-        session.read("nodes/1").await.unwrap(),
-        None,
-        "closing does not wait"
-    );
+    assert_eq!(session.read("nodes/1").await.unwrap(), None, "closing does not wait");
 }
 
 #[tokio::test]
@@ -397,10 +375,7 @@ async fn a_second_process_with_the_same_id_learns_that_it_is_taken() {
 async fn a_disk_whose_copy_has_served_does_not_count_as_intact() {
     let service = Embedded::in_memory(SESSION_TIMEOUT);
     let start = |dir: &MemoryFileSystem, byte| {
-        let disk = Disk {
-            found_end: Some(LogPosition { file: 1, byte }),
-            ..Disk::default()
-        };
+        let disk = Disk { found_end: Some(LogPosition { file: 1, byte }), ..Disk::default() };
         Agent::start_on(dir.clone(), disk, Arc::new(service.clone()), 1, 1, 1)
     };
     let (original, copy) = (MemoryFileSystem::default(), MemoryFileSystem::default());

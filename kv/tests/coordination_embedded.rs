@@ -1,4 +1,5 @@
-//! The embedded coordination service passes the conformance suite. Changes for which it has replied survive a crash.
+//! The embedded coordination service passes the conformance suite. Changes for which it has replied
+//! survive a crash.
 #![allow(clippy::unwrap_used, reason = "this file is a test")]
 
 use std::collections::BTreeMap;
@@ -44,21 +45,13 @@ impl Dir {
         let state = self.state.lock().unwrap();
         let names = state.durable_names.iter().map(|(name, contents)| {
             let durable = contents.durable.lock().unwrap().clone();
-            let contents = Contents {
-                written: Mutex::new(durable.clone()),
-                durable: Mutex::new(durable),
-            };
+            let contents =
+                Contents { written: Mutex::new(durable.clone()), durable: Mutex::new(durable) };
             (name.clone(), Arc::new(contents))
         });
         let names: BTreeMap<_, _> = names.collect();
-        let state = State {
-            durable_names: names.clone(),
-            names,
-            is_broken: false,
-        };
-        Self {
-            state: Arc::new(Mutex::new(state)),
-        }
+        let state = State { durable_names: names.clone(), names, is_broken: false };
+        Self { state: Arc::new(Mutex::new(state)) }
     }
 
     fn break_syncing(&self) {
@@ -66,9 +59,10 @@ impl Dir {
     }
 
     fn check(&self) -> io::Result<()> {
-        match self.state.lock().unwrap().is_broken {
-            true => Err(io::Error::other("the disk is broken")),
-            false => Ok(()),
+        if self.state.lock().unwrap().is_broken {
+            Err(io::Error::other("the disk is broken"))
+        } else {
+            Ok(())
         }
     }
 }
@@ -147,11 +141,7 @@ impl File for Open {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.contents
-            .written
-            .lock()
-            .unwrap()
-            .resize(len as usize, 0);
+        self.contents.written.lock().unwrap().resize(len as usize, 0);
         Ok(())
     }
 
@@ -169,11 +159,7 @@ impl File for Open {
 }
 
 fn create(path: &str, data: &[u8], mode: CreateMode) -> Vec<Change> {
-    vec![Change::Create {
-        path: path.to_string(),
-        data: data.to_vec(),
-        mode,
-    }]
+    vec![Change::Create { path: path.to_string(), data: data.to_vec(), mode }]
 }
 
 async fn check_conformance(service: Embedded) {
@@ -202,18 +188,9 @@ async fn what_was_answered_survives_a_crash_and_the_sessions_do_not() {
     let service = Embedded::open(TIMEOUT, Arc::new(dir.clone())).unwrap();
     let session = service.connect().await.unwrap();
     let persistent = CreateMode::Persistent;
-    session
-        .multi(create("shards/0", b"text", persistent))
-        .await
-        .unwrap();
-    session
-        .multi(create("shards/1", &[0xff, 0], persistent))
-        .await
-        .unwrap();
-    session
-        .multi(create("nodes/1", b"", CreateMode::Ephemeral))
-        .await
-        .unwrap();
+    session.multi(create("shards/0", b"text", persistent)).await.unwrap();
+    session.multi(create("shards/1", &[0xff, 0], persistent)).await.unwrap();
+    session.multi(create("nodes/1", b"", CreateMode::Ephemeral)).await.unwrap();
 
     let dir = dir.after_a_crash();
     let service = Embedded::open(TIMEOUT, Arc::new(dir)).unwrap();
@@ -232,19 +209,13 @@ async fn a_call_that_is_given_up_half_way_is_saved_by_the_next_one() {
     let service = Embedded::open(TIMEOUT, Arc::new(dir.clone())).unwrap();
     let session = service.connect().await.unwrap();
     let mut call = session.multi(create("a", b"", CreateMode::Persistent));
-    assert!(
-        futures::poll!(&mut call).is_pending(),
-        "it waits for the disk"
-    );
+    assert!(futures::poll!(&mut call).is_pending(), "it waits for the disk");
     drop(call);
     assert!(session.read("a").await.unwrap().is_some());
 
     let service = Embedded::open(TIMEOUT, Arc::new(dir.after_a_crash())).unwrap();
     let next = service.connect().await.unwrap();
-    assert!(
-        next.read("a").await.unwrap().is_some(),
-        "what was seen is durable"
-    );
+    assert!(next.read("a").await.unwrap().is_some(), "what was seen is durable");
 }
 
 #[tokio::test]
@@ -253,9 +224,7 @@ async fn after_a_failed_sync_nothing_more_is_answered() {
     let service = Embedded::open(TIMEOUT, Arc::new(dir.clone())).unwrap();
     let session = service.connect().await.unwrap();
     dir.break_syncing();
-    let failed = session
-        .multi(create("a", b"", CreateMode::Persistent))
-        .await;
+    let failed = session.multi(create("a", b"", CreateMode::Persistent)).await;
     assert_eq!(failed, Err(CoordinationError::Unknown));
     let after = session.read("a").await;
     assert_eq!(after, Err(CoordinationError::Unreachable));
@@ -266,10 +235,7 @@ async fn a_damaged_file_is_refused_by_name() {
     let dir = Dir::default();
     let service = Embedded::open(TIMEOUT, Arc::new(dir.clone())).unwrap();
     let session = service.connect().await.unwrap();
-    session
-        .multi(create("a", b"here", CreateMode::Persistent))
-        .await
-        .unwrap();
+    session.multi(create("a", b"here", CreateMode::Persistent)).await.unwrap();
     let file = dir.open("coordination.json").unwrap();
     let middle = file.len().unwrap() / 2;
     file.write_at(middle, b"#").unwrap();

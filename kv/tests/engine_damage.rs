@@ -1,8 +1,6 @@
-//! Engines over damaged files: they return an error that names the file. They neither panic nor return wrong data.
-#![allow(
-    clippy::unwrap_used,
-    reason = "the whole crate is tests, helpers included"
-)]
+//! Engines over damaged files: they return an error that names the file. They neither panic nor
+//! return wrong data.
+#![allow(clippy::unwrap_used, reason = "the whole crate is tests, helpers included")]
 
 use std::sync::Arc;
 
@@ -47,13 +45,7 @@ impl Case {
         drop(engine);
         let [name, _] = files(kind, "data");
         let file = dir.open(&name).unwrap();
-        Self {
-            kind,
-            dir,
-            good: bytes_of(file.as_ref()),
-            file,
-            pairs,
-        }
+        Self { kind, dir, good: bytes_of(file.as_ref()), file, pairs }
     }
 
     fn read(&self) -> Result<Vec<Pair>, EngineError> {
@@ -86,7 +78,8 @@ enum Verdict {
     Refused(String),
 }
 
-/// Number of refused files, when each of these bits is flipped in turn. Panics if the engine returns wrong data.
+/// Number of refused files, when each of these bits is flipped in turn. Panics if the engine
+/// returns wrong data.
 fn count_refusals(case: &Case, bits: impl Iterator<Item = usize>) -> usize {
     let mut refusals = 0;
     for bit in bits {
@@ -105,7 +98,8 @@ fn count_refusals(case: &Case, bits: impl Iterator<Item = usize>) -> usize {
 #[test]
 fn every_bit_of_memorys_file_counts() {
     let case = Case::new(EngineKind::Memory);
-    // The file records twice how much of it is durable. If one copy is damaged, the other one is used.
+    // The file records twice how much of it is durable. If one copy is damaged, the other one is
+    // used.
     let notes = 16 * 8..40 * 8;
     assert_eq!(count_refusals(&case, notes), 0);
     let others = (0..16 * 8).chain((40 * 8..case.good.len() * 8).step_by(5));
@@ -129,10 +123,7 @@ fn a_file_that_was_cut_is_refused() {
         let case = Case::new(kind);
         for len in (0..case.good.len()).step_by(step) {
             let verdict = case.judge(&case.good[..len]);
-            assert!(
-                matches!(verdict, Verdict::Refused(_)),
-                "{kind}: {len} bytes: {verdict:?}"
-            );
+            assert!(matches!(verdict, Verdict::Refused(_)), "{kind}: {len} bytes: {verdict:?}");
         }
     }
 }
@@ -161,7 +152,8 @@ fn a_newer_file_is_refused_as_such() {
     assert_eq!(verdict, Verdict::Refused(said.to_owned()));
 }
 
-/// Uses the file of a process that was killed. The engine does not trust it, but repairs it, and redb may panic on its content.
+/// Uses the file of a process that was killed. The engine does not trust it, but repairs it, and
+/// redb may panic on its content.
 #[test]
 fn no_bit_of_a_redb_file_that_was_not_closed_yields_a_wrong_answer() {
     let mut case = Case::new(EngineKind::Redb);

@@ -1,10 +1,7 @@
 //! Engines on a disk that fails: they stop, report the error, and lose no acknowledged data.
 //!
 //! Every operation that an engine performs on the disk fails once, each in its own run.
-#![allow(
-    clippy::unwrap_used,
-    reason = "the whole crate is tests, helpers included"
-)]
+#![allow(clippy::unwrap_used, reason = "the whole crate is tests, helpers included")]
 
 use std::collections::BTreeMap;
 use std::io;
@@ -54,16 +51,14 @@ impl Fault {
     }
 }
 
-/// Batch with that number. It changes and removes a few keys, and is large enough that engines rewrite their files.
+/// Batch with that number. It changes and removes a few keys, and is large enough that engines
+/// rewrite their files.
 fn batch(number: u8) -> Vec<Change> {
     let set = |key: u8, bytes: usize| Change {
         key: Bytes::from(vec![key]),
         value: Some(Bytes::from(vec![number; bytes])),
     };
-    let gone = Change {
-        key: Bytes::from(vec![number.wrapping_sub(2)]),
-        value: None,
-    };
+    let gone = Change { key: Bytes::from(vec![number.wrapping_sub(2)]), value: None };
     vec![set(200, 250_000), set(201, 100_000), set(number, 20), gone]
 }
 
@@ -78,7 +73,8 @@ fn after(map: &Map, changes: &[Change]) -> Map {
     map
 }
 
-/// Checks that each later call returns the first error, since any caller may be the one that reports it.
+/// Checks that each later call returns the first error, since any caller may be the one that
+/// reports it.
 fn assert_poisoned(engine: &dyn Engine, said: &str) {
     let results = [
         engine.get(&[200]).map(drop),
@@ -95,7 +91,8 @@ fn assert_poisoned(engine: &dyn Engine, said: &str) {
     }
 }
 
-/// Writes batches until one fails. Returns the acknowledged content, and the content that is allowed instead.
+/// Writes batches until one fails. Returns the acknowledged content, and the content that is
+/// allowed instead.
 fn run(engine: &dyn Engine) -> (Map, Option<Map>) {
     let mut map = Map::new();
     for number in 0..7 {
@@ -103,10 +100,7 @@ fn run(engine: &dyn Engine) -> (Map, Option<Map>) {
         let next = after(&map, &changes);
         if let Err(error) = engine.write(changes) {
             let said = error.to_string();
-            assert!(
-                said.starts_with("cannot "),
-                "the first error says why: {said}"
-            );
+            assert!(said.starts_with("cannot "), "the first error says why: {said}");
             assert_poisoned(engine, &said);
             return (map, Some(next));
         }
@@ -145,11 +139,7 @@ fn check_every_step(kind: EngineKind) {
             break;
         }
         let after = fault.after.lock().unwrap();
-        assert_eq!(
-            *after,
-            [],
-            "step {at}: nothing gets to the disk after an error"
-        );
+        assert_eq!(*after, [], "step {at}: nothing gets to the disk after an error");
         let dir: Arc<dyn FileSystem> = Arc::new(dir);
         let engine = opened(kind, &dir).unwrap();
         let found: Map = contents(engine.as_ref()).into_iter().collect();

@@ -1,5 +1,6 @@
-//! Property: no bytes from a disk or a network make this crate panic, or allocate more than their size allows. The functions
-//! under test are those of the fuzz targets in `kv/fuzz`. Here, their input is almost valid.
+//! Property: no bytes from a disk or a network make this crate panic, or allocate more than their
+//! size allows. The functions under test are those of the fuzz targets in `kv/fuzz`. Here, their
+//! input is almost valid.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use bytes::Bytes;
@@ -35,11 +36,7 @@ fn bounded(body: fn(&[u8]), bytes: &[u8], fixed: usize, each: usize) {
     body(bytes);
     let allocated = region.change().bytes_allocated;
     let allowed = fixed + each * bytes.len();
-    assert!(
-        allocated <= allowed,
-        "{allocated} bytes for {} of input",
-        bytes.len()
-    );
+    assert!(allocated <= allowed, "{allocated} bytes for {} of input", bytes.len());
 }
 
 fn record(bytes: &[u8]) {
@@ -200,11 +197,7 @@ fn messages() -> impl Strategy<Value = Vec<u8>> {
     let prepare =
         (version(), vec(entry(), 0..4), 0..9_u64).prop_map(|(prev, entries, committed)| {
             let committed = Offset(committed);
-            let body = Body::Prepare {
-                prev,
-                entries,
-                committed,
-            };
+            let body = Body::Prepare { prev, entries, committed };
             let epoch = Epoch(3);
             let message = Message { epoch, body }.into();
             let envelope = wire::envelope_to_proto(NodeId(1), NodeId(2), &message);

@@ -1,13 +1,12 @@
-//! Goal: after any crash, all acknowledged entries are there, and no impossible ones. This holds whatever the log, the store
-//! and its engine were doing: batches, checkpoints, creation and removal of files, installation of a snapshot.
-//! Method: a fixed workload runs over a file system that records each operation. The power fails after every prefix of the
-//! operations. Of the sectors and names that were not synced, the disk keeps none, all, or a random selection (several
-//! selections each, from a seed). Then the directory is opened as a node does it, replayed, and compared with the entries
-//! acknowledged by then.
-#![allow(
-    clippy::unwrap_used,
-    reason = "the whole crate is tests, helpers included"
-)]
+//! Goal: after any crash, all acknowledged entries are there, and no impossible ones. This holds
+//! whatever the log, the store and its engine were doing: batches, checkpoints, creation and
+//! removal of files, installation of a snapshot.
+//! Method: a fixed workload runs over a file system that records each operation. The power fails
+//! after every prefix of the operations. Of the sectors and names that were not synced, the disk
+//! keeps none, all, or a random selection (several selections each, from a seed). Then the
+//! directory is opened as a node does it, replayed, and compared with the entries acknowledged by
+//! then.
+#![allow(clippy::unwrap_used, reason = "the whole crate is tests, helpers included")]
 
 #[allow(dead_code, reason = "the log's own test uses more of it")]
 #[path = "wal_crashes/disk.rs"]
@@ -30,10 +29,7 @@ use tokio::sync::mpsc;
 
 /// Number of random selections at each crash, in addition to none and all.
 const SELECTIONS: usize = 8;
-const LOG: wal::WalConfig = wal::WalConfig {
-    segment_bytes: 900,
-    preallocate_bytes: 600,
-};
+const LOG: wal::WalConfig = wal::WalConfig { segment_bytes: 900, preallocate_bytes: 600 };
 /// Number of entries by which the snapshot is ahead.
 const SNAPSHOT_AHEAD: u64 = 6;
 
@@ -44,10 +40,7 @@ fn entry(offset: u64) -> Entry {
         0 => Operation::Delete { key },
         _ => Operation::Set {
             key,
-            value: Bytes::from(format!(
-                "{offset}-{}",
-                "v".repeat((offset % 3) as usize * 90)
-            )),
+            value: Bytes::from(format!("{offset}-{}", "v".repeat((offset % 3) as usize * 90))),
         },
     };
     let version = Version::new(Epoch(1), Offset(offset));
@@ -103,32 +96,16 @@ impl Life {
     async fn begin(kind: EngineKind, left_out: Option<LeftOut>) -> Self {
         let recorder = Recorder::new(Disk::default(), left_out);
         let files: Arc<dyn FileSystem> = Arc::new(recorder.clone());
-        let store = Store::open(&files, kind, StoreConfig::default(), true)
-            .await
-            .unwrap();
+        let store = Store::open(&files, kind, StoreConfig::default(), true).await.unwrap();
         let (log, writer, _) = wal::open(&files, LOG, &LogEpochs::default()).await.unwrap();
         let (sender, reports) = mpsc::unbounded_channel();
         tokio::spawn(writer.run(sender));
-        let limits = Limits {
-            synced: 0,
-            asked: 0,
-        };
-        Self {
-            limits: vec![(0, limits)],
-            recorder,
-            files,
-            log,
-            reports,
-            store,
-            end: 0,
-        }
+        let limits = Limits { synced: 0, asked: 0 };
+        Self { limits: vec![(0, limits)], recorder, files, log, reports, store, end: 0 }
     }
 
     fn note(&mut self, synced: u64) {
-        let limits = Limits {
-            synced,
-            asked: self.end,
-        };
+        let limits = Limits { synced, asked: self.end };
         self.limits.push((self.recorder.count(), limits));
     }
 
@@ -164,9 +141,8 @@ impl Life {
     /// Installs a snapshot that is ahead of the log.
     async fn install(&mut self, kind: EngineKind) {
         let other: Arc<dyn FileSystem> = Arc::new(kv::fs::memory::MemoryFileSystem::default());
-        let mut ahead = Store::open(&other, EngineKind::Memory, StoreConfig::default(), true)
-            .await
-            .unwrap();
+        let mut ahead =
+            Store::open(&other, EngineKind::Memory, StoreConfig::default(), true).await.unwrap();
         let end = self.end + SNAPSHOT_AHEAD;
         let entries = (1..=end).map(entry).collect();
         let chain = chain(end);
@@ -226,9 +202,7 @@ async fn reopen(disk: Disk, kind: EngineKind) -> Result<u64, String> {
     let end = recovered.log.end().offset;
     let first = store.applied().version.offset.next();
     if first <= end {
-        let entries = log
-            .read(first, end, usize::MAX)
-            .map_err(|error| error.to_string())?;
+        let entries = log.read(first, end, usize::MAX).map_err(|error| error.to_string())?;
         let chain = chain(end.0);
         store
             .apply(&Batch { entries, chain })
@@ -238,19 +212,16 @@ async fn reopen(disk: Disk, kind: EngineKind) -> Result<u64, String> {
         let found = store.get(&key).map_err(|error| error.to_string())?;
         let found = found.map(|found| (found.version.offset.0, found.value));
         if found != Some((offset, value)) {
-            return Err(format!(
-                "{key:?} is {found:?} at {end}, and not of {offset}"
-            ));
+            return Err(format!("{key:?} is {found:?} at {end}, and not of {offset}"));
         }
     }
     Ok(end.0)
 }
 
-/// Crashes the workload after every operation. Returns the number of crashes, or a description of the first failure.
+/// Crashes the workload after every operation. Returns the number of crashes, or a description of
+/// the first failure.
 fn crash_everywhere(kind: EngineKind, left_out: Option<LeftOut>) -> Result<usize, String> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let life = runtime.block_on(live(kind, left_out));
     let operations = life.recorder.operations();
     let mut disk = Disk::default();
@@ -273,9 +244,10 @@ fn crash_everywhere(kind: EngineKind, left_out: Option<LeftOut>) -> Result<usize
             };
             let left = disk.keeping_some(&mut || rng.random_bool(chance));
             let found = block_on(reopen(left, kind)).and_then(|end| {
-                match (limits.synced..=asked).contains(&end) {
-                    true => Ok(()),
-                    false => Err(format!("it ends at {end}, and not in {limits:?}")),
+                if (limits.synced..=asked).contains(&end) {
+                    Ok(())
+                } else {
+                    Err(format!("it ends at {end}, and not in {limits:?}"))
                 }
             });
             crashes += 1;

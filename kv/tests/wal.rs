@@ -1,8 +1,6 @@
-//! The log on file systems without faults: appended entries are read back from memory and from the file, and are recovered.
-#![allow(
-    clippy::unwrap_used,
-    reason = "the whole crate is tests, helpers included"
-)]
+//! The log on file systems without faults: appended entries are read back from memory and from the
+//! file, and are recovered.
+#![allow(clippy::unwrap_used, reason = "the whole crate is tests, helpers included")]
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -80,15 +78,11 @@ async fn what_was_synced_is_there_after_a_restart() {
         suspect: None,
     };
     assert_eq!(recovered, nothing);
-    let start_of_epoch = Entry {
-        version: Version::new(Epoch(2), Offset(1)),
-        operation: Operation::EpochStart,
-    };
+    let start_of_epoch =
+        Entry { version: Version::new(Epoch(2), Offset(1)), operation: Operation::EpochStart };
     let delete = Entry {
         version: Version::new(Epoch(3), Offset(4)),
-        operation: Operation::Delete {
-            key: Bytes::from("key2"),
-        },
+        operation: Operation::Delete { key: Bytes::from("key2") },
     };
     log.promise(Epoch(2));
     log.append(vec![start_of_epoch.clone(), entry(2, 2, 0)]);
@@ -123,18 +117,12 @@ async fn what_was_synced_is_there_after_a_restart() {
 #[tokio::test]
 async fn an_append_can_be_read_before_anything_is_written() {
     let dir = in_memory();
-    let (mut log, _writer, _) = open(&dir, WalConfig::default(), &LogEpochs::default())
-        .await
-        .unwrap();
+    let (mut log, _writer, _) =
+        open(&dir, WalConfig::default(), &LogEpochs::default()).await.unwrap();
     log.append((1..=5).map(|offset| entry(1, offset, 100)).collect());
     log.truncate(Offset(3));
     log.append(vec![entry(2, 4, 100)]);
-    let expected = [
-        entry(1, 1, 100),
-        entry(1, 2, 100),
-        entry(1, 3, 100),
-        entry(2, 4, 100),
-    ];
+    let expected = [entry(1, 1, 100), entry(1, 2, 100), entry(1, 3, 100), entry(2, 4, 100)];
     assert_eq!(all(&log), expected);
 }
 
@@ -171,9 +159,8 @@ async fn a_read_stays_within_its_bounds() {
 #[tokio::test]
 async fn what_is_not_written_yet_stays_in_memory_however_much_it_is() {
     let dir = in_memory();
-    let (mut log, _writer, _) = open(&dir, WalConfig::default(), &LogEpochs::default())
-        .await
-        .unwrap();
+    let (mut log, _writer, _) =
+        open(&dir, WalConfig::default(), &LogEpochs::default()).await.unwrap();
     let entries = (1..=20).map(|offset| entry(1, offset, 1_000_000));
     let entries = entries.collect::<Vec<_>>();
     for entry in &entries {
@@ -204,9 +191,7 @@ async fn old_entries_are_read_from_the_file_while_the_log_goes_on() {
         // Reads at positions all over the log, across memory and file, and across truncations.
         for first in (1..=epochs.len()).step_by(97) {
             let last = (first + 30).min(epochs.len());
-            let read = log
-                .read(Offset(first as u64), Offset(last as u64), usize::MAX)
-                .unwrap();
+            let read = log.read(Offset(first as u64), Offset(last as u64), usize::MAX).unwrap();
             let expected =
                 (first..=last).map(|offset| entry(epochs[offset - 1], offset as u64, VALUE_BYTES));
             assert!(read.iter().cloned().eq(expected), "from {first} to {last}");
@@ -232,9 +217,8 @@ async fn the_writer_ends_with_the_log() {
 #[should_panic(expected = "R21")]
 async fn a_gap_is_our_own_bug() {
     let dir = in_memory();
-    let (mut log, _writer, _) = open(&dir, WalConfig::default(), &LogEpochs::default())
-        .await
-        .unwrap();
+    let (mut log, _writer, _) =
+        open(&dir, WalConfig::default(), &LogEpochs::default()).await.unwrap();
     log.append(vec![entry(1, 2, 0)]);
 }
 
@@ -242,9 +226,8 @@ async fn a_gap_is_our_own_bug() {
 #[should_panic(expected = "R21")]
 async fn a_lower_epoch_is_our_own_bug() {
     let dir = in_memory();
-    let (mut log, _writer, _) = open(&dir, WalConfig::default(), &LogEpochs::default())
-        .await
-        .unwrap();
+    let (mut log, _writer, _) =
+        open(&dir, WalConfig::default(), &LogEpochs::default()).await.unwrap();
     log.append(vec![entry(2, 1, 0), entry(1, 2, 0)]);
 }
 
@@ -252,9 +235,8 @@ async fn a_lower_epoch_is_our_own_bug() {
 #[should_panic(expected = "promises never decrease")]
 async fn a_lower_promise_is_our_own_bug() {
     let dir = in_memory();
-    let (mut log, _writer, _) = open(&dir, WalConfig::default(), &LogEpochs::default())
-        .await
-        .unwrap();
+    let (mut log, _writer, _) =
+        open(&dir, WalConfig::default(), &LogEpochs::default()).await.unwrap();
     log.promise(Epoch(2));
     log.promise(Epoch(1));
 }
@@ -262,10 +244,7 @@ async fn a_lower_promise_is_our_own_bug() {
 #[tokio::test]
 async fn a_log_goes_on_in_the_next_file_and_is_read_across_them() {
     let dir = in_memory();
-    let options = WalConfig {
-        segment_bytes: 4096,
-        preallocate_bytes: 8192,
-    };
+    let options = WalConfig { segment_bytes: 4096, preallocate_bytes: 8192 };
     let mut expected = Vec::new();
     for life in 0..3 {
         let (mut log, mut reports, recovered) = start_with(&dir, options).await;

@@ -1,9 +1,6 @@
-//! The log and the engine's checkpoint: removal of files that a checkpoint covers, continuation after a snapshot, and detection
-//! of entries that are missing between the two.
-#![allow(
-    clippy::unwrap_used,
-    reason = "the whole crate is tests, helpers included"
-)]
+//! The log and the engine's checkpoint: removal of files that a checkpoint covers, continuation
+//! after a snapshot, and detection of entries that are missing between the two.
+#![allow(clippy::unwrap_used, reason = "the whole crate is tests, helpers included")]
 
 use std::sync::Arc;
 
@@ -16,10 +13,7 @@ use proptest::prelude::*;
 use tokio::sync::mpsc;
 
 /// Two or three entries fill a file.
-const OPTIONS: WalConfig = WalConfig {
-    segment_bytes: 500,
-    preallocate_bytes: 0,
-};
+const OPTIONS: WalConfig = WalConfig { segment_bytes: 500, preallocate_bytes: 0 };
 
 type Opened = Result<(Wal, WalWriter, Recovered), WalError>;
 
@@ -43,10 +37,7 @@ fn finish(log: Wal, writer: WalWriter) -> usize {
 fn entry(epoch: u64, offset: u64) -> Entry {
     Entry {
         version: Version::new(Epoch(epoch), Offset(offset)),
-        operation: Operation::Set {
-            key: "key".into(),
-            value: vec![offset as u8; 150].into(),
-        },
+        operation: Operation::Set { key: "key".into(), value: vec![offset as u8; 150].into() },
     }
 }
 
@@ -58,7 +49,8 @@ fn names(epoch: u64, end: u64) -> LogEpochs {
     }
 }
 
-/// Directory with a log of `entries` entries of epoch 1 in many files. Each entry is written separately.
+/// Directory with a log of `entries` entries of epoch 1 in many files. Each entry is written
+/// separately.
 fn dir_with(entries: u64) -> Arc<dyn FileSystem> {
     let dir: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::default());
     append(&dir, entries, &LogEpochs::default());
@@ -97,10 +89,7 @@ fn files_that_are_in_the_checkpoint_are_dropped() {
     assert_eq!(finish(log, writer), 1, "what was dropped is not reported");
     let after = files(&dir);
     assert!(after[0] > before[2], "{after:?} of {before:?}");
-    assert!(
-        after.contains(&before[before.len() - 1]),
-        "the later ones stay"
-    );
+    assert!(after.contains(&before[before.len() - 1]), "the later ones stay");
 
     let (log, _, recovered) = start(&dir, &checkpoint).unwrap();
     assert_eq!(recovered.first, first);
@@ -164,10 +153,7 @@ fn a_log_goes_on_behind_an_installed_snapshot() {
     let run = |epoch, first, last| (Epoch(epoch), Offset(first), Offset(last));
     let snapshot = LogEpochs::from_runs(&[run(1, 1, 8), run(2, 9, 100)]);
     log.restart(snapshot.clone());
-    assert_eq!(
-        (log.first(), log.end()),
-        (Offset(101), Version::new(Epoch(2), Offset(100)))
-    );
+    assert_eq!((log.first(), log.end()), (Offset(101), Version::new(Epoch(2), Offset(100))));
     assert_eq!(log.bytes_from(Offset(101)), 0);
     log.trim(Offset(100)); // There is nothing to remove before the writer has reached this point.
     log.append(vec![entry(3, 101)]);
@@ -189,23 +175,14 @@ fn a_log_goes_on_behind_an_installed_snapshot() {
     assert_eq!(offsets(&log, Offset(101)), [101]);
     // With another engine, the entries before the log's first one are missing.
     let error = start(&dir, &names(1, 8)).map(|_| ()).unwrap_err();
-    assert!(matches!(
-        error,
-        WalError::MissingEntries {
-            from: Offset(9),
-            upto: Offset(100)
-        }
-    ));
+    assert!(matches!(error, WalError::MissingEntries { from: Offset(9), upto: Offset(100) }));
 }
 
 /// Simulates a crash between the installation of a snapshot and the restart of the log.
 #[test]
 fn a_checkpoint_that_the_log_does_not_hold_restarts_it() {
-    for (checkpoint, is_held) in [
-        (names(1, 10), true),
-        (names(1, 11), false),
-        (names(2, 5), false),
-    ] {
+    for (checkpoint, is_held) in [(names(1, 10), true), (names(1, 11), false), (names(2, 5), false)]
+    {
         let dir = dir_with(10);
         let (mut log, writer, _) = start(&dir, &LogEpochs::default()).unwrap();
         log.promise(Epoch(4));
@@ -213,16 +190,8 @@ fn a_checkpoint_that_the_log_does_not_hold_restarts_it() {
         for life in 0..2 {
             let (log, _, recovered) = start(&dir, &checkpoint).unwrap();
             assert_eq!(recovered.promised, Epoch(4), "the promise stays");
-            let expected = if is_held {
-                names(1, 10)
-            } else {
-                checkpoint.clone()
-            };
-            assert_eq!(
-                (&recovered.log, log.end()),
-                (&expected, expected.end()),
-                "{life}"
-            );
+            let expected = if is_held { names(1, 10) } else { checkpoint.clone() };
+            assert_eq!((&recovered.log, log.end()), (&expected, expected.end()), "{life}");
             assert_eq!(recovered.first == Offset(1), is_held);
         }
         assert_eq!(files(&dir).len() == 1, !is_held);
@@ -233,9 +202,7 @@ fn a_checkpoint_that_the_log_does_not_hold_restarts_it() {
 fn bytes_are_counted_from_an_entry_on() {
     let dir = dir_with(20);
     let (log, _, _) = start(&dir, &LogEpochs::default()).unwrap();
-    let bytes: Vec<_> = (1..=21)
-        .map(|offset| log.bytes_from(Offset(offset)))
-        .collect();
+    let bytes: Vec<_> = (1..=21).map(|offset| log.bytes_from(Offset(offset))).collect();
     assert!(bytes.is_sorted_by(|one, next| one >= next), "{bytes:?}");
     assert_eq!(bytes[20], 0);
     let all = files(&dir).into_iter().map(|file| {
@@ -243,16 +210,8 @@ fn bytes_are_counted_from_an_entry_on() {
         file.len().unwrap()
     });
     let all: u64 = all.sum();
-    assert!(
-        (all - 160..=all).contains(&bytes[0]),
-        "{} of {all}",
-        bytes[0]
-    );
-    assert!(
-        (all / 3..all * 2 / 3).contains(&bytes[10]),
-        "{} of {all}",
-        bytes[10]
-    );
+    assert!((all - 160..=all).contains(&bytes[0]), "{} of {all}", bytes[0]);
+    assert!((all / 3..all * 2 / 3).contains(&bytes[10]), "{} of {all}", bytes[10]);
 }
 
 #[derive(Clone, Debug)]
@@ -277,8 +236,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    /// After any removals, truncations and restarts, the versions of all entries are known, and every entry that must be kept
-    /// is there.
+    /// After any removals, truncations and restarts, the versions of all entries are known, and
+    /// every entry that must be kept is there.
     #[test]
     fn all_is_there_that_may_not_be_gone(steps in steps()) {
         let dir: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::default());

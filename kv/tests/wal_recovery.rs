@@ -1,8 +1,6 @@
-//! Recovery of a log file after any damage: it returns a prefix of the written content or an error, and never panics.
-#![allow(
-    clippy::unwrap_used,
-    reason = "the whole crate is tests, helpers included"
-)]
+//! Recovery of a log file after any damage: it returns a prefix of the written content or an error,
+//! and never panics.
+#![allow(clippy::unwrap_used, reason = "the whole crate is tests, helpers included")]
 
 use std::sync::Arc;
 
@@ -27,10 +25,7 @@ fn in_memory() -> Arc<dyn FileSystem> {
 type Content = (Epoch, Vec<Entry>);
 
 /// No space is preallocated, so a file contains only its header and records.
-const OPTIONS: WalConfig = WalConfig {
-    segment_bytes: 64 * 1024 * 1024,
-    preallocate_bytes: 0,
-};
+const OPTIONS: WalConfig = WalConfig { segment_bytes: 64 * 1024 * 1024, preallocate_bytes: 0 };
 
 /// Opens the log in a directory whose engine is empty.
 fn open_log(dir: &Arc<dyn FileSystem>) -> Result<(Wal, WalWriter, Recovered), WalError> {
@@ -109,9 +104,7 @@ fn entry(epoch: Epoch, offset: u64, value: u8) -> Entry {
         // Values contain zeros inside and at the end, too.
         _ => Operation::Set {
             key,
-            value: [vec![value; usize::from(value)], vec![0; 9]]
-                .concat()
-                .into(),
+            value: [vec![value; usize::from(value)], vec![0; 9]].concat().into(),
         },
     };
     Entry {
@@ -128,8 +121,8 @@ struct Outcome {
     kept: Vec<u8>,
 }
 
-/// Opens a directory whose log file has these bytes. A log that can be opened must accept writes and open again. One that
-/// cannot be opened must stay unchanged.
+/// Opens a directory whose log file has these bytes. A log that can be opened must accept writes
+/// and open again. One that cannot be opened must stay unchanged.
 fn recovered(bytes: &[u8]) -> Result<Outcome, WalError> {
     let dir = in_memory();
     dir.open(NAME).unwrap().write_at(0, bytes).unwrap();
@@ -159,10 +152,7 @@ fn recovered(bytes: &[u8]) -> Result<Outcome, WalError> {
     reports.try_recv().unwrap().unwrap();
     let (mut log, writer, again) = open_log(&dir).expect("a repaired log is whole");
     assert_eq!((log.end(), &again.cut), (end, &None));
-    assert_eq!(
-        again.suspect, recovered.suspect,
-        "suspicion is not forgotten"
-    );
+    assert_eq!(again.suspect, recovered.suspect, "suspicion is not forgotten");
     let entries = log.read(Offset(1), end.offset.previous(), usize::MAX);
     assert_eq!(entries.unwrap(), content.1);
 
@@ -173,11 +163,7 @@ fn recovered(bytes: &[u8]) -> Result<Outcome, WalError> {
     assert!(reports.try_recv().is_err(), "that is not reported");
     let (_, _, at_last) = open_log(&dir).unwrap();
     assert_eq!((at_last.suspect, at_last.log), (None, again.log));
-    Ok(Outcome {
-        recovered,
-        content,
-        kept,
-    })
+    Ok(Outcome { recovered, content, kept })
 }
 
 proptest! {
@@ -304,8 +290,8 @@ fn suspected_at(outcome: &Result<Outcome, WalError>) -> Option<u64> {
     outcome.recovered.suspect.as_ref().map(|(_, byte)| *byte)
 }
 
-/// R21: old bytes after new ones, as a disk leaves them that writes to the wrong position. Entries 2 and 3 were truncated, but
-/// their offsets and epochs would fit after entry 1.
+/// R21: old bytes after new ones, as a disk leaves them that writes to the wrong position. Entries
+/// 2 and 3 were truncated, but their offsets and epochs would fit after entry 1.
 #[test]
 fn old_records_behind_the_end_are_never_taken_for_new_ones() {
     let append = Command::Append(vec![2, 6]);
@@ -349,10 +335,7 @@ fn an_entry_that_does_not_follow_is_refused() {
         assert_eq!(suspected_at(&recovered(&file(&versions))), Some(first));
     }
     let late_start = file(&[(1, 2), (1, 3)]);
-    assert_eq!(
-        suspected_at(&recovered(&late_start)),
-        Some(HEADER_BYTES as u64)
-    );
+    assert_eq!(suspected_at(&recovered(&late_start)), Some(HEADER_BYTES as u64));
 }
 
 #[test]
@@ -384,7 +367,8 @@ fn a_truncation_or_promise_that_does_not_fit_is_refused() {
     }
 }
 
-/// Damage before a later batch is certain, wherever it is, because the later batch records how much had been synced.
+/// Damage before a later batch is certain, wherever it is, because the later batch records how much
+/// had been synced.
 #[test]
 fn damage_before_a_later_batch_was_synced_for_certain() {
     let append = || Command::Append(vec![2, 6]);

@@ -1,8 +1,10 @@
-//! Backends, and the test clusters that they run: nodes, clients, and the faults that can be injected.
+//! Backends, and the test clusters that they run: nodes, clients, and the faults that can be
+//! injected.
 //!
-//! The runner, the workload and the nemesis use only the traits of this module. The backends are the simulator
-//! (`backend/sim.rs`), real processes (`backend/local.rs`) and containers (`backend/docker.rs`). A [`Backend`] starts a
-//! test cluster for one run, and runs a function on it.
+//! The runner, the workload and the nemesis use only the traits of this module. The backends are
+//! the simulator (`backend/sim.rs`), real processes (`backend/local.rs`) and containers
+//! (`backend/docker.rs`). A [`Backend`] starts a test cluster for one run, and runs a function on
+//! it.
 
 pub mod client;
 #[cfg(not(madsim))]
@@ -38,7 +40,8 @@ pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Poll interval for the end of such a process.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Waits until a process that was asked to stop has ended, at most [`STOP_TIMEOUT`]. A paused process does not stop.
+/// Waits until a process that was asked to stop has ended, at most [`STOP_TIMEOUT`]. A paused
+/// process does not stop.
 async fn wait_for_stop<F: Future<Output = bool>>(is_up: impl Fn() -> F) {
     let stopped = async {
         while is_up().await {
@@ -63,8 +66,8 @@ pub trait Backend: Send + Sync {
     fn is_real(&self) -> bool {
         false
     }
-    /// Checks that this machine has everything that a run needs, and that no old cluster is in the way. Called before a
-    /// start.
+    /// Checks that this machine has everything that a run needs, and that no old cluster is in the
+    /// way. Called before a start.
     ///
     /// # Errors
     /// Says in one line what is missing, and what to do.
@@ -72,32 +75,33 @@ pub trait Backend: Send + Sync {
         Ok(())
     }
 
-    /// Reason why the backend does not support faults of a kind, or `None` if it does. Called before a start.
+    /// Reason why the backend does not support faults of a kind, or `None` if it does. Called
+    /// before a start.
     fn unsupported(&self, kind: FaultKind) -> Option<String>;
-    /// Reason why the backend does not support this fault, although it supports the kind. Called before a start.
+    /// Reason why the backend does not support this fault, although it supports the kind. Called
+    /// before a start.
     fn unsupported_fault(&self, _fault: &Fault) -> Option<String> {
         None
     }
-    /// Reason why the backend cannot run the scenario's cluster, or `None` if it can. Called before a start.
+    /// Reason why the backend cannot run the scenario's cluster, or `None` if it can. Called before
+    /// a start.
     fn unsupported_cluster(&self, _scenario: &Scenario) -> Option<String> {
         None
     }
 
-    /// Starts the scenario's cluster, passes its addresses to `_tell` as lines, and keeps it running until Ctrl-C or
-    /// SIGTERM.
+    /// Starts the scenario's cluster, passes its addresses to `_tell` as lines, and keeps it
+    /// running until Ctrl-C or SIGTERM.
     ///
     /// # Errors
     /// If the cluster does not start, or the backend has no clusters for interactive use.
     fn keep(&self, _scenario: &Scenario, _tell: &dyn Fn(&[String])) -> Result<(), BackendError> {
-        Err(BackendError::NothingToKeep {
-            backend: self.name(),
-        })
+        Err(BackendError::NothingToKeep { backend: self.name() })
     }
 
     /// Starts the scenario's cluster, runs the function on it, and removes the cluster.
     ///
-    /// Called on a new thread of its own; creates and ends a runtime. With the same scenario, seed and function, the
-    /// simulator gives the same result.
+    /// Called on a new thread of its own; creates and ends a runtime. With the same scenario, seed
+    /// and function, the simulator gives the same result.
     fn run(&self, scenario: &Scenario, seed: u64, script: RunFn) -> RunResult;
 }
 
@@ -110,8 +114,8 @@ pub trait TestCluster: Send + Sync {
     fn begin_workload(&self) {}
     /// Returns the next index in the total order of all events of the run.
     fn stamp(&self) -> u64;
-    /// Returns the events of the nodes since the last call, in that order. Times count from the start of the test
-    /// cluster.
+    /// Returns the events of the nodes since the last call, in that order. Times count from the
+    /// start of the test cluster.
     fn drain(&self) -> Vec<NodeEvent>;
 
     /// Current roles in a shard, from the newest published record.
@@ -127,29 +131,32 @@ pub trait TestCluster: Send + Sync {
     async fn statuses(&self) -> BTreeMap<u64, NodeStatus>;
     /// Nodes that stopped by themselves, with the reasons.
     async fn failures(&self) -> BTreeMap<u64, String>;
-    /// Describes what a cluster that has been quiet for some seconds should have finished, such as an election. Only the simulator knows.
+    /// Describes what a cluster that has been quiet for some seconds should have finished, such as
+    /// an election. Only the simulator knows.
     async fn unfinished(&self) -> Vec<String> {
         Vec::new()
     }
 
-    /// Client of a session. Sessions are numbered from 0 to the scenario's `clients`, inclusive: the last one is for
-    /// the final checks.
+    /// Client of a session. Sessions are numbered from 0 to the scenario's `clients`, inclusive:
+    /// the last one is for the final checks.
     fn client(&self, session: u64) -> Box<dyn Client>;
     /// Runs the work of a session on the session's machine.
     async fn spawn(&self, session: u64, work: Work<()>) -> JoinHandle<()>;
 
-    /// Injects a fault of one endpoint or link. If one of the same type is active there, its values are replaced.
+    /// Injects a fault of one endpoint or link. If one of the same type is active there, its values
+    /// are replaced.
     ///
     /// After a [`Fault::Stop`] it waits until the process has ended, at most [`STOP_TIMEOUT`].
     ///
-    /// The nemesis resolves partitions to [`Fault::OneWay`], and restarts to [`Fault::Kill`] and its end. It breaks
-    /// disks with [`break_disk`](Self::break_disk).
+    /// The nemesis resolves partitions to [`Fault::OneWay`], and restarts to [`Fault::Kill`] and
+    /// its end. It breaks disks with [`break_disk`](Self::break_disk).
     async fn inject(&self, fault: &Fault<Endpoint>);
-    /// Heals a fault. The end of a [`Fault::Kill`] starts a process that is down for any reason, and waits until the
-    /// coordination service answers.
+    /// Heals a fault. The end of a [`Fault::Kill`] starts a process that is down for any reason,
+    /// and waits until the coordination service answers.
     async fn heal(&self, fault: &Fault<Endpoint>);
-    /// Breaks a node's disk, waits until the node has used it, and describes the failure in a sentence. `rng` decides
-    /// all that the fault leaves open. [`heal`](Self::heal) repairs the disk, also after this call was cancelled.
+    /// Breaks a node's disk, waits until the node has used it, and describes the failure in a
+    /// sentence. `rng` decides all that the fault leaves open. [`heal`](Self::heal) repairs the
+    /// disk, also after this call was cancelled.
     async fn break_disk(&self, node: u64, fault: DiskFault, rng: StdRng) -> String;
     /// Errors of these three methods as text.
     fn failed_faults(&self) -> Vec<String> {
@@ -164,7 +171,8 @@ pub trait TestCluster: Send + Sync {
     async fn client_at(&self, _session: u64, _node: u64) -> Option<Box<dyn Client>> {
         None
     }
-    /// Messages between the nodes, if the backend records them. Times count from the start of the test cluster.
+    /// Messages between the nodes, if the backend records them. Times count from the start of the
+    /// test cluster.
     fn messages(&self) -> Vec<RecordedMessage> {
         Vec::new()
     }
@@ -272,7 +280,8 @@ pub struct Completion {
     pub error: Option<String>,
     /// Number of requests that the client sent for the operation.
     pub attempts: u64,
-    /// Invariant of the client that the operation has broken. It continues a sentence that begins with the name of the client.
+    /// Invariant of the client that the operation has broken. It continues a sentence that begins
+    /// with the name of the client.
     pub violation: Option<String>,
 }
 
@@ -298,6 +307,7 @@ impl Completion {
 /// Client of a session.
 #[async_trait]
 pub trait Client: Send {
-    /// Performs an operation. Returns at its completion, or at the workload's deadline if that is earlier.
+    /// Performs an operation. Returns at its completion, or at the workload's deadline if that is
+    /// earlier.
     async fn perform(&mut self, invocation: &Invocation) -> Completion;
 }

@@ -1,7 +1,7 @@
 //! The command line.
 //!
-//! Results go to stdout, the progress bar and errors to stderr. Exit codes: 0 as expected, 1 not as expected, 2 usage
-//! error or unreadable input, 3 a guarantee that must hold could not be checked.
+//! Results go to stdout, the progress bar and errors to stderr. Exit codes: 0 as expected, 1 not as
+//! expected, 2 usage error or unreadable input, 3 a guarantee that must hold could not be checked.
 
 mod backend;
 mod colour;
@@ -40,8 +40,9 @@ use crate::timeline::Around;
 
 /// Run a distributed store, inject faults, and check what the clients observed.
 ///
-/// Without a command, run every scenario of the suite that the backend supports, and print a summary. The simulator
-/// runs them under both protocols. `cargo sim` is the simulator; `cargo scenarios` has the backends local and docker.
+/// Without a command, run every scenario of the suite that the backend supports, and print a
+/// summary. The simulator runs them under both protocols. `cargo sim` is the simulator;
+/// `cargo scenarios` has the backends local and docker.
 #[derive(Debug, Parser)]
 #[command(
     name = PROGRAM,
@@ -58,11 +59,7 @@ struct Arguments {
 }
 
 /// Command that runs this build.
-const PROGRAM: &str = if cfg!(madsim) {
-    "cargo sim"
-} else {
-    "cargo scenarios"
-};
+const PROGRAM: &str = if cfg!(madsim) { "cargo sim" } else { "cargo scenarios" };
 
 const EXIT_CODES: &str = "Exit codes: 0 all as expected, 1 not as expected, 2 usage or unreadable input, \
                           3 something that must hold could not be judged.";
@@ -111,7 +108,8 @@ enum Command {
         /// Use this protocol [default: the one in the file]
         #[arg(long)]
         fencing: Option<FencingFlag>,
-        /// Print only events related to this: `verdict`, a key, a time such as 12.5s, or the index of an event
+        /// Print only events related to this: `verdict`, a key, a time such as 12.5s, or the index
+        /// of an event
         #[arg(long, value_name = "EVIDENCE")]
         around: Option<Around>,
         /// Keep the run in `runs`, with its page, and print the path of the page
@@ -123,7 +121,8 @@ enum Command {
         after_help = "Exit codes: 0 the file is written, 2 usage, unreadable input, or nothing is violated."
     )]
     Shrink(shrink::ShrinkFlags),
-    /// Run new random seeds until stopped, and keep each failure with a small scenario that reproduces it
+    /// Run new random seeds until stopped, and keep each failure with a small scenario that
+    /// reproduces it
     #[command(
         after_help = "Exit codes: 0 nothing found, 1 something found, 2 usage or unreadable input."
     )]
@@ -137,14 +136,15 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct Flags {
-    /// Run the seeds A..B or A..=B, both ends included [default: 1..3 for the suite, 1..100 for a scenario or with
-    /// --matrix; with local and docker 1..5 for the suite, 1 for a scenario]
+    /// Run the seeds A..B or A..=B, both ends included [default: 1..3 for the suite, 1..100 for a
+    /// scenario or with --matrix; with local and docker 1..5 for the suite, 1 for a scenario]
     #[arg(long, value_name = "A..B")]
     seeds: Option<Seeds>,
     /// Run a single seed
     #[arg(long, value_name = "N", conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Use only this protocol [default: both; for a scenario file the one that it names; with local and docker epoch]
+    /// Use only this protocol [default: both; for a scenario file the one that it names; with local
+    /// and docker epoch]
     #[arg(long)]
     fencing: Option<FencingFlag>,
     /// Run up to N seeds at the same time [default: one per core; 1 with local and docker]
@@ -162,7 +162,8 @@ struct Flags {
     /// Keep the directories of runs in DIR/NAME/FENCING/SEED/ [default: `runs` in the repository]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Multiply the clients' request rate by this factor, 0.1 to 100 [default: 1; 8 with local and docker]
+    /// Multiply the clients' request rate by this factor, 0.1 to 100 [default: 1; 8 with local and
+    /// docker]
     #[arg(long, value_name = "FACTOR", value_parser = rate_factor)]
     rate_factor: Option<f64>,
     #[command(flatten)]
@@ -195,68 +196,27 @@ pub fn main() -> ExitCode {
         return ended(backend::run_cargo_sim().map_err(Error::NoCargo));
     }
     let done = match arguments {
+        Arguments { command: None, flags } => run_suite(&flags),
+        Arguments { command: Some(Command::List { json }), .. } => list(json),
+        Arguments { command: Some(Command::Run { scenarios, flags }), .. } => {
+            run_some(&scenarios, &flags)
+        }
+        Arguments { command: Some(Command::Demo), .. } => {
+            backend::simulated().map_err(Error::from).and_then(|backend| overview::demo(&*backend))
+        }
         Arguments {
-            command: None,
-            flags,
-        } => run_suite(&flags),
-        Arguments {
-            command: Some(Command::List { json }),
+            command: Some(Command::Replay { scenario, seed, fencing, around, report }),
             ..
-        } => list(json),
-        Arguments {
-            command: Some(Command::Run { scenarios, flags }),
-            ..
-        } => run_some(&scenarios, &flags),
-        Arguments {
-            command: Some(Command::Demo),
-            ..
-        } => backend::simulated()
-            .map_err(Error::from)
-            .and_then(|backend| overview::demo(&*backend)),
-        Arguments {
-            command:
-                Some(Command::Replay {
-                    scenario,
-                    seed,
-                    fencing,
-                    around,
-                    report,
-                }),
-            ..
-        } => replay(
-            &scenario,
-            seed,
-            fencing.map(Fencing::from),
-            around.as_ref(),
-            report,
-        ),
+        } => replay(&scenario, seed, fencing.map(Fencing::from), around.as_ref(), report),
         #[cfg(not(madsim))]
-        Arguments {
-            command: Some(Command::Up(flags)),
-            ..
-        } => up::up(&flags),
+        Arguments { command: Some(Command::Up(flags)), .. } => up::up(&flags),
         #[cfg(not(madsim))]
-        Arguments {
-            command: Some(Command::Down(flags)),
-            ..
-        } => up::down(&flags),
+        Arguments { command: Some(Command::Down(flags)), .. } => up::down(&flags),
         #[cfg(not(madsim))]
-        Arguments {
-            command: Some(Command::Keep(flags)),
-            ..
-        } => up::keep(&flags),
-        Arguments {
-            command: Some(Command::Shrink(flags)),
-            ..
-        } => shrink::run(&flags),
-        Arguments {
-            command: Some(Command::Soak(flags)),
-            ..
-        } => soak::run(&flags),
-        Arguments {
-            command: Some(Command::Merge(flags)),
-            ..
-        } => soak::merge(&flags),
+        Arguments { command: Some(Command::Keep(flags)), .. } => up::keep(&flags),
+        Arguments { command: Some(Command::Shrink(flags)), .. } => shrink::run(&flags),
+        Arguments { command: Some(Command::Soak(flags)), .. } => soak::run(&flags),
+        Arguments { command: Some(Command::Merge(flags)), .. } => soak::merge(&flags),
     };
     ended(done)
 }
@@ -289,9 +249,8 @@ fn list(json: bool) -> Result<ExitCode, Error> {
         text.push('\n');
         text
     } else {
-        let lines = scenarios
-            .iter()
-            .map(|scenario| format!("{:<30} {}\n", scenario.id, scenario.title));
+        let lines =
+            scenarios.iter().map(|scenario| format!("{:<30} {}\n", scenario.id, scenario.title));
         lines.collect()
     };
     print(&text);
@@ -326,7 +285,8 @@ fn run_suite(flags: &Flags) -> Result<ExitCode, Error> {
 
 /// Number of runs of each scenario if the whole suite runs on a real backend.
 const SUITE_RUNS: u64 = 5;
-/// Factor by which the clients' request rate is increased on a real backend. There, time cannot be skipped.
+/// Factor by which the clients' request rate is increased on a real backend. There, time cannot be
+/// skipped.
 const REAL_RATE_FACTOR: f64 = 8.0;
 
 fn rate_factor(text: &str) -> Result<f64, String> {
@@ -345,9 +305,7 @@ enum Shown {
 }
 
 fn run_some(names_or_files: &[String], flags: &Flags) -> Result<ExitCode, Error> {
-    let scenarios = names_or_files
-        .iter()
-        .map(|name_or_file| suite::find(name_or_file));
+    let scenarios = names_or_files.iter().map(|name_or_file| suite::find(name_or_file));
     let scenarios: Vec<Scenario> = scenarios.collect::<Result<_, ScenarioError>>()?;
     let backend = flags.backend.selected()?;
     let mut batches = Vec::new();
@@ -369,9 +327,10 @@ fn run_some(names_or_files: &[String], flags: &Flags) -> Result<ExitCode, Error>
 
 /// Selects the seeds of a scenario. On a real backend, the default is `real_runs` seeds.
 fn batch(mut scenario: Scenario, flags: &Flags, real_runs: u64, backend: &dyn Backend) -> Batch {
-    let (runs, rate_factor) = match backend.is_real() {
-        true => (real_runs, REAL_RATE_FACTOR),
-        false => (SEEDS_TO_SHOW_VIOLATION as u64, 1.0),
+    let (runs, rate_factor) = if backend.is_real() {
+        (real_runs, REAL_RATE_FACTOR)
+    } else {
+        (SEEDS_TO_SHOW_VIOLATION as u64, 1.0)
     };
     let seeds = match (flags.seed, &flags.seeds, scenario.seed) {
         (Some(seed), _, _) | (None, None, Some(seed)) => vec![seed],
@@ -379,22 +338,17 @@ fn batch(mut scenario: Scenario, flags: &Flags, real_runs: u64, backend: &dyn Ba
         (None, None, None) => (1..=runs).collect(),
     };
     scenario.workload.ops_per_second *= flags.rate_factor.unwrap_or(rate_factor);
-    Batch {
-        scenario: Arc::new(scenario),
-        seeds,
-    }
+    Batch { scenario: Arc::new(scenario), seeds }
 }
 
 fn options(flags: &Flags, backend: &dyn Backend) -> RunnerConfig {
     let cores = available_parallelism().map_or(1, std::num::NonZero::get);
     let jobs = if backend.is_real() { 1 } else { cores };
     let out = flags.out.clone().unwrap_or_else(runs_dir);
-    let (out, again) = match backend.is_real() {
-        true => (
-            out.join(backend.name()),
-            Reproduction::Judged(out.join(backend.name())),
-        ),
-        false => (out, Reproduction::Replayed),
+    let (out, again) = if backend.is_real() {
+        (out.join(backend.name()), Reproduction::Judged(out.join(backend.name())))
+    } else {
+        (out, Reproduction::Replayed)
     };
     RunnerConfig {
         jobs: flags.jobs.map_or(jobs, usize::from),
@@ -437,8 +391,8 @@ fn run(
     Ok(ExitCode::from(summary.outcome.exit_code()))
 }
 
-/// Writes the pages of the runs that the summary selects. Returns the one to look at first: of the batch with the worst
-/// outcome.
+/// Writes the pages of the runs that the summary selects. Returns the one to look at first: of the
+/// batch with the worst outcome.
 fn write_pages(
     options: &RunnerConfig,
     batches: &[Batch],
@@ -451,11 +405,7 @@ fn write_pages(
     for (batch, summary) in batches.iter().zip(&summary.batches) {
         for (place, seed) in summary.pages.iter().enumerate() {
             let page = run_dir::write_page(out, &batch.scenario, *seed)?;
-            if place == 0
-                && first
-                    .as_ref()
-                    .is_none_or(|(worst, _)| summary.outcome > *worst)
-            {
+            if place == 0 && first.as_ref().is_none_or(|(worst, _)| summary.outcome > *worst) {
                 first = Some((summary.outcome, page));
             }
         }
@@ -472,28 +422,18 @@ fn replay(
 ) -> Result<ExitCode, Error> {
     let scenario = suite::find(name_or_file)?;
     let Some(seed) = seed.or(scenario.seed) else {
-        return Err(Error::WhichSeed {
-            address: scenario.address,
-        });
+        return Err(Error::WhichSeed { address: scenario.address });
     };
     let fencing = fencing.unwrap_or(scenario.fencing());
     let scenario = Arc::new(scenario.under(fencing)).drawn(seed);
     let backend = backend::simulated()?;
-    check_supported(
-        &*backend,
-        &[Batch {
-            scenario: scenario.clone(),
-            seeds: vec![seed],
-        }],
-    )?;
+    check_supported(&*backend, &[Batch { scenario: scenario.clone(), seeds: vec![seed] }])?;
     let (report, played) = run_seed(&*backend, &scenario, seed);
     let timeline = match around {
         None => timeline::render(&scenario, &report, &played),
         Some(around) => {
             let text = timeline::render_around(around, &scenario, &report, &played);
-            text.ok_or_else(|| Error::NothingThere {
-                around: around.to_string(),
-            })?
+            text.ok_or_else(|| Error::NothingThere { around: around.to_string() })?
         }
     };
     print(&colour::for_people(timeline));
@@ -503,21 +443,13 @@ fn replay(
         let page = run_dir::write_page(&out, &scenario, seed)?;
         print(&format!("Page: {}\n", page.display()));
     }
-    let violated = report
-        .verdicts
-        .iter()
-        .any(|(_, verdict)| verdict.is_violated());
-    let unknown = report
-        .verdicts
-        .iter()
-        .any(|(_, verdict)| verdict.is_unknown());
-    Ok(ExitCode::from(
-        match (violated || !report.failures.is_empty(), unknown) {
-            (true, _) => 1,
-            (false, true) => 3,
-            (false, false) => 0,
-        },
-    ))
+    let violated = report.verdicts.iter().any(|(_, verdict)| verdict.is_violated());
+    let unknown = report.verdicts.iter().any(|(_, verdict)| verdict.is_unknown());
+    Ok(ExitCode::from(match (violated || !report.failures.is_empty(), unknown) {
+        (true, _) => 1,
+        (false, true) => 3,
+        (false, false) => 0,
+    }))
 }
 
 /// `runs` in the repository, or in the working directory if the repository has moved.

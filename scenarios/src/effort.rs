@@ -1,8 +1,9 @@
 //! What runs cost the clients and the cluster, compared with recorded runs.
 //!
-//! A mistake that the store heals after a while breaks no guarantee, but costs requests, messages or time. A single run does not show it, since
-//! runs differ. So the mean of many runs is compared with that of the recorded ones. `scenarios/tests/results.rs` records the numbers of
-//! every scenario of the suite.
+//! A mistake that the store heals after a while breaks no guarantee, but costs requests, messages
+//! or time. A single run does not show it, since runs differ. So the mean of many runs is compared
+//! with that of the recorded ones. `scenarios/tests/results.rs` records the numbers of every
+//! scenario of the suite.
 
 use std::collections::BTreeMap;
 
@@ -51,8 +52,7 @@ pub fn of_run(played: &RunResult) -> Effort {
         failed += u64::from(event.kind != EventKind::Ok);
     }
     let count = |is_counted: fn(&Event) -> bool| {
-        let events = played.events.iter();
-        let events = events.filter_map(|event| event.kind.node_event());
+        let events = played.events.iter().filter_map(|event| event.kind.node_event());
         events.filter(|event| is_counted(event)).count() as u64
     };
     let sent = played.messages.iter().filter(|it| it.sent.is_some());
@@ -92,7 +92,8 @@ pub fn recorded() -> BTreeMap<String, Usual> {
     serde_json::from_str(RECORD).expect("the tests write it")
 }
 
-/// Returns what runs of a scenario of the suite cost more than the recorded ones; `None` if nothing, or if that cannot be known.
+/// Returns what runs of a scenario of the suite cost more than the recorded ones; `None` if
+/// nothing, or if that cannot be known.
 #[must_use]
 pub fn excess(scenario: &Scenario, reports: &[SeedReport]) -> Option<String> {
     let efforts: Vec<Effort> = reports.iter().filter_map(|it| it.effort).collect();
@@ -102,10 +103,7 @@ pub fn excess(scenario: &Scenario, reports: &[SeedReport]) -> Option<String> {
     let recorded = recorded();
     let usual = recorded.get(&scenario.id)?;
     let original = suite::find(&scenario.id).ok()?.under(Fencing::Epoch);
-    match *scenario == original {
-        true => exceeded(usual, &efforts),
-        false => None,
-    }
+    if *scenario == original { exceeded(usual, &efforts) } else { None }
 }
 
 fn exceeded(usual: &Usual, efforts: &[Effort]) -> Option<String> {
@@ -139,9 +137,6 @@ mod tests {
         assert_eq!(exceeded(&usual, &runs(0)), None);
         assert_eq!(exceeded(&usual, &runs(40)), None, "less than 5 %");
         let more = exceeded(&usual, &runs(100)).unwrap();
-        assert!(
-            more.starts_with("more requests of clients: 1190.0 in a run"),
-            "{more}"
-        );
+        assert!(more.starts_with("more requests of clients: 1190.0 in a run"), "{more}");
     }
 }

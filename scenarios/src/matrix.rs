@@ -1,7 +1,8 @@
 //! Matrix of results: a row for each scenario and fencing mode, a column for each guarantee.
 //!
-//! The text form fits 160 columns. `matrix.json` has every number, and `index.html` shows them with links to the pages of the
-//! runs. Both files keep the rows of earlier runs, and depend on the seeds alone.
+//! The text form fits 160 columns. `matrix.json` has every number, and `index.html` shows them with
+//! links to the pages of the runs. Both files keep the rows of earlier runs, and depend on the
+//! seeds alone.
 
 mod page;
 
@@ -97,9 +98,7 @@ impl Matrix {
             pages: batch.pages.clone(),
             cells: batch.guarantees.iter().map(cell).collect(),
         };
-        Self {
-            rows: summary.batches.iter().map(row).collect(),
-        }
+        Self { rows: summary.batches.iter().map(row).collect() }
     }
 
     /// Returns the matrix as text.
@@ -125,8 +124,9 @@ impl Matrix {
         text
     }
 
-    /// Writes `matrix.json` and `index.html` into the directory of the runs, and returns the path of the latter. Rows of
-    /// scenarios that were not run now stay. Readers never see a partial file.
+    /// Writes `matrix.json` and `index.html` into the directory of the runs, and returns the path
+    /// of the latter. Rows of scenarios that were not run now stay. Readers never see a partial
+    /// file.
     ///
     /// # Errors
     /// If a file cannot be written.
@@ -190,9 +190,8 @@ mod tests {
             unknown,
             page: (violated > 0).then_some(3),
         };
-        let mut cells: BTreeMap<Guarantee, Cell> = Guarantee::ALL
-            .map(|guarantee| (guarantee, cell(0, 0)))
-            .into();
+        let mut cells: BTreeMap<Guarantee, Cell> =
+            Guarantee::ALL.map(|guarantee| (guarantee, cell(0, 0))).into();
         cells.insert(Guarantee::Linearizable, cell(100, 0));
         cells.insert(Guarantee::OneLog, cell(7, 2));
         cells.insert(Guarantee::NoPhantom, cell(0, 3));
@@ -204,9 +203,7 @@ mod tests {
             pages: vec![3],
             cells: cells.clone(),
         };
-        Matrix {
-            rows: vec![row("epoch"), row("none")],
-        }
+        Matrix { rows: vec![row("epoch"), row("none")] }
     }
 
     #[test]
@@ -245,10 +242,7 @@ mod tests {
         let index = fs::read_to_string(index).expect("it was written");
         let links = index.matches("href=\"calm/none/3/report.html\"").count();
         assert_eq!(links, 3, "the scenario and two violated cells have a page");
-        assert!(
-            !index.contains("href=\"writer-cut"),
-            "a page that is gone has no link"
-        );
+        assert!(!index.contains("href=\"writer-cut"), "a page that is gone has no link");
         let files = fs::read_dir(out).expect("the directory is there").count();
         assert_eq!(files, 3, "nothing unfinished stays behind");
     }

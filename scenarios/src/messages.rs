@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use kv_core::{NodeId, RecordedMessage};
 
-/// Combines what senders and receivers recorded, in the order of their times. Leaves out heartbeats that arrive, and
-/// messages that repeat the last one on their link.
+/// Combines what senders and receivers recorded, in the order of their times. Leaves out heartbeats
+/// that arrive, and messages that repeat the last one on their link.
 #[must_use]
 pub fn pair(recorded: &[RecordedMessage]) -> Vec<RecordedMessage> {
     let mut messages: Vec<RecordedMessage> = Vec::new();
@@ -49,11 +49,7 @@ mod tests {
         let committed = upto;
         let body = Body::Prepared { upto, committed };
         let message = RecordedMessage::new(NodeId(1), NodeId(2), &Message { epoch, body });
-        RecordedMessage {
-            sent,
-            received,
-            ..message.expect("replies are recorded")
-        }
+        RecordedMessage { sent, received, ..message.expect("replies are recorded") }
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! The nemesis: injects the faults of the scenario at their times, and heals them.
 //!
-//! Every fault has its own task. The task waits for the fault's start, resolves its targets, injects it, waits for its
-//! end, and heals it. When the workload's duration is over, all faults heal.
+//! Every fault has its own task. The task waits for the fault's start, resolves its targets,
+//! injects it, waits for its end, and heals it. When the workload's duration is over, all faults
+//! heal.
 //!
-//! The run records each fault with its targets. A fault that never fired makes the run worthless, so each task reports
-//! whether its fault fired. Disk faults are separate (`nemesis/disk.rs`): they take effect only when the node uses the
-//! disk.
+//! The run records each fault with its targets. A fault that never fired makes the run worthless,
+//! so each task reports whether its fault fired. Disk faults are separate (`nemesis/disk.rs`): they
+//! take effect only when the node uses the disk.
 
 mod disk;
 mod resolve;
@@ -55,12 +56,13 @@ pub enum FaultResult {
     NodeKeptRunning(u64),
 }
 
-/// Active faults. The wanted state of each process and link follows from all faults on it: a link heals, and a node
-/// starts again, when the last of them ends. If overlapping faults set different values, such as two clock speeds, the
-/// fault that began last counts.
+/// Active faults. The wanted state of each process and link follows from all faults on it: a link
+/// heals, and a node starts again, when the last of them ends. If overlapping faults set different
+/// values, such as two clock speeds, the fault that began last counts.
 #[derive(Default)]
 struct ActiveFaults {
-    /// Faults of single endpoints, in the order in which they began, with the index of the scheduled fault.
+    /// Faults of single endpoints, in the order in which they began, with the index of the
+    /// scheduled fault.
     faults: Vec<(usize, Fault<Endpoint>)>,
     /// The coordination service has been started again, but does not answer yet.
     is_coordination_starting: bool,
@@ -81,8 +83,7 @@ impl ActiveFaults {
             }
             _ => false,
         };
-        let faults = self.faults.iter();
-        faults.filter_map(move |(index, fault)| is_down(fault).then_some(*index))
+        self.faults.iter().filter_map(move |(index, fault)| is_down(fault).then_some(*index))
     }
 
     fn is_down(&self, process: Endpoint) -> bool {
@@ -121,22 +122,15 @@ impl Nemesis {
         record: Arc<RunRecorder>,
         seed: u64,
     ) -> Arc<Self> {
-        Arc::new(Self {
-            scenario,
-            cluster,
-            record,
-            seed,
-            active: Mutex::default(),
-        })
+        Arc::new(Self { scenario, cluster, record, seed, active: Mutex::default() })
     }
 
-    /// Records the availability timeout, which applies while enough members are healthy, and that no fault is active
-    /// yet.
+    /// Records the availability timeout, which applies while enough members are healthy, and that
+    /// no fault is active yet.
     pub async fn begin(&self) {
         let timeout = self.scenario.workload.availability_timeout;
         let timeout_ns = u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX);
-        self.record
-            .note(None, NodeEventKind::Availability { timeout_ns });
+        self.record.note(None, NodeEventKind::Availability { timeout_ns });
         self.note_links().await;
     }
 
@@ -218,9 +212,10 @@ impl Nemesis {
     async fn targets(&self, index: usize, fault: &Fault) -> ResolvedTargets {
         let is_elector = |target: &Target| matches!(target, Target::Elector(_));
         let groups = fault.targets();
-        let poll_interval = match groups.iter().flat_map(|group| &group.0).any(is_elector) {
-            true => ELECTION_POLL_INTERVAL,
-            false => POLL_INTERVAL,
+        let poll_interval = if groups.iter().flat_map(|group| &group.0).any(is_elector) {
+            ELECTION_POLL_INTERVAL
+        } else {
+            POLL_INTERVAL
         };
         loop {
             let (scenario, cluster) = (&self.scenario, &*self.cluster);
@@ -242,10 +237,8 @@ impl Nemesis {
     }
 
     fn note(&self, phase: &str, index: usize, fault: &Fault, targets: &ResolvedTargets) {
-        let roles: Map<String, Value> = targets
-            .roles()
-            .map(|(target, ids)| (target, json!(ids)))
-            .collect();
+        let roles: Map<String, Value> =
+            targets.roles().map(|(target, ids)| (target, json!(ids))).collect();
         let fields = [
             ("phase", json!(phase)),
             ("fault", json!(index + 1)),
@@ -253,8 +246,7 @@ impl Nemesis {
             ("what", json!(fault.to_string())),
             ("roles", Value::Object(roles)),
         ];
-        self.record
-            .note(None, NodeEventKind::other("fault", fields));
+        self.record.note(None, NodeEventKind::other("fault", fields));
     }
 
     /// Records the nodes and links that are faulty from now on, if they have changed.
@@ -264,9 +256,10 @@ impl Nemesis {
 
     /// Same as [`note_links`](Self::note_links), for a caller that holds the lock.
     ///
-    /// Healing is recorded before it begins. While it is under way, a link may be open or not, and the checker must not
-    /// report a node that has already used the open link. The coordination service is the exception: it counts as healed
-    /// only when it answers, because the guarantees that depend on it apply from then on.
+    /// Healing is recorded before it begins. While it is under way, a link may be open or not, and
+    /// the checker must not report a node that has already used the open link. The coordination
+    /// service is the exception: it counts as healed only when it answers, because the guarantees
+    /// that depend on it apply from then on.
     fn note_links_of(&self, active: &mut ActiveFaults) {
         let mut down = BTreeSet::new();
         let mut cut = BTreeSet::new();

@@ -1,7 +1,7 @@
 //! Recorder of a run: the history of the clients and the events of the nodes, in one order.
 //!
-//! All sessions and the nemesis share one recorder. It also counts completed operations and notices events of the
-//! cluster, since faults wait for these.
+//! All sessions and the nemesis share one recorder. It also counts completed operations and notices
+//! events of the cluster, since faults wait for these.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -145,13 +145,8 @@ impl RunRecorder {
     }
 
     fn event(&self, who: ClientId, kind: EventKind, invocation: &Invocation) -> Event {
-        let mut event = Event::new(
-            who.process,
-            kind,
-            invocation.function,
-            &invocation.key,
-            Value::Null,
-        );
+        let mut event =
+            Event::new(who.process, kind, invocation.function, &invocation.key, Value::Null);
         event.session = Some(who.session);
         event.level = invocation.level;
         event.time = nanoseconds(self.now());
@@ -190,7 +185,8 @@ impl RunRecorder {
         }
     }
 
-    /// Whether the event has happened since the workload began. For an election: whether one is in progress.
+    /// Whether the event has happened since the workload began. For an election: whether one is in
+    /// progress.
     #[must_use]
     pub fn has_seen(&self, trigger: Trigger) -> bool {
         if trigger.turn == WriterEvent::ElectionStarted {
@@ -208,7 +204,8 @@ impl RunRecorder {
         self.counts.subscribe()
     }
 
-    /// Takes the whole record: the history and the nodes' events, both in the order of their indexes.
+    /// Takes the whole record: the history and the nodes' events, both in the order of their
+    /// indexes.
     #[must_use]
     pub fn finish(&self) -> (Vec<Event>, Vec<NodeEvent>) {
         self.collect();
@@ -224,7 +221,8 @@ impl RunRecorder {
         self.state().requests
     }
 
-    /// Takes the times, in nanoseconds, at which operations ended for which a client had sent several requests.
+    /// Takes the times, in nanoseconds, at which operations ended for which a client had sent
+    /// several requests.
     #[must_use]
     pub fn repeated(&self) -> Vec<u64> {
         std::mem::take(&mut self.state().repeated)
@@ -236,7 +234,8 @@ impl RunRecorder {
         self.state().violation.take()
     }
 
-    /// Takes the messages between the nodes. Their times count from the start of the workload, as all others.
+    /// Takes the messages between the nodes. Their times count from the start of the workload, as
+    /// all others.
     #[must_use]
     pub fn messages(&self) -> Vec<RecordedMessage> {
         let mut messages = self.cluster.messages();

@@ -31,11 +31,14 @@ pub struct RunResult {
     pub requests: u64,
     /// Number of messages to the coordination service; zero if the backend does not count them.
     pub coordination_messages: u64,
-    /// Times, in nanoseconds, at which operations ended for which a client had sent several requests.
+    /// Times, in nanoseconds, at which operations ended for which a client had sent several
+    /// requests.
     pub repeated: Vec<u64>,
-    /// Times without a writer after the session of one had ended; empty if the backend does not measure them.
+    /// Times without a writer after the session of one had ended; empty if the backend does not
+    /// measure them.
     pub failovers: Vec<Failover>,
-    /// Processes that have joined their shard without a delay by the coordination service; empty if the backend does not measure it.
+    /// Processes that have joined their shard without a delay by the coordination service; empty if
+    /// the backend does not measure it.
     pub undelayed: BTreeSet<Incarnation>,
     /// Reasons why the run shows nothing, or cannot be trusted.
     pub failures: Vec<Failure>,
@@ -47,10 +50,7 @@ impl RunResult {
     /// Result of a run that failed without a history.
     #[must_use]
     pub fn failed(failure: Failure) -> Self {
-        Self {
-            failures: vec![failure],
-            ..Self::default()
-        }
+        Self { failures: vec![failure], ..Self::default() }
     }
 
     /// Completed operations: the time at which each began, and its completion.

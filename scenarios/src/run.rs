@@ -57,12 +57,11 @@ async fn run(scenario: Arc<Scenario>, cluster: Arc<dyn TestCluster>, seed: u64) 
         failures: Vec::new(),
     };
     let is_directed = !run.scenario.steps.is_empty();
-    match is_directed {
-        true => {
-            let missed = directed::run(&run).await;
-            run.failures.extend(missed);
-        }
-        false => run.workload().await,
+    if is_directed {
+        let missed = directed::run(&run).await;
+        run.failures.extend(missed);
+    } else {
+        run.workload().await
     }
     let counts = *run.record.counts().borrow();
     if !is_directed {
@@ -77,10 +76,7 @@ async fn run(scenario: Arc<Scenario>, cluster: Arc<dyn TestCluster>, seed: u64) 
         let unfinished = unfinished.map(|what| Failure::Unfinished { what });
         run.failures.extend(unfinished);
     }
-    let violation = run
-        .record
-        .violation()
-        .map(|what| Failure::Invariant { what });
+    let violation = run.record.violation().map(|what| Failure::Invariant { what });
     run.failures.splice(..0, violation);
     let stopped = run.cluster.failures().await;
     let stopped = stopped
@@ -88,8 +84,7 @@ async fn run(scenario: Arc<Scenario>, cluster: Arc<dyn TestCluster>, seed: u64) 
         .filter(|(node, _)| !run.damaged.contains(node))
         .map(|(node, why)| Failure::NodeStopped { node, why });
     run.failures.splice(..0, stopped); // A stopped node explains the other failures.
-    let failed = run.cluster.failed_faults().into_iter();
-    let failed = failed.map(|why| Failure::FaultFailed { why });
+    let failed = run.cluster.failed_faults().into_iter().map(|why| Failure::FaultFailed { why });
     run.failures.extend(failed);
     let (history, events) = run.record.finish();
     RunResult {
@@ -113,16 +108,17 @@ async fn ready(scenario: &Scenario, cluster: &dyn TestCluster) -> Result<(), Str
     let all_serve = async {
         loop {
             let statuses = cluster.statuses().await;
-            // While messages are held, no writer can serve. It is enough then that every node knows the shard.
+            // While messages are held, no writer can serve. It is enough then that every node knows
+            // the shard.
             let is_known = |shard| {
-                let members = statuses.values();
-                members.filter(|it| it.shard == Some(shard)).count() == statuses.len()
+                statuses.values().filter(|it| it.shard == Some(shard)).count() == statuses.len()
             };
             let has_writer = |shard| {
                 cluster.shard(shard).is_some()
-                    && match scenario.steps.is_empty() {
-                        true => writer(&statuses, shard).is_some(),
-                        false => is_known(shard),
+                    && if scenario.steps.is_empty() {
+                        writer(&statuses, shard).is_some()
+                    } else {
+                        is_known(shard)
                     }
             };
             if scenario.shards().all(has_writer) {
@@ -135,18 +131,13 @@ async fn ready(scenario: &Scenario, cluster: &dyn TestCluster) -> Result<(), Str
         return Ok(());
     }
     let stopped = cluster.failures().await;
-    let stopped = stopped
-        .iter()
-        .map(|(node, why)| format!("n{node} stopped: {why}"));
+    let stopped = stopped.iter().map(|(node, why)| format!("n{node} stopped: {why}"));
     let why = stopped.collect::<Vec<_>>().join("; ");
-    Err(if why.is_empty() {
-        "some shard has no writer that serves".to_owned()
-    } else {
-        why
-    })
+    Err(if why.is_empty() { "some shard has no writer that serves".to_owned() } else { why })
 }
 
-/// Serving writer of a shard, if there is one. If several nodes claim the role, the one with the highest epoch.
+/// Serving writer of a shard, if there is one. If several nodes claim the role, the one with the
+/// highest epoch.
 fn writer(statuses: &BTreeMap<u64, NodeStatus>, shard: u32) -> Option<(u64, &NodeStatus)> {
     let statuses = statuses.iter().map(|(node, status)| (*node, status));
     let writers =
@@ -172,13 +163,7 @@ impl RunContext {
 
     fn session(&self, session: u64) -> Session {
         let client = self.cluster.client(session);
-        Session::new(
-            session,
-            self.scenario.clone(),
-            self.record.clone(),
-            client,
-            self.seed,
-        )
+        Session::new(session, self.scenario.clone(), self.record.clone(), client, self.seed)
     }
 
     /// Runs the clients and the nemesis at the same time. All faults are healed when this returns.
@@ -207,13 +192,12 @@ impl RunContext {
             let fault = index + 1;
             match result {
                 FaultResult::Fired => {}
-                FaultResult::Never => self.failures.push(Failure::NeverFired {
-                    fault,
-                    what: what(),
-                }),
-                FaultResult::NodeKeptRunning(node) => self
-                    .failures
-                    .push(Failure::NodeKeptRunning { node, what: what() }),
+                FaultResult::Never => {
+                    self.failures.push(Failure::NeverFired { fault, what: what() })
+                }
+                FaultResult::NodeKeptRunning(node) => {
+                    self.failures.push(Failure::NodeKeptRunning { node, what: what() })
+                }
             }
         }
         self.damaged = nemesis.damaged().await;
@@ -222,10 +206,7 @@ impl RunContext {
     fn judge_counts(&mut self, reads: u64, writes: u64) {
         let min_ok = self.scenario.workload.min_ok;
         if reads + writes < min_ok {
-            self.failures.push(Failure::TooFewOk {
-                ok: reads + writes,
-                min_ok,
-            });
+            self.failures.push(Failure::TooFewOk { ok: reads + writes, min_ok });
         }
         // A script chooses its operations, and need not have both reads and writes.
         let is_script = !self.scenario.workload.script.is_empty();

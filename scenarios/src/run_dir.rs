@@ -1,7 +1,9 @@
-//! Directory of a run: `OUT/NAME/FENCING/SEED/`. It has everything needed to check the run again or to repeat it.
+//! Directory of a run: `OUT/NAME/FENCING/SEED/`. It has everything needed to check the run again or
+//! to repeat it.
 //!
-//! The directory is written under a temporary name and renamed when it is complete, so readers never see a partial one.
-//! It always describes the latest run of its seed: if a later run is not kept, the directory is removed.
+//! The directory is written under a temporary name and renamed when it is complete, so readers
+//! never see a partial one. It always describes the latest run of its seed: if a later run is not
+//! kept, the directory is removed.
 
 use std::fs;
 use std::io::{self, BufWriter, Write};
@@ -21,12 +23,8 @@ pub const PAGE: &str = "report.html";
 /// Path of a run's directory.
 #[must_use]
 pub fn path(out: &Path, scenario: &Scenario, seed: u64) -> PathBuf {
-    let name = Path::new(&scenario.id)
-        .file_name()
-        .unwrap_or("scenario".as_ref());
-    out.join(name)
-        .join(scenario.fencing().name())
-        .join(seed.to_string())
+    let name = Path::new(&scenario.id).file_name().unwrap_or("scenario".as_ref());
+    out.join(name).join(scenario.fencing().name()).join(seed.to_string())
 }
 
 /// Writes the directory of a run and replaces an older one. Returns its path.
@@ -41,10 +39,7 @@ pub fn write(
     again: &Reproduction,
 ) -> Result<PathBuf, Error> {
     let dir = path(out, scenario, report.seed);
-    let unwritable = |source| Error::Unwritable {
-        path: dir.clone(),
-        source,
-    };
+    let unwritable = |source| Error::Unwritable { path: dir.clone(), source };
     let parent = dir.parent().unwrap_or(out);
     fs::create_dir_all(parent).map_err(unwritable)?;
     let unfinished = parent.join(format!(".{}.{}", report.seed, std::process::id()));
@@ -82,10 +77,7 @@ pub(crate) fn write_file(path: &Path, text: &str) -> Result<(), Error> {
     };
     write().map_err(|source| {
         let _ = fs::remove_file(&unfinished); // The first error is the one that matters.
-        Error::Unwritable {
-            path: path.to_owned(),
-            source,
-        }
+        Error::Unwritable { path: path.to_owned(), source }
     })
 }
 
@@ -127,10 +119,7 @@ fn fill(
     lines(&dir.join("history.jsonl"), &played.history)?;
     lines(&dir.join("events.jsonl"), &played.events)?;
     if !played.messages.is_empty() {
-        lines(
-            &dir.join("messages.jsonl"),
-            &messages::pair(&played.messages),
-        )?;
+        lines(&dir.join("messages.jsonl"), &messages::pair(&played.messages))?;
     }
     for (name, bytes) in &played.artifacts {
         let path = dir.join(name);
@@ -208,7 +197,8 @@ impl<'a> Judged<'a> {
 pub enum Reproduction {
     /// Repeat the run from its seed.
     Replayed,
-    /// Check the recorded history again, because the run cannot be repeated. The path is the directory of all runs.
+    /// Check the recorded history again, because the run cannot be repeated. The path is the
+    /// directory of all runs.
     Judged(PathBuf),
 }
 
@@ -234,8 +224,5 @@ pub fn replay_command(scenario: &Scenario, seed: u64) -> String {
 
 fn simulator_command(command: &str, scenario: &Scenario, seed: u64) -> String {
     let fencing = scenario.fencing().name();
-    format!(
-        "cargo sim {command} {} --seed {seed} --fencing {fencing}",
-        scenario.address
-    )
+    format!("cargo sim {command} {} --seed {seed} --fencing {fencing}", scenario.address)
 }

@@ -1,8 +1,9 @@
-//! Runs many seeds, each on a new thread. Checks every run, and keeps those in which something broke.
+//! Runs many seeds, each on a new thread. Checks every run, and keeps those in which something
+//! broke.
 //!
-//! The results depend on the seeds alone: reports are sorted by seed, and the speed of threads has no effect. Some
-//! randomness belongs to a thread, such as the order of hash maps. A new thread for each seed keeps it the same in
-//! every run of that seed.
+//! The results depend on the seeds alone: reports are sorted by seed, and the speed of threads has
+//! no effect. Some randomness belongs to a thread, such as the order of hash maps. A new thread for
+//! each seed keeps it the same in every run of that seed.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -83,9 +84,7 @@ fn play_and_judge(
             (verdicts, checker::longest_gap(&history, events))
         }
         Err(error) => {
-            failures.push(Failure::BadHistory {
-                why: error.to_string(),
-            });
+            failures.push(Failure::BadHistory { why: error.to_string() });
             (Vec::new(), None)
         }
     };
@@ -132,19 +131,13 @@ fn quiet_panics() {
     ONCE.call_once(|| {
         let loud = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            let is_run = thread::current()
-                .name()
-                .is_some_and(|name| name.starts_with(THREAD_PREFIX));
+            let is_run =
+                thread::current().name().is_some_and(|name| name.starts_with(THREAD_PREFIX));
             if !is_run {
                 return loud(panic);
             }
-            let what = panic
-                .payload_as_str()
-                .unwrap_or("no text")
-                .replace('\n', " ");
-            let place = panic
-                .location()
-                .map_or(String::new(), |location| format!(" ({location})"));
+            let what = panic.payload_as_str().unwrap_or("no text").replace('\n', " ");
+            let place = panic.location().map_or(String::new(), |location| format!(" ({location})"));
             // The first panic is the cause. Later ones come from the clean-up.
             LAST_PANIC.with(|last| {
                 last.borrow_mut().get_or_insert(format!("{what}{place}"));
@@ -153,7 +146,8 @@ fn quiet_panics() {
     });
 }
 
-/// Runs all seeds of all batches, at most `config.jobs` at the same time. Calls `done` after each seed, on its thread.
+/// Runs all seeds of all batches, at most `config.jobs` at the same time. Calls `done` after each
+/// seed, on its thread.
 ///
 /// Returns the reports by batch, each sorted by seed.
 ///
@@ -171,27 +165,20 @@ pub fn run_all(
         .flat_map(|(index, batch)| batch.seeds.iter().map(move |seed| (index, *seed)))
         .collect();
     let next = AtomicUsize::new(0);
-    let results = Mutex::new(
-        batches
-            .iter()
-            .map(|_| Vec::new())
-            .collect::<Vec<Vec<SeedReport>>>(),
-    );
+    let results = Mutex::new(batches.iter().map(|_| Vec::new()).collect::<Vec<Vec<SeedReport>>>());
     let trouble: Mutex<Option<Error>> = Mutex::new(None);
     let worker = || {
         while let Some((batch, seed)) = work.get(next.fetch_add(1, Ordering::Relaxed)) {
             let scenario = &batches[*batch].scenario.drawn(*seed);
             let (report, played) = run_seed(backend, scenario, *seed);
-            let kept = match report.failures.contains(&Failure::Interrupted) {
-                true => Err(Error::Interrupted),
-                false => keep(config, scenario, &report, &played),
+            let kept = if report.failures.contains(&Failure::Interrupted) {
+                Err(Error::Interrupted)
+            } else {
+                keep(config, scenario, &report, &played)
             };
             if let Err(error) = kept {
                 next.store(work.len(), Ordering::Relaxed); // The others stop, too.
-                trouble
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .get_or_insert(error);
+                trouble.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
                 return;
             }
             done();

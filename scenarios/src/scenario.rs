@@ -1,11 +1,14 @@
-//! A scenario: a cluster, the operations of its clients, the injected faults, and the guarantees that must hold.
+//! A scenario: a cluster, the operations of its clients, the injected faults, and the guarantees
+//! that must hold.
 //!
-//! Scenarios are written as TOML (`suite/*.toml` are examples with comments) and run unchanged on every backend. A
-//! [`Scenario`] value is always valid: all its targets exist, its times are in order, and its quorums intersect. An
-//! error in a file is reported in one line that names the file, the line, and the allowed values.
+//! Scenarios are written as TOML (`suite/*.toml` are examples with comments) and run unchanged on
+//! every backend. A [`Scenario`] value is always valid: all its targets exist, its times are in
+//! order, and its quorums intersect. An error in a file is reported in one line that names the
+//! file, the line, and the allowed values.
 //!
-//! `file.rs` defines the file format with the default of each field. `validate.rs` converts a file into a scenario.
-//! `write.rs` writes a scenario back as a file, so that the directory of a run can be run again by itself.
+//! `file.rs` defines the file format with the default of each field. `validate.rs` converts a file
+//! into a scenario. `write.rs` writes a scenario back as a file, so that the directory of a run can
+//! be run again by itself.
 
 mod directed;
 mod error;
@@ -55,7 +58,8 @@ pub struct Scenario {
     pub title: String,
     /// Default seed.
     pub seed: Option<u64>,
-    /// Limits for what each seed draws. If set, `faults` is still empty, and cluster and workload are not final.
+    /// Limits for what each seed draws. If set, `faults` is still empty, and cluster and workload
+    /// are not final.
     pub random: Option<Random>,
     /// Cluster to start.
     pub cluster: Cluster,
@@ -63,7 +67,8 @@ pub struct Scenario {
     pub workload: Workload,
     /// Faults to inject.
     pub faults: Vec<ScheduledFault>,
-    /// Steps of a directed run. If there are any, there are no faults, and the clients do only what the steps say.
+    /// Steps of a directed run. If there are any, there are no faults, and the clients do only what
+    /// the steps say.
     pub steps: Vec<DirectedStep>,
     /// Expected verdicts.
     pub expect: Expectations,
@@ -106,7 +111,8 @@ impl Cluster {
     }
 }
 
-/// Sizes of log segments and checkpoints. The defaults are those of production. A short run never reaches them.
+/// Sizes of log segments and checkpoints. The defaults are those of production. A short run never
+/// reaches them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Storage {
     /// Segment size in bytes at which the next batch starts a new segment.
@@ -142,8 +148,8 @@ pub struct Workload {
     pub min_ok: u64,
     /// Time after the last fault within which a write to each shard must succeed.
     pub recovery_timeout: Duration,
-    /// Maximum time that clients may wait for a write to a shard while enough of its members are healthy. It also
-    /// applies during faults.
+    /// Maximum time that clients may wait for a write to a shard while enough of its members are
+    /// healthy. It also applies during faults.
     pub availability_timeout: Duration,
 }
 
@@ -171,7 +177,8 @@ pub struct Levels {
     pub replica: u32,
 }
 
-/// A key of random operations. Most are short. The others are what clients also use: capitals, spaces, other alphabets, long names.
+/// A key of random operations. Most are short. The others are what clients also use: capitals,
+/// spaces, other alphabets, long names.
 fn key(number: u32) -> String {
     match number % 8 {
         2 => format!("K{number}"),
@@ -182,17 +189,15 @@ fn key(number: u32) -> String {
     }
 }
 
-/// The bytes that a client sends for a key of the history. A history has text only, so this is where long keys get an end that is not UTF-8.
-/// Length and slot stay the same.
+/// The bytes that a client sends for a key of the history. A history has text only, so this is
+/// where long keys get an end that is not UTF-8. Length and slot stay the same.
 pub(crate) fn key_bytes(name: &str) -> Vec<u8> {
     let Some(start) = name.strip_suffix("longlong") else {
         return name.into();
     };
     let slot = slot_of(name.as_bytes());
     let with_end = |end: u32| [start.as_bytes(), b"\0\xff\n\x80", &end.to_le_bytes()].concat();
-    let bytes = (0..=u32::MAX)
-        .map(with_end)
-        .find(|key| slot_of(key) == slot);
+    let bytes = (0..=u32::MAX).map(with_end).find(|key| slot_of(key) == slot);
     bytes.expect("four bytes can give any checksum")
 }
 
@@ -203,9 +208,9 @@ pub(crate) fn key_number(key: &str) -> u32 {
     numbers.next().unwrap_or(0)
 }
 
-/// Default of `availability_timeout`. It covers this sequence: the session of a failed writer ends, one election fails,
-/// and a client waits for the old writer until its deadline. Half a second is left for the successful election and for
-/// retries.
+/// Default of `availability_timeout`. It covers this sequence: the session of a failed writer ends,
+/// one election fails, and a client waits for the old writer until its deadline. Half a second is
+/// left for the successful election and for retries.
 pub(crate) fn availability_timeout(session_timeout: Duration, deadline: Duration) -> Duration {
     session_timeout + Timing::default().election_timeout + deadline + Duration::from_millis(500)
 }
@@ -217,17 +222,8 @@ impl Default for Workload {
             clients: 8,
             keys: 16,
             script: Vec::new(),
-            mix: Mix {
-                get: 50,
-                set: 40,
-                delete: 10,
-            },
-            levels: Levels {
-                lease: 60,
-                quorum: 10,
-                local: 0,
-                replica: 30,
-            },
+            mix: Mix { get: 50, set: 40, delete: 10 },
+            levels: Levels { lease: 60, quorum: 10, local: 0, replica: 30 },
             duration: Duration::from_secs(30),
             value_bytes: 0,
             ops_per_second: 2.0,
@@ -268,13 +264,15 @@ impl Scenario {
         write::write(self)
     }
 
-    /// The protocols under which the scenario can run. Only the fenced one changes members and slots.
+    /// The protocols under which the scenario can run. Only the fenced one changes members and
+    /// slots.
     #[must_use]
     pub fn protocols(&self) -> &'static [Fencing] {
         let kinds = self.faults.iter().map(|scheduled| scheduled.fault.kind());
-        match kinds.into_iter().any(FaultKind::needs_fencing) {
-            true => &[Fencing::Epoch],
-            false => &[Fencing::Epoch, Fencing::None],
+        if kinds.into_iter().any(FaultKind::needs_fencing) {
+            &[Fencing::Epoch]
+        } else {
+            &[Fencing::Epoch, Fencing::None]
         }
     }
 
@@ -316,10 +314,8 @@ impl Scenario {
             script.iter().any(|step| step.key == key)
         };
         let numbers = 0..self.workload.keys;
-        let keys = numbers.map(|number| match is_plain(number) {
-            true => format!("k{number}"),
-            false => key(number),
-        });
+        let keys =
+            numbers.map(|number| if is_plain(number) { format!("k{number}") } else { key(number) });
         keys.collect()
     }
 
@@ -341,10 +337,7 @@ impl Scenario {
     }
 }
 
-const _: () = assert!(
-    SLOT_COUNT <= 1024,
-    "a key for every slot is found among few candidates"
-);
+const _: () = assert!(SLOT_COUNT <= 1024, "a key for every slot is found among few candidates");
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,5 @@
-//! Random streams of a run. All randomness of a run comes from its seed, with one stream for each purpose. Drawing more
-//! for one purpose does not change another.
+//! Random streams of a run. All randomness of a run comes from its seed, with one stream for each
+//! purpose. Drawing more for one purpose does not change another.
 
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;

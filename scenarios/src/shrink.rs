@@ -1,14 +1,16 @@
-//! Shrinks a failing run: removes faults, operations, clients and keys as long as it still fails the same way.
+//! Shrinks a failing run: removes faults, operations, clients and keys as long as it still fails
+//! the same way.
 //!
 //! ```text
 //! failing run ──► faults removed ──► operations as a script ──► delta debugging ──► small scenario with round times, in a file
 //! ```
 //!
-//! Every smaller scenario is written, read back and run, so each result can be reproduced from its file alone. Removing
-//! an element changes the timing of everything after it. Therefore a few neighbouring seeds are tried as well, and the
-//! one that failed is written to the file. Times are rounded before a scenario is tried, never after, so that the
-//! written file is the one that failed. `shrink/candidates.rs` proposes smaller scenarios, `shrink/ddmin.rs` selects the
-//! needed elements, and this file runs the attempts.
+//! Every smaller scenario is written, read back and run, so each result can be reproduced from its
+//! file alone. Removing an element changes the timing of everything after it. Therefore a few
+//! neighbouring seeds are tried as well, and the one that failed is written to the file. Times are
+//! rounded before a scenario is tried, never after, so that the written file is the one that
+//! failed. `shrink/candidates.rs` proposes smaller scenarios, `shrink/ddmin.rs` selects the needed
+//! elements, and this file runs the attempts.
 
 mod candidates;
 mod ddmin;
@@ -62,8 +64,8 @@ pub struct Progress {
     pub size: Size,
 }
 
-/// Shrinks the run of a seed. `progress` is called after each run. If it returns `Break`, shrinking stops, and the
-/// smallest scenario so far is returned.
+/// Shrinks the run of a seed. `progress` is called after each run. If it returns `Break`, shrinking
+/// stops, and the smallest scenario so far is returned.
 ///
 /// # Errors
 /// If the run does not show the symptom.
@@ -127,7 +129,8 @@ struct Shrinker<'a> {
 impl Shrinker<'_> {
     fn reduce(&mut self) {
         self.drop_faults();
-        // A few failures disappear when times are rounded to milliseconds. For them, microseconds are precise enough.
+        // A few failures disappear when times are rounded to milliseconds. For them, microseconds
+        // are precise enough.
         let _ = UNITS.into_iter().any(|unit| {
             let pinned = candidates::pinned(&self.best, &self.last.1, unit);
             self.attempt(&pinned)
@@ -196,8 +199,7 @@ impl Shrinker<'_> {
 
     /// Whether the run shows the symptom, and has no failure that the first run did not have.
     fn still(&self, report: &SeedReport) -> bool {
-        let mut failures = report.failures.iter();
-        failures.all(|failure| self.known.contains(&failure.name()))
+        report.failures.iter().all(|failure| self.known.contains(&failure.name()))
             && self.symptom.why(report).is_some()
     }
 
@@ -281,12 +283,14 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Reduces the clients and keys of random operations, if a script does not reproduce the failure.
+    /// Reduces the clients and keys of random operations, if a script does not reproduce the
+    /// failure.
     fn reduce_numbers(&mut self) {
-        for halve in [
-            (|scenario| scenario.workload.clients /= 2) as fn(&mut Scenario),
-            |scenario| scenario.workload.keys /= 2,
-        ] {
+        for halve in
+            [(|scenario| scenario.workload.clients /= 2) as fn(&mut Scenario), |scenario| {
+                scenario.workload.keys /= 2
+            }]
+        {
             loop {
                 let mut candidate = self.best.clone();
                 halve(&mut candidate);
@@ -320,11 +324,7 @@ impl Shrinker<'_> {
             after,
             runs: self.runs,
             is_finished: !self.is_stopped,
-            origin: format!(
-                "{}, seed {from_seed}, fencing {}",
-                from.address,
-                fencing.name()
-            ),
+            origin: format!("{}, seed {from_seed}, fencing {}", from.address, fencing.name()),
         }
     }
 }

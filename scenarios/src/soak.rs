@@ -7,9 +7,10 @@
 //!                                   /shrunk.toml   a small scenario with the same failure (the first few of each type)
 //! ```
 //!
-//! A finding appears only when it is complete, so a soak may be killed at any time. Memory does not grow with the
-//! number of runs: only a count for each type of failure is kept, and each type of behaviour. `soak/behaviour.rs` chooses scenarios that show
-//! new behaviour. `soak/dir.rs` reads and writes such a directory. `soak/merge.rs` merges those of several machines.
+//! A finding appears only when it is complete, so a soak may be killed at any time. Memory does not
+//! grow with the number of runs: only a count for each type of failure is kept, and each type of
+//! behaviour. `soak/behaviour.rs` chooses scenarios that show new behaviour. `soak/dir.rs` reads
+//! and writes such a directory. `soak/merge.rs` merges those of several machines.
 
 mod behaviour;
 mod dir;
@@ -65,7 +66,8 @@ pub struct Plan {
 /// Selection of the runs to keep. A run that fails by itself is always kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keep {
-    /// Runs in which a guarantee is violated, or cannot be checked, that the scenario expects to hold.
+    /// Runs in which a guarantee is violated, or cannot be checked, that the scenario expects to
+    /// hold.
     Unexpected,
     /// Also runs with an expected violation.
     Violated,
@@ -103,8 +105,8 @@ pub struct Tally {
     pub kinds: BTreeMap<(String, String), u64>,
 }
 
-/// Runs seeds until `stop` returns true or the plan's runs are done. Runs in progress are finished. A failure that is
-/// being shrunk is kept as small as it is by then.
+/// Runs seeds until `stop` returns true or the plan's runs are done. Runs in progress are finished.
+/// A failure that is being shrunk is kept as small as it is by then.
 ///
 /// # Errors
 /// If the directory has another version or cannot be written.
@@ -179,8 +181,8 @@ struct Schedule {
 }
 
 impl Schedule {
-    /// Returns the index of the next scenario, and the number of its earlier runs. Every other run is of a scenario that has shown new
-    /// behaviour, if there is one. The others take turns.
+    /// Returns the index of the next scenario, and the number of its earlier runs. Every other run
+    /// is of a scenario that has shown new behaviour, if there is one. The others take turns.
     fn next(&mut self, number: u64) -> (usize, u64) {
         let promising = match number % 2 {
             0 => None,
@@ -248,19 +250,13 @@ impl Soak<'_> {
         let dir = dir::found(&self.plan.out).join(finding.dir_name());
         let mut files = vec![
             ("scenario.toml", itself.to_toml()),
-            (
-                "finding.json",
-                format!("{:#}\n", serde_json::json!(finding)),
-            ),
+            ("finding.json", format!("{:#}\n", serde_json::json!(finding))),
         ];
         if let Some(shrunk) = &shrunk {
             // The name alone, since the directory may be moved or merged.
             files.push(("shrunk.toml", shrunk.file("shrunk.toml")));
         }
-        dir::write(&dir, &files).map_err(|source| Error::Unwritable {
-            path: dir.clone(),
-            source,
-        })
+        dir::write(&dir, &files).map_err(|source| Error::Unwritable { path: dir.clone(), source })
     }
 
     /// Shrinks a failure, if it is among the first few of its type, until the soak is stopped.
@@ -275,27 +271,24 @@ impl Soak<'_> {
             *count += 1;
             *count - 1
         };
-        let options = shrink::Options {
-            symptom: Some(symptom.clone()),
-            runs_max: SHRINK_RUNS_MAX,
-        };
-        let go_on = |_| match (self.stop)() {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
-        };
+        let options = shrink::Options { symptom: Some(symptom.clone()), runs_max: SHRINK_RUNS_MAX };
+        let go_on =
+            |_| if (self.stop)() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
         let shrunk = || shrink(self.backend, scenario, seed, options, &go_on).ok();
         (before < SHRUNK_MAX).then(shrunk).flatten()
     }
 }
 
-/// Reason to keep a run, if there is one: a violated guarantee, else a failure of the run, else a guarantee that could
-/// not be checked.
+/// Reason to keep a run, if there is one: a violated guarantee, else a failure of the run, else a
+/// guarantee that could not be checked.
 fn worth_keeping(keep: Keep, scenario: &Scenario, report: &SeedReport) -> Option<Symptom> {
     let must_hold =
         |guarantee| scenario.expect.of(scenario.fencing(), guarantee) == Expected::Holds;
     let first = |counts: &dyn Fn(&Verdict, bool) -> bool| {
-        let mut verdicts = report.verdicts.iter();
-        let found = verdicts.find(|(guarantee, verdict)| counts(verdict, must_hold(*guarantee)));
+        let found = report
+            .verdicts
+            .iter()
+            .find(|(guarantee, verdict)| counts(verdict, must_hold(*guarantee)));
         found.map(|(guarantee, _)| *guarantee)
     };
     let unexpected = first(&|verdict, must_hold| verdict.is_violated() && must_hold);

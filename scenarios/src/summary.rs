@@ -1,4 +1,5 @@
-//! Summary of many runs: for each scenario and fencing mode, every guarantee compared with the expected result.
+//! Summary of many runs: for each scenario and fencing mode, every guarantee compared with the
+//! expected result.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -72,7 +73,8 @@ pub struct BatchSummary {
     pub outcome: Outcome,
     /// Results of every guarantee.
     pub guarantees: Vec<Tally>,
-    /// Longest time that clients waited for a write while enough members were healthy, over all seeds.
+    /// Longest time that clients waited for a write while enough members were healthy, over all
+    /// seeds.
     pub longest_gap: Option<LongestGap>,
     /// Seeds whose run failed, with the reasons.
     pub failed: Vec<FailedSeed>,
@@ -81,7 +83,8 @@ pub struct BatchSummary {
     pub excess: Option<String>,
     /// Command that reproduces the seed to look at first.
     pub replay: Option<String>,
-    /// Seeds whose runs have a page, the one to look at first in front. Together they show every violation and failure.
+    /// Seeds whose runs have a page, the one to look at first in front. Together they show every
+    /// violation and failure.
     pub pages: Vec<u64>,
 }
 
@@ -137,10 +140,7 @@ impl Summary {
             .map(|(batch, reports)| BatchSummary::new(batch, reports, again))
             .collect();
         let outcome = batches.iter().map(|batch| batch.outcome).max();
-        Self {
-            outcome: outcome.unwrap_or(Outcome::AsExpected),
-            batches,
-        }
+        Self { outcome: outcome.unwrap_or(Outcome::AsExpected), batches }
     }
 
     /// Returns the summary as text.
@@ -151,18 +151,10 @@ impl Summary {
             batch.write(&mut text).expect("a string takes everything");
         }
         let runs: usize = self.batches.iter().map(|batch| batch.seeds).sum();
-        let good = self
-            .batches
-            .iter()
-            .filter(|batch| batch.outcome == Outcome::AsExpected)
-            .count();
+        let good = self.batches.iter().filter(|batch| batch.outcome == Outcome::AsExpected).count();
         let all = self.batches.len();
-        writeln!(
-            text,
-            "\n{good} of {all} as expected, {runs} runs: {}",
-            self.outcome.text()
-        )
-        .expect("a string takes everything");
+        writeln!(text, "\n{good} of {all} as expected, {runs} runs: {}", self.outcome.text())
+            .expect("a string takes everything");
         text
     }
 }
@@ -187,19 +179,15 @@ impl BatchSummary {
         } else {
             Outcome::NotAsExpected
         };
-        let outcome = guarantees
-            .iter()
-            .map(|tally| tally.outcome)
-            .fold(of_failed, Ord::max);
+        let outcome = guarantees.iter().map(|tally| tally.outcome).fold(of_failed, Ord::max);
         let gaps = reports.iter().filter_map(|report| {
             let (seed, gap) = (report.seed, report.longest_gap.clone()?);
             Some(LongestGap { seed, gap })
         });
         let longest_gap =
             gaps.reduce(
-                |longest, other| match other.gap.waited_ns > longest.gap.waited_ns {
-                    true => other,
-                    false => longest,
+                |longest, other| {
+                    if other.gap.waited_ns > longest.gap.waited_ns { other } else { longest }
                 },
             );
         let first = first_of_interest(&guarantees, &failed);
@@ -231,49 +219,25 @@ impl BatchSummary {
     }
 
     fn write(&self, text: &mut String) -> std::fmt::Result {
-        let Self {
-            scenario,
-            fencing,
-            seeds,
-            ok_min,
-            ok_mean,
-            outcome,
-            longest_gap,
-            ..
-        } = self;
+        let Self { scenario, fencing, seeds, ok_min, ok_mean, outcome, longest_gap, .. } = self;
         let outcome = outcome.text();
-        let gap = longest_gap
-            .as_ref()
-            .map_or(0, |longest| longest.gap.waited_ns);
+        let gap = longest_gap.as_ref().map_or(0, |longest| longest.gap.waited_ns);
         let gap = gap as f64 / 1e9;
         writeln!(
             text,
             "{scenario:<30} {fencing:<6} {seeds:>5} seeds  ok min {ok_min:>4} mean {ok_mean:>6.1}  gap max {gap:>5.2} s  {outcome}"
         )?;
-        for tally in self
-            .guarantees
-            .iter()
-            .filter(|tally| tally.is_worth_a_line())
-        {
+        for tally in self.guarantees.iter().filter(|tally| tally.is_worth_a_line()) {
             tally.write(text, self.seeds)?;
         }
         for failed in self.failed.iter().take(FAILED_SHOWN_MAX) {
-            writeln!(
-                text,
-                "    seed {} failed: {}",
-                failed.seed,
-                failed.why.join("; ")
-            )?;
+            writeln!(text, "    seed {} failed: {}", failed.seed, failed.why.join("; "))?;
         }
         if let Some(excess) = &self.excess {
             writeln!(text, "    {excess}")?;
         }
         if self.failed.len() > FAILED_SHOWN_MAX {
-            writeln!(
-                text,
-                "    and {} more seeds failed",
-                self.failed.len() - FAILED_SHOWN_MAX
-            )?;
+            writeln!(text, "    and {} more seeds failed", self.failed.len() - FAILED_SHOWN_MAX)?;
         }
         match &self.replay {
             Some(replay) => writeln!(text, "    replay: {replay}"),
@@ -285,44 +249,33 @@ impl BatchSummary {
 /// Maximum number of failed seeds that are listed for a batch.
 const FAILED_SHOWN_MAX: usize = 3;
 
-/// Returns the seed to look at first: an unexpected result, else a violation, else an unknown verdict.
+/// Returns the seed to look at first: an unexpected result, else a violation, else an unknown
+/// verdict.
 fn first_of_interest(guarantees: &[Tally], failed: &[FailedSeed]) -> Option<u64> {
-    let unexpected = guarantees
-        .iter()
-        .filter(|tally| tally.expected == Expected::Holds.word());
+    let unexpected = guarantees.iter().filter(|tally| tally.expected == Expected::Holds.word());
     let unexpected = unexpected.filter_map(|tally| tally.first_violated);
-    let first_unexpected = unexpected
-        .chain(failed.iter().map(|failed| failed.seed))
-        .min();
-    let first_violated = guarantees
-        .iter()
-        .filter_map(|tally| tally.first_violated)
-        .min();
-    let first_unknown = guarantees
-        .iter()
-        .filter_map(|tally| tally.first_unknown)
-        .min();
+    let first_unexpected = unexpected.chain(failed.iter().map(|failed| failed.seed)).min();
+    let first_violated = guarantees.iter().filter_map(|tally| tally.first_violated).min();
+    let first_unknown = guarantees.iter().filter_map(|tally| tally.first_unknown).min();
     first_unexpected.or(first_violated).or(first_unknown)
 }
 
 /// Guarantees that are violated in a run.
 fn violations(report: &SeedReport) -> impl Iterator<Item = Guarantee> {
-    let verdicts = report.verdicts.iter();
-    let violated = verdicts.filter(|(_, verdict)| verdict.is_violated());
+    let violated = report.verdicts.iter().filter(|(_, verdict)| verdict.is_violated());
     violated.map(|(guarantee, _)| *guarantee)
 }
 
-/// Selects few runs that together show every violation and every kind of failure, beginning with `first`.
+/// Selects few runs that together show every violation and every kind of failure, beginning with
+/// `first`.
 fn representatives(reports: &[SeedReport], first: Option<u64>) -> Vec<u64> {
     let symptoms = |report: &SeedReport| -> BTreeSet<String> {
         let violated = violations(report).map(|guarantee| guarantee.to_string());
         let failures = report.failures.iter().map(Failure::name);
         violated.chain(failures).collect()
     };
-    let mut left: Vec<(u64, BTreeSet<String>)> = reports
-        .iter()
-        .map(|report| (report.seed, symptoms(report)))
-        .collect();
+    let mut left: Vec<(u64, BTreeSet<String>)> =
+        reports.iter().map(|report| (report.seed, symptoms(report))).collect();
     let mut chosen = Vec::new();
     let mut next = first;
     while let Some(seed) = next {
@@ -334,9 +287,7 @@ fn representatives(reports: &[SeedReport], first: Option<u64>) -> Vec<u64> {
         }
         let most = left.iter().rev(); // Of equal ones, `max_by_key` takes the last.
         let most = most.max_by_key(|(_, symptoms)| symptoms.len());
-        next = most
-            .filter(|(_, symptoms)| !symptoms.is_empty())
-            .map(|(seed, _)| *seed);
+        next = most.filter(|(_, symptoms)| !symptoms.is_empty()).map(|(seed, _)| *seed);
     }
     chosen
 }
@@ -346,10 +297,7 @@ impl Tally {
         let (mut holds, mut violated, mut unknown) = (0, 0, 0);
         let (mut first_violated, mut first_unknown) = (None, None);
         for report in reports {
-            let verdict = report
-                .verdicts
-                .iter()
-                .find(|(judged, _)| *judged == guarantee);
+            let verdict = report.verdicts.iter().find(|(judged, _)| *judged == guarantee);
             match verdict.map(|(_, verdict)| verdict) {
                 Some(Verdict::Holds) => holds += 1,
                 Some(Verdict::Violated(_)) => {
@@ -384,32 +332,21 @@ impl Tally {
         }
     }
 
-    /// Whether the guarantee gets a line in the summary. It needs none if it simply holds, as expected.
+    /// Whether the guarantee gets a line in the summary. It needs none if it simply holds, as
+    /// expected.
     fn is_worth_a_line(&self) -> bool {
         self.violated + self.unknown > 0 || self.expected == Expected::Violated.word()
     }
 
     fn write(&self, text: &mut String, seeds: usize) -> std::fmt::Result {
-        let Self {
-            guarantee,
-            violated,
-            unknown,
-            expected,
-            ..
-        } = self;
-        write!(
-            text,
-            "    {guarantee:<25} violated in {violated} of {seeds}"
-        )?;
+        let Self { guarantee, violated, unknown, expected, .. } = self;
+        write!(text, "    {guarantee:<25} violated in {violated} of {seeds}")?;
         if *unknown > 0 {
             write!(text, ", unknown in {unknown}")?;
         }
         let too_few = *expected == Expected::Violated.word() && seeds < SEEDS_TO_SHOW_VIOLATION;
         if too_few && *violated == 0 {
-            return writeln!(
-                text,
-                " (expected: violated, within {SEEDS_TO_SHOW_VIOLATION} seeds)"
-            );
+            return writeln!(text, " (expected: violated, within {SEEDS_TO_SHOW_VIOLATION} seeds)");
         }
         writeln!(text, " (expected: {expected})")
     }
@@ -420,10 +357,7 @@ mod tests {
     use super::*;
 
     fn report(seed: u64, violated: &[Guarantee]) -> SeedReport {
-        let evidence = checker::Evidence {
-            why: String::new(),
-            events: Vec::new(),
-        };
+        let evidence = checker::Evidence { why: String::new(), events: Vec::new() };
         let verdict = |guarantee: &Guarantee| (*guarantee, Verdict::Violated(evidence.clone()));
         SeedReport {
             seed,

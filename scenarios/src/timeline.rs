@@ -1,7 +1,8 @@
-//! Timeline of one run, event by event: the faults, the role changes, and the operations of the clients.
+//! Timeline of one run, event by event: the faults, the role changes, and the operations of the
+//! clients.
 //!
-//! Events that happen for every entry on every node are left out, because they are only noise. Every event that proves a
-//! violation is included and marked.
+//! Events that happen for every entry on every node are left out, because they are only noise.
+//! Every event that proves a violation is included and marked.
 
 mod around;
 
@@ -48,8 +49,8 @@ pub fn render_around(
     Some(render_kept(scenario, report, played, Some(kept), is_brief))
 }
 
-/// Renders the loss of an acknowledged write in a few lines: the last fault before it, its acknowledgement, the next
-/// writers, and the final log. Returns `None` if no write was lost.
+/// Renders the loss of an acknowledged write in a few lines: the last fault before it, its
+/// acknowledgement, the next writers, and the final log. Returns `None` if no write was lost.
 #[must_use]
 pub fn render_lost_write(
     scenario: &Scenario,
@@ -103,13 +104,9 @@ fn render_kept(
     is_brief: bool,
 ) -> String {
     let mut timeline = TimelineWriter::new(evidence(report), kept, is_brief);
-    timeline
-        .head(scenario, report)
-        .expect("a string takes everything");
+    timeline.head(scenario, report).expect("a string takes everything");
     timeline.body(played).expect("a string takes everything");
-    timeline
-        .verdict(scenario, report)
-        .expect("a string takes everything");
+    timeline.verdict(scenario, report).expect("a string takes everything");
     timeline.text
 }
 
@@ -142,7 +139,8 @@ struct TimelineWriter {
     is_brief: bool,
     /// Number of lines left out since the last one.
     left_out: usize,
-    /// Shard of every node that has reported the writer role. Several nodes may have it at the same time.
+    /// Shard of every node that has reported the writer role. Several nodes may have it at the same
+    /// time.
     writers: BTreeMap<NodeId, u32>,
     /// Shard of which a node is a member.
     homes: BTreeMap<NodeId, u32>,
@@ -193,9 +191,7 @@ impl TimelineWriter {
         let mut history = played.history.iter().peekable();
         let mut events = played.events.iter().peekable();
         loop {
-            let asked = history
-                .peek()
-                .map_or(u64::MAX, |event| event.index.unwrap_or(0));
+            let asked = history.peek().map_or(u64::MAX, |event| event.index.unwrap_or(0));
             match events.peek() {
                 Some(event) if event.index < asked => {
                     let event = events.next().expect("it was peeked at");
@@ -220,20 +216,12 @@ impl TimelineWriter {
     }
 
     fn line(&mut self, time: u64, index: u64, who: &str, what: &str) -> std::fmt::Result {
-        if self
-            .kept
-            .as_ref()
-            .is_some_and(|kept| !kept.contains(&index))
-        {
+        if self.kept.as_ref().is_some_and(|kept| !kept.contains(&index)) {
             self.left_out += 1;
             return Ok(());
         }
         self.gap()?;
-        let mark = if self.evidence.contains(&index) {
-            ">>"
-        } else {
-            "  "
-        };
+        let mark = if self.evidence.contains(&index) { ">>" } else { "  " };
         let seconds = time as f64 / 1e9;
         writeln!(self.text, "{mark} {seconds:>8.3}s  {who:<24} {what}")
     }
@@ -254,23 +242,18 @@ impl TimelineWriter {
                     (Function::Read, value) => format!("{operation} -> {value}"),
                     _ => operation,
                 };
-                let entry = event.version.map_or(String::new(), |version| {
-                    format!(", entry {}", name(version))
-                });
-                let node = event.node.map_or(String::new(), |node| {
-                    format!(", by {}", self.role(NodeId(node)))
-                });
+                let entry = event
+                    .version
+                    .map_or(String::new(), |version| format!(", entry {}", name(version)));
+                let node = event
+                    .node
+                    .map_or(String::new(), |node| format!(", by {}", self.role(NodeId(node))));
                 format!("ok: {result}{entry}{node}")
             }
             EventKind::Fail => format!("FAIL: {operation} did not happen{}", because(event)),
             EventKind::Info => format!("INFO: {operation}, outcome unknown{}", because(event)),
         };
-        self.line(
-            event.time,
-            event.index.unwrap_or(0),
-            &format!("client {session}"),
-            &what,
-        )
+        self.line(event.time, event.index.unwrap_or(0), &format!("client {session}"), &what)
     }
 
     /// Name of a node, with its last known role.
@@ -295,7 +278,8 @@ impl TimelineWriter {
         self.line(event.time, event.index, &who, &what)
     }
 
-    /// Returns the text of an event, and updates the known roles. Returns `None` for an event that is not worth a line.
+    /// Returns the text of an event, and updates the known roles. Returns `None` for an event that
+    /// is not worth a line.
     fn what(&mut self, event: &NodeEvent, is_evidence: bool) -> Option<String> {
         let what = event.kind.sentence(is_evidence)?;
         let NodeEventKind::Node(recorded) = &event.kind else {
@@ -328,10 +312,7 @@ impl TimelineWriter {
     fn verdict(&mut self, scenario: &Scenario, report: &SeedReport) -> std::fmt::Result {
         let text = &mut self.text;
         let (reads, writes) = (report.ok_reads, report.ok_writes);
-        writeln!(
-            text,
-            "\n{reads} reads and {writes} writes of the workload were ok."
-        )?;
+        writeln!(text, "\n{reads} reads and {writes} writes of the workload were ok.")?;
         for failure in &report.failures {
             writeln!(text, "THE RUN FAILED: {failure}")?;
         }
@@ -371,8 +352,5 @@ fn name(version: Version) -> String {
 }
 
 fn because(event: &Event) -> String {
-    event
-        .error
-        .as_ref()
-        .map_or(String::new(), |error| format!(" ({error})"))
+    event.error.as_ref().map_or(String::new(), |error| format!(" ({error})"))
 }

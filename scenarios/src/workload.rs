@@ -1,8 +1,9 @@
 //! Clients of the workload: closed loops of random or scripted operations, one session each.
 //!
-//! A session invokes an operation, waits for the completion and for a think time, and continues. Every value is written
-//! only once in a run, so a read shows which write it saw. After an indeterminate outcome the session continues as a
-//! new process, since the old operation may still take effect at any time.
+//! A session invokes an operation, waits for the completion and for a think time, and continues.
+//! Every value is written only once in a run, so a read shows which write it saw. After an
+//! indeterminate outcome the session continues as a new process, since the old operation may still
+//! take effect at any time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,15 +50,13 @@ impl Session {
             record,
             client,
             rng: stream(seed, "session", session),
-            who: ClientId {
-                session,
-                process: session,
-            },
+            who: ClientId { session, process: session },
             tokens: BTreeMap::new(),
         }
     }
 
-    /// Performs operations until the workload is over: those of the script if there is one, otherwise random ones.
+    /// Performs operations until the workload is over: those of the script if there is one,
+    /// otherwise random ones.
     pub async fn work(self) {
         if self.scenario.workload.script.is_empty() {
             self.improvise().await;
@@ -94,7 +93,8 @@ impl Session {
         }
     }
 
-    /// Returns a time between zero and twice the mean, evenly distributed, so that clients are not synchronized.
+    /// Returns a time between zero and twice the mean, evenly distributed, so that clients are not
+    /// synchronized.
     fn think_time(&mut self) -> Duration {
         let mean = 1.0 / self.scenario.workload.ops_per_second;
         Duration::from_secs_f64(self.rng.random_range(0.0..=2.0 * mean))
@@ -112,12 +112,7 @@ impl Session {
         );
         let key = self.keys[self.rng.random_range(0..self.keys.len())].clone();
         let level = (function == Function::Read).then(|| {
-            let Levels {
-                lease,
-                quorum,
-                local,
-                replica,
-            } = self.scenario.workload.levels;
+            let Levels { lease, quorum, local, replica } = self.scenario.workload.levels;
             let levels = [
                 (lease, Level::Lease),
                 (quorum, Level::Quorum),
@@ -169,8 +164,7 @@ impl Session {
         self.record.invoke(self.who, &invocation);
         let completion = timeout(deadline + GRACE, self.client.perform(&invocation)).await;
         let completion = completion.expect("a client answers at its deadline at the latest");
-        self.record
-            .complete(self.who, &invocation, completion.clone());
+        self.record.complete(self.who, &invocation, completion.clone());
         if completion.kind == EventKind::Info {
             self.who.process += u64::from(self.scenario.workload.clients) + 1;
         }

@@ -1,9 +1,6 @@
 //! Capabilities of the `local` and `docker` backends, and their errors before anything is started.
 #![cfg(not(madsim))]
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that cannot go on should stop where it is"
-)]
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it is")]
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,11 +17,7 @@ use scenarios::scenario::suite;
 use scenarios::scenario::{FaultKind, Scenario};
 
 fn local(dir: &Path) -> LocalBackend {
-    LocalBackend {
-        kv: dir.join("kv"),
-        zookeeper: None,
-        sites: dir.join("sites"),
-    }
+    LocalBackend { kv: dir.join("kv"), zookeeper: None, sites: dir.join("sites") }
 }
 
 fn docker(dir: &Path) -> DockerBackend {
@@ -38,10 +31,7 @@ fn docker(dir: &Path) -> DockerBackend {
 }
 
 fn batch(scenario: Scenario) -> Batch {
-    Batch {
-        scenario: Arc::new(scenario),
-        seeds: vec![1],
-    }
+    Batch { scenario: Arc::new(scenario), seeds: vec![1] }
 }
 
 /// Error of a backend for a scenario that it does not support.
@@ -61,28 +51,13 @@ fn a_fault_that_a_backend_lacks_is_refused_by_name_with_what_to_do() {
     let dir = tempfile::tempdir().unwrap();
     let (local, docker) = (local(dir.path()), docker(dir.path()));
     let cases: [(&dyn Backend, &str, &str, &str); 8] = [
-        (
-            &local,
-            "power-loss-of-writer",
-            "power_loss",
-            "use `kill`, or the backend sim",
-        ),
+        (&local, "power-loss-of-writer", "power_loss", "use `kill`, or the backend sim"),
         (&local, "clock-drift-within", "clock", "use the backend sim"),
         (&local, "slow-replica", "slow_disk", "use the backend sim"),
-        (
-            &local,
-            "lossy-network",
-            "network",
-            "`duplicate` and `reorder`",
-        ),
+        (&local, "lossy-network", "network", "`duplicate` and `reorder`"),
         (&local, "random", "power_loss", "use `kill`"),
         (&docker, "lossy-network", "network", "use the backend local"),
-        (
-            &docker,
-            "disk-full-writer",
-            "disk",
-            "use the backend local for `full`",
-        ),
+        (&docker, "disk-full-writer", "disk", "use the backend local for `full`"),
         (&docker, "power-loss-of-shard", "power_loss", "use `kill`"),
     ];
     for (backend, name, kind, remedy) in cases {
@@ -94,10 +69,7 @@ fn a_fault_that_a_backend_lacks_is_refused_by_name_with_what_to_do() {
         assert!(message.starts_with(&begin), "{message}");
         assert!(message.contains(remedy), "{message}");
     }
-    assert!(
-        !dir.path().join("sites/local-1").exists(),
-        "nothing was started"
-    );
+    assert!(!dir.path().join("sites/local-1").exists(), "nothing was started");
 }
 
 #[test]
@@ -119,10 +91,7 @@ fn at_least_twelve_scenarios_of_the_suite_are_for_processes_and_eight_for_contai
         let is_lacked = |kind: FaultKind| backend.unsupported(kind).is_some();
         all.filter(|scenario| {
             scenario.random.is_none()
-                && !scenario
-                    .faults
-                    .iter()
-                    .any(|fault| is_lacked(fault.fault.kind()))
+                && !scenario.faults.iter().any(|fault| is_lacked(fault.fault.kind()))
         })
         .count()
     };
@@ -135,24 +104,12 @@ fn what_is_missing_is_said_before_anything_is_started() {
     let dir = tempfile::tempdir().unwrap();
     let backend = local(dir.path());
     let message = backend.prepare().unwrap_err().to_string();
-    assert!(
-        message.starts_with("the store is not built: there is no "),
-        "{message}"
-    );
-    assert!(
-        message.contains("cargo build --release -p kv-server"),
-        "{message}"
-    );
+    assert!(message.starts_with("the store is not built: there is no "), "{message}");
+    assert!(message.contains("cargo build --release -p kv-server"), "{message}");
     std::fs::write(dir.path().join("kv"), "").unwrap();
-    let backend = LocalBackend {
-        zookeeper: Some(PathBuf::from("/no/such/directory")),
-        ..backend
-    };
+    let backend = LocalBackend { zookeeper: Some(PathBuf::from("/no/such/directory")), ..backend };
     let message = backend.prepare().unwrap_err().to_string();
-    assert!(
-        message.starts_with("ZooKeeper is not installed ("),
-        "{message}"
-    );
+    assert!(message.starts_with("ZooKeeper is not installed ("), "{message}");
     assert!(!dir.path().join("sites").exists(), "nothing was made");
 }
 
@@ -165,7 +122,8 @@ fn the_documentation_says_which_backend_can_do_what() {
     let (local, docker) = (local(dir.path()), docker(dir.path()));
     for kind in FaultKind::ALL {
         let begin = format!("| `{kind}` |");
-        // The first table lists the fields of each fault, the last one the backends that support it.
+        // The first table lists the fields of each fault, the last one the backends that support
+        // it.
         let row = page.lines().rfind(|line| line.starts_with(&begin));
         let row = row.unwrap_or_else(|| panic!("{kind} has no row"));
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
@@ -175,11 +133,7 @@ fn the_documentation_says_which_backend_can_do_what() {
             (cells[4], docker.unsupported(kind)),
         ];
         for (cell, unsupported) in backends {
-            assert_eq!(
-                cell == "no",
-                unsupported.is_some(),
-                "{row}: {unsupported:?}"
-            );
+            assert_eq!(cell == "no", unsupported.is_some(), "{row}: {unsupported:?}");
         }
     }
 }
@@ -189,10 +143,8 @@ fn the_documentation_says_which_backend_can_do_what() {
 fn messages_between_real_processes_are_recorded() {
     let dir = tempfile::tempdir().unwrap();
     let test = std::env::current_exe().unwrap(); // In `deps`, beside which the programs are.
-    let backend = LocalBackend {
-        kv: test.ancestors().nth(2).unwrap().join("kv"),
-        ..local(dir.path())
-    };
+    let backend =
+        LocalBackend { kv: test.ancestors().nth(2).unwrap().join("kv"), ..local(dir.path()) };
     let mut scenario = of_suite("calm");
     scenario.workload.duration = Duration::from_secs(2);
     scenario.workload.ops_per_second = 10.0;

@@ -1,18 +1,12 @@
-//! The command line: its listings, and its errors for invalid input. Each error is one line on stderr with exit code 2, and no
-//! file is written.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that cannot go on should stop where it is"
-)]
+//! The command line: its listings, and its errors for invalid input. Each error is one line on
+//! stderr with exit code 2, and no file is written.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it is")]
 
 use std::process::{Command, Output};
 
 fn sim(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_scenarios"));
-    command
-        .args(arguments)
-        .env_remove("RUSTFLAGS")
-        .env_remove("CARGO_ENCODED_RUSTFLAGS");
+    command.args(arguments).env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
     command.output().unwrap()
 }
 
@@ -97,10 +91,7 @@ fn bad_seeds_are_refused() {
         ("9..1", "the range is empty: 9 comes after 1"),
         ("1-9", "this is no range of seeds"),
         ("", "this is no range of seeds"),
-        (
-            "1..99999999999",
-            "these are 99999999999 seeds; at most 10000000 run at once",
-        ),
+        ("1..99999999999", "these are 99999999999 seeds; at most 10000000 run at once"),
     ] {
         let message = refusal(&["run", "calm", "--seeds", seeds]);
         assert!(message.contains(why), "{seeds}: {message}");
@@ -119,31 +110,21 @@ fn bad_seeds_are_refused() {
     );
 }
 
-const USAGE: &str = if cfg!(madsim) {
-    "Usage: cargo sim"
-} else {
-    "Usage: cargo scenarios"
-};
+const USAGE: &str = if cfg!(madsim) { "Usage: cargo sim" } else { "Usage: cargo scenarios" };
 
 #[test]
 fn help_is_there_for_every_command() {
-    for arguments in [
-        &["--help"][..],
-        &["run", "--help"],
-        &["replay", "--help"],
-        &["list", "--help"],
-    ] {
+    for arguments in
+        [&["--help"][..], &["run", "--help"], &["replay", "--help"], &["list", "--help"]]
+    {
         let output = sim(arguments);
         assert_eq!(output.status.code(), Some(0));
-        assert!(
-            text(&output.stdout).contains(USAGE),
-            "{}",
-            text(&output.stdout)
-        );
+        assert!(text(&output.stdout).contains(USAGE), "{}", text(&output.stdout));
     }
 }
 
-/// The simulator is selected at compile time. Flags in the environment override that selection without a warning.
+/// The simulator is selected at compile time. Flags in the environment override that selection
+/// without a warning.
 #[cfg(not(madsim))]
 #[test]
 fn a_build_without_the_simulator_says_so_and_runs_nothing() {
@@ -151,10 +132,7 @@ fn a_build_without_the_simulator_says_so_and_runs_nothing() {
     let runs = out.path().join("runs");
     let run = |flags: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_scenarios"));
-        command
-            .args(["run", "calm", "--seed", "1", "--out"])
-            .arg(&runs)
-            .env("RUSTFLAGS", flags);
+        command.args(["run", "calm", "--seed", "1", "--out"]).arg(&runs).env("RUSTFLAGS", flags);
         let output = command.output().unwrap();
         assert_eq!(output.status.code(), Some(2));
         text(&output.stderr)
@@ -182,16 +160,8 @@ fn demo_shows_a_lost_write_in_a_few_lines() {
     let readme = concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md");
     let readme = std::fs::read_to_string(readme).unwrap();
     let quoted = shown.split("So the write").next().unwrap();
-    assert!(
-        readme.contains(quoted),
-        "the README shows something else: {quoted}"
-    );
-    let parts = [
-        "FAULT 1",
-        "ok: set",
-        "cargo sim replay",
-        "no acknowledged write is lost",
-    ];
+    assert!(readme.contains(quoted), "the README shows something else: {quoted}");
+    let parts = ["FAULT 1", "ok: set", "cargo sim replay", "no acknowledged write is lost"];
     assert_shows(&shown, 16, &parts);
 }
 
@@ -199,10 +169,7 @@ fn demo_shows_a_lost_write_in_a_few_lines() {
 #[cfg(madsim)]
 fn assert_shows(shown: &str, lines: usize, parts: &[&str]) {
     assert!(shown.lines().count() <= lines, "{shown}");
-    assert!(
-        shown.lines().all(|line| line.chars().count() <= 100),
-        "{shown}"
-    );
+    assert!(shown.lines().all(|line| line.chars().count() <= 100), "{shown}");
     for part in parts {
         assert!(shown.contains(part), "no `{part}` in: {shown}");
     }
@@ -217,12 +184,7 @@ fn suite_prints_a_line_for_each_scenario_and_a_summary() {
     let output = sim(&["--seeds", "1..3", "--out", path]);
     let shown = text(&output.stdout);
     assert_eq!(output.status.code(), Some(0), "{shown}");
-    let parts = [
-        "writer-isolated ",
-        "Unfenced protocol: ",
-        "Fenced protocol: ",
-        "A lost write ",
-    ];
+    let parts = ["writer-isolated ", "Unfenced protocol: ", "Fenced protocol: ", "A lost write "];
     assert_shows(&shown, 60, &parts);
     let kept = |fencing: &str| {
         let dir = out.path().join("writer-isolated").join(fencing);
@@ -240,10 +202,7 @@ fn scenario_of_the_suite_runs_under_both_protocols() {
     let path = out.path().to_str().unwrap();
     let output = sim(&["run", "two-failovers", "--seeds", "1..2", "--out", path]);
     let shown = text(&output.stdout);
-    assert!(
-        shown.contains(" epoch ") && shown.contains(" none "),
-        "{shown}"
-    );
+    assert!(shown.contains(" epoch ") && shown.contains(" none "), "{shown}");
 }
 
 /// Regression: it printed 312 lines.
@@ -258,7 +217,8 @@ fn replay_around_the_verdict_fits_a_screen() {
     }
 }
 
-/// Regression: a short user scenario failed, since it could not complete as many operations as those of the suite.
+/// Regression: a short user scenario failed, since it could not complete as many operations as
+/// those of the suite.
 #[cfg(madsim)]
 #[test]
 fn short_scenario_needs_fewer_operations() {
@@ -289,13 +249,9 @@ fn every_field_of_a_scenario_file_is_documented() {
         let names: Vec<&str> = allowed.split('`').skip(1).step_by(2).collect();
         assert!(names.len() > 3, "{message}");
         for name in names {
-            let is_there = [
-                format!("`{name}`"),
-                format!("{name} = "),
-                format!("[{name}]"),
-            ]
-            .iter()
-            .any(|form| page.contains(form));
+            let is_there = [format!("`{name}`"), format!("{name} = "), format!("[{name}]")]
+                .iter()
+                .any(|form| page.contains(form));
             assert!(is_there, "docs/scenarios.md lacks `{name}`");
         }
     }

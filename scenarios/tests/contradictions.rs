@@ -1,11 +1,9 @@
 //! Contradictions in scenario files, tested one by one through the program itself.
 //!
-//! Goal: before anything runs, the author gets one line with the file, the line, the error and the solution.
+//! Goal: before anything runs, the author gets one line with the file, the line, the error and the
+//! solution.
 //! Method: a table of errors, each in its own file, and valid files that only look wrong.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that cannot go on should stop where it is"
-)]
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it is")]
 
 use std::path::Path;
 use std::process::Command;
@@ -47,18 +45,12 @@ fn with_workload(lines: &str) -> String {
 #[test]
 fn faults_that_never_happen_or_never_end_are_refused() {
     let table = [
-        (
-            "at = \"-1s\"\nkill = \"any\"",
-            "3: \"-1s\" is invalid; write a duration such as",
-        ),
+        ("at = \"-1s\"\nkill = \"any\"", "3: \"-1s\" is invalid; write a duration such as"),
         (
             "at = \"30s\"\nkill = \"any\"",
             "3: at is not before the end of the workload (30s): the fault would never fire",
         ),
-        (
-            "at = \"5s\"\nkill = \"any\"\nuntil = \"5s\"",
-            "5: until (5s) is not after at (5s)",
-        ),
+        ("at = \"5s\"\nkill = \"any\"\nuntil = \"5s\"", "5: until (5s) is not after at (5s)"),
         (
             "at = \"5s\"\nkill = \"any\"\nuntil = \"31s\"",
             "5: until (31s) is after the end of the workload (30s), when everything heals",
@@ -86,26 +78,14 @@ fn faults_that_never_happen_or_never_end_are_refused() {
 #[test]
 fn faults_that_hit_nobody_are_refused() {
     let table = [
-        (
-            "kill = \"writer(2)\"",
-            "4: writer(2) cannot exist: the shards are 0 to 1",
-        ),
-        (
-            "kill = \"shard(5)\"",
-            "4: shard(5) cannot exist: the shards are 0 to 1",
-        ),
+        ("kill = \"writer(2)\"", "4: writer(2) cannot exist: the shards are 0 to 1"),
+        ("kill = \"shard(5)\"", "4: shard(5) cannot exist: the shards are 0 to 1"),
         (
             "kill = \"replica(0, 2)\"",
             "4: replica(0, 2) cannot exist: with replication_factor 3 a shard has the replicas 0 to 1",
         ),
-        (
-            "kill = \"elector(2)\"",
-            "4: elector(2) cannot exist: the shards are 0 to 1",
-        ),
-        (
-            "kill = \"node(7)\"",
-            "4: node(7) cannot exist: the nodes are node(1) to node(6)",
-        ),
+        ("kill = \"elector(2)\"", "4: elector(2) cannot exist: the shards are 0 to 1"),
+        ("kill = \"node(7)\"", "4: node(7) cannot exist: the nodes are node(1) to node(6)"),
         (
             "session_loss = \"coordination\"",
             "4: coordination is no node, and this fault hits nodes only",
@@ -130,10 +110,7 @@ fn faults_that_hit_nobody_are_refused() {
             "slow_disk = { node = \"writer(0)\", delay = \"0s\" }",
             "4: slow_disk changes nothing; give a delay",
         ),
-        (
-            "slow_coordination = \"0s\"",
-            "4: slow_coordination changes nothing; give a delay",
-        ),
+        ("slow_coordination = \"0s\"", "4: slow_coordination changes nothing; give a delay"),
     ];
     refuses(&table, |lines| with_fault(&format!("at = \"1s\"\n{lines}")));
     let alone = [
@@ -150,9 +127,7 @@ fn faults_that_hit_nobody_are_refused() {
             "6: minority(0) cannot exist: a majority of 2 is the whole shard",
         ),
     ];
-    refuses(&alone, |lines| {
-        format!("name = \"x\"\n[cluster]\nreplication_factor = {lines}\n")
-    });
+    refuses(&alone, |lines| format!("name = \"x\"\n[cluster]\nreplication_factor = {lines}\n"));
 }
 
 #[test]
@@ -168,10 +143,7 @@ fn disks_that_cannot_fail_like_that_are_refused() {
             "fault = \"full\", where = \"tail\"",
             "4: where is only for bit-flip, and this is full; remove it",
         ),
-        (
-            "fault = \"bit-flip\"",
-            "4: bit-flip needs where; allowed: sealed, tail, engine",
-        ),
+        ("fault = \"bit-flip\"", "4: bit-flip needs where; allowed: sealed, tail, engine"),
         (
             "fault = \"bit-flip\", where = \"head\"",
             "4: unknown variant `head`; allowed: `sealed`, `tail`, `engine`",
@@ -194,9 +166,7 @@ fn disks_that_cannot_fail_like_that_are_refused() {
         ),
     ];
     refuses(&table, |disk| {
-        with_fault(&format!(
-            "at = \"1s\"\ndisk = {{ node = \"writer(0)\", {disk} }}"
-        ))
+        with_fault(&format!("at = \"1s\"\ndisk = {{ node = \"writer(0)\", {disk} }}"))
     });
     let lines = "at = \"1s\"\ndisk = { node = \"coordination\", fault = \"full\" }";
     let expected = "4: coordination is no node, and this fault hits nodes only";
@@ -210,18 +180,9 @@ fn storage_that_cannot_be_is_refused() {
             "engine = \"leveldb\"",
             "3: unknown engine \"leveldb\"; the engines are: memory, redb, sled, rocksdb",
         ),
-        (
-            "segment_bytes = \"100B\"",
-            "3: segment_bytes is 100B; allowed: 1KiB to 1GiB",
-        ),
-        (
-            "checkpoint_bytes = \"2GiB\"",
-            "3: checkpoint_bytes is 2GiB; allowed: 1KiB to 1GiB",
-        ),
-        (
-            "log_retain_bytes = \"2GiB\"",
-            "3: log_retain_bytes is 2GiB; allowed: 0B to 1GiB",
-        ),
+        ("segment_bytes = \"100B\"", "3: segment_bytes is 100B; allowed: 1KiB to 1GiB"),
+        ("checkpoint_bytes = \"2GiB\"", "3: checkpoint_bytes is 2GiB; allowed: 1KiB to 1GiB"),
+        ("log_retain_bytes = \"2GiB\"", "3: log_retain_bytes is 2GiB; allowed: 0B to 1GiB"),
         (
             "checkpoint_bytes = \"8kb\"",
             "3: \"8kb\" is invalid; write a whole number of bytes such as \"8KiB\"",
@@ -237,19 +198,10 @@ fn workloads_that_cannot_do_what_is_asked_are_refused() {
         ("clients = 0", "3: clients is 0; allowed: 1 to 1000"),
         ("keys = 0", "3: keys is 0; allowed: 1 to 10000"),
         ("duration = \"0s\"", "3: duration is 0us; allowed: 1s to 1h"),
-        (
-            "mix = {}",
-            "3: mix is get 0, set 0, delete 0; allowed: get and set of 1",
-        ),
-        (
-            "levels = {}",
-            "3: levels is lease 0, quorum 0, local 0, replica 0; allowed",
-        ),
+        ("mix = {}", "3: mix is get 0, set 0, delete 0; allowed: get and set of 1"),
+        ("levels = {}", "3: levels is lease 0, quorum 0, local 0, replica 0; allowed"),
         ("keys = 1\nkeys = 2", "4: duplicate key"),
-        (
-            "kees = 1",
-            "3: unknown field `kees`; allowed: `clients`, `keys`",
-        ),
+        ("kees = 1", "3: unknown field `kees`; allowed: `clients`, `keys`"),
         (
             "min_ok = 2000",
             "3: min_ok is 2000; allowed: 0 to 1040, which is more than the clients ever do",
@@ -279,36 +231,20 @@ fn expectations_that_no_run_can_meet_or_miss_are_refused() {
         ),
     ];
     refuses(&levels, |lines| {
-        with_workload(&format!(
-            "levels = {{ local = 1, replica = 1 }}\n[expect]\n{lines}"
-        ))
+        with_workload(&format!("levels = {{ local = 1, replica = 1 }}\n[expect]\n{lines}"))
     });
     let only_sets = [
         (
             "read_your_writes",
             "9: read_your_writes is about a client that writes a key and reads it",
         ),
-        (
-            "read_your_writes_stable",
-            "9: read_your_writes_stable is about a client that writes",
-        ),
-        (
-            "monotonic_reads",
-            "9: monotonic_reads is about a client that reads a key twice",
-        ),
-        (
-            "monotonic_writes",
-            "9: monotonic_writes is about a client that writes a key twice",
-        ),
-        (
-            "writes_follow_reads",
-            "9: writes_follow_reads is about a client that reads a key and",
-        ),
+        ("read_your_writes_stable", "9: read_your_writes_stable is about a client that writes"),
+        ("monotonic_reads", "9: monotonic_reads is about a client that reads a key twice"),
+        ("monotonic_writes", "9: monotonic_writes is about a client that writes a key twice"),
+        ("writes_follow_reads", "9: writes_follow_reads is about a client that reads a key and"),
     ];
     let script = |steps: &str, guarantee: &str| {
-        with_workload(&format!(
-            "script = [\n{steps}\n]\n[expect]\n{guarantee} = \"holds\""
-        ))
+        with_workload(&format!("script = [\n{steps}\n]\n[expect]\n{guarantee} = \"holds\""))
     };
     refuses(&only_sets, |guarantee| {
         let set = "{ at = \"1s\", client = 0, set = \"k0\" },\n{ at = \"2s\", client = 1, set = \"k0\" },\n\
@@ -316,13 +252,8 @@ fn expectations_that_no_run_can_meet_or_miss_are_refused() {
         script(set, guarantee)
     });
     let about_writes = "is about writes, and the script has none; add a set or a delete";
-    let about_writes = [
-        "no_lost_write",
-        "no_phantom",
-        "no_quorum_no_ack",
-        "linearizable",
-    ]
-    .map(|guarantee| (guarantee, format!("7: {guarantee} {about_writes}")));
+    let about_writes = ["no_lost_write", "no_phantom", "no_quorum_no_ack", "linearizable"]
+        .map(|guarantee| (guarantee, format!("7: {guarantee} {about_writes}")));
     for (guarantee, expected) in &about_writes {
         refuses(&[(guarantee, expected)], |guarantee| {
             script("{ at = \"1s\", client = 0, get = \"k0\" }", guarantee)

@@ -1,14 +1,11 @@
 //! Counterexamples of the model checker, replayed with real nodes.
 //!
-//! Goal: a violation in the model is one in the simulator, too, with the same messages, crashes and elections in the same
-//! order.
-//! Method: the tests run the file that the model checker wrote. The history checker then checks the records of the clients and
-//! the nodes.
+//! Goal: a violation in the model is one in the simulator, too, with the same messages, crashes and
+//! elections in the same order.
+//! Method: the tests run the file that the model checker wrote. The history checker then checks the
+//! records of the clients and the nodes.
 #![cfg(madsim)]
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that cannot go on should stop where it is"
-)]
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it is")]
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,8 +23,7 @@ fn replay(scenario: Scenario) -> SeedReport {
 }
 
 fn violates(report: &SeedReport, guarantee: Guarantee) -> bool {
-    let mut verdicts = report.verdicts.iter();
-    verdicts.any(|(judged, verdict)| *judged == guarantee && verdict.is_violated())
+    report.verdicts.iter().any(|(judged, verdict)| *judged == guarantee && verdict.is_violated())
 }
 
 fn file(name: &str) -> PathBuf {

@@ -1,9 +1,6 @@
-//! The scenario format. Each error is one line that names the file, the line and the allowed values. Valid scenarios are the
-//! same after they are written and parsed again.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that cannot go on should stop where it is"
-)]
+//! The scenario format. Each error is one line that names the file, the line and the allowed
+//! values. Valid scenarios are the same after they are written and parsed again.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it is")]
 
 use std::time::Duration;
 
@@ -25,16 +22,11 @@ fn with_fault(fault: &str) -> String {
 
 #[test]
 fn what_is_not_toml_is_refused_with_its_line() {
-    for (text, line) in [
-        ("this is no scenario", 1),
-        ("name = \"x\"\n[cluster\n", 2),
-        ("{\"name\": 1}", 1),
-    ] {
+    for (text, line) in
+        [("this is no scenario", 1), ("name = \"x\"\n[cluster\n", 2), ("{\"name\": 1}", 1)]
+    {
         let message = refusal(text);
-        assert!(
-            message.starts_with(&format!("bad.toml:{line}: ")),
-            "{message}"
-        );
+        assert!(message.starts_with(&format!("bad.toml:{line}: ")), "{message}");
     }
 }
 
@@ -50,15 +42,10 @@ fn unknown_fields_are_refused_with_the_allowed_ones() {
         refusal("name = \"x\"\n[workload]\nmix = { get = 1, put = 1 }"),
         "bad.toml:3: unknown field `put`; allowed: `get`, `set`, `delete`"
     );
-    assert!(
-        refusal(&with_fault("at = \"1s\"\nkil = \"any\"")).starts_with(
-            "bad.toml:4: unknown field `kil`; allowed: `at`, `when`, `after`, `start_by`, `until`"
-        )
-    );
-    assert_eq!(
-        refusal("[cluster]\nshards = 2\n"),
-        "bad.toml:1: missing field `name`"
-    );
+    assert!(refusal(&with_fault("at = \"1s\"\nkil = \"any\"")).starts_with(
+        "bad.toml:4: unknown field `kil`; allowed: `at`, `when`, `after`, `start_by`, `until`"
+    ));
+    assert_eq!(refusal("[cluster]\nshards = 2\n"), "bad.toml:1: missing field `name`");
 }
 
 #[test]
@@ -101,18 +88,12 @@ fn a_cluster_that_cannot_be_is_refused() {
         cluster("replication_factor = 0"),
         "bad.toml:3: replication_factor is 0; allowed: 1 to 15"
     );
-    assert_eq!(
-        cluster("shards = 0"),
-        "bad.toml:3: shards is 0; allowed: 1 to 1024"
-    );
+    assert_eq!(cluster("shards = 0"), "bad.toml:3: shards is 0; allowed: 1 to 1024");
     assert_eq!(
         cluster("engine = \"leveldb\""),
         "bad.toml:3: unknown engine \"leveldb\"; the engines are: memory, redb, sled, rocksdb"
     );
-    assert_eq!(
-        cluster("nodes = 5"),
-        "bad.toml:3: nodes is 5; allowed: 6 to 1000"
-    );
+    assert_eq!(cluster("nodes = 5"), "bad.toml:3: nodes is 5; allowed: 6 to 1000");
     assert_eq!(
         cluster("session_timeout = \"10ms\""),
         "bad.toml:3: session_timeout is 10ms; allowed: 1s to 1m"
@@ -122,10 +103,7 @@ fn a_cluster_that_cannot_be_is_refused() {
 #[test]
 fn a_workload_that_shows_nothing_is_refused() {
     let workload = |line: &str| refusal(&format!("name = \"x\"\n[workload]\n{line}\n"));
-    assert_eq!(
-        workload("clients = 0"),
-        "bad.toml:3: clients is 0; allowed: 1 to 1000"
-    );
+    assert_eq!(workload("clients = 0"), "bad.toml:3: clients is 0; allowed: 1 to 1000");
     assert_eq!(
         workload("mix = { get = 1 }"),
         "bad.toml:3: mix is get 1, set 0, delete 0; allowed: get and set of 1 to 1000, delete of 0 to 1000 \
@@ -139,10 +117,7 @@ fn a_workload_that_shows_nothing_is_refused() {
         workload("ops_per_second = 0.0"),
         "bad.toml:3: ops_per_second is 0.0; allowed: 0.01 to 10000.0"
     );
-    assert_eq!(
-        workload("duration = \"0s\""),
-        "bad.toml:3: duration is 0us; allowed: 1s to 1h"
-    );
+    assert_eq!(workload("duration = \"0s\""), "bad.toml:3: duration is 0us; allowed: 1s to 1h");
 }
 
 #[test]
@@ -152,9 +127,7 @@ fn a_fault_has_one_start_one_kind_and_at_most_one_end() {
         "bad.toml:2: a fault needs exactly one of at, when, after; it has none"
     );
     assert_eq!(
-        refusal(&with_fault(
-            "at = \"1s\"\nafter = \"1 ok writes\"\nkill = \"any\""
-        )),
+        refusal(&with_fault("at = \"1s\"\nafter = \"1 ok writes\"\nkill = \"any\"")),
         "bad.toml:2: a fault needs exactly one of at, when, after; it has at, after"
     );
     let kinds = "partition, network, power_loss, kill, restart, stop, pause, suspend, clone, session_loss, replace_member, drain, reshard, clock, slow_coordination, slow_disk, disk";
@@ -167,9 +140,7 @@ fn a_fault_has_one_start_one_kind_and_at_most_one_end() {
         format!("bad.toml:2: a fault needs exactly one of {kinds}; it has kill, pause")
     );
     assert_eq!(
-        refusal(&with_fault(
-            "at = \"1s\"\nkill = \"any\"\nuntil = \"2s\"\nfor = \"1s\""
-        )),
+        refusal(&with_fault("at = \"1s\"\nkill = \"any\"\nuntil = \"2s\"\nfor = \"1s\"")),
         "bad.toml:5: until and for cannot both be given; remove one"
     );
     assert_eq!(
@@ -185,9 +156,7 @@ fn times_that_contradict_each_other_are_refused() {
         "bad.toml:5: until (4s) is not after at (5s)"
     );
     assert_eq!(
-        refusal(&with_fault(
-            "at = \"5s\"\nstart_by = \"5s\"\nkill = \"elector(0)\""
-        )),
+        refusal(&with_fault("at = \"5s\"\nstart_by = \"5s\"\nkill = \"elector(0)\"")),
         "bad.toml:4: start_by (5s) is not after at (5s)"
     );
     assert_eq!(
@@ -199,9 +168,7 @@ fn times_that_contradict_each_other_are_refused() {
         "bad.toml:5: until (31s) is after the end of the workload (30s), when everything heals"
     );
     assert_eq!(
-        refusal(&with_fault(
-            "when = \"writer(0) elected\"\nkill = \"any\"\nuntil = \"3s\""
-        )),
+        refusal(&with_fault("when = \"writer(0) elected\"\nkill = \"any\"\nuntil = \"3s\"")),
         "bad.toml:5: until needs at; a fault that fires by an event lasts `for` a time"
     );
     assert_eq!(
@@ -216,10 +183,7 @@ fn old_copy_with_an_impossible_age_is_refused() {
         let disk = format!("disk = {{ node = \"any\", {disk} }}");
         refusal(&with_fault(&format!("at = \"5s\"\n{disk}\n{end}")))
     };
-    assert_eq!(
-        disk("fault = \"old-copy\", age = \"0s\"", ""),
-        "bad.toml:4: age is zero"
-    );
+    assert_eq!(disk("fault = \"old-copy\", age = \"0s\"", ""), "bad.toml:4: age is zero");
     assert_eq!(
         disk("fault = \"replaced\", age = \"1s\"", ""),
         "bad.toml:4: age is only for old-copy, and this is replaced; remove it"
@@ -244,22 +208,16 @@ fn targets_and_triggers_that_cannot_exist_are_refused() {
         refusal(&with_fault("at = \"1s\"\nkill = \"writer(7)\"")),
         "bad.toml:4: writer(7) cannot exist: the shards are 0 to 1"
     );
+    assert!(refusal(&with_fault("at = \"1s\"\nkill = \"leader(0)\"")).starts_with(
+        "bad.toml:4: unknown target \"leader(0)\"; allowed: writer(SHARD), replica(SHARD, INDEX)"
+    ));
     assert!(
-        refusal(&with_fault("at = \"1s\"\nkill = \"leader(0)\"")).starts_with(
-            "bad.toml:4: unknown target \"leader(0)\"; allowed: writer(SHARD), replica(SHARD, INDEX)"
-        )
+        refusal(&with_fault("at = \"1s\"\npartition = { isolate = \"leader(0)\" }"))
+            .starts_with("bad.toml:4: unknown target \"leader(0)\"; allowed: writer(SHARD)")
     );
-    assert!(
-        refusal(&with_fault(
-            "at = \"1s\"\npartition = { isolate = \"leader(0)\" }"
-        ))
-        .starts_with("bad.toml:4: unknown target \"leader(0)\"; allowed: writer(SHARD)")
-    );
-    assert!(
-        refusal(&with_fault("at = \"1s\"\nkill = \"clients\"")).starts_with(
-            "bad.toml:4: clients is no node, and this fault hits nodes and coordination only"
-        )
-    );
+    assert!(refusal(&with_fault("at = \"1s\"\nkill = \"clients\"")).starts_with(
+        "bad.toml:4: clients is no node, and this fault hits nodes and coordination only"
+    ));
     assert!(
         refusal(&with_fault("at = \"1s\"\nkill = []"))
             .starts_with("bad.toml:4: no target is named")
@@ -268,11 +226,9 @@ fn targets_and_triggers_that_cannot_exist_are_refused() {
         refusal(&with_fault("when = \"writer(2) elected\"\nkill = \"any\"")),
         "bad.toml:3: writer(2) cannot exist: the shards are 0 to 1"
     );
-    assert!(
-        refusal(&with_fault("when = \"writer(0) dies\"\nkill = \"any\"")).starts_with(
-            "bad.toml:3: unknown trigger \"writer(0) dies\"; allowed: \"writer(SHARD) elected\""
-        )
-    );
+    assert!(refusal(&with_fault("when = \"writer(0) dies\"\nkill = \"any\"")).starts_with(
+        "bad.toml:3: unknown trigger \"writer(0) dies\"; allowed: \"writer(SHARD) elected\""
+    ));
     assert!(
         refusal(&with_fault("after = \"many writes\"\nkill = \"any\""))
             .starts_with("bad.toml:3: unknown count \"many writes\"; allowed: \"N ok writes\"")
@@ -281,11 +237,8 @@ fn targets_and_triggers_that_cannot_exist_are_refused() {
 
 #[test]
 fn partitions_and_disturbances_are_whole() {
-    let partition = |fields: &str| {
-        refusal(&with_fault(&format!(
-            "at = \"1s\"\npartition = {{ {fields} }}"
-        )))
-    };
+    let partition =
+        |fields: &str| refusal(&with_fault(&format!("at = \"1s\"\npartition = {{ {fields} }}")));
     let allowed = "isolate (with or without from), split, one_way, bridge, ring";
     assert_eq!(
         partition(""),
@@ -325,11 +278,9 @@ fn partitions_and_disturbances_are_whole() {
 
 #[test]
 fn expectations_of_what_nobody_judges_are_refused() {
-    assert!(
-        refusal("name = \"x\"\n[expect]\nlinear = \"holds\"\n").starts_with(
-            "bad.toml:3: unknown guarantee \"linear\"; the guarantees are read_your_writes"
-        )
-    );
+    assert!(refusal("name = \"x\"\n[expect]\nlinear = \"holds\"\n").starts_with(
+        "bad.toml:3: unknown guarantee \"linear\"; the guarantees are read_your_writes"
+    ));
     assert_eq!(
         refusal("name = \"x\"\n[expect.none]\nno_lost_write = \"broken\"\n"),
         "bad.toml:3: no_lost_write cannot be expected to be \"broken\"; allowed: \"holds\", \"violated\", \"any\""
@@ -526,8 +477,7 @@ fn every_field_is_read() {
     assert!(scenario.cluster.vary_addresses);
     assert_eq!(scenario.workload.value_bytes, 3072);
     assert_eq!(scenario.faults.len(), 29);
-    let disks = scenario.faults[15..28].iter();
-    let disks = disks.map(|fault| match &fault.fault {
+    let disks = scenario.faults[15..28].iter().map(|fault| match &fault.fault {
         Fault::Disk { fault, .. } => *fault,
         other => panic!("{other:?}"),
     });
@@ -561,15 +511,10 @@ fn what_each_seed_draws_is_within_bounds_and_alone() {
 #[test]
 fn an_election_needs_somebody_to_elect() {
     let alone = |fault: &str| {
-        refusal(&format!(
-            "name = \"x\"\n[cluster]\nreplication_factor = 1\n[[fault]]\n{fault}\n"
-        ))
+        refusal(&format!("name = \"x\"\n[cluster]\nreplication_factor = 1\n[[fault]]\n{fault}\n"))
     };
     let why = "elector(0) cannot exist: with replication_factor 1 there is no election";
-    assert_eq!(
-        alone("at = \"1s\"\nkill = \"elector(0)\""),
-        format!("bad.toml:6: {why}")
-    );
+    assert_eq!(alone("at = \"1s\"\nkill = \"elector(0)\""), format!("bad.toml:6: {why}"));
     assert_eq!(
         alone("when = \"election(0) started\"\nkill = \"any\""),
         format!("bad.toml:5: {why}")
@@ -587,27 +532,16 @@ fn a_step_is_one_thing_at_a_node_that_there_is() {
         ("", "a step needs exactly one of deliver, write,"),
         ("write = \"n1\"\ncrash = \"n2\"", "it has write, crash"),
         ("crash = \"n4\"", "allowed: \"n1\" to \"n3\""),
-        (
-            "deliver = \"letter\"",
-            "allowed: prepare, prepared, refused,",
-        ),
-        (
-            "deliver = \"seal\"\nfrom = \"n1\"\nepoch = 2",
-            "to is missing in this step",
-        ),
+        ("deliver = \"letter\"", "allowed: prepare, prepared, refused,"),
+        ("deliver = \"seal\"\nfrom = \"n1\"\nepoch = 2", "to is missing in this step"),
         ("lose_session = \"n1\"", "seen_by is missing in this step"),
-        (
-            "read = \"n1\"\nlevel = \"dirty\"",
-            "allowed: lease, quorum, local, replica",
-        ),
+        ("read = \"n1\"\nlevel = \"dirty\"", "allowed: lease, quorum, local, replica"),
     ] {
         let message = refusal(&with_step(step));
         assert!(message.contains(why), "{message}");
     }
     let with_fault = "[[step]]\nrefresh_record = \"n1\"\n[[fault]]\nat = \"1s\"\nkill = \"any\"\n";
-    let message = refusal(&format!(
-        "name = \"x\"\n[cluster]\nshards = 1\n{with_fault}"
-    ));
+    let message = refusal(&format!("name = \"x\"\n[cluster]\nshards = 1\n{with_fault}"));
     assert!(message.contains("remove the faults"), "{message}");
     let message = refusal("name = \"x\"\n[[step]]\nrefresh_record = \"n1\"\n");
     assert!(message.contains("one shard"), "{message}");

@@ -1,6 +1,6 @@
-//! Property: no text makes the scenario parser panic, and a valid scenario is the same after it is written and parsed again.
-//! The function under test is that of the fuzz target in `kv/fuzz`. Here, its input is a scenario of the suite with a few
-//! changed lines.
+//! Property: no text makes the scenario parser panic, and a valid scenario is the same after it is
+//! written and parsed again. The function under test is that of the fuzz target in `kv/fuzz`. Here,
+//! its input is a scenario of the suite with a few changed lines.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -38,16 +38,12 @@ fn every_guarantee_holds(name: &str, changes: usize) {
             assert!(verdict.holds(), "seed {seed}: {guarantee} {verdict}");
         }
         let voters = played.events.iter().filter_map(|event| match &event.kind {
-            NodeEventKind::Node(ShardEvent {
-                event: Event::ShardRecord(record),
-                ..
-            }) => Some(&record.voters),
+            NodeEventKind::Node(ShardEvent { event: Event::ShardRecord(record), .. }) => {
+                Some(&record.voters)
+            }
             _ => None,
         });
         change_count += BTreeSet::from_iter(voters).len() - 1;
     }
-    assert!(
-        change_count >= changes * SEEDS,
-        "vacuous: {change_count} changes"
-    );
+    assert!(change_count >= changes * SEEDS, "vacuous: {change_count} changes");
 }

@@ -1,13 +1,10 @@
 //! Regressions that random runs have found, as small scenarios.
 //!
 //! Goal: none of them fails again.
-//! Method: each file of this directory that is named here runs with a few seeds, under `epoch`. The comment at its top
-//! describes the failure.
+//! Method: each file of this directory that is named here runs with a few seeds, under `epoch`. The
+//! comment at its top describes the failure.
 #![cfg(madsim)]
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that cannot go on should stop where it is"
-)]
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it is")]
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,9 +15,7 @@ use scenarios::runner::run_seed;
 use scenarios::scenario::Scenario;
 
 fn load(file: &str) -> Arc<Scenario> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests")
-        .join(file);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(file);
     Arc::new(Scenario::load(&path).unwrap())
 }
 
@@ -60,7 +55,8 @@ fn a_member_copies_a_long_log_over_a_stream_in_time() {
     holds("catch-up-over-a-stream.toml");
 }
 
-/// The reply to a registration is lost. The node took its own record for a sign of lost data, and never renewed its lease.
+/// The reply to a registration is lost. The node took its own record for a sign of lost data, and
+/// never renewed its lease.
 #[test]
 fn a_registration_without_a_reply_is_no_loss_of_data() {
     let scenario = load("../suite/disk-bit-flip-tail.toml");

@@ -11,8 +11,9 @@ use scenarios::backend::sim::SimBackend;
 use scenarios::runner::run_seed;
 use scenarios::scenario::suite;
 
-/// Seeds that found bugs: a step for slots that are in another migration; a request that was carried out again and again; a replica that was
-/// asked to freeze; a session token of another shard.
+/// Seeds that found bugs: a step for slots that are in another migration; a request that was
+/// carried out again and again; a replica that was asked to freeze; a session token of another
+/// shard.
 const FOUND: [u64; 4] = [15, 91, 355, 110];
 
 #[test]
@@ -22,7 +23,8 @@ fn slots_move_under_faults_and_every_guarantee_holds() {
 
 #[test]
 fn slots_return_to_a_member_that_has_missed_their_absence() {
-    // In this seed the second request was made while the first one was still carried out, and the slots moved back and forth without end.
+    // In this seed the second request was made while the first one was still carried out, and the
+    // slots moved back and forth without end.
     every_guarantee_holds("reshard-and-return", 2, &[12]);
 }
 
@@ -46,10 +48,7 @@ fn every_guarantee_holds(name: &str, moves: usize, found: &[u64]) {
             matches!(
                 &event.kind,
                 NodeEventKind::Node(ShardEvent {
-                    event: Event::Slots {
-                        change: SlotChange::Adopt { .. },
-                        ..
-                    },
+                    event: Event::Slots { change: SlotChange::Adopt { .. }, .. },
                     ..
                 })
             )

@@ -1,9 +1,11 @@
 //! The results in `docs/` match those of this commit.
 //!
-//! `docs/results.md` contains the matrix of the whole suite. `results.json` beside this file contains the first seed in which
-//! each guarantee was violated. The short test runs these seeds again, and one seed of every scenario that holds. The long one runs the whole
-//! suite under the fenced protocol, and a part of the seeds under the other one, and compares the numbers. With `BLESS=1` it runs all seeds
-//! under both, and writes both files, and `effort.json` with what the runs have cost. `BLESS="calm random"` does so for some scenarios.
+//! `docs/results.md` contains the matrix of the whole suite. `results.json` beside this file
+//! contains the first seed in which each guarantee was violated. The short test runs these seeds
+//! again, and one seed of every scenario that holds. The long one runs the whole suite under the
+//! fenced protocol, and a part of the seeds under the other one, and compares the numbers. With
+//! `BLESS=1` it runs all seeds under both, and writes both files, and `effort.json` with what the
+//! runs have cost. `BLESS="calm random"` does so for some scenarios.
 #![cfg(madsim)]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -84,10 +86,9 @@ fn batches(seeds_of: impl Fn(&str, Fencing) -> Vec<u64>) -> Vec<Batch> {
         scenario: Arc::new(scenario.under(fencing)),
     };
     let suite = suite::all().unwrap();
-    let batches = suite.iter().flat_map(|scenario| {
-        let fencings = scenario.protocols().iter();
-        fencings.map(|fencing| batch(scenario, *fencing))
-    });
+    let batches = suite
+        .iter()
+        .flat_map(|scenario| scenario.protocols().iter().map(|fencing| batch(scenario, *fencing)));
     batches.collect()
 }
 
@@ -104,10 +105,8 @@ fn run(batches: &[Batch]) -> Vec<Vec<SeedReport>> {
 #[test]
 fn recorded_seeds_give_the_recorded_results() {
     let recorded = read_record();
-    let known: BTreeMap<(&str, &str), &Recorded> = recorded
-        .iter()
-        .map(|it| ((it.scenario.as_str(), it.fencing.as_str()), it))
-        .collect();
+    let known: BTreeMap<(&str, &str), &Recorded> =
+        recorded.iter().map(|it| ((it.scenario.as_str(), it.fencing.as_str()), it)).collect();
     let batches = batches(|scenario, fencing| {
         let known = known.get(&(scenario, fencing.name()));
         let known = known.unwrap_or_else(|| panic!("{scenario} is not recorded: run with BLESS=1"));
@@ -125,10 +124,7 @@ fn recorded_seeds_give_the_recorded_results() {
                     assert!(verdict.is_violated(), "{id} {fencing} {seed} {guarantee}");
                 }
                 if known.held.contains(guarantee) {
-                    assert!(
-                        verdict.holds(),
-                        "{id} {fencing} {seed} {guarantee}: {verdict:?}"
-                    );
+                    assert!(verdict.holds(), "{id} {fencing} {seed} {guarantee}: {verdict:?}");
                 }
             }
         }
@@ -160,9 +156,7 @@ fn whole_suite_gives_the_recorded_results() {
     let summary = Summary::new(&batches, &reports, &Reproduction::Replayed);
     let matrix = Matrix::new(&summary).text();
     let found = summary.batches.iter().zip(&reports);
-    let mut found: Vec<Recorded> = found
-        .map(|(it, reports)| Recorded::new(it, reports))
-        .collect();
+    let mut found: Vec<Recorded> = found.map(|(it, reports)| Recorded::new(it, reports)).collect();
     let page = std::fs::read_to_string(at_root(PAGE)).unwrap();
     let (before, rest) = page.split_once(BEGIN).expect("the page has a matrix");
     let (shown, after) = rest.split_once(END).expect("the matrix ends");
@@ -191,19 +185,11 @@ fn whole_suite_gives_the_recorded_results() {
         let rows = matrix.lines().filter(|row| row.contains(" epoch "));
         rows.map(str::to_owned).collect()
     };
-    assert_eq!(
-        fenced(shown),
-        fenced(&matrix),
-        "BLESS=1 writes {PAGE} again"
-    );
+    assert_eq!(fenced(shown), fenced(&matrix), "BLESS=1 writes {PAGE} again");
     let known = read_record();
     assert_eq!(known.len(), found.len());
     for (known, found) in known.iter().zip(&found) {
-        assert_eq!(
-            known.sample, found.sample,
-            "{} {}",
-            known.scenario, known.fencing
-        );
+        assert_eq!(known.sample, found.sample, "{} {}", known.scenario, known.fencing);
         if known.fencing == Fencing::Epoch.name() {
             assert_eq!(known, found, "BLESS=1 writes {RECORD} again");
         }
@@ -238,10 +224,7 @@ fn merged(new: &str, old: &str, order: &[(String, &str)]) -> String {
     };
     let (head, legend) = (new.lines().next(), new.lines().next_back());
     let lines = head.into_iter().chain(order.iter().filter_map(row));
-    lines
-        .chain(legend)
-        .map(|line| format!("{line}\n"))
-        .collect()
+    lines.chain(legend).map(|line| format!("{line}\n")).collect()
 }
 
 #[test]
@@ -253,11 +236,7 @@ fn failures_in_the_docs_fail_unfenced_and_hold_fenced() {
             replay.arg("replay").arg(&file).args(["--fencing", fencing]);
             let output = replay.output().unwrap();
             let timeline = String::from_utf8_lossy(&output.stdout);
-            assert_eq!(
-                output.status.code(),
-                Some(expected),
-                "{name}, {fencing}: {timeline}"
-            );
+            assert_eq!(output.status.code(), Some(expected), "{name}, {fencing}: {timeline}");
         }
     }
 }

@@ -1,12 +1,10 @@
 //! Shrinking, soaking and merging, through the program itself.
 //!
-//! Goal: a written scenario fails again from its file alone, findings are kept, and directories of another version are refused.
-//! Method: the unfenced protocol in one scenario that it cannot survive. The tests create the directories that only merging
-//! needs.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that cannot go on should stop where it is"
-)]
+//! Goal: a written scenario fails again from its file alone, findings are kept, and directories of
+//! another version are refused.
+//! Method: the unfenced protocol in one scenario that it cannot survive. The tests create the
+//! directories that only merging needs.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it is")]
 
 use std::fs;
 use std::path::Path;
@@ -24,16 +22,14 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Creates the directory of a soak with findings in those seeds, each with its form if it was shrunk.
+/// Creates the directory of a soak with findings in those seeds, each with its form if it was
+/// shrunk.
 fn soaked(dir: &Path, found: &[(u64, &str)]) {
     soaked_at("abc", dir, found);
 }
 
 fn soaked_at(commit: &str, dir: &Path, found: &[(u64, &str)]) {
-    let version = format!(
-        "{{\"format\": 2, \"program\": \"{}\"}}",
-        env!("CARGO_PKG_VERSION")
-    );
+    let version = format!("{{\"format\": 2, \"program\": \"{}\"}}", env!("CARGO_PKG_VERSION"));
     fs::create_dir_all(dir).unwrap();
     fs::write(dir.join("version.json"), version).unwrap();
     for (seed, form) in found {
@@ -63,19 +59,16 @@ fn merging_joins_failures_of_one_form() {
     let merged = sim(&["merge", dirs[0], dirs[1], "--json"]);
     assert_eq!(merged.status.code(), Some(1), "{}", text(&merged.stderr));
     let kinds: serde_json::Value = serde_json::from_slice(&merged.stdout).unwrap();
-    let counts: Vec<u64> = kinds
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|kind| kind["count"].as_u64().unwrap())
-        .collect();
+    let counts: Vec<u64> =
+        kinds.as_array().unwrap().iter().map(|kind| kind["count"].as_u64().unwrap()).collect();
     assert_eq!(counts, [2, 1]);
     assert_eq!(kinds[0]["example"]["form"], "c0 set k0");
     let table = sim(&["merge", dirs[0], dirs[1]]);
     assert_eq!(text(&table.stdout).lines().count(), 5);
 }
 
-/// Merges the directories, and returns the number of findings of each kind. Writes the result to `out`, if given.
+/// Merges the directories, and returns the number of findings of each kind. Writes the result to
+/// `out`, if given.
 fn counts(dirs: &[&Path], out: Option<&Path>) -> Vec<u64> {
     let mut arguments = vec!["merge", "--json"];
     arguments.extend(dirs.iter().map(|dir| dir.to_str().unwrap()));
@@ -83,11 +76,7 @@ fn counts(dirs: &[&Path], out: Option<&Path>) -> Vec<u64> {
         arguments.extend(["--out", out.to_str().unwrap()]);
     }
     let merged = sim(&arguments);
-    assert!(
-        matches!(merged.status.code(), Some(0 | 1)),
-        "{}",
-        text(&merged.stderr)
-    );
+    assert!(matches!(merged.status.code(), Some(0 | 1)), "{}", text(&merged.stderr));
     let kinds: Vec<serde_json::Value> = serde_json::from_slice(&merged.stdout).unwrap();
     let count = |kind: &serde_json::Value| kind["count"].as_u64().unwrap();
     kinds.iter().map(count).collect()
@@ -100,9 +89,11 @@ fn a_joined_dir_counts_each_run_once_and_can_be_joined_again() {
     let (one, two, later) = (at("one"), at("two"), at("later"));
     soaked(&one, &[(1, "set"), (2, "set"), (3, "get"), (4, "")]);
     soaked(&two, &[(2, "set"), (4, "get"), (5, "set")]);
-    soaked_at("def", &later, &[(1, "set")]); // The same seed of another program version is another run.
+    // The same seed of another program version is another run.
+    soaked_at("def", &later, &[(1, "set")]);
     let (joined, again) = (at("joined"), at("again"));
-    // Seeds 1, 2 and 5 have one form; seeds 3 and 4 another, of which one soak has a shrunk scenario.
+    // Seeds 1, 2 and 5 have one form; seeds 3 and 4 another, of which one soak has a shrunk
+    // scenario.
     assert_eq!(counts(&[&one, &two], Some(&joined)), [3, 2]);
     assert_eq!(counts(&[&joined], None), [3, 2]);
     assert_eq!(counts(&[&joined, &later, &one], Some(&again)), [4, 2]);
@@ -177,10 +168,7 @@ fn a_script_survives_being_written_and_what_is_wrong_with_one_is_one_line() {
             "[{ at = \"9s\", client = 0, get = \"k0\" }]",
             "at is not before the end of the workload (9s)",
         ),
-        (
-            "[{ at = \"1s\", client = 8, get = \"k0\" }]",
-            "client is 8; allowed: 0 to 7",
-        ),
+        ("[{ at = \"1s\", client = 8, get = \"k0\" }]", "client is 8; allowed: 0 to 7"),
         (
             "[{ at = \"1s\", client = 0, get = \"k16\" }]",
             "the key is \"k16\"; allowed: \"k0\" to \"k15\"",
@@ -189,10 +177,7 @@ fn a_script_survives_being_written_and_what_is_wrong_with_one_is_one_line() {
             "[{ at = \"1s\", client = 0 }]",
             "a step of the script needs exactly one of get, set, delete; it has none",
         ),
-        (
-            "[{ at = \"1s\", client = 0, set = \"k0\", level = \"lease\" }]",
-            "level is about reads",
-        ),
+        ("[{ at = \"1s\", client = 0, set = \"k0\", level = \"lease\" }]", "level is about reads"),
         (
             "[{ at = \"1s\", client = 0, get = \"k0\", level = \"best\" }]",
             "allowed: lease, quorum, local, replica",
@@ -204,10 +189,7 @@ fn a_script_survives_being_written_and_what_is_wrong_with_one_is_one_line() {
     ] {
         let refused = Scenario::parse("x", "x.toml", &file(script)).unwrap_err();
         let message = refused.to_string();
-        assert!(
-            message.contains(why) && !message.contains('\n'),
-            "{message}"
-        );
+        assert!(message.contains(why) && !message.contains('\n'), "{message}");
         assert!(message.starts_with("x.toml:"), "{message}");
     }
 }
@@ -223,33 +205,17 @@ fn a_shrunk_file_fails_by_itself() {
     assert_eq!(shrunk.status.code(), Some(0), "{}", text(&shrunk.stderr));
     let small = Scenario::load(&file).unwrap();
     let operations = small.workload.script.len();
-    assert!(
-        (1..10).contains(&operations) && small.faults.len() <= 2,
-        "{}",
-        text(&shrunk.stdout)
-    );
+    assert!((1..10).contains(&operations) && small.faults.len() <= 2, "{}", text(&shrunk.stdout));
     let seed = small.seed.unwrap().to_string();
     // The file expects the violation, so exit code 0 means that it occurred.
     let runs = out.path().join("runs");
     let runs = runs.to_str().unwrap();
-    let again = sim(&[
-        "run",
-        name,
-        "--seed",
-        &seed,
-        "--fencing",
-        "none",
-        "--out",
-        runs,
-    ]);
+    let again = sim(&["run", name, "--seed", &seed, "--fencing", "none", "--out", runs]);
     assert_eq!(again.status.code(), Some(0), "{}", text(&again.stderr));
     let timeline = sim(&["replay", name, "--around", "verdict"]);
     assert_eq!(timeline.status.code(), Some(1));
     let timeline = text(&timeline.stdout);
-    assert!(
-        timeline.contains("\n>>") && !timeline.contains('\u{1b}'),
-        "{timeline}"
-    );
+    assert!(timeline.contains("\n>>") && !timeline.contains('\u{1b}'), "{timeline}");
     for nothing in [
         &["shrink", "calm", "--seed", "1"][..],
         &["replay", "calm", "--seed", "1", "--around", "verdict"],
@@ -297,11 +263,7 @@ fn a_soak_keeps_what_it_finds_and_goes_on_only_in_its_own_dir() {
     }
     let merged = sim(&["merge", dir.to_str().unwrap()]);
     assert_eq!(merged.status.code(), Some(1));
-    fs::write(
-        dir.join("version.json"),
-        "{\"format\": 0, \"program\": \"0\"}",
-    )
-    .unwrap();
+    fs::write(dir.join("version.json"), "{\"format\": 0, \"program\": \"0\"}").unwrap();
     let refused = soak("calm");
     assert_eq!(refused.status.code(), Some(2));
     assert_eq!(text(&refused.stdout), "");
@@ -315,23 +277,13 @@ fn a_soak_that_is_told_to_stop_sums_up() {
     use std::io::{BufRead, BufReader, Read};
     use std::process::Stdio;
 
-    let plain = &[
-        "pause-past-lease",
-        "--fencing",
-        "none",
-        "--keep",
-        "violated",
-    ];
-    for (signal, flags, code, found) in [
-        ("-INT", &["calm"][..], 0, " 0 found"),
-        ("-TERM", plain, 1, "kept in "),
-    ] {
+    let plain = &["pause-past-lease", "--fencing", "none", "--keep", "violated"];
+    for (signal, flags, code, found) in
+        [("-INT", &["calm"][..], 0, " 0 found"), ("-TERM", plain, 1, "kept in ")]
+    {
         let out = tempfile::tempdir().unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_scenarios"));
-        command
-            .arg("soak")
-            .args(flags)
-            .args(["--start", "1", "--out"]);
+        command.arg("soak").args(flags).args(["--start", "1", "--out"]);
         command.arg(out.path()).stdout(Stdio::piped());
         let mut soak = command.spawn().unwrap();
         let mut printed = BufReader::new(soak.stdout.take().unwrap());
@@ -348,9 +300,6 @@ fn a_soak_that_is_told_to_stop_sums_up() {
         let mut rest = String::new();
         printed.read_to_string(&mut rest).unwrap();
         assert_eq!(soak.wait().unwrap().code(), Some(code), "{rest}");
-        assert!(
-            rest.contains(" runs in 00:00:") && rest.contains(found),
-            "{rest}"
-        );
+        assert!(rest.contains(" runs in 00:00:") && rest.contains(found), "{rest}");
     }
 }

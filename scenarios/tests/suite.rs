@@ -1,13 +1,12 @@
 //! The suite in the simulator.
 //!
-//! Goal: every scenario has the result that its file expects, and a seed gives the same bytes whatever else runs.
-//! Method: a few seeds of each scenario run under both protocols, through the program itself. To compare the bytes, two
-//! processes with different numbers of threads run them, and every file of every run is compared.
+//! Goal: every scenario has the result that its file expects, and a seed gives the same bytes
+//! whatever else runs.
+//! Method: a few seeds of each scenario run under both protocols, through the program itself. To
+//! compare the bytes, two processes with different numbers of threads run them, and every file of
+//! every run is compared.
 #![cfg(madsim)]
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that cannot go on should stop where it is"
-)]
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it is")]
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,12 +23,7 @@ use scenarios::scenario::{FaultKind, Scenario, suite};
 
 fn sim(arguments: &[&str], out: &Path) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_scenarios"));
-    command
-        .args(arguments)
-        .arg("--out")
-        .arg(out)
-        .output()
-        .unwrap()
+    command.args(arguments).arg("--out").arg(out).output().unwrap()
 }
 
 fn text(output: &Output) -> String {
@@ -72,28 +66,15 @@ fn the_suite_comes_out_as_its_files_say() {
 fn the_plain_design_loses_a_write_or_reads_a_stale_value() {
     let out = tempfile::tempdir().unwrap();
     for scenario in ["pause-past-lease", "writer-isolated"] {
-        let output = sim(
-            &[
-                "run",
-                scenario,
-                "--fencing",
-                "none",
-                "--seeds",
-                "1..20",
-                "--json",
-            ],
-            out.path(),
-        );
+        let output =
+            sim(&["run", scenario, "--fencing", "none", "--seeds", "1..20", "--json"], out.path());
         let summary: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         let guarantees = summary["batches"][0]["guarantees"].as_array().unwrap();
         let violated = |name: &str| {
             let tally = guarantees.iter().find(|tally| tally["guarantee"] == name);
             tally.unwrap()["violated"].as_u64().unwrap()
         };
-        assert!(
-            violated("no_lost_write") + violated("linearizable") > 0,
-            "{summary:#}"
-        );
+        assert!(violated("no_lost_write") + violated("linearizable") > 0, "{summary:#}");
         assert_eq!(violated("read_your_writes_stable"), 0, "{summary:#}");
     }
 }
@@ -110,16 +91,12 @@ fn two_processes_write_the_same_bytes() {
     };
     let ((text, files), (text_again, files_again)) = (run("1"), run("3"));
     assert_eq!(text, text_again);
-    let protocols = suite::all().unwrap().into_iter();
-    let batches: usize = protocols.map(|it| it.protocols().len()).sum();
+    let batches: usize = suite::all().unwrap().into_iter().map(|it| it.protocols().len()).sum();
     let runs = files.keys().filter(|name| name.ends_with("verdict.json"));
     assert_eq!(runs.count(), batches, "each run is kept");
     assert!(files.keys().eq(files_again.keys()));
     for (name, bytes) in &files {
-        assert!(
-            *bytes == files_again[name],
-            "{name} differs from process to process"
-        );
+        assert!(*bytes == files_again[name], "{name} differs from process to process");
     }
 }
 
@@ -127,20 +104,15 @@ fn two_processes_write_the_same_bytes() {
 fn a_replay_tells_the_run_that_was_kept() {
     let out = tempfile::tempdir().unwrap();
     let scenario = "writer-isolated";
-    sim(
-        &["run", scenario, "--fencing", "none", "--seed", "1"],
-        out.path(),
-    );
+    sim(&["run", scenario, "--fencing", "none", "--seed", "1"], out.path());
     let dir = out.path().join(scenario).join("none/1");
     let kept = dir.join("scenario.toml").display().to_string();
     let by_name = Command::new(env!("CARGO_BIN_EXE_scenarios"))
         .args(["replay", scenario, "--seed", "1", "--fencing", "none"])
         .output()
         .unwrap();
-    let by_file = Command::new(env!("CARGO_BIN_EXE_scenarios"))
-        .args(["replay", &kept])
-        .output()
-        .unwrap();
+    let by_file =
+        Command::new(env!("CARGO_BIN_EXE_scenarios")).args(["replay", &kept]).output().unwrap();
     assert_eq!(by_name.status.code(), Some(1), "{}", text(&by_name));
     let timeline = |output: &Output| {
         let text = text(output);
@@ -205,10 +177,7 @@ fn a_panic_inside_the_simulator_fails_its_run_and_no_other() {
     let [Failure::Panicked { message }] = &report.failures[..] else {
         panic!("{:?}", report.failures);
     };
-    assert!(
-        message.contains("a broken invariant (") && message.contains("suite.rs"),
-        "{message}"
-    );
+    assert!(message.contains("a broken invariant (") && message.contains("suite.rs"), "{message}");
     let (report, _) = run_seed(&SimBackend, &scenario, 1);
     assert_eq!(report.failures, []);
 }

@@ -1,7 +1,8 @@
-//! Simulated clocks. Each node's clock starts at its own offset and has its own drift. It may stop for a while, as the
-//! monotonic clock of a suspended machine does.
+//! Simulated clocks. Each node's clock starts at its own offset and has its own drift. It may stop
+//! for a while, as the monotonic clock of a suspended machine does.
 //!
-//! Only the clock readings of a node are wrong; its timers run in true time. Only the lease depends on a clock (R16).
+//! Only the clock readings of a node are wrong; its timers run in true time. Only the lease depends
+//! on a clock (R16).
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -70,9 +71,10 @@ impl Reading {
         }
         let passed = self.at.elapsed();
         let drift = passed.mul_f64(f64::from(self.drift_ppm.unsigned_abs()) / 1e6);
-        match self.drift_ppm < 0 {
-            true => (self.shows + passed).saturating_sub(drift),
-            false => self.shows + passed + drift,
+        if self.drift_ppm < 0 {
+            (self.shows + passed).saturating_sub(drift)
+        } else {
+            self.shows + passed + drift
         }
     }
 }

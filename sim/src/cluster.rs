@@ -1,7 +1,8 @@
 //! Cluster of real nodes in the simulator: start, kill, power loss, pause, restart.
 //!
-//! Each node is a simulated machine with its own disk, clock and network endpoint. It runs `kv::Node`, as the server does. A
-//! killed machine keeps its page cache. One that loses power keeps only synced data.
+//! Each node is a simulated machine with its own disk, clock and network endpoint. It runs
+//! `kv::Node`, as the server does. A killed machine keeps its page cache. One that loses power
+//! keeps only synced data.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -38,23 +39,16 @@ use crate::tail::Tail;
 pub const SYNC_MIN: Duration = Duration::from_micros(500);
 /// Longest usual sync on a healthy disk.
 pub const SYNC_MAX: Duration = Duration::from_millis(5);
-/// Disk space that writes of clients leave free. The clients of a run write about as much in ten seconds.
+/// Disk space that writes of clients leave free. The clients of a run write about as much in ten
+/// seconds.
 pub const RESERVE_BYTES: u64 = 128 * 1024;
 /// Time within which another member must become the writer before a node shuts down.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A varied size is not reduced below this.
 const VARIED_BYTES_MIN: u64 = 2048;
 /// Rare long delays on a healthy disk.
-const TAILS: Tails = Tails {
-    sync: Tail {
-        one_in: 200,
-        doublings: 10,
-    },
-    job: Tail {
-        one_in: 1,
-        doublings: 8,
-    },
-};
+const TAILS: Tails =
+    Tails { sync: Tail { one_in: 200, doublings: 10 }, job: Tail { one_in: 1, doublings: 8 } };
 
 #[derive(Clone, Debug)]
 pub struct SimConfig {
@@ -83,7 +77,8 @@ pub struct Storage {
     /// Storage engine; it must start no threads.
     pub engine: EngineKind,
     pub store: store::StoreConfig,
-    /// Whether each process divides the sizes by numbers of its own, as if an operator had changed the config before its start.
+    /// Whether each process divides the sizes by numbers of its own, as if an operator had changed
+    /// the config before its start.
     pub vary_sizes: bool,
 }
 
@@ -178,9 +173,10 @@ impl Cluster {
         }
         let session_timeout = config.timing.session_timeout;
         let coordination = CoordinationService::new(session_timeout, recorder.clone());
-        match config.holds_messages {
-            true => coordination.name_cluster(),
-            false => coordination.be_busy(mix(config.seed, 5, 0)),
+        if config.holds_messages {
+            coordination.name_cluster()
+        } else {
+            coordination.be_busy(mix(config.seed, 5, 0))
         }
         network.place(Endpoint::Coordination, server);
         let mut cluster = Self {
@@ -250,9 +246,7 @@ impl Cluster {
     }
 
     fn on_machine(&self, id: madsim::task::NodeId) -> madsim::runtime::NodeHandle {
-        self.simulator
-            .get_node(id)
-            .expect("the machine was created")
+        self.simulator.get_node(id).expect("the machine was created")
     }
 
     fn add_node(&mut self, node: NodeId) {
@@ -283,8 +277,8 @@ impl Cluster {
         }
     }
 
-    /// Starts a copy of a node on another machine, with a copy of its disk, as an operator does who restores a virtual machine while the
-    /// original still runs. Both have the same id.
+    /// Starts a copy of a node on another machine, with a copy of its disk, as an operator does who
+    /// restores a virtual machine while the original still runs. Both have the same id.
     pub fn start_clone(&mut self, node: NodeId) {
         let Some(original) = self.nodes.get_mut(&node) else {
             return;
@@ -334,9 +328,10 @@ impl Cluster {
             allow_kill: false,
             migration_bytes_per_second: MIGRATION_BYTES_PER_SECOND,
         };
-        let lease_proof = match self.config.holds_messages {
-            true => LeaseProof::Write, // Only a step ends a session, and the run is too short for two writes.
-            false => LeaseProof::NextWrite,
+        let lease_proof = if self.config.holds_messages {
+            LeaseProof::Write // Only a step ends a session, and the run is too short for two writes.
+        } else {
+            LeaseProof::NextWrite
         };
         let incarnation = machine.incarnation;
         let observer = self.recorder.observer(
@@ -346,9 +341,10 @@ impl Cluster {
             &self.config.timing,
         );
         lock(&state).observer = Some(observer.clone());
-        let transport = match self.config.grpc_links {
-            true => self.network.grpc_transport(node, &address, life_seed),
-            false => self.network.transport(node, address),
+        let transport = if self.config.grpc_links {
+            self.network.grpc_transport(node, &address, life_seed)
+        } else {
+            self.network.transport(node, address)
         };
         let environment = Environment {
             file_system: machine.disk.mount(),
@@ -381,8 +377,8 @@ impl Cluster {
     }
 
     pub fn addresses(&self) -> BTreeMap<NodeId, String> {
-        let nodes = self.nodes.iter();
-        let addresses = nodes.map(|(node, machine)| (*node, machine.address.to_string()));
+        let addresses =
+            self.nodes.iter().map(|(node, machine)| (*node, machine.address.to_string()));
         addresses.collect()
     }
 
@@ -407,7 +403,8 @@ impl Cluster {
         self.handle(node).is_some()
     }
 
-    /// Whether a node's process runs or is starting: it was not killed and has not stopped by itself.
+    /// Whether a node's process runs or is starting: it was not killed and has not stopped by
+    /// itself.
     pub fn is_alive(&self, node: NodeId) -> bool {
         let is_started = self.nodes.get(&node).is_some_and(|it| it.is_started);
         is_started && self.failure(node).is_none()
@@ -428,7 +425,8 @@ impl Cluster {
         self.stop(node, SimDisk::kill);
     }
 
-    /// Cuts the machine's power. Writes that were not synced are lost at random, and the last one may be torn.
+    /// Cuts the machine's power. Writes that were not synced are lost at random, and the last one
+    /// may be torn.
     pub fn power_loss(&mut self, node: NodeId) {
         self.recorder.power_lost(node);
         self.stop(node, SimDisk::power_loss);
@@ -515,10 +513,7 @@ impl Cluster {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        let id = *self
-            .clients
-            .get(&client)
-            .expect("the config sets the number of clients");
+        let id = *self.clients.get(&client).expect("the config sets the number of clients");
         self.on_machine(id).spawn(work)
     }
 
@@ -529,15 +524,13 @@ impl Cluster {
 }
 
 impl Drop for Cluster {
-    /// Stops every machine and the network. Otherwise, tasks that wait forever in a simulated machine are never dropped.
+    /// Stops every machine and the network. Otherwise, tasks that wait forever in a simulated
+    /// machine are never dropped.
     fn drop(&mut self) {
         self.network.end();
         let nodes = self.nodes.values().chain(self.clones.values());
         let nodes = nodes.map(|machine| machine.id);
-        for id in nodes
-            .chain(self.clients.values().copied())
-            .chain([self.server])
-        {
+        for id in nodes.chain(self.clients.values().copied()).chain([self.server]) {
             self.simulator.kill(id);
         }
     }
@@ -553,9 +546,11 @@ async fn serve(mut node: Node, shutdown: oneshot::Receiver<()>) -> Option<NodeEr
     node.stop(SHUTDOWN_TIMEOUT).await.err()
 }
 
-/// Derives a number from the seed, a purpose and an index, so that each component draws its own random numbers.
+/// Derives a number from the seed, a purpose and an index, so that each component draws its own
+/// random numbers.
 fn mix(seed: u64, purpose: u64, index: u64) -> u64 {
-    // SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", OOPSLA 2014).
+    // SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", OOPSLA
+    // 2014).
     let mut z = seed
         .wrapping_add(purpose.wrapping_mul(0x9E37_79B9_7F4A_7C15))
         .wrapping_add(index.wrapping_mul(0xD1B5_4A32_D192_ED03));
@@ -565,12 +560,7 @@ fn mix(seed: u64, purpose: u64, index: u64) -> u64 {
 }
 
 fn machine(simulator: &Handle, name: &str, octets: [u8; 4]) -> madsim::task::NodeId {
-    simulator
-        .create_node()
-        .name(name)
-        .ip(address(octets))
-        .build()
-        .id()
+    simulator.create_node().name(name).ip(address(octets)).build().id()
 }
 
 fn coordination_address() -> SocketAddr {

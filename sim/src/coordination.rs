@@ -1,29 +1,36 @@
-//! Simulated coordination service. It runs on its own node, which represents a whole ensemble. Other nodes reach it over the
-//! simulated network.
+//! Simulated coordination service. It runs on its own node, which represents a whole ensemble.
+//! Other nodes reach it over the simulated network.
 //!
 //! Faults:
-//! - Messages are lost, delayed or reordered by the network. A call without a reply returns `Unknown`: it may have taken
-//!   effect. A late reply is never matched to another request.
-//! - A client that has received nothing for half of the session timeout is `Disconnected`. Its calls in flight return
-//!   `Unknown`, new ones `Unreachable`. The service ends the session when it has received nothing for the whole timeout. The
-//!   client learns of this (`Expired`) when it reaches the service again, or never.
-//! - A cut in one direction ends a session, too. A client that receives no replies gives up the connection. Its later requests
-//!   count only on a new connection, and opening one requires a reply. TCP behaves the same way.
+//! - Messages are lost, delayed or reordered by the network. A call without a reply returns
+//!   `Unknown`: it may have taken effect. A late reply is never matched to another request.
+//! - A client that has received nothing for half of the session timeout is `Disconnected`. Its
+//!   calls in flight return `Unknown`, new ones `Unreachable`. The service ends the session when it
+//!   has received nothing for the whole timeout. The client learns of this (`Expired`) when it
+//!   reaches the service again, or never.
+//! - A cut in one direction ends a session, too. A client that receives no replies gives up the
+//!   connection. Its later requests count only on a new connection, and opening one requires a
+//!   reply. TCP behaves the same way.
 //! - A busy service sends some replies and events late, and now and then a connection breaks
-//!   ([`CoordinationService::be_busy`]). A slow one sends all of them late ([`CoordinationService::set_delay`]).
-//! - The service is killed and restarted. State for which it has replied survives, requests in flight get no reply, and every
-//!   session gets its whole timeout again, as in ZooKeeper. While paused, the service receives nothing. When it resumes, it
-//!   ends the sessions that have timed out.
-//! - A session may end earlier than one timeout after its last message. A client talks to a follower. The follower reports to
-//!   the leader, which ends sessions, within a quarter of the timeout. Follower and client may fail before that report. So a
-//!   message extends the session only once another one arrives a quarter of the timeout later. The leader learns at once that a
+//!   ([`CoordinationService::be_busy`]). A slow one sends all of them late
+//!   ([`CoordinationService::set_delay`]).
+//! - The service is killed and restarted. State for which it has replied survives, requests in
+//!   flight get no reply, and every session gets its whole timeout again, as in ZooKeeper. While
+//!   paused, the service receives nothing. When it resumes, it ends the sessions that have timed
+//!   out.
+//! - A session may end earlier than one timeout after its last message. A client talks to a
+//!   follower. The follower reports to the leader, which ends sessions, within a quarter of the
+//!   timeout. Follower and client may fail before that report. So a message extends the session
+//!   only once another one arrives a quarter of the timeout later. The leader learns at once that a
 //!   session is opened or moved to a new connection.
-//! - A test ends a session on purpose. [`CoordinationService::ignore_session`] drops its messages, so that it expires like that
-//!   of a disconnected client. [`CoordinationService::expire_session`] ends it immediately, as only an administrator can. This
-//!   breaks the guarantee of every lease (R16).
+//! - A test ends a session on purpose. [`CoordinationService::ignore_session`] drops its messages,
+//!   so that it expires like that of a disconnected client. [`CoordinationService::expire_session`]
+//!   ends it immediately, as only an administrator can. This breaks the guarantee of every lease
+//!   (R16).
 //!
-//! The service never loses state for which it has replied, and never shows two sessions different histories. Except on request,
-//! it never ends a session that the leader heard of within the timeout.
+//! The service never loses state for which it has replied, and never shows two sessions different
+//! histories. Except on request, it never ends a session that the leader heard of within the
+//! timeout.
 //!
 //! ```text
 //! client                                   service
@@ -52,8 +59,8 @@ pub use service::CoordinationService;
 const REQUESTS: u64 = 0;
 /// Number of replies to idle polls within a session timeout.
 const POLLS_PER_TIMEOUT: u32 = 4;
-/// Minimum number of reports from a follower to the leader within a session timeout. A report lists the sessions with new
-/// messages.
+/// Minimum number of reports from a follower to the leader within a session timeout. A report lists
+/// the sessions with new messages.
 const WORDS_PER_TIMEOUT: u32 = 4;
 
 /// Message of a client.
@@ -70,17 +77,14 @@ enum Request {
     /// Opens a session.
     Open,
     /// Call of a session on one of its connections.
-    Session {
-        session: SessionId,
-        connection: u64,
-        call: Call,
-    },
+    Session { session: SessionId, connection: u64, call: Call },
 }
 
 #[derive(Clone, Debug)]
 enum Call {
     Reconnect,
-    /// Acknowledges the last event that arrived, and waits for the next. Polls are numbered, since one may overtake another.
+    /// Acknowledges the last event that arrived, and waits for the next. Polls are numbered, since
+    /// one may overtake another.
     Poll {
         number: u64,
         acknowledged: u64,

@@ -1,31 +1,40 @@
 //! Disk of one simulated node, with these faults:
 //!
-//! - **power loss**: Data that was not synced is lost in any order that disks allow. Each page of 512 bytes written since the
-//!   file's last sync has its content of one moment since then, independently of every other page. It may also contain a part
-//!   of the next write, torn at any byte. The file's length is that of a moment of its own. So there may be zeros where no data
-//!   arrived, and data beyond a shorter length is hidden. A truncation takes effect with the length that it set. In half of the
-//!   cases, pages and length are of the same moment: the usual prefix with a torn end. Names that were created, renamed or
-//!   removed without a sync of the names are restored from a random point on, since journals keep their order. A sync that had
-//!   not returned has no effect;
-//! - **power loss at a chosen moment**: after a given number of operations, on all files or on some, or in the middle of a
-//!   write (`disk/power.rs`);
-//! - **kill**: the process dies and the page cache survives, so nothing is lost, and nothing becomes durable either;
-//! - **slow**: a sync takes a configured virtual time, and rarely much longer. `sync_now` takes none, because a blocked caller
-//!   stops the clock. A job, such as a checkpoint, takes its time before and after its work;
-//! - **a failed sync**, once. The kernel may mark the pages as clean, so that they are readable until the next power loss and
-//!   gone after it (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020);
-//! - **full**: a write that grows a file beyond the free space is cut short and fails; a length beyond it is refused;
+//! - **power loss**: Data that was not synced is lost in any order that disks allow. Each page of
+//!   512 bytes written since the file's last sync has its content of one moment since then,
+//!   independently of every other page. It may also contain a part of the next write, torn at any
+//!   byte. The file's length is that of a moment of its own. So there may be zeros where no data
+//!   arrived, and data beyond a shorter length is hidden. A truncation takes effect with the length
+//!   that it set. In half of the cases, pages and length are of the same moment: the usual prefix
+//!   with a torn end. Names that were created, renamed or removed without a sync of the names are
+//!   restored from a random point on, since journals keep their order. A sync that had not returned
+//!   has no effect;
+//! - **power loss at a chosen moment**: after a given number of operations, on all files or on
+//!   some, or in the middle of a write (`disk/power.rs`);
+//! - **kill**: the process dies and the page cache survives, so nothing is lost, and nothing
+//!   becomes durable either;
+//! - **slow**: a sync takes a configured virtual time, and rarely much longer. `sync_now` takes
+//!   none, because a blocked caller stops the clock. A job, such as a checkpoint, takes its time
+//!   before and after its work;
+//! - **a failed sync**, once. The kernel may mark the pages as clean, so that they are readable
+//!   until the next power loss and gone after it (Rebello et al., "Can Applications Recover from
+//!   fsync Failures?", ATC 2020);
+//! - **full**: a write that grows a file beyond the free space is cut short and fails; a length
+//!   beyond it is refused;
 //! - **low space**: as full, but the disk reports its free space, and removed files free some;
-//! - **ignored syncs**: syncs return `Ok` and make nothing durable. No store survives that; it is a planted bug for tests;
+//! - **ignored syncs**: syncs return `Ok` and make nothing durable. No store survives that; it is a
+//!   planted bug for tests;
 //! - **a flipped bit** in durable bytes, of a file role that can be chosen (`disk/part.rs`);
-//! - **a replaced disk**: empty, or with a copy of this disk's earlier files (`disk/replacement.rs`).
+//! - **a replaced disk**: empty, or with a copy of this disk's earlier files
+//!   (`disk/replacement.rs`).
 //!
-//! Limits: a page is torn at one position only, a name never survives one that was created before it, and a successful read
-//! never returns wrong data.
+//! Limits: a page is torn at one position only, a name never survives one that was created before
+//! it, and a successful read never returns wrong data.
 //!
-//! The disk outlives the node. Each incarnation of the node mounts it again, and the file systems of earlier ones fail. The
-//! simulator drops a crashed node's tasks after the crash, and their destructors must not change the disk. All random decisions
-//! come from the generator passed to [`SimDisk::new`]. Counters show whether an injected fault had an effect.
+//! The disk outlives the node. Each incarnation of the node mounts it again, and the file systems
+//! of earlier ones fail. The simulator drops a crashed node's tasks after the crash, and their
+//! destructors must not change the disk. All random decisions come from the generator passed to
+//! [`SimDisk::new`]. Counters show whether an injected fault had an effect.
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -111,13 +120,15 @@ pub enum DirtyPages {
     Dropped,
 }
 
-/// Operations to count: changes of files and names, and syncs. Reads change nothing and are never counted.
+/// Operations to count: changes of files and names, and syncs. Reads change nothing and are never
+/// counted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OperationFilter {
     Everything,
     /// Operations on files whose names begin with this prefix.
     OfFiles(String),
-    /// Operations on the engine's files, and all removals of files. In a checkpoint, these remove the old part of the log.
+    /// Operations on the engine's files, and all removals of files. In a checkpoint, these remove
+    /// the old part of the log.
     OfCheckpoints,
 }
 
@@ -166,8 +177,8 @@ struct State {
 }
 
 impl SimDisk {
-    /// Creates an empty disk. A sync takes a random time from `sync_latency`. If that is zero, the sync still yields once, so
-    /// that a crash may happen during it.
+    /// Creates an empty disk. A sync takes a random time from `sync_latency`. If that is zero, the
+    /// sync still yields once, so that a crash may happen during it.
     pub fn new(
         name: impl Into<String>,
         rng: StdRng,
@@ -198,13 +209,11 @@ impl SimDisk {
             counters: DiskCounters::default(),
             news: watch::Sender::default(),
         };
-        Self {
-            state: Arc::new(Mutex::new(state)),
-        }
+        Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// File system for the current incarnation of the node. It fails after the next [`kill`](Self::kill) or
-    /// [`power_loss`](Self::power_loss).
+    /// File system for the current incarnation of the node. It fails after the next
+    /// [`kill`](Self::kill) or [`power_loss`](Self::power_loss).
     pub fn mount(&self) -> Arc<dyn FileSystem> {
         let life = self.state().life;
         let disk = self.clone();
@@ -259,8 +268,8 @@ impl SimDisk {
         self.state().is_strict = strict;
     }
 
-    /// Sets whether a power loss keeps the order in which the pages of a file were written. Then a prefix of the writes
-    /// survives, and the next one may be torn.
+    /// Sets whether a power loss keeps the order in which the pages of a file were written. Then a
+    /// prefix of the writes survives, and the next one may be torn.
     pub fn keep_order(&self, keep: bool) {
         self.state().keeps_order = keep;
     }
@@ -291,14 +300,15 @@ impl SimDisk {
         self.state().capacity_bytes = None;
     }
 
-    /// Limits the free space to this many bytes, and reports it to the node. `None` removes this limit.
+    /// Limits the free space to this many bytes, and reports it to the node. `None` removes this
+    /// limit.
     pub fn set_reported_space(&self, bytes_left: Option<u64>) {
         let mut state = self.state();
         state.reported_capacity_bytes = bytes_left.map(|left| state.used_bytes() + left);
     }
 
-    /// Flips a random bit among the durable bytes of the last file whose name begins with the prefix. Returns `None` if there
-    /// is no such file, or it is empty.
+    /// Flips a random bit among the durable bytes of the last file whose name begins with the
+    /// prefix. Returns `None` if there is no such file, or it is empty.
     pub fn flip_bit(&self, name_begins: &str) -> Option<Flip> {
         let mut state = self.state();
         let mut files = state.names.list().into_iter().rev();
@@ -371,19 +381,14 @@ impl State {
 
     /// Makes a change that may free space. Another program fills that space at once.
     fn free_nothing(&mut self, change: impl FnOnce(&mut Self)) {
-        let free = self
-            .capacity_bytes
-            .map(|it| it.saturating_sub(self.used_bytes()));
+        let free = self.capacity_bytes.map(|it| it.saturating_sub(self.used_bytes()));
         change(self);
         self.capacity_bytes = free.map(|free| self.used_bytes() + free);
     }
 
     fn used_bytes(&self) -> u64 {
         let files = self.names.list();
-        files
-            .iter()
-            .map(|(_, inode)| self.inodes[*inode].len())
-            .sum()
+        files.iter().map(|(_, inode)| self.inodes[*inode].len()).sum()
     }
 
     fn draw_latency(&mut self) -> Duration {

@@ -1,4 +1,5 @@
-//! Simulated environment of real nodes. It injects faults into everything outside a node, reproducibly from one seed.
+//! Simulated environment of real nodes. It injects faults into everything outside a node,
+//! reproducibly from one seed.
 //!
 //! | file | faults |
 //! |---|---|
@@ -9,10 +10,11 @@
 //! | `cluster.rs` | machines: kill, power loss, pause, restart |
 //! | `tail.rs` | rare long delays of messages, syncs, jobs and replies, without any injected fault |
 //!
-//! `recorder.rs` orders the events of all nodes and checks the invariants of the cluster. `monitor.rs` checks each step of one process.
-//! `watchdog.rs` detects a run that never ends.
+//! `recorder.rs` orders the events of all nodes and checks the invariants of the cluster.
+//! `monitor.rs` checks each step of one process. `watchdog.rs` detects a run that never ends.
 //!
-//! The modules that need the simulator's runtime exist only under `--cfg madsim`, which `cargo sim` sets.
+//! The modules that need the simulator's runtime exist only under `--cfg madsim`, which `cargo sim`
+//! sets.
 
 pub mod clock;
 #[cfg(madsim)]

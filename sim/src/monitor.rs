@@ -1,7 +1,9 @@
-//! Checks each step of one process against the rules of `docs/protocol.md` and the duties of the driver (`kv_core`).
+//! Checks each step of one process against the rules of `docs/protocol.md` and the duties of the
+//! driver (`kv_core`).
 //!
-//! Many mistakes need a second fault before a client can notice them. A monitor reports the step itself. It sees the inputs and the effects of
-//! the replica, and keeps its own state. The rules hold under `Fencing::Epoch` only.
+//! Many mistakes need a second fault before a client can notice them. A monitor reports the step
+//! itself. It sees the inputs and the effects of the replica, and keeps its own state. The rules
+//! hold under `Fencing::Epoch` only.
 //!
 //! | file | checks |
 //! |---|---|
@@ -113,8 +115,5 @@ impl Monitor {
 
 /// Fails with a description unless the condition holds.
 pub(crate) fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Checked {
-    match holds {
-        true => Ok(()),
-        false => Err(otherwise()),
-    }
+    if holds { Ok(()) } else { Err(otherwise()) }
 }

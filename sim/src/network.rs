@@ -1,12 +1,13 @@
 //! Simulated network, with these faults:
 //!
-//! - cut links: one direction between two endpoints (a node, a client, the coordination service). This affects messages between
-//!   nodes, RPCs of clients and the coordination service alike;
-//! - lost, duplicated, delayed and reordered messages between nodes, with configured probabilities. They are injected in the
-//!   transport. A few messages are late by up to seconds even on a healthy network.
+//! - cut links: one direction between two endpoints (a node, a client, the coordination service).
+//!   This affects messages between nodes, RPCs of clients and the coordination service alike;
+//! - lost, duplicated, delayed and reordered messages between nodes, with configured probabilities.
+//!   They are injected in the transport. A few messages are late by up to seconds even on a healthy
+//!   network.
 //!
-//! Messages between nodes are encoded and decoded in the wire format. A message that was in flight when its link was cut still
-//! arrives.
+//! Messages between nodes are encoded and decoded in the wire format. A message that was in flight
+//! when its link was cut still arrives.
 
 mod grpc;
 mod held;
@@ -33,19 +34,14 @@ use crate::lock;
 use crate::tail::Tail;
 
 /// Late messages on every link. They may arrive after an election or a rollback.
-const LATE: Tail = Tail {
-    one_in: 400,
-    doublings: 13,
-};
+const LATE: Tail = Tail { one_in: 400, doublings: 13 };
 
-/// Delay of a message that is held back, so that later ones overtake it. It may arrive after several elections.
-const HELD: Tail = Tail {
-    one_in: 1,
-    doublings: 12,
-};
+/// Delay of a message that is held back, so that later ones overtake it. It may arrive after
+/// several elections.
+const HELD: Tail = Tail { one_in: 1, doublings: 12 };
 
-/// Maximum number of messages of a run. A usual run has some ten thousand. With more than this, the nodes only keep each other busy, and the run
-/// would never end.
+/// Maximum number of messages of a run. A usual run has some ten thousand. With more than this, the
+/// nodes only keep each other busy, and the run would never end.
 const MESSAGES_MAX: u64 = 500_000;
 
 /// Endpoint of the simulated network.
@@ -115,7 +111,8 @@ struct InFlight {
 }
 
 impl Network {
-    /// Creates a network whose random decisions come from `seed`. Its deliveries run on the current machine of the simulator.
+    /// Creates a network whose random decisions come from `seed`. Its deliveries run on the current
+    /// machine of the simulator.
     pub fn new(seed: u64) -> Self {
         let state = State {
             rng: StdRng::seed_from_u64(seed),
@@ -128,10 +125,7 @@ impl Network {
             held: None,
             deliveries: None,
         };
-        let network = Self(Arc::new(Shared {
-            state: Mutex::new(state),
-            news: Notify::new(),
-        }));
+        let network = Self(Arc::new(Shared { state: Mutex::new(state), news: Notify::new() }));
         let task = tokio::spawn(network.clone().deliver());
         network.state().deliveries = Some(task.abort_handle());
         network
@@ -172,12 +166,7 @@ impl Network {
 
     /// Transport of one incarnation of a node. It receives messages at this address.
     pub fn transport(&self, node: NodeId, address: String) -> Arc<dyn Transport> {
-        Arc::new(SimTransport {
-            network: self.clone(),
-            node,
-            address,
-            addresses: Mutex::default(),
-        })
+        Arc::new(SimTransport { network: self.clone(), node, address, addresses: Mutex::default() })
     }
 
     fn listen(&self, node: NodeId, address: &str, deliver: MessageHandler) {
@@ -233,11 +222,7 @@ impl Network {
 
     async fn deliver(self) {
         loop {
-            let next = self
-                .state()
-                .in_flight
-                .peek()
-                .map(|Reverse(next)| next.arrives);
+            let next = self.state().in_flight.peek().map(|Reverse(next)| next.arrives);
             match next {
                 Some(at) if at <= Instant::now() => self.deliver_next(),
                 Some(at) => tokio::select! {
@@ -260,15 +245,13 @@ impl Network {
         };
         drop(state);
         let message = kv::wire::decode(next.bytes);
-        deliver(
-            next.from,
-            message.expect("the wire format reads what it writes"),
-        );
+        deliver(next.from, message.expect("the wire format reads what it writes"));
     }
 }
 
 impl State {
-    /// The link that a cut clogs in the simulator. Between two nodes there is none: [`Network::send`] drops their messages.
+    /// The link that a cut clogs in the simulator. Between two nodes there is none:
+    /// [`Network::send`] drops their messages.
     fn link(
         &self,
         from: Endpoint,
@@ -287,18 +270,9 @@ impl State {
             way += HELD.draw(&mut self.rng);
         }
         let (arrives, sequence) = (Instant::now() + way, self.next_sequence);
-        assert!(
-            sequence < MESSAGES_MAX,
-            "the nodes send messages without end"
-        );
+        assert!(sequence < MESSAGES_MAX, "the nodes send messages without end");
         self.next_sequence += 1;
-        self.in_flight.push(Reverse(InFlight {
-            arrives,
-            sequence,
-            from,
-            to,
-            bytes,
-        }));
+        self.in_flight.push(Reverse(InFlight { arrives, sequence, from, to, bytes }));
     }
 
     fn draw(&mut self, min: Duration, max: Duration) -> Duration {
@@ -317,14 +291,12 @@ struct SimTransport {
 
 impl Transport for SimTransport {
     fn listen(&self, deliver: MessageHandler) -> MessageHandler {
-        self.network
-            .listen(self.node, &self.address, deliver.clone());
+        self.network.listen(self.node, &self.address, deliver.clone());
         deliver
     }
 
     fn set_addresses(&self, addresses: &BTreeMap<NodeId, String>) {
-        let addresses = addresses.iter();
-        let addresses = addresses.map(|(node, address)| (*node, address.as_str().into()));
+        let addresses = addresses.iter().map(|(node, address)| (*node, address.as_str().into()));
         *lock(&self.addresses) = addresses.collect();
     }
 

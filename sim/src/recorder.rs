@@ -25,10 +25,12 @@ use crate::disk::{ENGINE, LOG, SimDisk};
 use crate::lock;
 use crate::monitor::{Checked, Monitor, require};
 
-/// A reply of the coordination service with at least this delay can delay the start of a node by seconds, since the node repeats the call.
+/// A reply of the coordination service with at least this delay can delay the start of a node by
+/// seconds, since the node repeats the call.
 const LONG_DELAY: Duration = Duration::from_millis(200);
 
-/// Recorder of a run's events. It also tracks the writer of each shard, which tests and the nemesis ask for.
+/// Recorder of a run's events. It also tracks the writer of each shard, which tests and the nemesis
+/// ask for.
 #[derive(Debug)]
 pub struct Recorder {
     start: Instant,
@@ -58,10 +60,12 @@ struct State {
     failovers: Vec<Failover>,
     /// Time at which the last late reply of the coordination service arrives.
     delayed_until: Duration,
-    /// Processes that have started and not joined their shard. None of them has waited for a late reply of the coordination service.
+    /// Processes that have started and not joined their shard. None of them has waited for a late
+    /// reply of the coordination service.
     starting: BTreeSet<Incarnation>,
     undelayed: BTreeSet<Incarnation>,
-    /// Nodes that have not joined their shard since a power loss. They may have to wait until their last session has expired.
+    /// Nodes that have not joined their shard since a power loss. They may have to wait until their
+    /// last session has expired.
     rebooted: BTreeSet<NodeId>,
     /// The end of each session's lease, on the clock of its node.
     leases: BTreeMap<SessionId, (NodeId, SimClock, Duration)>,
@@ -69,9 +73,11 @@ struct State {
     sessions: BTreeMap<SessionId, Duration>,
     /// Digest of a store's content by the position in the log, and the node that had it first.
     contents: BTreeMap<(Version, u32), (NodeId, u32)>,
-    /// States of the slots by the committed log up to an entry, and the process that had them first.
+    /// States of the slots by the committed log up to an entry, and the process that had them
+    /// first.
     slots: BTreeMap<(ShardId, Version), (Incarnation, SlotTable)>,
-    /// Names of the disks whose repair has begun, and not finished. A node and its copy have a disk each.
+    /// Names of the disks whose repair has begun, and not finished. A node and its copy have a disk
+    /// each.
     repairing: BTreeSet<String>,
     /// First lease that is longer than its session.
     long_lease: Option<String>,
@@ -80,7 +86,8 @@ struct State {
 }
 
 impl State {
-    /// Follows the roles and the disks, and checks the event against the invariants that the model checker uses, too.
+    /// Follows the roles and the disks, and checks the event against the invariants that the model
+    /// checker uses, too.
     fn observe(
         &mut self,
         time: Duration,
@@ -151,7 +158,8 @@ impl State {
         Ok(())
     }
 
-    /// R23: the states of the slots follow from the log, whether a member has them from entries, a checkpoint or a snapshot.
+    /// R23: the states of the slots follow from the log, whether a member has them from entries, a
+    /// checkpoint or a snapshot.
     fn check_slots(
         &mut self,
         shard: ShardId,
@@ -168,7 +176,8 @@ impl State {
         })
     }
 
-    /// Checks how long a lease holds, on the clock of its node, and how long the coordination service keeps its session.
+    /// Checks how long a lease holds, on the clock of its node, and how long the coordination
+    /// service keeps its session.
     fn check_lease(&mut self, time: Duration, node: NodeId, lease: Duration, session: Duration) {
         if lease > session {
             let (seconds, beyond) = (self.seconds(time), (lease - session).as_micros());
@@ -185,8 +194,7 @@ impl State {
     fn check<E: Display>(&mut self, time: Duration, result: Result<(), E>) {
         if let Err(violation) = result {
             let seconds = self.seconds(time);
-            self.violation
-                .get_or_insert_with(|| format!("at {seconds:.3} s, {violation}"));
+            self.violation.get_or_insert_with(|| format!("at {seconds:.3} s, {violation}"));
         }
     }
 }
@@ -195,10 +203,7 @@ impl Recorder {
     /// Creates a recorder. The run starts now.
     #[must_use]
     pub fn new() -> Arc<Self> {
-        Arc::new(Self {
-            start: Instant::now(),
-            state: Mutex::default(),
-        })
+        Arc::new(Self { start: Instant::now(), state: Mutex::default() })
     }
 
     /// The workload begins now.
@@ -214,7 +219,8 @@ impl Recorder {
         (index, self.start.elapsed())
     }
 
-    /// Number of events so far, and a description of the last step of a node. It may be called from another thread.
+    /// Number of events so far, and a description of the last step of a node. It may be called from
+    /// another thread.
     pub(crate) fn progress(&self) -> (u64, String) {
         let state = self.state();
         let seconds = state.seconds(state.last_time);
@@ -247,7 +253,8 @@ impl Recorder {
         self.state().configurations.get(&shard).cloned()
     }
 
-    /// First violation of an invariant, if there was one. The invariants hold under `Fencing::Epoch` only.
+    /// First violation of an invariant, if there was one. The invariants hold under
+    /// `Fencing::Epoch` only.
     #[must_use]
     pub fn violation(&self) -> Option<String> {
         self.state().violation.clone()
@@ -272,13 +279,15 @@ impl Recorder {
         })
     }
 
-    /// First lease that is longer than its session (R16). It may happen if a clock drifts beyond the bound.
+    /// First lease that is longer than its session (R16). It may happen if a clock drifts beyond
+    /// the bound.
     #[must_use]
     pub fn long_lease(&self) -> Option<String> {
         self.state().long_lease.clone()
     }
 
-    /// Promotions after the end of a writer's session. Those that may have waited for a late reply of the coordination service are left out.
+    /// Promotions after the end of a writer's session. Those that may have waited for a late reply
+    /// of the coordination service are left out.
     #[must_use]
     pub fn failovers(&self) -> Vec<Failover> {
         self.state().failovers.clone()
@@ -299,8 +308,8 @@ impl Recorder {
         self.state().rebooted.insert(node);
     }
 
-    /// Processes that have joined their shard after their start. Those that a late reply of the coordination service or a power loss may have
-    /// delayed are left out.
+    /// Processes that have joined their shard after their start. Those that a late reply of the
+    /// coordination service or a power loss may have delayed are left out.
     #[must_use]
     pub fn undelayed(&self) -> BTreeSet<Incarnation> {
         self.state().undelayed.clone()
@@ -314,8 +323,7 @@ impl Recorder {
             let lease = state.leases.get(session);
             lease.is_some_and(|(_, clock, until)| clock.now() < *until + time)
         };
-        let serving = state.serving.iter();
-        let without = serving.filter(|(_, (_, session))| !has_lease(session));
+        let without = state.serving.iter().filter(|(_, (_, session))| !has_lease(session));
         without.map(|(shard, (node, _))| (*shard, *node)).collect()
     }
 
@@ -339,15 +347,9 @@ impl Recorder {
             let left = until.saturating_sub(clock.now());
             state.check_lease(time, node, left, Duration::ZERO);
         }
-        let State {
-            serving, vacant, ..
-        } = &mut *state;
+        let State { serving, vacant, .. } = &mut *state;
         let lost = serving.extract_if(.., |_, (_, writer)| *writer == session);
-        let vacancy = |writer| Vacancy {
-            writer,
-            since: time,
-            waited: Duration::ZERO,
-        };
+        let vacancy = |writer| Vacancy { writer, since: time, waited: Duration::ZERO };
         vacant.extend(lost.map(|(shard, (node, _))| (shard, vacancy(node))));
         drop(state);
         self.lock_released();
@@ -361,7 +363,8 @@ impl Recorder {
         }
     }
 
-    /// An election begins. The elector has waited for this many holders of the lock that have failed, for the time of an election each.
+    /// An election begins. The elector has waited for this many holders of the lock that have
+    /// failed, for the time of an election each.
     pub fn election_began(&self, shard: ShardId, waited_for: usize) {
         let time = self.start.elapsed();
         if let Some(vacancy) = self.state().vacant.get_mut(&shard) {
@@ -384,7 +387,8 @@ pub struct Failover {
     pub old: NodeId,
     /// The new writer's epoch.
     pub epoch: Epoch,
-    /// Time from the end of the session, or of a later one that may have held the lock of the election, to the promotion.
+    /// Time from the end of the session, or of a later one that may have held the lock of the
+    /// election, to the promotion.
     pub time: Duration,
     /// Part of that time in which the elector waited for failed holders of the lock.
     pub waited: Duration,
@@ -542,12 +546,9 @@ impl Messages for Observer {
         let result = state.replies.sent(self.process, message);
         state.check(time, result);
         let recorded = RecordedMessage::new(self.process.node, to, message);
-        state
-            .messages
-            .extend(recorded.map(|recorded| RecordedMessage {
-                sent: Some(nanoseconds(time)),
-                ..recorded
-            }));
+        state.messages.extend(
+            recorded.map(|recorded| RecordedMessage { sent: Some(nanoseconds(time)), ..recorded }),
+        );
     }
 
     fn sent_transfer(&self, to: NodeId, message: &PeerMessage) {
@@ -559,12 +560,10 @@ impl Messages for Observer {
         let time = self.recorder.start.elapsed();
         let recorded = RecordedMessage::new(from, self.process.node, message);
         let mut state = self.recorder.state();
-        state
-            .messages
-            .extend(recorded.map(|recorded| RecordedMessage {
-                received: Some(nanoseconds(time)),
-                ..recorded
-            }));
+        state.messages.extend(
+            recorded
+                .map(|recorded| RecordedMessage { received: Some(nanoseconds(time)), ..recorded }),
+        );
     }
 }
 

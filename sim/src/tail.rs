@@ -1,5 +1,6 @@
-//! Rare long delays. A real message, sync or reply usually takes as long as the one before, and now and then a thousand times as long: it was
-//! retransmitted, a disk was busy, a process was collecting garbage.
+//! Rare long delays. A real message, sync or reply usually takes as long as the one before, and now
+//! and then a thousand times as long: it was retransmitted, a disk was busy, a process was
+//! collecting garbage.
 
 use std::time::Duration;
 
@@ -34,10 +35,7 @@ mod tests {
 
     #[test]
     fn few_events_are_late_and_some_of_them_by_seconds() {
-        let tail = Tail {
-            one_in: 100,
-            doublings: 13,
-        };
+        let tail = Tail { one_in: 100, doublings: 13 };
         let mut rng = StdRng::seed_from_u64(1);
         let delays: Vec<_> = (0..100_000).map(|_| tail.draw(&mut rng)).collect();
         let late = delays.iter().filter(|delay| !delay.is_zero()).count();

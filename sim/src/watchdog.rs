@@ -1,4 +1,5 @@
-//! Detects a run that never ends. An endless loop in a node stops the simulated clock, so no timeout of the simulation can end it.
+//! Detects a run that never ends. An endless loop in a node stops the simulated clock, so no
+//! timeout of the simulation can end it.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, OnceLock, Weak};
@@ -7,11 +8,13 @@ use std::time::Duration;
 
 use crate::recorder::Recorder;
 
-/// Number of poll intervals without an event after which a run is stuck. They are counted, so that a suspended machine causes no alarm.
+/// Number of poll intervals without an event after which a run is stuck. They are counted, so that
+/// a suspended machine causes no alarm.
 const POLLS_MAX: u32 = 60;
 
-/// Calls `run`, which sets the recorder of its run. If the recorder gets no event for 60 poll intervals of real time, another thread calls
-/// `on_stuck` with a description of the last step of a node.
+/// Calls `run`, which sets the recorder of its run. If the recorder gets no event for 60 poll
+/// intervals of real time, another thread calls `on_stuck` with a description of the last step of a
+/// node.
 ///
 /// It must be called outside of the simulator's runtime, which allows no threads.
 pub fn watch<T>(

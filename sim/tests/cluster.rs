@@ -1,6 +1,7 @@
-//! Goal: real nodes form a cluster in the simulator, serve requests, and survive the loss of a writer. The same seed gives the
-//! same run.
-//! Method: one client writes and reads during a power loss of the writer of shard 0. The events of two runs are compared.
+//! Goal: real nodes form a cluster in the simulator, serve requests, and survive the loss of a
+//! writer. The same seed gives the same run.
+//! Method: one client writes and reads during a power loss of the writer of shard 0. The events of
+//! two runs are compared.
 #![cfg(madsim)]
 
 use std::sync::Arc;
@@ -23,9 +24,7 @@ fn run(seed: u64) -> (Vec<RecordedEvent>, Duration) {
             madsim::runtime::Runtime::with_seed_and_config(seed, madsim::Config::default());
         runtime.block_on(failover(seed))
     };
-    std::thread::spawn(work)
-        .join()
-        .expect("the run does not panic")
+    std::thread::spawn(work).join().expect("the run does not panic")
 }
 
 /// Two shards of three nodes, and a client of them.
@@ -68,17 +67,12 @@ async fn failover(seed: u64) -> (Vec<RecordedEvent>, Duration) {
             assert!(matches!(written, Outcome::Ok(_)), "{number}: {written:?}");
             for level in [Level::Lease, Level::Quorum, Level::Replica] {
                 let read = client.get(key.clone(), level).await;
-                let Outcome::Ok(read) = read else {
-                    panic!("{number}, {level:?}: {read:?}")
-                };
+                let Outcome::Ok(read) = read else { panic!("{number}, {level:?}: {read:?}") };
                 assert_eq!(read.value, Some(value.clone()), "{number}, {level:?}");
             }
             client
         };
-        client = cluster
-            .spawn_client(0, work)
-            .await
-            .expect("the client does not panic");
+        client = cluster.spawn_client(0, work).await.expect("the client does not panic");
     }
     let (_, time) = recorder.stamp();
     (recorder.drain(), time)
@@ -89,10 +83,7 @@ fn a_cluster_serves_and_survives_the_power_loss_of_a_writer() {
     for seed in 1..=5 {
         let (events, time) = run(seed);
         assert!(events.len() > 300, "seed {seed}: {} events", events.len());
-        assert!(
-            time > Duration::from_secs(3),
-            "seed {seed}: a failover takes a session timeout"
-        );
+        assert!(time > Duration::from_secs(3), "seed {seed}: a failover takes a session timeout");
     }
 }
 
@@ -125,7 +116,8 @@ fn stopped_clock_does_not_count_the_time_until_it_starts() {
     });
 }
 
-/// The node ends its session before it stops. So the others need not wait until the session times out, which takes four seconds.
+/// The node ends its session before it stops. So the others need not wait until the session times
+/// out, which takes four seconds.
 #[test]
 fn a_writer_whose_disk_fails_is_replaced_at_once() {
     let runtime = madsim::runtime::Runtime::with_seed_and_config(1, madsim::Config::default());
@@ -146,7 +138,8 @@ fn a_writer_whose_disk_fails_is_replaced_at_once() {
     });
 }
 
-/// Regression test (`random`, seed 70012138): the agent had ended, so the node never learned of its successor, and waited for it.
+/// Regression test (`random`, seed 70012138): the agent had ended, so the node never learned of its
+/// successor, and waited for it.
 #[test]
 fn a_node_whose_disk_is_full_does_not_wait_for_its_successor() {
     let runtime = madsim::runtime::Runtime::with_seed_and_config(1, madsim::Config::default());

@@ -1,5 +1,7 @@
-//! Goal: the simulated coordination service keeps the contract, and has only the faults listed in its module documentation.
-//! Method: the conformance suite runs over many seeds. Each other test injects one fault and checks both client and service.
+//! Goal: the simulated coordination service keeps the contract, and has only the faults listed in
+//! its module documentation.
+//! Method: the conformance suite runs over many seeds. Each other test injects one fault and checks
+//! both client and service.
 #![cfg(madsim)]
 #![allow(clippy::unwrap_used, reason = "this file is a test")]
 
@@ -68,12 +70,7 @@ impl World {
             handle.create_node().name(name).ip(ip).build()
         });
         tokio::time::sleep(Duration::from_millis(10)).await;
-        Self {
-            service,
-            server,
-            address,
-            nodes: nodes.collect(),
-        }
+        Self { service, server, address, nodes: nodes.collect() }
     }
 
     /// Opens a session from a node.
@@ -100,11 +97,7 @@ impl World {
 }
 
 fn create(path: &str) -> Vec<Change> {
-    vec![Change::Create {
-        path: path.to_string(),
-        data: Vec::new(),
-        mode: CreateMode::Ephemeral,
-    }]
+    vec![Change::Create { path: path.to_string(), data: Vec::new(), mode: CreateMode::Ephemeral }]
 }
 
 /// Waits until a znode is gone. Reads again only after a watch has fired.
@@ -153,16 +146,14 @@ fn the_simulated_service_conforms() {
     });
 }
 
-/// Renews the lease as an agent does, once a quarter of the timeout has passed since the last reply. Each successful write
-/// except the first proves that the session is kept from the time at which the previous one was sent (R16). Sends both times.
+/// Renews the lease as an agent does, once a quarter of the timeout has passed since the last
+/// reply. Each successful write except the first proves that the session is kept from the time at
+/// which the previous one was sent (R16). Sends both times.
 async fn keep_lease(session: Arc<dyn Session>, kept_from: mpsc::UnboundedSender<[Instant; 2]>) {
     let mut before = None;
     loop {
         let sent_at = Instant::now();
-        if registry::renew_lease(session.as_ref(), NodeId(1), None)
-            .await
-            .is_ok()
-        {
+        if registry::renew_lease(session.as_ref(), NodeId(1), None).await.is_ok() {
             let proven = before.replace(sent_at);
             if proven.is_some_and(|before| kept_from.send([before, sent_at]).is_err()) {
                 return;
@@ -198,8 +189,8 @@ fn a_session_is_kept_from_the_write_before_the_last_answered_one() {
     });
 }
 
-/// The node renews its lease as an agent does. When it is disconnected, its session ends after its lease has. This holds for a
-/// cut in both directions and in either one.
+/// The node renews its lease as an agent does. When it is disconnected, its session ends after its
+/// lease has. This holds for a cut in both directions and in either one.
 #[test]
 fn a_node_that_is_cut_off_loses_its_session_after_its_lease() {
     for (cut_to, cut_from) in [(true, true), (true, false), (false, true)] {
@@ -229,20 +220,15 @@ fn a_node_that_is_cut_off_loses_its_session_after_its_lease() {
             }
             assert!(lease_end > cut_at, "vacuous: there was no lease");
             assert!(gone_at > lease_end, "the session ended within its lease");
-            // With one direction cut, the client must notice the missing replies before it stops extending the session.
+            // With one direction cut, the client must notice the missing replies before it stops
+            // extending the session.
             assert!(gone_at < cut_at + TIMEOUT * 7 / 4, "{:?}", gone_at - cut_at);
 
             let (at, event) = events.recv().await.unwrap();
             assert_eq!(event, SessionEvent::Disconnected);
-            assert!(
-                at < cut_at + TIMEOUT,
-                "the silence is noticed before the session ends"
-            );
+            assert!(at < cut_at + TIMEOUT, "the silence is noticed before the session ends");
             tokio::time::sleep(TIMEOUT).await;
-            assert!(
-                events.try_recv().is_err(),
-                "no message can tell it that its session is over"
-            );
+            assert!(events.try_recv().is_err(), "no message can tell it that its session is over");
             let call = cut_off.read("nodes/1").await;
             assert_eq!(call, Err(CoordinationError::Unreachable));
             world.heal(0);
@@ -271,11 +257,7 @@ fn a_short_cut_costs_no_session() {
         session.multi(create("marker")).await.unwrap();
         let (_, event) = events.recv().await.unwrap();
         let path = "marker".to_string();
-        assert_eq!(
-            event,
-            SessionEvent::Changed { path },
-            "watches outlive a connection"
-        );
+        assert_eq!(event, SessionEvent::Changed { path }, "watches outlive a connection");
         assert!(world.service.peek("nodes/1").is_some());
     });
 }
@@ -297,10 +279,7 @@ fn an_unanswered_change_may_have_happened_or_not() {
         world.cut_to_service(0);
         let question_lost = session.multi(create("b")).await;
         assert_eq!(question_lost, Err(CoordinationError::Unknown));
-        assert!(
-            onlooker.read("b").await.unwrap().is_none(),
-            "it did not happen"
-        );
+        assert!(onlooker.read("b").await.unwrap().is_none(), "it did not happen");
     });
 }
 
@@ -323,10 +302,7 @@ fn watches_are_told_however_many_messages_are_lost() {
         let mut told = 0;
         for round in 0..20 {
             let is_watched = watcher.children("rounds").await.is_ok();
-            let is_made = writer
-                .multi(create(&format!("rounds/{round}")))
-                .await
-                .is_ok();
+            let is_made = writer.multi(create(&format!("rounds/{round}"))).await.is_ok();
             if !is_watched || !is_made {
                 tokio::time::sleep(TIMEOUT / 4).await;
                 continue;

@@ -1,6 +1,7 @@
-//! Goal: agents assign the shards once, pass on a lock, and never hold a lease longer than their session.
-//! Method: real agents run on simulated nodes with drifting clocks, over the simulated service, while links are cut and
-//! messages lost.
+//! Goal: agents assign the shards once, pass on a lock, and never hold a lease longer than their
+//! session.
+//! Method: real agents run on simulated nodes with drifting clocks, over the simulated service,
+//! while links are cut and messages lost.
 #![cfg(madsim)]
 #![allow(clippy::unwrap_used, reason = "this file is a test")]
 
@@ -132,11 +133,7 @@ impl World {
             let coordination = coordination.clone();
             agents.push(Agent::start(id, coordination, shards, replication_factor).await);
         }
-        Self {
-            service,
-            server,
-            agents,
-        }
+        Self { service, server, agents }
     }
 
     fn cut_off(&self, index: usize) {
@@ -204,11 +201,7 @@ impl Agent {
         };
         let clock = Drifting {
             started: Instant::now(),
-            drift_ppm: if id.is_multiple_of(2) {
-                DRIFT_PPM
-            } else {
-                -DRIFT_PPM
-            },
+            drift_ppm: if id.is_multiple_of(2) { DRIFT_PPM } else { -DRIFT_PPM },
         };
         let environment = Environment {
             file_system: Arc::new(MemoryFileSystem::default()),
@@ -223,13 +216,7 @@ impl Agent {
         let starting = machine
             .spawn(async move { AgentHandle::start(&config, &environment, Disk::default()) });
         let (handle, events) = starting.await.unwrap();
-        Self {
-            id,
-            machine,
-            handle,
-            events,
-            clock,
-        }
+        Self { id, machine, handle, events, clock }
     }
 
     async fn next<T>(&mut self, choose: impl Fn(AgentEvent) -> Option<T>) -> T {
@@ -272,7 +259,8 @@ impl Agent {
             if granted.await {
                 return;
             }
-            tokio::time::sleep(TIMEOUT / 16).await; // Without a session, the request is refused at once.
+            // Without a session, the request is refused at once.
+            tokio::time::sleep(TIMEOUT / 16).await;
         }
     }
 
@@ -297,14 +285,13 @@ fn six_nodes_are_placed_once_though_messages_are_lost() {
         assert_eq!(records.len(), 2, "all members of a shard read the same");
         for agent in &world.agents {
             let mut map = agent.handle.cluster();
-            map.wait_for(|map| map.nodes.len() == 6 && map.shards.len() == 2)
-                .await
-                .unwrap();
+            map.wait_for(|map| map.nodes.len() == 6 && map.shards.len() == 2).await.unwrap();
         }
     });
 }
 
-/// Regression: the node paused after the timeout, and was still behind at the end of a run (`step-down-under-load`, seed 234000047).
+/// Regression: the node paused after the timeout, and was still behind at the end of a run
+/// (`step-down-under-load`, seed 234000047).
 #[test]
 fn a_registration_that_timed_out_is_repeated_at_once() {
     for_each_seed(|| async {
@@ -335,10 +322,7 @@ fn an_idle_cluster_says_little() {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         let requests = world.service.message_count() - before;
         let rate = requests as f64 / (6 * seconds) as f64;
-        assert!(
-            rate > 1.0 && rate < 4.0,
-            "{rate} requests a node and second"
-        );
+        assert!(rate > 1.0 && rate < 4.0, "{rate} requests a node and second");
     });
 }
 
@@ -372,10 +356,7 @@ fn a_lease_ends_before_anyone_sees_its_session_gone() {
             }
         });
         let lease_end = leases.max().expect("there was a lease");
-        assert!(
-            lease_end > cut_at,
-            "vacuous: the lease had ended before the cut"
-        );
+        assert!(lease_end > cut_at, "vacuous: the lease had ended before the cut");
         assert!(lease_end < gone_at, "the lease outlived the session");
 
         world.heal(0);
@@ -384,10 +365,7 @@ fn a_lease_ends_before_anyone_sees_its_session_gone() {
         assert!(next > first.writer_session);
         let seen = world.agents[0].shard().await;
         assert_eq!(seen.record, first.record);
-        assert_eq!(
-            seen.writer_session, next,
-            "another session of the same node (R11)"
-        );
+        assert_eq!(seen.writer_session, next, "another session of the same node (R11)");
     });
 }
 
@@ -405,7 +383,8 @@ impl Coordination for Hasty {
     }
 }
 
-/// Disconnects a node as soon as its lease is renewed. Returns the end of the lease and that of the session.
+/// Disconnects a node as soon as its lease is renewed. Returns the end of the lease and that of the
+/// session.
 async fn cut_off_when_renewed(coordination: Arc<dyn Coordination>) -> [Instant; 2] {
     let mut world = World::over(coordination, 3, 1, 3).await;
     for agent in &mut world.agents {
@@ -428,8 +407,8 @@ async fn cut_off_when_renewed(coordination: Arc<dyn Coordination>) -> [Instant; 
     [lease_end, Instant::now()]
 }
 
-/// A node is disconnected at the worst moment. A lease that counts from the write before the last successful one ends in time.
-/// One that counts from the last one does not.
+/// A node is disconnected at the worst moment. A lease that counts from the write before the last
+/// successful one ends in time. One that counts from the last one does not.
 #[test]
 fn a_lease_from_the_last_write_would_outlive_its_session() {
     for seed in SEEDS {
@@ -456,9 +435,7 @@ fn a_lock_has_one_holder_and_passes_on_when_that_is_cut_off() {
         let mut holders = Vec::new();
         for (index, agent) in world.agents.iter_mut().enumerate() {
             let heard = agent.heard();
-            let mut answers = heard
-                .iter()
-                .filter(|event| matches!(event, AgentEvent::Lock(_)));
+            let mut answers = heard.iter().filter(|event| matches!(event, AgentEvent::Lock(_)));
             match answers.next() {
                 Some(answer) => {
                     assert!(matches!(answer, AgentEvent::Lock(true)));
@@ -475,10 +452,7 @@ fn a_lock_has_one_holder_and_passes_on_when_that_is_cut_off() {
         let cut_at = Instant::now();
         world.cut_off(holder);
         world.agents[other].lock().await;
-        assert!(
-            cut_at.elapsed() > TIMEOUT / 2,
-            "a holder that may live keeps it"
-        );
+        assert!(cut_at.elapsed() > TIMEOUT / 2, "a holder that may live keeps it");
         world.heal(holder);
         assert_eq!(
             world.agents[holder].session().await,
@@ -493,8 +467,8 @@ fn a_lock_has_one_holder_and_passes_on_when_that_is_cut_off() {
     });
 }
 
-/// A `Set` without a reply returns `Unknown`, and does not delay a later command. A request for the lock is answered when the node is connected
-/// again.
+/// A `Set` without a reply returns `Unknown`, and does not delay a later command. A request for the
+/// lock is answered when the node is connected again.
 #[test]
 fn every_command_is_answered_though_the_service_is_not() {
     for_each_seed(|| async {
@@ -503,11 +477,8 @@ fn every_command_is_answered_though_the_service_is_not() {
         world.cut_off(0);
         let mut record = observed.record.clone();
         record.epoch = record.epoch.next();
-        let set = Command::Set {
-            revision: observed.revision,
-            record: Box::new(record),
-            ends: None,
-        };
+        let set =
+            Command::Set { revision: observed.revision, record: Box::new(record), ends: None };
         for _ in 0..3 {
             world.agents[0].handle.command(set.clone());
             world.agents[0].handle.command(Command::Lock);
@@ -530,8 +501,9 @@ fn every_command_is_answered_though_the_service_is_not() {
     });
 }
 
-/// Random faults and commands are injected, then all faults are healed. After that, each node in turn can acquire the lock, so
-/// no entry was left in its queue. The number of requests stays small, so no agent retried without a pause.
+/// Random faults and commands are injected, then all faults are healed. After that, each node in
+/// turn can acquire the lock, so no entry was left in its queue. The number of requests stays
+/// small, so no agent retried without a pause.
 #[test]
 fn after_any_faults_the_cluster_finds_itself_again() {
     for_each_seed(|| async {
@@ -592,9 +564,5 @@ fn the_same_seed_tells_the_same_story() {
     for seed in SEEDS {
         assert_eq!(simulate(seed, story), simulate(seed, story), "seed {seed}");
     }
-    assert_ne!(
-        simulate(1, story),
-        simulate(2, story),
-        "vacuous: the seed changes nothing"
-    );
+    assert_ne!(simulate(1, story), simulate(2, story), "vacuous: the seed changes nothing");
 }

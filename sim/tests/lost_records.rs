@@ -1,6 +1,8 @@
-//! Goal: no acknowledged write is lost if the coordination service loses all records while slots move (R32).
-//! Method: clients write while slots move between two shards. At a moment that differs in each run, all processes are killed and the service
-//! loses its data. The records are restored from the directories of two of three members of each shard.
+//! Goal: no acknowledged write is lost if the coordination service loses all records while slots
+//! move (R32).
+//! Method: clients write while slots move between two shards. At a moment that differs in each run,
+//! all processes are killed and the service loses its data. The records are restored from the
+//! directories of two of three members of each shard.
 #![cfg(madsim)]
 
 use std::collections::BTreeMap;
@@ -30,9 +32,7 @@ fn key(number: u64) -> Bytes {
 /// Writes all keys again and again.
 async fn write(mut client: Client, acknowledged: Acknowledged) {
     for number in 1.. {
-        let written = client
-            .set(key(number % KEYS), Bytes::from(number.to_string()))
-            .await;
+        let written = client.set(key(number % KEYS), Bytes::from(number.to_string())).await;
         if let Outcome::Ok(_) = written {
             let mut acknowledged = acknowledged.lock().expect("no test panics with the lock");
             acknowledged.insert(number % KEYS, number);
@@ -72,13 +72,8 @@ async fn lose_records(seed: u64) -> bool {
     tokio::time::sleep(Duration::from_secs(1)).await;
     let operator = cluster.coordination().operator();
     let slots = vec![SlotRange::new(0, 300).expect("valid")];
-    let moves = Request::Move {
-        slots,
-        to: ShardId(1),
-    };
-    request(&operator, &moves, false)
-        .await
-        .expect("the slots can move");
+    let moves = Request::Move { slots, to: ShardId(1) };
+    request(&operator, &moves, false).await.expect("the slots can move");
     let is_moving = async || {
         let placement = Placement::read(&operator).await.expect("it answers");
         !placement.migrations().is_empty()
@@ -97,17 +92,10 @@ async fn lose_records(seed: u64) -> bool {
     cluster.coordination().lose_data();
     let operator = cluster.coordination().operator();
     for shard in [0, 1] {
-        let members = recorder
-            .configuration(ShardId(shard))
-            .expect("it is known")
-            .voters;
-        let known = members
-            .iter()
-            .skip(usize::from(seed.is_multiple_of(2)))
-            .take(2);
-        let directories: Vec<_> = known
-            .map(|node| cluster.disk(*node).expect("it has a disk").mount())
-            .collect();
+        let members = recorder.configuration(ShardId(shard)).expect("it is known").voters;
+        let known = members.iter().skip(usize::from(seed.is_multiple_of(2))).take(2);
+        let directories: Vec<_> =
+            known.map(|node| cluster.disk(*node).expect("it has a disk").mount()).collect();
         let restored = restore_records(&operator, &directories, false, seed).await;
         let restored = restored.expect("the directories are intact");
         assert_eq!(restored.is_complete(), shard == 1, "{restored:?}");
@@ -117,10 +105,8 @@ async fn lose_records(seed: u64) -> bool {
     for node in cluster.nodes() {
         cluster.restart(node);
     }
-    let acknowledged: BTreeMap<u64, u64> = acknowledged
-        .lock()
-        .expect("no test panics with the lock")
-        .clone();
+    let acknowledged: BTreeMap<u64, u64> =
+        acknowledged.lock().expect("no test panics with the lock").clone();
     assert!(acknowledged.len() > 5, "vacuous: {acknowledged:?}");
     let read = async move {
         let mut client = Client::new(addresses, options);
@@ -129,16 +115,10 @@ async fn lose_records(seed: u64) -> bool {
             let value = answer.ok().expect("every slot has an owner").value;
             let value = String::from_utf8(value.expect("it was written").to_vec());
             let value: u64 = value.expect("it is text").parse().expect("it is a number");
-            assert!(
-                value >= written,
-                "{number}: {value} is older than {written}"
-            );
+            assert!(value >= written, "{number}: {value} is older than {written}");
         }
     };
-    cluster
-        .spawn_client(1, read)
-        .await
-        .expect("no write is lost");
+    cluster.spawn_client(1, read).await.expect("no write is lost");
     is_moving
 }
 

@@ -1,7 +1,9 @@
-//! Goal: a replaced disk loses no acknowledged write, at whichever operation the power fails while the node starts on it.
-//! Method: the writer and one replica acknowledge a write. The disk of that replica is replaced, and its power fails one
-//! operation later in each run: while the directory is created, the log is marked, the disk is recorded, or the node registers.
-//! Then the writer is stopped, and the other members must not elect a writer without it.
+//! Goal: a replaced disk loses no acknowledged write, at whichever operation the power fails while
+//! the node starts on it.
+//! Method: the writer and one replica acknowledge a write. The disk of that replica is replaced,
+//! and its power fails one operation later in each run: while the directory is created, the log is
+//! marked, the disk is recorded, or the node registers. Then the writer is stopped, and the other
+//! members must not elect a writer without it.
 #![cfg(madsim)]
 
 use std::time::Duration;
@@ -65,22 +67,13 @@ async fn replace_disk(operations: u64) -> bool {
         async move { (client.get(key, Level::Lease).await, client) }
     };
     let lives = "the client does not panic";
-    client = cluster
-        .spawn_client(0, set(client, "iron"))
-        .await
-        .expect(lives);
+    client = cluster.spawn_client(0, set(client, "iron")).await.expect(lives);
     let (_, writer) = recorder.writer(ShardId(0)).expect("the shard has a writer");
-    let replicas: Vec<NodeId> = cluster
-        .nodes()
-        .into_iter()
-        .filter(|node| *node != writer)
-        .collect();
+    let replicas: Vec<NodeId> =
+        cluster.nodes().into_iter().filter(|node| *node != writer).collect();
     let (replaced, behind) = (replicas[0], replicas[1]);
     cluster.kill(behind);
-    client = cluster
-        .spawn_client(0, set(client, "gold"))
-        .await
-        .expect(lives);
+    client = cluster.spawn_client(0, set(client, "gold")).await.expect(lives);
 
     cluster.power_loss(replaced);
     let disk = cluster.disk(replaced).expect("it has a disk").clone();
@@ -89,9 +82,7 @@ async fn replace_disk(operations: u64) -> bool {
     cluster.restart(replaced);
     let mut counters = disk.watch();
     let is_off = counters.wait_for(|counters| counters.power_cuts > 0);
-    let is_off = tokio::time::timeout(Duration::from_secs(6), is_off)
-        .await
-        .is_ok();
+    let is_off = tokio::time::timeout(Duration::from_secs(6), is_off).await.is_ok();
     cluster.power_loss(replaced);
     cluster.kill(writer);
     cluster.restart(replaced);
@@ -112,8 +103,6 @@ async fn replace_disk(operations: u64) -> bool {
 
 #[test]
 fn power_loss_during_the_start_on_a_replaced_disk_loses_no_write() {
-    let cut = (1..=OPERATIONS)
-        .filter(|operations| run(*operations))
-        .count();
+    let cut = (1..=OPERATIONS).filter(|operations| run(*operations)).count();
     assert!(cut > 30, "vacuous: the power went {cut} times");
 }

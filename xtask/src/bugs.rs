@@ -1,7 +1,9 @@
-//! Planted bugs: `bugs/*.toml` describe mistakes in the product, to prove that the checkers find them.
+//! Planted bugs: `bugs/*.toml` describe mistakes in the product, to prove that the checkers find
+//! them.
 //!
-//! [`plant`] copies the sources, and puts all bugs into the copy: each changed piece becomes `if bug(N) { changed } else { original }`. The
-//! copy is built once. `kv_core::planted`, which exists only there, chooses the bug at run time.
+//! [`plant`] copies the sources, and puts all bugs into the copy: each changed piece becomes
+//! `if bug(N) { changed } else { original }`. The copy is built once. `kv_core::planted`, which
+//! exists only there, chooses the bug at run time.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -92,7 +94,8 @@ pub(crate) fn all(root: &Path) -> anyhow::Result<BTreeMap<String, Bug>> {
     Ok(bugs)
 }
 
-/// Copies the repository to `target/planted/source`, with all bugs planted, and all solutions of the labs ([`lab::variants`]).
+/// Copies the repository to `target/planted/source`, with all bugs planted, and all solutions of
+/// the labs ([`lab::variants`]).
 ///
 /// # Errors
 /// Names the bug whose piece is no longer found.
@@ -100,7 +103,8 @@ pub(crate) fn plant(root: &Path) -> anyhow::Result<PathBuf> {
     plant_variants(root, &variants(root)?)
 }
 
-/// Like [`plant`], in a clone where a student writes functions. Bugs in these functions are left out.
+/// Like [`plant`], in a clone where a student writes functions. Bugs in these functions are left
+/// out.
 pub(crate) fn plant_where_possible(root: &Path) -> anyhow::Result<PathBuf> {
     let mut variants = variants(root)?;
     let fits = |place: &Change| {
@@ -119,11 +123,9 @@ fn plant_variants(
     let core = files.entry("kv/core/src/lib.rs".to_owned());
     let core = core.or_insert(fs::read_to_string(root.join("kv/core/src/lib.rs"))?);
     core.push_str("\npub mod planted;\n");
-    files.insert(
-        "kv/core/src/planted.rs".to_owned(),
-        chooser(variants.keys().map(String::as_str)),
-    );
-    // With another version, cargo does not take the programs of the original for those of the copy. Both share one directory.
+    files.insert("kv/core/src/planted.rs".to_owned(), chooser(variants.keys().map(String::as_str)));
+    // With another version, cargo does not take the programs of the original for those of the copy.
+    // Both share one directory.
     let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
     let manifest = manifest.replacen("\nversion = \"", "\nversion = \"0.0.0-planted.", 1);
     // The generated code has needless parentheses and unreachable statements.
@@ -185,9 +187,10 @@ fn planted_files(
 }
 
 fn condition(file: &str, number: usize) -> String {
-    match file.starts_with("kv/core/") {
-        true => format!("crate::planted::bug({number})"),
-        false => format!("kv_core::planted::bug({number})"),
+    if file.starts_with("kv/core/") {
+        format!("crate::planted::bug({number})")
+    } else {
+        format!("kv_core::planted::bug({number})")
     }
 }
 

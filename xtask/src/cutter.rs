@@ -1,7 +1,8 @@
 //! Replaces pieces of Rust source by other code, without a parser.
 //!
-//! rustfmt puts the closing brace of a function on a line of its own, at the indentation of its `fn`. CI checks the format, so the body of
-//! a function is found by its name. Planted bugs (`bugs.rs`) and the exercises of the course are made of such replacements.
+//! rustfmt puts the closing brace of a function on a line of its own, at the indentation of its
+//! `fn`. CI checks the format, so the body of a function is found by its name. Planted bugs
+//! (`bugs.rs`) and the exercises of the course are made of such replacements.
 
 use std::ops::Range;
 
@@ -32,7 +33,8 @@ pub(crate) struct Function<'s> {
     pub(crate) body: Range<usize>,
 }
 
-/// Finds all functions whose body has lines of its own, inner ones included, in the order of their ends.
+/// Finds all functions whose body has lines of its own, inner ones included, in the order of their
+/// ends.
 pub(crate) fn functions(source: &str) -> Vec<Function<'_>> {
     let mut found = Vec::new();
     let mut open: Vec<Function<'_>> = Vec::new();
@@ -42,13 +44,7 @@ pub(crate) fn functions(source: &str) -> Vec<Function<'_>> {
         let code = line.trim();
         let indentation = line.len() - line.trim_start().len();
         if let Some((name, is_public)) = declared(code) {
-            open.push(Function {
-                name,
-                is_public,
-                indentation,
-                lines: start..0,
-                body: 0..0,
-            });
+            open.push(Function { name, is_public, indentation, lines: start..0, body: 0..0 });
         }
         if let Some(last) = open.last_mut() {
             let has_begun = last.body.start > 0;
@@ -76,17 +72,13 @@ pub(crate) fn function<'s>(source: &'s str, name: &str) -> anyhow::Result<Functi
     let mut of_name = functions.filter(|found| found.name == name);
     let found = of_name.next();
     let found = found.with_context(|| format!("there is no function `{name}`"))?;
-    ensure!(
-        of_name.next().is_none(),
-        "there are several functions `{name}`"
-    );
+    ensure!(of_name.next().is_none(), "there are several functions `{name}`");
     Ok(found)
 }
 
 /// Finds the bodies of all functions of a name.
 pub(crate) fn bodies(source: &str, function: &str) -> Vec<Range<usize>> {
-    let functions = functions(source).into_iter();
-    let of_name = functions.filter(|found| found.name == function);
+    let of_name = functions(source).into_iter().filter(|found| found.name == function);
     of_name.map(|found| found.body).collect()
 }
 
@@ -108,21 +100,15 @@ fn declared(code: &str) -> Option<(&str, bool)> {
 pub(crate) fn replace_body(source: &str, function: &str, body: &str) -> anyhow::Result<String> {
     let found = self::function(source, function)?;
     let indentation = " ".repeat(found.indentation + 4);
-    let lines = body.trim_matches('\n').lines();
-    let lines = lines.map(|line| match line.is_empty() {
-        true => "\n".to_owned(),
-        false => format!("{indentation}{line}\n"),
+    let lines = body.trim_matches('\n').lines().map(|line| {
+        if line.is_empty() { "\n".to_owned() } else { format!("{indentation}{line}\n") }
     });
     let body: String = lines.collect();
-    Ok([
-        &source[..found.body.start],
-        &body,
-        &source[found.body.end..],
-    ]
-    .concat())
+    Ok([&source[..found.body.start], &body, &source[found.body.end..]].concat())
 }
 
-/// Finds a piece of code that occurs exactly once in a part of a file. Line breaks and indentation may differ.
+/// Finds a piece of code that occurs exactly once in a part of a file. Line breaks and indentation
+/// may differ.
 ///
 /// # Errors
 /// When it occurs nowhere, or more than once.
@@ -141,9 +127,7 @@ pub(crate) fn find(
         });
         places.collect::<Vec<_>>()
     });
-    let place = places
-        .next()
-        .with_context(|| format!("`{piece}` does not occur"))?;
+    let place = places.next().with_context(|| format!("`{piece}` does not occur"))?;
     if places.next().is_some() {
         bail!("`{piece}` occurs more than once; add more of the text around it");
     }
@@ -159,7 +143,8 @@ fn length_of(source: &str, words: &[&str]) -> Option<usize> {
     Some(source.len() - rest.len())
 }
 
-/// Applies all cuts to a file. One that lies within another applies to what the other leaves as it is.
+/// Applies all cuts to a file. One that lies within another applies to what the other leaves as it
+/// is.
 ///
 /// # Errors
 /// When two overlap, and neither contains the other.
@@ -192,17 +177,10 @@ fn cut_range(source: &str, range: Range<usize>, cuts: &[&Cut]) -> anyhow::Result
 }
 
 fn replaced(cut: &Cut, original: &str) -> String {
-    let Cut {
-        condition,
-        replacement,
-        ..
-    } = cut;
+    let Cut { condition, replacement, .. } = cut;
     let chosen = format!("if {condition} {{ {replacement} }} else {{ {original} }}");
     // A statement is followed by others; an expression may be part of one.
-    match original.trim_end().ends_with([';', '}']) {
-        true => chosen,
-        false => format!("({chosen})"),
-    }
+    if original.trim_end().ends_with([';', '}']) { chosen } else { format!("({chosen})") }
 }
 
 #[cfg(test)]

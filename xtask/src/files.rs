@@ -22,8 +22,7 @@ pub(crate) fn entries(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
 
 /// Whether a path has the extension of TOML files.
 pub(crate) fn is_toml(path: &Path) -> bool {
-    path.extension()
-        .is_some_and(|extension| extension == "toml")
+    path.extension().is_some_and(|extension| extension == "toml")
 }
 
 pub(crate) fn read_toml<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
@@ -79,8 +78,9 @@ pub(crate) fn write_all(directory: &Path, files: &BTreeMap<String, String>) -> a
     Ok(())
 }
 
-/// Copies the files that git tracks, or would, except for those that are left out, and those whose text is given. Files that stay the same
-/// keep their times, so that only changes are compiled again.
+/// Copies the files that git tracks, or would, except for those that are left out, and those whose
+/// text is given. Files that stay the same keep their times, so that only changes are compiled
+/// again.
 pub(crate) fn copy_tree(
     root: &Path,
     copy: &Path,
@@ -97,7 +97,5 @@ pub(crate) fn copy_tree(
         }
     }
     write_all(copy, files)?;
-    remove_others(copy, copy, &|file| {
-        files.contains_key(file) || tracked.contains(file)
-    })
+    remove_others(copy, copy, &|file| files.contains_key(file) || tracked.contains(file))
 }

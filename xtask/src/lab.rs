@@ -1,7 +1,9 @@
-//! The course: labs in which students write functions of the store, and the real test bed checks them.
+//! The course: labs in which students write functions of the store, and the real test bed checks
+//! them.
 //!
-//! A lab is data: `docs/labs/NAME/lab.toml` names functions of the product, with the bodies from which students start. The product itself is
-//! the solution. `docs/teaching.md` describes the commands for instructors.
+//! A lab is data: `docs/labs/NAME/lab.toml` names functions of the product, with the bodies from
+//! which students start. The product itself is the solution. `docs/teaching.md` describes the
+//! commands for instructors.
 
 mod check;
 mod definition;
@@ -66,7 +68,8 @@ pub(crate) enum Command {
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
     },
-    /// Grade a directory of submissions, DIR/STUDENT/FILE. An interrupted run continues. For instructors.
+    /// Grade a directory of submissions, DIR/STUDENT/FILE. An interrupted run continues. For
+    /// instructors.
     Grade {
         /// Grade this lab.
         name: String,
@@ -79,7 +82,8 @@ pub(crate) enum Command {
         #[arg(long)]
         first_seed: u64,
     },
-    /// Check the labs: the product has all points, the starter none, and wrong solutions some. For authors.
+    /// Check the labs: the product has all points, the starter none, and wrong solutions some. For
+    /// authors.
     Check {
         /// Check only these labs.
         names: Vec<String>,
@@ -100,46 +104,22 @@ pub(crate) fn run(command: Command) -> anyhow::Result<()> {
         }
         Command::Start { name } => repository::start(&root, &name),
         Command::Test { name, first_seed } => test(&root, name, first_seed),
-        Command::Exam {
-            student,
-            rule,
-            step,
-            reveal,
-        } => {
+        Command::Exam { student, rule, step, reveal } => {
             let answer = rule.as_deref().zip(step);
             let answer = answer.map(|(rule, step)| exam::Answer { rule, step });
             let programs = planted(&root, &bugs::plant_where_possible(&root)?);
-            print!(
-                "{}",
-                exam::hold(&root, &programs, &student, answer.as_ref(), reveal)?
-            );
+            print!("{}", exam::hold(&root, &programs, &student, answer.as_ref(), reveal)?);
             Ok(())
         }
         Command::Handout { names, out } => repository::hand_out(&root, &names, &out),
-        Command::Grade {
-            name,
-            submissions,
-            out,
-            first_seed,
-        } => {
-            let directories = grade::Directories {
-                root: &root,
-                submissions: &submissions,
-                out: &out,
-            };
+        Command::Grade { name, submissions, out, first_seed } => {
+            let directories =
+                grade::Directories { root: &root, submissions: &submissions, out: &out };
             grade::grade(&directories, &name, first_seed)
         }
         Command::Check { names, sample } => {
-            let names = if names.is_empty() {
-                definition::names(&root)?
-            } else {
-                names
-            };
-            check(
-                &root,
-                &names,
-                if sample { Extent::Sample } else { Extent::All },
-            )
+            let names = if names.is_empty() { definition::names(&root)? } else { names };
+            check(&root, &names, if sample { Extent::Sample } else { Extent::All })
         }
     }
 }
@@ -165,21 +145,13 @@ fn test(root: &Path, name: Option<String>, first_seed: u64) -> anyhow::Result<()
         (_, true) => simulated(root, root),
         _ => Programs::of_student(root, &[]),
     };
-    let solution = Solution {
-        lab: &lab,
-        programs: &programs,
-        files: root,
-        first_seed,
-    };
+    let solution = Solution { lab: &lab, programs: &programs, files: root, first_seed };
     let parts = solution.score(&mut |part| println!("{}", report::line(part)))?;
     print!("{}", report::end(root, &parts));
     for note in submission::notes(root, &lab) {
         println!("\n{note}");
     }
-    ensure!(
-        report::total(&parts) == 100,
-        "the solution does not have all points yet"
-    );
+    ensure!(report::total(&parts) == 100, "the solution does not have all points yet");
     Ok(())
 }
 

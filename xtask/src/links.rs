@@ -15,9 +15,7 @@ const CONTENTS: &str = "docs/SUMMARY.md";
 /// # Errors
 /// When a document cannot be read.
 pub(crate) fn complaints(root: &Path, files: &BTreeSet<String>) -> anyhow::Result<Vec<String>> {
-    let documents = files
-        .iter()
-        .filter(|file| file.ends_with(".md") && root.join(file).is_file());
+    let documents = files.iter().filter(|file| file.ends_with(".md") && root.join(file).is_file());
     let mut complaints = Vec::new();
     let pages = root.join("docs").canonicalize()?;
     for file in documents.clone() {

@@ -1,4 +1,5 @@
-//! The project's own commands: `cargo xtask test` for daily use, and `cargo xtask ci` for all of CI.
+//! The project's own commands: `cargo xtask test` for daily use, and `cargo xtask ci` for all of
+//! CI.
 
 mod bugs;
 mod cutter;
@@ -16,12 +17,8 @@ use anyhow::{Context, bail};
 use clap::{Parser, Subcommand, ValueEnum};
 
 /// Cargo arguments of the simulated build. The alias `cargo sim` has the same.
-const SIMULATED: [&str; 4] = [
-    "--profile",
-    "sim",
-    "--config",
-    "target.'cfg(all())'.rustflags=['--cfg','madsim']",
-];
+const SIMULATED: [&str; 4] =
+    ["--profile", "sim", "--config", "target.'cfg(all())'.rustflags=['--cfg','madsim']"];
 
 #[derive(Parser)]
 #[command(about = "The project's own commands.")]
@@ -55,7 +52,8 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Search for the planted bugs with the suite of scenarios, and write the table in `docs/results.md`.
+    /// Search for the planted bugs with the suite of scenarios, and write the table in
+    /// `docs/results.md`.
     Score {
         /// Search only for these.
         bugs: Vec<String>,
@@ -112,11 +110,9 @@ fn run(task: Task) -> anyhow::Result<()> {
         }
         Task::Tidy => tidy::check(&root()),
         Task::Bug { name: None, .. } => list_bugs(),
-        Task::Bug {
-            name: Some(name),
-            program,
-            arguments,
-        } => run_with_bug(&name, program, &arguments),
+        Task::Bug { name: Some(name), program, arguments } => {
+            run_with_bug(&name, program, &arguments)
+        }
         Task::Score { bugs, seeds } => score(&bugs, seeds),
         Task::Lab(command) => lab::run(command),
         Task::Book => book(),
@@ -173,7 +169,8 @@ fn book() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Builds the store and the benchmark in release mode, and runs the benchmark on the disk of the repository.
+/// Builds the store and the benchmark in release mode, and runs the benchmark on the disk of the
+/// repository.
 fn bench_compare(options: &[String]) -> anyhow::Result<()> {
     let build = ["build", "--release", "-p", "kv-server", "-p", "bench"];
     step("build", cargo(&build))?;
@@ -185,7 +182,8 @@ fn bench_compare(options: &[String]) -> anyhow::Result<()> {
     step("bench compare", bench)
 }
 
-/// Checks the normal and the simulated build. They have target directories of their own, so they do not wait for each other.
+/// Checks the normal and the simulated build. They have target directories of their own, so they do
+/// not wait for each other.
 fn lint() -> anyhow::Result<()> {
     let mut simulated = simulated(&root(), "clippy", &["--all-targets"]);
     for package in ["kv-core", "model", "sim", "scenarios"] {
@@ -202,21 +200,16 @@ fn lint() -> anyhow::Result<()> {
     in_parallel(normal, || step_beside("lints, simulated", simulated))
 }
 
-/// Runs the unit tests, the protocol rules, small complete models and real processes; then a sample of seeds of every scenario.
+/// Runs the unit tests, the protocol rules, small complete models and real processes; then a sample
+/// of seeds of every scenario.
 fn test_some() -> anyhow::Result<()> {
     tidy::check(&root())?;
-    let mut tests = cargo(&["test", "--no-default-features", "--lib"]); // The allocator takes a minute to build.
+    // The allocator takes a minute to build.
+    let mut tests = cargo(&["test", "--no-default-features", "--lib"]);
     for package in ["kv-core", "checker", "kv", "kv-server", "model"] {
         tests.args(["-p", package]);
     }
-    for test in [
-        "rules",
-        "malformed_input",
-        "traces",
-        "verdicts",
-        "cluster",
-        "crashes",
-    ] {
+    for test in ["rules", "malformed_input", "traces", "verdicts", "cluster", "crashes"] {
         tests.args(["--test", test]);
     }
     step("tests", tests)?;
@@ -230,7 +223,8 @@ fn test_all() -> anyhow::Result<()> {
     tidy::check(&root())?;
     let missing = "librocksdb-dev is not installed; run `apt-get install clang libclang-dev g++ librocksdb-dev`";
     let has_rocksdb = is_installed("tests, with RocksDB", "/usr/include/rocksdb/c.h", missing)?;
-    // Tests with real clocks, processes and servers often wait. Then the processors are free for the simulated ones.
+    // Tests with real clocks, processes and servers often wait. Then the processors are free for
+    // the simulated ones.
     in_parallel(|| test_real(has_rocksdb), test_simulated)
 }
 
@@ -243,39 +237,35 @@ fn test_real(has_rocksdb: bool) -> anyhow::Result<()> {
 
 /// Runs the simulated tests with the lowest priority.
 fn test_simulated() -> anyhow::Result<()> {
-    // The copy with planted bugs is the product as long as none of them is chosen, so one build serves all simulated tests. The model visits
-    // millions of states, and finds each bug. The simulator repeats its findings with real nodes.
+    // The copy with planted bugs is the product as long as none of them is chosen, so one build
+    // serves all simulated tests. The model visits millions of states, and finds each bug. The
+    // simulator repeats its findings with real nodes.
     let copy = bugs::plant(&root())?;
     let test = |arguments: &[&str]| {
         let packages = ["-p", "model", "-p", "sim", "-p", "scenarios"];
         let planted = ["--features", "model/planted"];
-        simulated(
-            &copy,
-            "test",
-            &[&packages, &planted[..], arguments].concat(),
-        )
+        simulated(&copy, "test", &[&packages, &planted[..], arguments].concat())
     };
     step_beside("build, simulated", test(&["--tests", "--no-run"]))?;
     // Many of the other tests use one core. The suite uses what they leave.
     let suite = test(&["--test", "results", "--", "--ignored"]);
-    in_parallel(
-        || test_planted(&test),
-        || step_beside("the whole suite of scenarios", suite),
-    )
+    in_parallel(|| test_planted(&test), || step_beside("the whole suite of scenarios", suite))
 }
 
 fn test_planted(test: &dyn Fn(&[&str]) -> Command) -> anyhow::Result<()> {
     let name = "tests, simulated, with planted bugs";
     step_beside(name, test(&["--tests", "--no-fail-fast"]))?;
     lab::check_sample()?;
-    // The exit code is 0 only if every state was visited, every property holds, and every milestone was reached.
+    // The exit code is 0 only if every state was visited, every property holds, and every milestone
+    // was reached.
     let mut quick = Command::new(root().join("target/sim/sim/model")); // Built for the tests.
     quick.args(["check", "--preset", "quick"]);
     step_beside("the model, complete within the quick bounds", quick)?;
     let name = "the playground, in a browser";
-    match has_chromium(name)? {
-        true => step_beside(name, test(&["--test", "play", "--", "--ignored"])),
-        false => Ok(()),
+    if has_chromium(name)? {
+        step_beside(name, test(&["--test", "play", "--", "--ignored"]))
+    } else {
+        Ok(())
     }
 }
 
@@ -292,8 +282,9 @@ fn with_low_priority(command: &Command) -> Command {
     nice
 }
 
-/// Tests of the normal build. Every step uses the same packages and features, so that nothing is built twice. RocksDB is Debian's library,
-/// which builds within a minute; the crate's own copy takes many.
+/// Tests of the normal build. Every step uses the same packages and features, so that nothing is
+/// built twice. RocksDB is Debian's library, which builds within a minute; the crate's own copy
+/// takes many.
 fn workspace_tests(has_rocksdb: bool) -> Command {
     let mut command = cargo(&["test", "--no-fail-fast", "--workspace"]);
     command.args(["--exclude", "model"]);
@@ -306,7 +297,8 @@ fn workspace_tests(has_rocksdb: bool) -> Command {
     command
 }
 
-/// Runs the tests that need a real ZooKeeper. They start their servers themselves, and mostly wait for sessions to end.
+/// Runs the tests that need a real ZooKeeper. They start their servers themselves, and mostly wait
+/// for sessions to end.
 fn test_zookeeper(has_rocksdb: bool) -> anyhow::Result<()> {
     let name = "tests, with ZooKeeper";
     if !has_zookeeper(name)? {
@@ -341,12 +333,10 @@ fn has_chromium(name: &str) -> anyhow::Result<bool> {
     is_installed(name, "/usr/bin/chromium", missing)
 }
 
-/// Three scenarios of the suite, each run once with real processes and once with containers. They run in parallel, since they mostly wait.
-const REAL_SCENARIOS: [&str; 3] = [
-    "writer-isolated",
-    "pause-past-lease",
-    "writer-cut-from-coordination",
-];
+/// Three scenarios of the suite, each run once with real processes and once with containers. They
+/// run in parallel, since they mostly wait.
+const REAL_SCENARIOS: [&str; 3] =
+    ["writer-isolated", "pause-past-lease", "writer-cut-from-coordination"];
 
 /// Runs the programs that cargo has built for the tests.
 fn test_real_backends() -> anyhow::Result<()> {
@@ -373,7 +363,8 @@ fn test_real_backends() -> anyhow::Result<()> {
     step(name, run("docker"))
 }
 
-/// Whether a step can run. If a required file is missing, the step is skipped with a message; in CI that is an error.
+/// Whether a step can run. If a required file is missing, the step is skipped with a message; in CI
+/// that is an error.
 fn is_installed(name: &str, file: &str, missing: &str) -> anyhow::Result<bool> {
     if Path::new(file).is_file() {
         return Ok(true);
@@ -385,7 +376,8 @@ fn is_installed(name: &str, file: &str, missing: &str) -> anyhow::Result<bool> {
     Ok(false)
 }
 
-/// Rejects `RUSTFLAGS` in the environment, which would silently replace the flags that enable the simulator.
+/// Rejects `RUSTFLAGS` in the environment, which would silently replace the flags that enable the
+/// simulator.
 fn refuse_rustflags(flags: Option<&std::ffi::OsStr>) -> anyhow::Result<()> {
     match flags {
         Some(flags) if !flags.is_empty() => bail!(
@@ -408,7 +400,8 @@ fn cargo(arguments: &[&str]) -> Command {
     command
 }
 
-/// A cargo command of the simulated build, in the repository or in a copy of it. They share what they compile of other projects.
+/// A cargo command of the simulated build, in the repository or in a copy of it. They share what
+/// they compile of other projects.
 fn simulated(directory: &Path, verb: &str, arguments: &[&str]) -> Command {
     let mut command = cargo(&[verb]);
     let target = root().join("target/sim");
@@ -422,9 +415,7 @@ fn simulated(directory: &Path, verb: &str, arguments: &[&str]) -> Command {
 fn step(name: &str, mut command: Command) -> anyhow::Result<()> {
     eprintln!("── {name}");
     let start = Instant::now();
-    let status = command
-        .status()
-        .with_context(|| format!("{name}: cannot start {command:?}"))?;
+    let status = command.status().with_context(|| format!("{name}: cannot start {command:?}"))?;
     eprintln!("── {name}: {:.0} s", start.elapsed().as_secs_f64());
     if !status.success() {
         bail!("{name} failed: {command:?}");
@@ -432,8 +423,8 @@ fn step(name: &str, mut command: Command) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs one named step beside others, with the lowest priority. It prints only a summary, so that it does not hide the failure of another
-/// step. If it fails, the error contains its output.
+/// Runs one named step beside others, with the lowest priority. It prints only a summary, so that
+/// it does not hide the failure of another step. If it fails, the error contains its output.
 fn step_beside(name: &str, command: Command) -> anyhow::Result<()> {
     let start = Instant::now();
     let output = with_low_priority(&command)
@@ -497,10 +488,7 @@ mod tests {
     fn the_alias_and_the_tests_turn_the_simulator_on_alike() {
         let aliases = std::fs::read_to_string(root().join(".cargo/config.toml")).unwrap();
         for argument in SIMULATED {
-            assert!(
-                aliases.contains(argument),
-                "{argument} is missing from the alias `cargo sim`"
-            );
+            assert!(aliases.contains(argument), "{argument} is missing from the alias `cargo sim`");
         }
     }
 }

@@ -38,10 +38,7 @@ pub(crate) fn check(root: &Path) -> anyhow::Result<()> {
         }
     }
     let list = complaints.join("\n  ");
-    ensure!(
-        list.is_empty(),
-        "the repository's rules are broken:\n  {list}"
-    );
+    ensure!(list.is_empty(), "the repository's rules are broken:\n  {list}");
     Ok(())
 }
 
@@ -70,14 +67,7 @@ fn complaints_about(name: &Path, text: &str) -> Vec<String> {
         if in_kv && line.contains(concat!("cfg(", "madsim)")) {
             complain(index + 1, "`kv` must not depend on the simulator");
         }
-        let outside = [
-            "std::net",
-            "std::fs",
-            "std::time",
-            "std::thread",
-            "HashMap",
-            "HashSet",
-        ];
+        let outside = ["std::net", "std::fs", "std::time", "std::thread", "HashMap", "HashSet"];
         if in_core && outside.iter().any(|needle| line.contains(needle)) {
             complain(
                 index + 1,
@@ -98,21 +88,9 @@ mod tests {
         assert_eq!(about("kv/src/a.rs", "//! Fine.\n"), 0);
         assert_eq!(about("kv/src/a.rs", "fn no_header() {}\n"), 1);
         assert_eq!(about("kv/src/util.rs", "//! x\n"), 1);
-        assert_eq!(
-            about("kv/src/a.rs", &format!("//! x\n{}", "\n".repeat(800))),
-            1
-        );
-        assert_eq!(
-            about("kv/src/a.rs", concat!("//! x\n// TO", "DO: later\n")),
-            1
-        );
-        assert_eq!(
-            about("kv/src/a.rs", concat!("//! x\n#[cfg(", "madsim)]\n")),
-            1
-        );
-        assert_eq!(
-            about("kv/core/src/a.rs", "//! x\nuse std::time::Instant;\n"),
-            1
-        );
+        assert_eq!(about("kv/src/a.rs", &format!("//! x\n{}", "\n".repeat(800))), 1);
+        assert_eq!(about("kv/src/a.rs", concat!("//! x\n// TO", "DO: later\n")), 1);
+        assert_eq!(about("kv/src/a.rs", concat!("//! x\n#[cfg(", "madsim)]\n")), 1);
+        assert_eq!(about("kv/core/src/a.rs", "//! x\nuse std::time::Instant;\n"), 1);
     }
 }

@@ -1,39 +1,23 @@
-//! Checks the language: the words that `docs/glossary.md` replaces, and comments that begin with a question.
+//! Checks the language: the words that `docs/glossary.md` replaces, and comments that begin with a
+//! question.
 
 use anyhow::Context;
 use regex::{Regex, RegexBuilder};
 
-/// Patterns that no text of the repository contains, with what to write instead. Case does not matter.
+/// Patterns that no text of the repository contains, with what to write instead. Case does not
+/// matter.
 const PATTERNS: [(&str, &str); 13] = [
     (r"\b(no|any|some|every)body\b", "name the actor"),
     (r"\bwho(m|ever)\b", "name the actor"),
-    (
-        r"\bwhat .{1,40} (came|comes?) (to|of)\b",
-        "write outcome or result",
-    ),
-    (
-        r"senseless|(make|makes|made) no sense",
-        "write invalid or malformed",
-    ),
-    (
-        r"\b(anew|for ever|perhaps)\b",
-        "write again, permanently or may",
-    ),
-    (
-        r"\b(in good order|for want of|lets? go of)\b",
-        "write graceful, without or release",
-    ),
+    (r"\bwhat .{1,40} (came|comes?) (to|of)\b", "write outcome or result"),
+    (r"senseless|(make|makes|made) no sense", "write invalid or malformed"),
+    (r"\b(anew|for ever|perhaps)\b", "write again, permanently or may"),
+    (r"\b(in good order|for want of|lets? go of)\b", "write graceful, without or release"),
     (r"\bstand(s|ing)? still\b", "write paused"),
     (r"\bsays? so\b", "write reports, returns or logs"),
     (r"\bso many\b", "write the limit or the number"),
-    (
-        r"\b(in hand|first moments?)\b",
-        "write in flight or handshake",
-    ),
-    (
-        r"\bthe course (starts|shows)\b",
-        "write the unfenced protocol",
-    ),
+    (r"\b(in hand|first moments?)\b", "write in flight or handshake"),
+    (r"\bthe course (starts|shows)\b", "write the unfenced protocol"),
     (r"\bfolders?\b", "write directory"),
     (r"^\s*//[/!].*\?$", "write a statement"),
 ];
@@ -62,10 +46,7 @@ impl Words {
             Ok((regex.context(advice)?, advice))
         };
         Ok(Self {
-            patterns: PATTERNS
-                .into_iter()
-                .map(pattern)
-                .collect::<anyhow::Result<_>>()?,
+            patterns: PATTERNS.into_iter().map(pattern).collect::<anyhow::Result<_>>()?,
             question: Regex::new(QUESTION)?,
             type_name: Regex::new(TYPE)?,
         })
@@ -79,8 +60,7 @@ impl Words {
         let previous = [""].into_iter().chain(text.lines());
         let lines = text.lines().zip(previous).zip(1..);
         lines.flat_map(move |((line, previous), number)| {
-            let patterns = self.patterns.iter();
-            let found = patterns.filter(|(pattern, _)| pattern.is_match(line));
+            let found = self.patterns.iter().filter(|(pattern, _)| pattern.is_match(line));
             let found = found.map(|(_, advice)| *advice);
             let begins = !previous.trim_start().starts_with("///");
             let question = begins && self.question.is_match(line);

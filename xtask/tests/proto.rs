@@ -1,4 +1,5 @@
-//! `kv/proto/kv.descriptors`, from which the messages and services are generated, is what `kv.proto` compiles to.
+//! `kv/proto/kv.descriptors`, from which the messages and services are generated, is what
+//! `kv.proto` compiles to.
 
 use std::fs;
 use std::path::Path;
@@ -15,8 +16,5 @@ fn descriptors_are_current() {
         fs::write(&file, &compiled).unwrap();
     }
     let is_current = fs::read(&file).unwrap() == compiled;
-    assert!(
-        is_current,
-        "kv.proto has changed; run `BLESS=1 cargo test -p xtask --test proto`"
-    );
+    assert!(is_current, "kv.proto has changed; run `BLESS=1 cargo test -p xtask --test proto`");
 }

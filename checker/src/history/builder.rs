@@ -16,7 +16,8 @@ enum ProcessState {
     Retired { line: usize },
 }
 
-/// Key for interning a value. Numbers are the common case and need no allocation; all others use their canonical text.
+/// Key for interning a value. Numbers are the common case and need no allocation; all others use
+/// their canonical text.
 #[derive(Eq, Ord, PartialEq, PartialOrd)]
 enum ValueKey {
     Number(i64),
@@ -68,11 +69,7 @@ impl Builder {
             (None, _) => self.unindexed = true,
         }
         let process = event.process;
-        let state = self
-            .processes
-            .get(&process)
-            .copied()
-            .unwrap_or(ProcessState::Idle);
+        let state = self.processes.get(&process).copied().unwrap_or(ProcessState::Idle);
         let next = match (event.kind, state) {
             (EventKind::Invoke, ProcessState::Idle) => {
                 let operation = self.operations.len() as u32;
@@ -85,13 +82,7 @@ impl Builder {
             (EventKind::Invoke, ProcessState::Retired { line: since }) => {
                 return Err(Problem::Reused { process, since });
             }
-            (
-                _,
-                ProcessState::Open {
-                    operation,
-                    line: since,
-                },
-            ) => {
+            (_, ProcessState::Open { operation, line: since }) => {
                 self.complete(operation, &event, since)?;
                 if event.kind == EventKind::Info {
                     ProcessState::Retired { line }
@@ -116,9 +107,7 @@ impl Builder {
         };
         self.by_key[key.0 as usize].push(self.operations.len() as u32);
         self.operations.push(Operation {
-            session: event
-                .session
-                .map_or(Session::Process(event.process), Session::Named),
+            session: event.session.map_or(Session::Process(event.process), Session::Named),
             function: event.f,
             key,
             value,
@@ -140,13 +129,7 @@ impl Builder {
         let value = self.value_id(&event.value);
         let operation = &mut self.operations[operation as usize];
         let invoke = &self.events[operation.invoked as usize];
-        let mismatch = |field| {
-            Err(Problem::Mismatch {
-                process: event.process,
-                field,
-                since,
-            })
-        };
+        let mismatch = |field| Err(Problem::Mismatch { process: event.process, field, since });
         if event.f != invoke.f {
             return mismatch("f");
         }
@@ -244,13 +227,8 @@ mod tests {
             event(2, EventKind::Ok, Function::Read, "a", 7),
         ])
         .unwrap();
-        let [write, read] = history.operations() else {
-            panic!("two operations")
-        };
-        assert_eq!(
-            (write.invoked, write.completed, read.invoked, read.completed),
-            (0, 2, 1, 3)
-        );
+        let [write, read] = history.operations() else { panic!("two operations") };
+        assert_eq!((write.invoked, write.completed, read.invoked, read.completed), (0, 2, 1, 3));
         assert_eq!(write.value, read.value);
         assert!(!write.precedes(read));
     }
@@ -286,10 +264,7 @@ mod tests {
         let invoke = event(1, EventKind::Invoke, Function::Write, "a", 7);
         assert_eq!(
             problem(vec![invoke.clone(), invoke]),
-            Problem::StillOpen {
-                process: 1,
-                since: 1
-            }
+            Problem::StillOpen { process: 1, since: 1 }
         );
     }
 
@@ -305,11 +280,7 @@ mod tests {
             ("value", event(1, EventKind::Ok, Function::Write, "a", 8)),
             ("session", session),
         ] {
-            let expected = Problem::Mismatch {
-                process: 1,
-                field,
-                since: 1,
-            };
+            let expected = Problem::Mismatch { process: 1, field, since: 1 };
             assert_eq!(problem(vec![invoke.clone(), completion]), expected);
         }
     }
@@ -321,13 +292,7 @@ mod tests {
             event(1, EventKind::Info, Function::Write, "a", 7),
             event(1, EventKind::Invoke, Function::Read, "a", Value::Null),
         ];
-        assert_eq!(
-            problem(events),
-            Problem::Reused {
-                process: 1,
-                since: 2
-            }
-        );
+        assert_eq!(problem(events), Problem::Reused { process: 1, since: 2 });
     }
 
     #[test]
@@ -338,10 +303,7 @@ mod tests {
         second.index = Some(4);
         assert_eq!(
             problem(vec![first, second]),
-            Problem::IndexNotIncreasing {
-                index: 4,
-                previous: 4
-            }
+            Problem::IndexNotIncreasing { index: 4, previous: 4 }
         );
     }
 }

@@ -1,15 +1,17 @@
 //! One line of a history: an invocation or a completion of an operation.
 //!
-//! The format is Jepsen's, plus a few optional fields of Splitbrain that make the checks more precise. Only Jepsen's
-//! own fields are required, so that histories of other stores can be checked. Unknown fields are ignored. Events are
-//! written with a fixed order of fields and without empty ones, so that the same events give the same bytes.
+//! The format is Jepsen's, plus a few optional fields of Splitbrain that make the checks more
+//! precise. Only Jepsen's own fields are required, so that histories of other stores can be
+//! checked. Unknown fields are ignored. Events are written with a fixed order of fields and without
+//! empty ones, so that the same events give the same bytes.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Version of a log entry, `(epoch, offset)`; written as `[epoch, offset]`, ordered lexicographically.
+/// Version of a log entry, `(epoch, offset)`; written as `[epoch, offset]`, ordered
+/// lexicographically.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(from = "(u64, u64)", into = "(u64, u64)")]
 pub struct Version {
@@ -53,7 +55,8 @@ pub enum EventKind {
     Ok,
     /// The operation did not happen and never will.
     Fail,
-    /// The outcome is indeterminate: the operation may take effect at any time from its invocation on, or never.
+    /// The outcome is indeterminate: the operation may take effect at any time from its invocation
+    /// on, or never.
     Info,
 }
 
@@ -91,7 +94,8 @@ pub struct Event {
     pub index: Option<u64>,
     /// The logical client; it has at most one open operation.
     pub process: u64,
-    /// The client's session, which outlives a process that ended in `info`. Without it, the process is the session.
+    /// The client's session, which outlives a process that ended in `info`. Without it, the process
+    /// is the session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<u64>,
     /// Invocation, or outcome.
@@ -121,7 +125,8 @@ pub struct Event {
     /// The shard whose log has that version, if the key has moved to another shard since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version_shard: Option<u32>,
-    /// On an invocation: the log position that the reply must include. On a completion: the one that it includes.
+    /// On an invocation: the log position that the reply must include. On a completion: the one
+    /// that it includes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<Version>,
     /// Reason for the outcome `fail` or `info`, as text for users.
@@ -181,13 +186,7 @@ mod tests {
             r#""node":2,"level":"lease","version":[2,17],"token":[2,20]}"#
         );
         let event: Event = serde_json::from_str(line).unwrap();
-        assert_eq!(
-            event.version,
-            Some(Version {
-                epoch: 2,
-                offset: 17
-            })
-        );
+        assert_eq!(event.version, Some(Version { epoch: 2, offset: 17 }));
         assert_eq!(serde_json::to_string(&event).unwrap(), line);
     }
 
@@ -211,14 +210,6 @@ mod tests {
 
     #[test]
     fn versions_are_ordered_by_epoch_first() {
-        assert!(
-            Version {
-                epoch: 1,
-                offset: 9
-            } < Version {
-                epoch: 2,
-                offset: 1
-            }
-        );
+        assert!(Version { epoch: 1, offset: 9 } < Version { epoch: 2, offset: 1 });
     }
 }

@@ -1,4 +1,5 @@
-//! Strict parser for histories in JSON Lines. It never panics. Each error names the line and the remedy.
+//! Strict parser for histories in JSON Lines. It never panics. Each error names the line and the
+//! remedy.
 
 use std::{fs, path::Path};
 
@@ -10,10 +11,7 @@ use crate::error::{Error, Problem};
 impl History {
     /// Reads a history from a file of JSON Lines.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let unreadable = |reason| Error::Unreadable {
-            path: path.to_owned(),
-            reason,
-        };
+        let unreadable = |reason| Error::Unreadable { path: path.to_owned(), reason };
         let bytes = fs::read(path).map_err(unreadable)?;
         Self::parse(&bytes, &path.display().to_string())
     }
@@ -32,8 +30,9 @@ impl History {
     }
 }
 
-/// Splits keys from values. Jepsen writes independent keys into the values: `"value": ["x", 1]`, and `["x", null]` in
-/// the invocation of a read. A history of one register never has that form, since its reads begin with `null`.
+/// Splits keys from values. Jepsen writes independent keys into the values: `"value": ["x", 1]`,
+/// and `["x", null]` in the invocation of a read. A history of one register never has that form,
+/// since its reads begin with `null`.
 fn split_by_key(events: &mut [(usize, Event)]) {
     let key_of = |event: &Event| match event.value.as_array()?.as_slice() {
         [Value::String(key), _] => Some(key.clone()),
@@ -51,8 +50,8 @@ fn split_by_key(events: &mut [(usize, Event)]) {
     }
 }
 
-/// Calls `take` with each line that is not blank and its number, counted from 1. Reports a failing last line without a
-/// line end as cut off.
+/// Calls `take` with each line that is not blank and its number, counted from 1. Reports a failing
+/// last line without a line end as cut off.
 pub(crate) fn for_each_line(
     bytes: &[u8],
     file: &str,
@@ -74,21 +73,13 @@ pub(crate) fn for_each_line(
 /// Turns a parser's error into a problem with a remedy.
 fn diagnose(text: &[u8], error: &serde_json::Error) -> Problem {
     let Ok(value) = serde_json::from_slice::<Value>(text) else {
-        return Problem::NotJson {
-            detail: error.to_string(),
-        };
+        return Problem::NotJson { detail: error.to_string() };
     };
     let Value::Object(fields) = value else {
-        return Problem::NotJson {
-            detail: "not an object".to_owned(),
-        };
+        return Problem::NotJson { detail: "not an object".to_owned() };
     };
     let known = ["read", "write", "delete"];
-    if let Some(f) = fields
-        .get("f")
-        .and_then(Value::as_str)
-        .filter(|f| !known.contains(f))
-    {
+    if let Some(f) = fields.get("f").and_then(Value::as_str).filter(|f| !known.contains(f)) {
         return Problem::Unsupported { f: f.to_owned() };
     }
     for name in ["version", "token"] {
@@ -101,11 +92,7 @@ fn diagnose(text: &[u8], error: &serde_json::Error) -> Problem {
         }
     }
     let message = error.to_string();
-    let detail = message
-        .split(" at line ")
-        .next()
-        .unwrap_or(&message)
-        .to_owned();
+    let detail = message.split(" at line ").next().unwrap_or(&message).to_owned();
     Problem::Field { detail }
 }
 
@@ -114,7 +101,8 @@ mod tests {
     use super::*;
     use crate::{Guarantee, Limits, check_all};
 
-    /// Regression test: one register was assumed, and its reads seemed to return values that were never written.
+    /// Regression test: one register was assumed, and its reads seemed to return values that were
+    /// never written.
     #[test]
     fn keys_in_the_values_are_split_from_them() {
         let line = |process, kind, f, value| {
@@ -135,9 +123,7 @@ mod tests {
     }
 
     fn message(text: &str) -> String {
-        History::parse(text.as_bytes(), "history.jsonl")
-            .unwrap_err()
-            .to_string()
+        History::parse(text.as_bytes(), "history.jsonl").unwrap_err().to_string()
     }
 
     const INVOKE: &str =
@@ -154,10 +140,7 @@ mod tests {
     fn a_cut_last_line_is_told_from_garbage_in_the_middle() {
         assert!(message(&INVOKE[..40]).contains("line 1: the file is cut"));
         let garbage = message(&format!("{INVOKE}\n{}\n{INVOKE}\n", &INVOKE[..40]));
-        assert!(
-            garbage.contains("history.jsonl, line 2: this is not JSON"),
-            "{garbage}"
-        );
+        assert!(garbage.contains("history.jsonl, line 2: this is not JSON"), "{garbage}");
     }
 
     #[test]
@@ -170,22 +153,10 @@ mod tests {
                 "unknown variant `maybe`, expected one of `invoke`, `ok`, `fail`, `info`",
             ),
             ("\"time\":0", "\"version\":[1]", "must be [epoch, offset]"),
-            (
-                "\"time\":0",
-                "\"version\":\"1.2\"",
-                "must be [epoch, offset]",
-            ),
+            ("\"time\":0", "\"version\":\"1.2\"", "must be [epoch, offset]"),
             ("\"value\":7,", "", "missing field `value`"),
-            (
-                "\"process\":1",
-                "\"process\":-1",
-                "invalid value: integer `-1`",
-            ),
-            (
-                "\"time\":0",
-                "\"level\":\"strong\"",
-                "unknown variant `strong`",
-            ),
+            ("\"process\":1", "\"process\":-1", "invalid value: integer `-1`"),
+            ("\"time\":0", "\"level\":\"strong\"", "unknown variant `strong`"),
         ] {
             let text = message(&format!("{}\n", INVOKE.replace(from, to)));
             assert!(text.contains(expected), "{text}");

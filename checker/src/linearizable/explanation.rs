@@ -57,10 +57,7 @@ fn explain(
             );
             (why, source.into_iter().chain([over, read]).collect())
         }
-        Conflict::BothSides {
-            around: (before, after),
-            between: (begun, ended),
-        } => {
+        Conflict::BothSides { around: (before, after), between: (begun, ended) } => {
             let (outer, inner) = (text(after), text(begun));
             let why = format!(
                 "{name} = {outer} came both before and after {name} = {inner}, without a write in between"
@@ -82,7 +79,8 @@ fn explain(
     }
 }
 
-/// The acknowledged write that ended last before a read began. The read might have returned its value.
+/// The acknowledged write that ended last before a read began. The read might have returned its
+/// value.
 fn latest_before(register: &Register, read: u32) -> Option<u32> {
     let begun = register.actions[read as usize].invoked;
     let earlier = (0..register.actions.len() as u32).filter(|&index| {

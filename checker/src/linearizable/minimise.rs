@@ -1,9 +1,10 @@
 //! Reduces a register without a linearization to a few operations that contradict each other.
 //!
-//! Three parts of a history can be removed without turning a linearizable history into one that is not: its end, any
-//! read, and any write of a value that no remaining read returned. After removing the end, operations that had not
-//! ended by then become open, or lose their result. So the rest is checked again after each removal. As long as it has
-//! no linearization, neither has the whole history.
+//! Three parts of a history can be removed without turning a linearizable history into one that is
+//! not: its end, any read, and any write of a value that no remaining read returned. After removing
+//! the end, operations that had not ended by then become open, or lose their result. So the rest is
+//! checked again after each removal. As long as it has no linearization, neither has the whole
+//! history.
 
 use super::{
     decide,
@@ -14,7 +15,8 @@ use crate::{
     limits::Limits,
 };
 
-/// Maximum total cost of all attempts, in visited actions. A small proof is worth a second or two, not minutes.
+/// Maximum total cost of all attempts, in visited actions. A small proof is worth a second or two,
+/// not minutes.
 const WORK_MAX: usize = 10_000_000;
 
 /// Cost of one search state, in the same unit.
@@ -22,12 +24,8 @@ const WORK_PER_STATE: usize = 16;
 
 /// Returns a small part of the register that has no linearization, with the conflict in it.
 pub(super) fn minimise(register: Register, limits: &Limits) -> (Register, Conflict) {
-    let mut shrink = Shrink {
-        core: register,
-        conflict: Conflict::Search,
-        work_left: WORK_MAX,
-        limits: *limits,
-    };
+    let mut shrink =
+        Shrink { core: register, conflict: Conflict::Search, work_left: WORK_MAX, limits: *limits };
     shrink.cut_end();
     shrink.drop_values();
     shrink.drop_actions();
@@ -49,16 +47,9 @@ impl Shrink {
         }
         smaller.drop_unread_open_writes();
         let states_max = self.limits.states_max.min(self.work_left / WORK_PER_STATE);
-        let (decision, states) = decide(
-            &smaller,
-            &Limits {
-                states_max,
-                ..self.limits
-            },
-        );
-        self.work_left = self
-            .work_left
-            .saturating_sub(smaller.actions.len() + states * WORK_PER_STATE);
+        let (decision, states) = decide(&smaller, &Limits { states_max, ..self.limits });
+        self.work_left =
+            self.work_left.saturating_sub(smaller.actions.len() + states * WORK_PER_STATE);
         let Decision::Refuted(conflict) = decision else {
             return false;
         };
@@ -91,12 +82,7 @@ impl Shrink {
 
     /// Removes all operations on some values, in ever smaller groups.
     fn drop_values(&mut self) {
-        let mut values: Vec<u32> = self
-            .core
-            .actions
-            .iter()
-            .map(|action| action.value)
-            .collect();
+        let mut values: Vec<u32> = self.core.actions.iter().map(|action| action.value).collect();
         values.sort_unstable();
         values.dedup();
         let mut size = values.len().div_ceil(2);
@@ -125,10 +111,7 @@ impl Shrink {
                 at = (at - 1).min(self.core.actions.len() - 1);
                 let action = self.core.actions[at];
                 let is_read = |value| {
-                    self.core
-                        .actions
-                        .iter()
-                        .any(|other| !other.is_write && other.value == value)
+                    self.core.actions.iter().any(|other| !other.is_write && other.value == value)
                 };
                 if action.is_write && is_read(action.value) {
                     continue;
@@ -139,12 +122,8 @@ impl Shrink {
     }
 
     fn without(&self, goes: impl Fn(usize, &super::register::Action) -> bool) -> Register {
-        let kept = self
-            .core
-            .actions
-            .iter()
-            .enumerate()
-            .filter(|(index, action)| !goes(*index, action));
+        let kept =
+            self.core.actions.iter().enumerate().filter(|(index, action)| !goes(*index, action));
         Register {
             actions: kept.map(|(_, action)| *action).collect(),
             value_count: self.core.value_count,
@@ -152,21 +131,16 @@ impl Shrink {
     }
 }
 
-/// The register as known at line `end`: reads that had not ended are removed, and writes that had not ended are open.
+/// The register as known at line `end`: reads that had not ended are removed, and writes that had
+/// not ended are open.
 fn until(register: &Register, end: Position) -> Register {
-    let begun = register
-        .actions
-        .iter()
-        .filter(|action| action.invoked <= end)
-        .copied();
-    let known = begun.filter_map(|mut action| {
-        if action.completed > end {
-            action.completed = NEVER;
-        }
-        (action.is_write || !action.is_open()).then_some(action)
-    });
-    Register {
-        actions: known.collect(),
-        value_count: register.value_count,
-    }
+    let known = register.actions.iter().filter(|action| action.invoked <= end).copied().filter_map(
+        |mut action| {
+            if action.completed > end {
+                action.completed = NEVER;
+            }
+            (action.is_write || !action.is_open()).then_some(action)
+        },
+    );
+    Register { actions: known.collect(), value_count: register.value_count }
 }

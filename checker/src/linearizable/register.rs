@@ -1,4 +1,5 @@
-//! One key as a register: the operations that a linearization must order, and the possible conflicts between them.
+//! One key as a register: the operations that a linearization must order, and the possible
+//! conflicts between them.
 
 use crate::history::{
     EventKind, History, KeyId, Level, NEVER, Operation, Position, ValueId, Version,
@@ -22,8 +23,8 @@ impl Action {
     }
 }
 
-/// All operations to be ordered on one key, by invocation. Open writes whose value no read returned are left out, since
-/// they may never have happened.
+/// All operations to be ordered on one key, by invocation. Open writes whose value no read returned
+/// are left out, since they may never have happened.
 #[derive(Clone, Debug)]
 pub(super) struct Register {
     pub(super) actions: Vec<Action>,
@@ -46,19 +47,13 @@ pub(super) enum Conflict {
     NeverWritten { read: u32 },
     /// A read that ended before the only write of its value began.
     ReadBeforeWrite { read: u32, write: u32 },
-    /// A read of a value that the write `over` had overwritten before the read began. `source` is the last write of
-    /// that value; it is missing if the register's initial state explains the value.
-    Stale {
-        source: Option<u32>,
-        over: u32,
-        read: u32,
-    },
-    /// A value that was written once was present before another operation began, and again after that one had ended.
-    /// `before` is missing for the initial state.
-    BothSides {
-        around: (Option<u32>, u32),
-        between: (u32, u32),
-    },
+    /// A read of a value that the write `over` had overwritten before the read began. `source` is
+    /// the last write of that value; it is missing if the register's initial state explains the
+    /// value.
+    Stale { source: Option<u32>, over: u32, read: u32 },
+    /// A value that was written once was present before another operation began, and again after
+    /// that one had ended. `before` is missing for the initial state.
+    BothSides { around: (Option<u32>, u32), between: (u32, u32) },
     /// The search tried all orders.
     Search,
 }
@@ -83,16 +78,13 @@ impl Register {
             completed: operation.completed,
             version: operation.version,
         });
-        let mut register = Self {
-            actions: actions.collect(),
-            value_count: values.len(),
-        };
+        let mut register = Self { actions: actions.collect(), value_count: values.len() };
         register.drop_unread_open_writes();
         register
     }
 
-    /// Removes open writes whose values no read can have returned. In any order that explains the rest, they did not
-    /// happen.
+    /// Removes open writes whose values no read can have returned. In any order that explains the
+    /// rest, they did not happen.
     pub(super) fn drop_unread_open_writes(&mut self) {
         let mut read_until = vec![0; self.value_count];
         for read in self.actions.iter().filter(|action| !action.is_write) {

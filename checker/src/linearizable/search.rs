@@ -1,20 +1,23 @@
 //! Search for a linearization (Wing and Gong 1993, with Lowe's cache of visited states, 2017).
 //!
-//! The order is built from the front. An action may come next if no other unplaced action ended before it began. The
-//! state of the search consists of the placed actions and the value of the register; a state that was visited before
-//! leads to nothing new. These rules keep the search small, without losing a linearization:
+//! The order is built from the front. An action may come next if no other unplaced action ended
+//! before it began. The state of the search consists of the placed actions and the value of the
+//! register; a state that was visited before leads to nothing new. These rules keep the search
+//! small, without losing a linearization:
 //! - a read that may come next and matches the register comes next: it changes nothing;
-//! - a write of a value that no remaining read returns is *dead*, and comes just before any other write, which hides
-//!   it;
-//! - of several writes of one value that may come next, the one that ends first comes first, and an acknowledged one
-//!   before an open one: exchanging them in a valid order gives a valid order;
-//! - open writes of one value are counted, not listed, and taken in the order of their invocation. One is placed only
-//!   for a read that comes right after it, since otherwise it need not have happened;
-//! - the register does not change from a value that unplaced reads return if no unplaced write can restore it.
+//! - a write of a value that no remaining read returns is *dead*, and comes just before any other
+//!   write, which hides it;
+//! - of several writes of one value that may come next, the one that ends first comes first, and an
+//!   acknowledged one before an open one: exchanging them in a valid order gives a valid order;
+//! - open writes of one value are counted, not listed, and taken in the order of their invocation.
+//!   One is placed only for a read that comes right after it, since otherwise it need not have
+//!   happened;
+//! - the register does not change from a value that unplaced reads return if no unplaced write can
+//!   restore it.
 //!
-//! A stored state has four parts: the first unplaced action, a bit for each action placed after it, the register, and
-//! the used open writes of values that still matter. So its size depends on the width of the history, not on its
-//! length.
+//! A stored state has four parts: the first unplaced action, a bit for each action placed after it,
+//! the register, and the used open writes of values that still matter. So its size depends on the
+//! width of the history, not on its length.
 
 use std::collections::BTreeSet;
 
@@ -41,17 +44,14 @@ pub(super) struct Longest {
     pub(super) misfit: Option<u32>,
 }
 
-/// Finds the longest beginning of an order that explains all results in it, as far as the limits allow.
+/// Finds the longest beginning of an order that explains all results in it, as far as the limits
+/// allow.
 pub(super) fn longest(register: &Register, limits: &Limits) -> Longest {
     let mut search = Search::new(register);
     search.stops_early = false;
     let mut best: Vec<Step> = Vec::new();
-    let placed = |trail: &[Step]| {
-        let steps = trail.iter();
-        steps
-            .filter(|step| !matches!(step, Step::Register { .. }))
-            .count()
-    };
+    let placed =
+        |trail: &[Step]| trail.iter().filter(|step| !matches!(step, Step::Register { .. })).count();
     explore(&mut search, limits, |search| {
         if placed(&search.trail) > placed(&best) {
             best.clone_from(&search.trail);
@@ -74,9 +74,7 @@ pub(super) fn longest(register: &Register, limits: &Limits) -> Longest {
     for index in &placed {
         is_placed[*index as usize] = true;
     }
-    let unplaced = closed
-        .into_iter()
-        .filter(|index| !is_placed[*index as usize]);
+    let unplaced = closed.into_iter().filter(|index| !is_placed[*index as usize]);
     let misfit = unplaced.min_by_key(|index| register.actions[*index as usize].completed);
     Longest { placed, misfit }
 }
@@ -101,10 +99,7 @@ fn explore(
             let state_bytes = state.len() * 4 + MEMO_OVERHEAD_BYTES;
             if memo.insert(state) {
                 memo_bytes += state_bytes;
-                branches.push(Branch {
-                    trail_length: search.trail.len(),
-                    choices,
-                });
+                branches.push(Branch { trail_length: search.trail.len(), choices });
             }
         } else {
             dead_end(search);
@@ -195,13 +190,15 @@ impl Search {
         };
         for action in &register.actions {
             let value = action.value as usize;
-            match action.is_write {
-                true => search.writes_left[value] += 1,
-                false => search.reads_left[value] += 1,
+            if action.is_write {
+                search.writes_left[value] += 1
+            } else {
+                search.reads_left[value] += 1
             }
-            match action.is_open() {
-                true => search.open[value].push(action.invoked),
-                false => search.closed.push(*action),
+            if action.is_open() {
+                search.open[value].push(action.invoked)
+            } else {
+                search.closed.push(*action)
             }
         }
         search.is_placed = vec![false; search.closed.len()];
@@ -235,7 +232,8 @@ impl Search {
         }
     }
 
-    /// Collects the actions that may come next, and returns the position by which one of them must be placed.
+    /// Collects the actions that may come next, and returns the position by which one of them must
+    /// be placed.
     fn look(&mut self) -> Position {
         while self.is_placed.get(self.first) == Some(&true) {
             self.first += 1;
@@ -293,9 +291,8 @@ impl Search {
         by_value.sort_unstable();
         by_value.dedup_by_key(|(value, ..)| *value);
         by_value.sort_unstable_by_key(|&(_, _, deadline, _)| std::cmp::Reverse(deadline));
-        let choice = |(value, is_open, _, action)| match is_open {
-            true => Choice::Open { value },
-            false => Choice::Closed { action },
+        let choice = |(value, is_open, _, action)| {
+            if is_open { Choice::Open { value } } else { Choice::Closed { action } }
         };
         by_value.into_iter().map(choice).collect()
     }
@@ -325,17 +322,12 @@ impl Search {
     /// Number of unplaced actions of the same kind and value.
     fn left(&mut self, index: u32) -> &mut u32 {
         let action = &self.closed[index as usize];
-        let left = match action.is_write {
-            true => &mut self.writes_left,
-            false => &mut self.reads_left,
-        };
+        let left = if action.is_write { &mut self.writes_left } else { &mut self.reads_left };
         &mut left[action.value as usize]
     }
 
     fn set_register(&mut self, value: u32) {
-        self.trail.push(Step::Register {
-            before: self.register,
-        });
+        self.trail.push(Step::Register { before: self.register });
         self.register = value;
     }
 
@@ -357,15 +349,13 @@ impl Search {
         }
     }
 
-    /// Encodes the state: first unplaced action, register, used open writes, and the bits of the actions placed after
-    /// the first unplaced one.
+    /// Encodes the state: first unplaced action, register, used open writes, and the bits of the
+    /// actions placed after the first unplaced one.
     fn state(&self) -> Box<[u32]> {
         let mut words = vec![self.first as u32, self.window_end as u32, self.register];
         for word in self.is_placed[self.first..self.window_end].chunks(32) {
             words.push(
-                word.iter()
-                    .rev()
-                    .fold(0, |bits, &is_placed| bits << 1 | u32::from(is_placed)),
+                word.iter().rev().fold(0, |bits, &is_placed| bits << 1 | u32::from(is_placed)),
             );
         }
         for (value, used) in self.used.iter().enumerate() {

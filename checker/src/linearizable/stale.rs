@@ -1,8 +1,8 @@
 //! Reads of overwritten values: the most common violation, and the easiest to detect.
 //!
-//! A read is stale if another write lies wholly between all writes that may have written its value and the read. This
-//! does not require unique values. So it finds the stale reads of deleted keys and of repeated values that the zones
-//! leave to the search.
+//! A read is stale if another write lies wholly between all writes that may have written its value
+//! and the read. This does not require unique values. So it finds the stale reads of deleted keys
+//! and of repeated values that the zones leave to the search.
 
 use super::register::{Conflict, Register};
 use crate::history::Position;
@@ -10,20 +10,15 @@ use crate::history::Position;
 pub(super) fn find(register: &Register) -> Option<Conflict> {
     let actions = &register.actions;
     let mut by_value: Vec<u32> = (0..actions.len() as u32).collect();
-    by_value.sort_by_key(|&index| {
-        (
-            actions[index as usize].value,
-            actions[index as usize].invoked,
-        )
-    });
+    by_value.sort_by_key(|&index| (actions[index as usize].value, actions[index as usize].invoked));
     let overwrites = Overwrites::new(register);
     let groups = by_value.chunk_by(|&a, &b| actions[a as usize].value == actions[b as usize].value);
-    groups
-        .filter_map(|group| in_group(register, &overwrites, group))
-        .min_by_key(|conflict| match conflict {
+    groups.filter_map(|group| in_group(register, &overwrites, group)).min_by_key(|conflict| {
+        match conflict {
             Conflict::Stale { read, .. } => actions[*read as usize].invoked,
             _ => Position::MAX,
-        })
+        }
+    })
 }
 
 /// All closed writes by invocation, and for each suffix of them the one that ends first.
@@ -40,27 +35,21 @@ impl Overwrites {
         };
         let mut first_to_end: Vec<u32> =
             (0..register.actions.len() as u32).filter(closed).collect();
-        let invoked = first_to_end
-            .iter()
-            .map(|&index| register.actions[index as usize].invoked)
-            .collect();
+        let invoked =
+            first_to_end.iter().map(|&index| register.actions[index as usize].invoked).collect();
         let completed = |index: u32| register.actions[index as usize].completed;
         for at in (1..first_to_end.len()).rev() {
             if completed(first_to_end[at]) < completed(first_to_end[at - 1]) {
                 first_to_end[at - 1] = first_to_end[at];
             }
         }
-        Self {
-            invoked,
-            first_to_end,
-        }
+        Self { invoked, first_to_end }
     }
 
     /// Of the writes that began after `begun`, the one that ended first.
     fn after(&self, begun: Option<Position>) -> Option<u32> {
-        let start = begun.map_or(0, |begun| {
-            self.invoked.partition_point(|&invoked| invoked <= begun)
-        });
+        let start =
+            begun.map_or(0, |begun| self.invoked.partition_point(|&invoked| invoked <= begun));
         self.first_to_end.get(start).copied()
     }
 }
@@ -68,16 +57,9 @@ impl Overwrites {
 /// The first stale read of one value, whose operations are given by invocation.
 fn in_group(register: &Register, overwrites: &Overwrites, group: &[u32]) -> Option<Conflict> {
     let action = |index: u32| &register.actions[index as usize];
-    let mut writes = group
-        .iter()
-        .copied()
-        .filter(|&index| action(index).is_write)
-        .peekable();
-    let mut reads: Vec<u32> = group
-        .iter()
-        .copied()
-        .filter(|&index| !action(index).is_write)
-        .collect();
+    let mut writes = group.iter().copied().filter(|&index| action(index).is_write).peekable();
+    let mut reads: Vec<u32> =
+        group.iter().copied().filter(|&index| !action(index).is_write).collect();
     reads.sort_by_key(|&read| action(read).completed);
     // Of the writes that began before the read ended, the one that ended last.
     let mut source: Option<u32> = None;

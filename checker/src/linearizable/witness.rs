@@ -1,13 +1,14 @@
 //! Tries the order of versions as a linearization.
 //!
-//! Versions give the order in which entries went into the log, so this order explains the history of a correct store:
-//! each write at its version, each read right after the write whose version it saw. The versions are not trusted: their
-//! order is checked against real time and against the values. If it does not explain everything, that proves nothing.
+//! Versions give the order in which entries went into the log, so this order explains the history
+//! of a correct store: each write at its version, each read right after the write whose version it
+//! saw. The versions are not trusted: their order is checked against real time and against the
+//! values. If it does not explain everything, that proves nothing.
 //!
-//! Two gaps are filled. A version that no acknowledged write carries belongs to an open write of the value that was
-//! read; of several, the one that began first gets the lowest. A read of no value without a version saw the initial
-//! state or a delete that the store no longer remembers. It is placed at the earliest such position that real time
-//! allows.
+//! Two gaps are filled. A version that no acknowledged write carries belongs to an open write of
+//! the value that was read; of several, the one that began first gets the lowest. A read of no
+//! value without a version saw the initial state or a delete that the store no longer remembers. It
+//! is placed at the earliest such position that real time allows.
 
 use std::collections::BTreeMap;
 
@@ -33,39 +34,27 @@ pub(super) fn versions_explain(register: &Register) -> bool {
         && is_linearization(actions, &values, &slots)
 }
 
-/// The value of each slot, and the slot of each action that has a version. `None` if versions contradict each other.
+/// The value of each slot, and the slot of each action that has a version. `None` if versions
+/// contradict each other.
 fn versioned_slots(actions: &[Action]) -> Option<(Vec<u32>, Vec<Option<Slot>>)> {
     let mut writers: BTreeMap<Version, u32> = BTreeMap::new();
     let closed = (0..actions.len() as u32).filter(|&index| !actions[index as usize].is_open());
     let (writes, reads): (Vec<u32>, Vec<u32>) =
         closed.partition(|&index| actions[index as usize].is_write);
     for write in writes {
-        if writers
-            .insert(actions[write as usize].version?, write)
-            .is_some()
-        {
+        if writers.insert(actions[write as usize].version?, write).is_some() {
             return None;
         }
     }
     let mut open: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
-    for index in (0..actions.len() as u32)
-        .rev()
-        .filter(|&index| actions[index as usize].is_open())
+    for index in (0..actions.len() as u32).rev().filter(|&index| actions[index as usize].is_open())
     {
-        open.entry(actions[index as usize].value)
-            .or_default()
-            .push(index);
+        open.entry(actions[index as usize].value).or_default().push(index);
     }
-    let mut reads: Vec<&Action> = reads
-        .into_iter()
-        .map(|read| &actions[read as usize])
-        .collect();
+    let mut reads: Vec<&Action> = reads.into_iter().map(|read| &actions[read as usize]).collect();
     reads.sort_by_key(|read| read.version);
     for read in reads {
-        let Some(version) = read
-            .version
-            .filter(|version| !writers.contains_key(version))
-        else {
+        let Some(version) = read.version.filter(|version| !writers.contains_key(version)) else {
             continue;
         };
         writers.insert(version, open.get_mut(&read.value)?.pop()?);
@@ -78,20 +67,14 @@ fn versioned_slots(actions: &[Action]) -> Option<(Vec<u32>, Vec<Option<Slot>>)> 
         by_version.insert(version, values.len() as Slot);
         values.push(actions[writer as usize].value);
     }
-    for (slot, read) in slots
-        .iter_mut()
-        .zip(actions)
-        .filter(|(_, action)| !action.is_write)
-    {
-        *slot = read
-            .version
-            .and_then(|version| by_version.get(&version).copied());
+    for (slot, read) in slots.iter_mut().zip(actions).filter(|(_, action)| !action.is_write) {
+        *slot = read.version.and_then(|version| by_version.get(&version).copied());
     }
     Some((values, slots))
 }
 
-/// Sweeps over time, keeping the highest slot of the ended actions, and gives each read of no value the next matching
-/// slot.
+/// Sweeps over time, keeping the highest slot of the ended actions, and gives each read of no value
+/// the next matching slot.
 fn place_unversioned_reads(actions: &[Action], values: &[u32], slots: &mut [Option<Slot>]) -> bool {
     let is_unplaced = |index: usize| !actions[index].is_write && actions[index].version.is_none();
     if !(0..actions.len()).any(is_unplaced) {
@@ -101,18 +84,10 @@ fn place_unversioned_reads(actions: &[Action], values: &[u32], slots: &mut [Opti
     let mut next: Vec<Option<Slot>> = vec![None; values.len()];
     for slot in (0..values.len()).rev() {
         let later = next.get(slot + 1).copied().flatten();
-        next[slot] = if values[slot] == 0 {
-            Some(slot as Slot)
-        } else {
-            later
-        };
+        next[slot] = if values[slot] == 0 { Some(slot as Slot) } else { later };
     }
     let mut moments: Vec<(Position, usize)> = Vec::new();
-    for (index, action) in actions
-        .iter()
-        .enumerate()
-        .filter(|(_, action)| !action.is_open())
-    {
+    for (index, action) in actions.iter().enumerate().filter(|(_, action)| !action.is_open()) {
         moments.push((action.completed, index));
         if is_unplaced(index) {
             moments.push((action.invoked, index));

@@ -1,10 +1,11 @@
 //! Values that were written once, without a search (Gibbons and Korach 1997, section 4).
 //!
-//! The only write of a value and the reads of it form a cluster: in any linearization they are adjacent. Let f be the
-//! position where the first of them ends, and s the position where the last of them begins. If f < s, the register
-//! certainly had the value from f to s, a *forward zone*. If not, they all overlap, and can take effect at any one
-//! point from s to f, a *backward zone*. If all values were written once, a linearization exists exactly under these
-//! conditions: no read ends before its write begins, no two forward zones overlap, and no backward zone lies inside a
+//! The only write of a value and the reads of it form a cluster: in any linearization they are
+//! adjacent. Let f be the position where the first of them ends, and s the position where the last
+//! of them begins. If f < s, the register certainly had the value from f to s, a *forward zone*. If
+//! not, they all overlap, and can take effect at any one point from s to f, a *backward zone*. If
+//! all values were written once, a linearization exists exactly under these conditions: no read
+//! ends before its write begins, no two forward zones overlap, and no backward zone lies inside a
 //! forward one.
 //!
 //! ```text
@@ -12,12 +13,13 @@
 //!                   |---| w(2)                            so nothing else can have been there in between
 //! ```
 //!
-//! If no read returned a value, each write of it is a cluster by itself. The initial state counts as a write of no
-//! value before everything else. So reads of no value form a cluster as long as there is no delete.
+//! If no read returned a value, each write of it is a cluster by itself. The initial state counts
+//! as a write of no value before everything else. So reads of no value form a cluster as long as
+//! there is no delete.
 //!
-//! If a read value was written more than once, the rules cannot prove a linearization, but can still refute one: each
-//! such operation takes effect between its invocation and its completion, and that must not be inside a forward zone of
-//! another value.
+//! If a read value was written more than once, the rules cannot prove a linearization, but can
+//! still refute one: each such operation takes effect between its invocation and its completion,
+//! and that must not be inside a forward zone of another value.
 
 use super::register::{Conflict, Decision, Register};
 use crate::history::Position;
@@ -63,13 +65,8 @@ impl Cluster {
 pub(super) fn decide(register: &Register) -> Decision {
     let mut by_value: Vec<u32> = (0..register.actions.len() as u32).collect();
     let action = |index: &u32| &register.actions[*index as usize];
-    by_value.sort_by_key(|index| {
-        (
-            action(index).value,
-            !action(index).is_write,
-            action(index).invoked,
-        )
-    });
+    by_value
+        .sort_by_key(|index| (action(index).value, !action(index).is_write, action(index).invoked));
     let mut clusters: Vec<Cluster> = Vec::new();
     let mut is_decided = true;
     for group in by_value.chunk_by(|a, b| action(a).value == action(b).value) {
@@ -83,33 +80,21 @@ pub(super) fn decide(register: &Register) -> Decision {
         }
         if writes.len() + usize::from(begins) > 1 {
             is_decided = false;
-            clusters.extend(
-                group
-                    .iter()
-                    .filter(|index| !action(index).is_open())
-                    .map(single),
-            );
+            clusters.extend(group.iter().filter(|index| !action(index).is_open()).map(single));
             continue;
         }
         let mut cluster = match writes {
             [write] => {
-                if let Some(&read) = reads
-                    .iter()
-                    .find(|read| action(read).completed < action(write).invoked)
+                if let Some(&read) =
+                    reads.iter().find(|read| action(read).completed < action(write).invoked)
                 {
-                    return Decision::Refuted(Conflict::ReadBeforeWrite {
-                        read,
-                        write: *write,
-                    });
+                    return Decision::Refuted(Conflict::ReadBeforeWrite { read, write: *write });
                 }
                 single(write)
             }
-            _ if begins => Cluster {
-                first_end: 0,
-                first_ended: None,
-                last_begin: 0,
-                last_begun: 0,
-            },
+            _ if begins => {
+                Cluster { first_end: 0, first_ended: None, last_begin: 0, last_begun: 0 }
+            }
             _ => return Decision::Refuted(Conflict::NeverWritten { read: reads[0] }),
         };
         reads.iter().for_each(|read| cluster.join(&single(read)));
@@ -128,22 +113,14 @@ fn conflict(clusters: &mut [Cluster]) -> Option<Conflict> {
     let (forward, backward) = clusters.split_at(clusters.partition_point(Cluster::is_forward));
     let both_sides = |outer: &Cluster, inner: &Cluster| Conflict::BothSides {
         around: (outer.first_ended, outer.last_begun),
-        between: (
-            inner.last_begun,
-            inner.first_ended.unwrap_or(inner.last_begun),
-        ),
+        between: (inner.last_begun, inner.first_ended.unwrap_or(inner.last_begun)),
     };
-    if let Some(pair) = forward
-        .windows(2)
-        .find(|pair| pair[1].first_end < pair[0].last_begin)
-    {
+    if let Some(pair) = forward.windows(2).find(|pair| pair[1].first_end < pair[0].last_begin) {
         return Some(both_sides(&pair[0], &pair[1]));
     }
     backward.iter().find_map(|inner| {
         let before = forward.partition_point(|outer| outer.first_end < inner.last_begin);
-        let outer = forward[..before]
-            .last()
-            .filter(|outer| inner.first_end < outer.last_begin)?;
+        let outer = forward[..before].last().filter(|outer| inner.first_end < outer.last_begin)?;
         Some(both_sides(outer, inner))
     })
 }

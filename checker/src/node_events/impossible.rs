@@ -1,8 +1,9 @@
-//! Rejects node events that cannot have happened, so that no verdict relies on a damaged or forged file.
+//! Rejects node events that cannot have happened, so that no verdict relies on a damaged or forged
+//! file.
 //!
-//! Results of a broken protocol are accepted, since the checks must find them: two writers of an epoch, diverging logs,
-//! a quorum that counts nodes that are no voters. Only events that no run of any protocol can have recorded are
-//! rejected.
+//! Results of a broken protocol are accepted, since the checks must find them: two writers of an
+//! epoch, diverging logs, a quorum that counts nodes that are no voters. Only events that no run of
+//! any protocol can have recorded are rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,8 @@ pub(super) struct Validator {
     /// Line of the first event of each incarnation of each node.
     incarnations: BTreeMap<(u64, u64), usize>,
     voters: BTreeMap<u32, BTreeSet<NodeId>>,
-    /// Nodes that acknowledged a write of a shard, with the first line. Configurations may be recorded later.
+    /// Nodes that acknowledged a write of a shard, with the first line. Configurations may be
+    /// recorded later.
     acknowledged: BTreeMap<(u32, u64), usize>,
 }
 
@@ -27,9 +29,7 @@ impl Validator {
         match &event.kind {
             Kind::Node(recorded) => self.check_node_event(&recorded.event, event, line),
             Kind::FinalState { .. } if event.node.is_none() => Err(no_node("final_state")),
-            Kind::FinalLog {
-                runs, committed, ..
-            } => check_runs(runs, *committed),
+            Kind::FinalLog { runs, committed, .. } => check_runs(runs, *committed),
             Kind::Links { cut, .. } => match cut.iter().find(|(from, to)| from == to) {
                 Some(&(node, _)) => Err(Problem::LinkToItself { node }),
                 None => Ok(()),
@@ -61,11 +61,7 @@ impl Validator {
         let incarnation = event.incarnation;
         let since = *self.incarnations.entry((node, incarnation)).or_insert(line);
         if matches!(recorded, Event::Started { .. }) && since != line {
-            return Err(Problem::StartedLate {
-                node,
-                incarnation,
-                since,
-            });
+            return Err(Problem::StartedLate { node, incarnation, since });
         }
         if version.is_some_and(|version| version.offset == Offset::ZERO) {
             return Err(Problem::OffsetZero);
@@ -79,15 +75,9 @@ impl Validator {
     fn check_quorum(&mut self, shard: u32, published: &Configuration) -> Result<(), Problem> {
         let (write_quorum, voter_count) = (published.write_quorum, published.voters.len());
         if !(1..=voter_count).contains(&write_quorum) {
-            return Err(Problem::Quorum {
-                write_quorum,
-                voter_count,
-            });
+            return Err(Problem::Quorum { write_quorum, voter_count });
         }
-        self.voters
-            .entry(shard)
-            .or_default()
-            .extend(&published.voters);
+        self.voters.entry(shard).or_default().extend(&published.voters);
         Ok(())
     }
 

@@ -6,8 +6,8 @@ use serde_json::{Map, Value};
 use super::NodeEventKind;
 
 impl NodeEventKind {
-    /// The event as text for people, without the node. Events that happen for every entry on every node have a text only
-    /// if they are evidence.
+    /// The event as text for people, without the node. Events that happen for every entry on every
+    /// node have a text only if they are evidence.
     pub fn sentence(&self, is_evidence: bool) -> Option<String> {
         match self {
             Self::Node(recorded) => node_event(self, recorded, is_evidence),
@@ -27,27 +27,17 @@ fn node_event(kind: &NodeEventKind, recorded: &ShardEvent, is_evidence: bool) ->
         }
         Event::Acknowledged { version, members } => {
             let members = nodes(members.iter().map(|member| member.0));
-            format!(
-                "acknowledges entry {}, committed by {members}",
-                entry(version)
-            )
+            format!("acknowledges entry {}, committed by {members}", entry(version))
         }
         Event::ShardRecord(published) => {
             let writer = published.writer;
-            let writer = writer.map_or("no writer".to_owned(), |node| {
-                format!("the writer is {node}")
-            });
-            format!(
-                "record of shard {shard}: epoch {}, {writer}",
-                published.epoch.0
-            )
+            let writer =
+                writer.map_or("no writer".to_owned(), |node| format!("the writer is {node}"));
+            format!("record of shard {shard}: epoch {}, {writer}", published.epoch.0)
         }
         Event::Started { .. } => "starts".to_owned(),
         Event::Truncated { after } => {
-            format!(
-                "removes all entries above offset {after} from its log",
-                after = after.0
-            )
+            format!("removes all entries above offset {after} from its log", after = after.0)
         }
         Event::DataLost { after } => {
             format!("may have lost synced entries above offset {}", after.0)
@@ -58,10 +48,7 @@ fn node_event(kind: &NodeEventKind, recorded: &ShardEvent, is_evidence: bool) ->
         Event::Demoted(epoch) => format!("is no longer the writer of epoch {}", epoch.0),
         Event::Released(epoch) => format!("releases the writer role of epoch {}", epoch.0),
         Event::Promised(epoch) => {
-            format!(
-                "promises epoch {}: it refuses messages of older epochs",
-                epoch.0
-            )
+            format!("promises epoch {}: it refuses messages of older epochs", epoch.0)
         }
         Event::Elected { epoch, writer } => {
             format!("elects {writer} as the writer of epoch {}", epoch.0)
@@ -74,10 +61,7 @@ fn node_event(kind: &NodeEventKind, recorded: &ShardEvent, is_evidence: bool) ->
             format!("REMOVES COMMITTED ENTRIES above offset {}", after.0)
         }
         Event::RefusedStale { epoch, from } => {
-            format!(
-                "refuses a message of {from}, which is still in epoch {}",
-                epoch.0
-            )
+            format!("refuses a message of {from}, which is still in epoch {}", epoch.0)
         }
         _ => kind.to_string(),
     })
@@ -86,30 +70,21 @@ fn node_event(kind: &NodeEventKind, recorded: &ShardEvent, is_evidence: bool) ->
 /// Text of an event of the nemesis or of the end of the run.
 fn test_event(kind: &NodeEventKind, is_evidence: bool) -> Option<String> {
     Some(match kind {
-        NodeEventKind::FinalLog {
-            runs, committed, ..
-        } => {
+        NodeEventKind::FinalLog { runs, committed, .. } => {
             let run = |(epoch, first, last): &_| format!("{epoch}.{first} to {epoch}.{last}");
             let runs: Vec<String> = runs.iter().map(run).collect();
             let runs = runs.join(", ");
             format!("final log: {runs}; committed up to {committed}")
         }
         NodeEventKind::FinalState { live: false, .. } => "is down at the end".to_owned(),
-        NodeEventKind::FinalState {
-            epoch,
-            committed,
-            digest,
-            ..
-        } => format!("final state: applied up to {epoch}.{committed} (digest {digest:08x})"),
+        NodeEventKind::FinalState { epoch, committed, digest, .. } => {
+            format!("final state: applied up to {epoch}.{committed} (digest {digest:08x})")
+        }
         NodeEventKind::Other { kind, fields } if kind == "fault" => fault(fields),
         NodeEventKind::Other { kind, fields } if kind == "directed_step" => {
             let what = fields.get("what").and_then(Value::as_str);
             let what = what.unwrap_or("?").replace(['"', '='], "");
-            format!(
-                "#### STEP {}: {}",
-                number(fields, "step"),
-                what.replace("  ", " ")
-            )
+            format!("#### STEP {}: {}", number(fields, "step"), what.replace("  ", " "))
         }
         NodeEventKind::Other { kind, .. } if kind == "healed" => {
             "==== the workload is over and all faults are healed".to_owned()
@@ -133,11 +108,7 @@ fn fault(fields: &Map<String, Value>) -> String {
     let text = |name: &str| fields.get(name).and_then(Value::as_str).unwrap_or("?");
     let roles = fields.get("roles").and_then(Value::as_object);
     let role = |(role, ids): (&String, &Value)| {
-        let ids = ids
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(Value::as_u64);
+        let ids = ids.as_array().into_iter().flatten().filter_map(Value::as_u64);
         format!("{role} is {}", nodes(ids))
     };
     let roles: Vec<String> = roles.into_iter().flatten().map(role).collect();
@@ -151,9 +122,5 @@ fn fault(fields: &Map<String, Value>) -> String {
         "refusal" => format!(" LEAVES n{} DOWN", number(fields, "target")),
         _ => " IS OVER".to_owned(),
     };
-    format!(
-        "#### FAULT {}{phase}: {}{roles}",
-        number(fields, "fault"),
-        text("what")
-    )
+    format!("#### FAULT {}{phase}: {}{roles}", number(fields, "fault"), text("what"))
 }

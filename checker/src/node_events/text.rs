@@ -13,7 +13,6 @@ impl fmt::Display for NodeEventKind {
         };
         let kind = fields.shift_remove("event");
         f.write_str(kind.as_ref().and_then(Value::as_str).unwrap_or_default())?;
-        let mut fields = fields.iter();
-        fields.try_for_each(|(name, value)| write!(f, "  {name} {value}"))
+        fields.iter().try_for_each(|(name, value)| write!(f, "  {name} {value}"))
     }
 }

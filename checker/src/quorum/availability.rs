@@ -1,24 +1,25 @@
-//! Availability: while enough members of a shard are healthy, clients do not wait too long for an acknowledged write.
+//! Availability: while enough members of a shard are healthy, clients do not wait too long for an
+//! acknowledged write.
 //!
-//! The `availability` event gives the maximum wait. It applies to a shard while one and the same set of its voters is
-//! healthy:
+//! The `availability` event gives the maximum wait. It applies to a shard while one and the same
+//! set of its voters is healthy:
 //! 1. the set has at least max(Q, E) members, E = N − Q + 1: fewer can neither write nor elect;
 //! 2. each is up, and linked both ways with the others, the coordination service and the clients;
 //! 3. at least E have intact disks;
-//! 4. no voter that the clients do not reach can keep the writer's role. One that is up and reaches the coordination
-//!    service and Q voters can, and no node notices.
+//! 4. no voter that the clients do not reach can keep the writer's role. One that is up and reaches
+//!    the coordination service and Q voters can, and no node notices.
 //!
-//! `health.rs` determines the times when this was so. The wait begins again when every healthy set has lost a member,
-//! even if another set is healthy at once: its members may first have to notice, to elect, and to catch up. It also
-//! begins again when the voters or the write quorum change.
+//! `health.rs` determines the times when this was so. The wait begins again when every healthy set
+//! has lost a member, even if another set is healthy at once: its members may first have to notice,
+//! to elect, and to catch up. It also begins again when the voters or the write quorum change.
 //!
-//! A wait is the total time in which a write of the shard is open since the last `ok` write. Time in which no client
-//! writes does not count. A write without an `ok` counts for a second longer, since its client would retry: a shard
-//! that refuses everything at once is not available.
+//! A wait is the total time in which a write of the shard is open since the last `ok` write. Time
+//! in which no client writes does not count. A write without an `ok` counts for a second longer,
+//! since its client would retry: a shard that refuses everything at once is not available.
 //!
-//! Links that lose or delay messages count as up, and a slow disk as intact: the bound includes the cost of such
-//! faults. The verdict is `unknown` without an `availability` event, and if the `links` events do not show which nodes
-//! reach the coordination service and the clients.
+//! Links that lose or delay messages count as up, and a slow disk as intact: the bound includes the
+//! cost of such faults. The verdict is `unknown` without an `availability` event, and if the
+//! `links` events do not show which nodes reach the coordination service and the clients.
 
 mod health;
 
@@ -37,14 +38,16 @@ use crate::{
 /// Time after its end for which a write without an `ok` still counts as wanted.
 const RETRY_NS: u64 = 1_000_000_000;
 
-/// A period in which clients waited for an acknowledged write of a shard while the same members were healthy.
+/// A period in which clients waited for an acknowledged write of a shard while the same members
+/// were healthy.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Gap {
     /// The shard.
     pub shard: u32,
     /// Time at which the first client began to wait, in nanoseconds on the clock of the history.
     pub from_ns: u64,
-    /// Time at which a write was acknowledged, the last client stopped waiting, or a member ceased to be healthy.
+    /// Time at which a write was acknowledged, the last client stopped waiting, or a member ceased
+    /// to be healthy.
     pub to_ns: u64,
     /// Part of that period in which at least one client waited, in nanoseconds.
     pub waited_ns: u64,
@@ -64,11 +67,8 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
         let had_slots = |it: &Configuration<'_>| !it.has_no_slots();
         records.configurations(*shard).iter().all(had_slots) || writes.of(*shard).next().is_some()
     };
-    let gaps: Vec<Result<Gap, String>> = records
-        .configured()
-        .filter(is_served)
-        .map(|shard| writes.longest_gap(shard))
-        .collect();
+    let gaps: Vec<Result<Gap, String>> =
+        records.configured().filter(is_served).map(|shard| writes.longest_gap(shard)).collect();
     let longest = gaps.iter().flatten().max_by_key(|gap| gap.waited_ns);
     if let Some(gap) = longest.filter(|gap| gap.waited_ns > bound.timeout_ns) {
         return writes.violated(gap, &bound);
@@ -77,21 +77,18 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
         return Verdict::unknown("the event shard_record is missing");
     }
     let reason = gaps.into_iter().find_map(Result::err);
-    reason
-        .or(writes.unplaced())
-        .map_or(Verdict::Holds, Verdict::unknown)
+    reason.or(writes.unplaced()).map_or(Verdict::Holds, Verdict::unknown)
 }
 
 /// The longest gap of all shards.
 pub(crate) fn longest_gap(history: &History, records: &NodeEventIndex<'_>) -> Option<Gap> {
     let writes = Writes::new(history, records);
-    let gaps = records
-        .configured()
-        .filter_map(|shard| writes.longest_gap(shard).ok());
+    let gaps = records.configured().filter_map(|shard| writes.longest_gap(shard).ok());
     gaps.max_by_key(|gap| gap.waited_ns)
 }
 
-/// Whether the same members of a shard were healthy during a whole period, and enough to replace a writer without its help.
+/// Whether the same members of a shard were healthy during a whole period, and enough to replace a
+/// writer without its help.
 pub(crate) fn could_replace(
     records: &NodeEventIndex<'_>,
     shard: u32,
@@ -100,8 +97,10 @@ pub(crate) fn could_replace(
 ) -> bool {
     let eras = Health::of(records, shard).unwrap_or_default();
     eras.iter().any(|health| {
-        let periods = health.periods().into_iter();
-        let mut during = periods.filter(|(period, _)| period.from <= from && to <= period.to);
+        let mut during = health
+            .periods()
+            .into_iter()
+            .filter(|(period, _)| period.from <= from && to <= period.to);
         during.any(|(_, members)| health.are_enough_without(members, writer))
     })
 }
@@ -121,8 +120,7 @@ struct Writes<'a, 'e> {
 impl<'a, 'e> Writes<'a, 'e> {
     fn new(history: &'a History, records: &'a NodeEventIndex<'e>) -> Self {
         let probed = |key: KeyId| {
-            let mut probes = records.probes.iter();
-            let found = probes.find(|(_, probe)| probe.key == history.key_name(key));
+            let found = records.probes.iter().find(|(_, probe)| probe.key == history.key_name(key));
             found.map(|(shard, _)| *shard)
         };
         let shard_of = |key: KeyId| {
@@ -135,16 +133,13 @@ impl<'a, 'e> Writes<'a, 'e> {
             let at = history.invocation(write).time;
             let mut shards = records.configured();
             let owner = shards.find(|shard| {
-                let known = records.configurations(*shard).iter();
-                let newest = known.filter(|it| it.event.time <= at);
-                newest
-                    .max_by_key(|it| it.epoch)
-                    .is_some_and(|it| it.owns(slot))
+                let newest = records.configurations(*shard).iter().filter(|it| it.event.time <= at);
+                newest.max_by_key(|it| it.epoch).is_some_and(|it| it.owns(slot))
             });
             Some((write.invoked, owner?))
         };
-        let unnamed = history.operations().iter();
-        let unnamed = unnamed.filter(|write| write.is_write() && write.shard.is_none());
+        let unnamed =
+            history.operations().iter().filter(|write| write.is_write() && write.shard.is_none());
         Self {
             history,
             records,
@@ -161,14 +156,19 @@ impl<'a, 'e> Writes<'a, 'e> {
     }
 
     fn of(&self, shard: u32) -> impl Iterator<Item = &'a Operation> {
-        let operations = self.history.operations().iter();
-        operations.filter(move |write| write.is_write() && self.shard(write) == Some(shard))
+        self.history
+            .operations()
+            .iter()
+            .filter(move |write| write.is_write() && self.shard(write) == Some(shard))
     }
 
     /// Reason why not every write could be checked, if there is one.
     fn unplaced(&self) -> Option<String> {
-        let mut operations = self.history.operations().iter();
-        let write = operations.find(|write| write.is_write() && self.shard(write).is_none())?;
+        let write = self
+            .history
+            .operations()
+            .iter()
+            .find(|write| write.is_write() && self.shard(write).is_none())?;
         Some(format!(
             "event {} writes {}, whose shard is unknown",
             write.invoked + 1,
@@ -194,14 +194,12 @@ impl<'a, 'e> Writes<'a, 'e> {
         wanted.sort_unstable();
         let wanted = merged(&wanted);
         let answered = self.of(shard).filter(|write| write.is_ok());
-        let mut answered: Vec<u64> = answered
-            .filter_map(|write| Some(self.history.completion(write)?.time))
-            .collect();
+        let mut answered: Vec<u64> =
+            answered.filter_map(|write| Some(self.history.completion(write)?.time)).collect();
         answered.sort_unstable();
         let mut longest: Option<Gap> = None;
         let periods = eras.iter().flat_map(|health| {
-            let periods = health.periods().into_iter();
-            periods.map(move |(period, members)| (period, health, members))
+            health.periods().into_iter().map(move |(period, members)| (period, health, members))
         });
         for (period, health, members) in periods {
             let first = answered.partition_point(|at| *at <= period.from);
@@ -214,11 +212,7 @@ impl<'a, 'e> Writes<'a, 'e> {
                     && gap.waited_ns > least
                 {
                     let healthy = health.ids(members);
-                    longest = Some(Gap {
-                        shard,
-                        healthy,
-                        ..gap
-                    });
+                    longest = Some(Gap { shard, healthy, ..gap });
                 }
                 from = to;
             }
@@ -229,13 +223,7 @@ impl<'a, 'e> Writes<'a, 'e> {
     }
 
     fn violated(&self, gap: &Gap, bound: &Availability<'e>) -> Verdict {
-        let Gap {
-            shard,
-            from_ns,
-            to_ns,
-            waited_ns,
-            healthy,
-        } = gap;
+        let Gap { shard, from_ns, to_ns, waited_ns, healthy } = gap;
         let why = format!(
             "no write to shard {shard} was ok from {} to {} ms, although its members {healthy:?} were healthy; \
              clients waited {} ms, and may wait {} ms",
@@ -244,8 +232,7 @@ impl<'a, 'e> Writes<'a, 'e> {
             Milliseconds(*waited_ns),
             Milliseconds(bound.timeout_ns),
         );
-        let mut conditions = self.records.conditions.iter();
-        let since = conditions.rfind(|event| event.time <= *from_ns).copied();
+        let since = self.records.conditions.iter().rfind(|event| event.time <= *from_ns).copied();
         let is_within = |write: &&Operation| {
             let Span { from, to } = self.wanted(write);
             from < *to_ns && to > *from_ns
@@ -253,8 +240,7 @@ impl<'a, 'e> Writes<'a, 'e> {
         let first = self.of(*shard).find(is_within);
         let last = self.of(*shard).filter(is_within).last();
         let events = since.into_iter().chain([bound.event]);
-        self.history
-            .violation(why, events, first.into_iter().chain(last))
+        self.history.violation(why, events, first.into_iter().chain(last))
     }
 }
 
@@ -270,23 +256,16 @@ fn merged(spans: &[Span]) -> Vec<Span> {
     merged
 }
 
-/// The part of a window that the spans cover; `None` if they cover nothing of it. The caller sets the shard and the
-/// members.
+/// The part of a window that the spans cover; `None` if they cover nothing of it. The caller sets
+/// the shard and the members.
 fn waited(spans: &[Span], window: Span) -> Option<Gap> {
     let first = spans.partition_point(|span| span.to <= window.from);
-    let within = spans[first..]
-        .iter()
-        .take_while(|span| span.from < window.to);
+    let within = spans[first..].iter().take_while(|span| span.from < window.to);
     let mut gap: Option<Gap> = None;
     for span in within {
         let (from_ns, to_ns) = (span.from.max(window.from), span.to.min(window.to));
-        let gap = gap.get_or_insert(Gap {
-            shard: 0,
-            from_ns,
-            to_ns,
-            waited_ns: 0,
-            healthy: Vec::new(),
-        });
+        let gap =
+            gap.get_or_insert(Gap { shard: 0, from_ns, to_ns, waited_ns: 0, healthy: Vec::new() });
         gap.to_ns = to_ns;
         gap.waited_ns += to_ns - from_ns;
     }

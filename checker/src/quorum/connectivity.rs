@@ -1,27 +1,31 @@
-//! No quorum, no ack: no `ok` write lies wholly inside an interval in which fewer than Q members were connected.
+//! No quorum, no ack: no `ok` write lies wholly inside an interval in which fewer than Q members
+//! were connected.
 //!
-//! To acknowledge a write, the writer must send it to Q − 1 other voters and get a reply from each. All of that happens
-//! between the invocation and the `ok`. It need not reach them all at once, and a reply may arrive later than the
-//! request. So for a violation, over the whole time of the write, no voter that may have replied to it had Q − 1 others
-//! such that
+//! To acknowledge a write, the writer must send it to Q − 1 other voters and get a reply from each.
+//! All of that happens between the invocation and the `ok`. It need not reach them all at once, and
+//! a reply may arrive later than the request. So for a violation, over the whole time of the write,
+//! no voter that may have replied to it had Q − 1 others such that
 //! 1. it was up at some moment, and so was the other;
 //! 2. the link from it to the other was there at some moment, and so was the link back.
 //!
-//! This is more lenient than checking each moment alone. A write that gathers its quorum one by one through unstable
-//! links is no violation. The operating system may also resend data after a cut link heals, even if the sender is
-//! paused by then. A write is a violation if it is `ok` inside of a lasting partition.
+//! This is more lenient than checking each moment alone. A write that gathers its quorum one by one
+//! through unstable links is no violation. The operating system may also resend data after a cut
+//! link heals, even if the sender is paused by then. A write is a violation if it is `ok` inside of
+//! a lasting partition.
 //!
-//! The voter that may have replied is the node that the completion names, if it is a voter, and any voter otherwise.
-//! Voters and Q are those of any configuration that was published before the `ok`, of the epoch of the write's entry or
-//! a later one. A violation requires that no such configuration explains the `ok`.
+//! The voter that may have replied is the node that the completion names, if it is a voter, and any
+//! voter otherwise. Voters and Q are those of any configuration that was published before the `ok`,
+//! of the epoch of the write's entry or a later one. A violation requires that no such
+//! configuration explains the `ok`.
 //!
-//! A `links` event gives the nodes and links that are up from that moment on. The moment is only approximate: each
-//! state counts from `grace_ns` before its event until `grace_ns` after the next. So a write that began or ended so
-//! close to a change is checked against the states on both sides of it. The verdict is `unknown` without `links`
-//! events, and for a write that began before the first of them.
+//! A `links` event gives the nodes and links that are up from that moment on. The moment is only
+//! approximate: each state counts from `grace_ns` before its event until `grace_ns` after the next.
+//! So a write that began or ended so close to a change is checked against the states on both sides
+//! of it. The verdict is `unknown` without `links` events, and for a write that began before the
+//! first of them.
 //!
-//! The rule is Gifford's, *Weighted voting for replicated data* (SOSP 1979): a write must gather its write quorum
-//! before it is done, so without a reachable quorum it cannot be done.
+//! The rule is Gifford's, *Weighted voting for replicated data* (SOSP 1979): a write must gather
+//! its write quorum before it is done, so without a reachable quorum it cannot be done.
 
 use super::records::{Configuration, Links, NodeEventIndex};
 use crate::{
@@ -63,10 +67,7 @@ fn check_write(
         return unknown(", and no earlier shard_record describes its shard");
     };
     let states = states(&records.links, begun, ended);
-    if configurations
-        .iter()
-        .any(|configuration| has_quorum(states, configuration, write.node))
-    {
+    if configurations.iter().any(|configuration| has_quorum(states, configuration, write.node)) {
         return None;
     }
     let (voters, needed) = (&newest.voters, newest.write_quorum);
@@ -103,10 +104,7 @@ fn states<'l, 'e>(links: &'l [Links<'e>], begun: &Event, ended: &Event) -> &'l [
         first -= 1;
     }
     let mut last = upto(ended.index).saturating_sub(1);
-    while links
-        .get(last + 1)
-        .is_some_and(|next| begins(next) <= ended.time)
-    {
+    while links.get(last + 1).is_some_and(|next| begins(next) <= ended.time) {
         last += 1;
     }
     &links[first..=last.max(first)]
@@ -149,10 +147,8 @@ fn is_up(states: &[Links<'_>], node: u64) -> bool {
 
 /// The other voters that a node could exchange messages with over these states.
 fn reached(states: &[Links<'_>], voters: &[u64], node: u64) -> impl Iterator<Item = u64> {
-    let leads = move |from: u64, to: u64| {
-        let mut states = states.iter();
-        states.any(|state| !state.cut.contains(&(from, to)))
-    };
+    let leads =
+        move |from: u64, to: u64| states.iter().any(|state| !state.cut.contains(&(from, to)));
     let is_reached = move |other: &u64| {
         *other != node && is_up(states, *other) && leads(node, *other) && leads(*other, node)
     };

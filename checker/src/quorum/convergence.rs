@@ -1,14 +1,18 @@
-//! Convergence: when nothing has been written for T, live members have one applied position and one digest.
+//! Convergence: when nothing has been written for T, live members have one applied position and one
+//! digest.
 //!
-//! At the end of a run, after a time T without writes, a `final_state` of each member is recorded. All live voters of a
-//! shard's newest configuration must agree on the last entry that they have applied (its offset, and its epoch if both
-//! report it) and on the digest of their data. Without configurations, all recorded members must agree.
+//! At the end of a run, after a time T without writes, a `final_state` of each member is recorded.
+//! All live voters of a shard's newest configuration must agree on the last entry that they have
+//! applied (its offset, and its epoch if both report it) and on the digest of their data. Without
+//! configurations, all recorded members must agree.
 //!
-//! The check verifies that there were no writes. A write counts if it was invoked or completed within `quiet_ns` before
-//! the first of these events, or between them. If it went to the shard, or to an unknown one, the verdict is `unknown`.
-//! It is also `unknown` if a voter left no record, or if fewer than two members of a larger shard are live.
+//! The check verifies that there were no writes. A write counts if it was invoked or completed
+//! within `quiet_ns` before the first of these events, or between them. If it went to the shard, or
+//! to an unknown one, the verdict is `unknown`. It is also `unknown` if a voter left no record, or
+//! if fewer than two members of a larger shard are live.
 //!
-//! This is the eventual consistency of Terry et al. (*Managing update conflicts in Bayou*, SOSP 1995), with a bound.
+//! This is the eventual consistency of Terry et al. (*Managing update conflicts in Bayou*, SOSP
+//! 1995), with a bound.
 
 use std::collections::BTreeSet;
 
@@ -57,10 +61,8 @@ fn check_shard(history: &History, records: &NodeEventIndex<'_>, shard: u32) -> V
     if live.is_empty() || (live.len() == 1 && voters.len() != 1) {
         return Verdict::unknown(format!(
             "{} of shard {shard} is live at the end, and two are needed to compare them",
-            live.first().map_or("no member".to_owned(), |state| format!(
-                "only node {}",
-                state.node
-            ))
+            live.first()
+                .map_or("no member".to_owned(), |state| format!("only node {}", state.node))
         ));
     }
     // The writer comes first, since its state explains a difference best.
@@ -80,7 +82,8 @@ fn differ(one: &FinalState<'_>, other: &FinalState<'_>) -> bool {
         || (have_epochs && one.end.epoch != other.end.epoch)
 }
 
-/// Verdict `unknown` if the shard may have been written to too shortly before its members reported their states.
+/// Verdict `unknown` if the shard may have been written to too shortly before its members reported
+/// their states.
 fn disturbed(history: &History, states: &[FinalState<'_>], shard: u32) -> Option<Verdict> {
     let first = states.iter().min_by_key(|state| state.event.index)?;
     let last = states.iter().map(|state| state.event.index).max()?;
@@ -113,15 +116,9 @@ fn violated(
     other: &FinalState<'_>,
 ) -> Verdict {
     let what = if one.end == other.end {
-        format!(
-            "have applied the same entries up to {}, but have different data",
-            one.end
-        )
+        format!("have applied the same entries up to {}, but have different data", one.end)
     } else {
-        format!(
-            "have applied the entries up to {} and {}",
-            one.end, other.end
-        )
+        format!("have applied the entries up to {} and {}", one.end, other.end)
     };
     let why = format!(
         "nodes {} and {} of shard {shard} {what}, after {} ms without writes",

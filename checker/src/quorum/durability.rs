@@ -1,19 +1,22 @@
 //! Quorum durability: before each `ok` write, at least Q voters had synced and committed its entry.
 //!
 //! For each `ok` write with version (epoch, offset):
-//! 1. the node that replied recorded `acknowledged` for that entry, between the write's invocation and its `ok`;
-//! 2. it counted at least Q voters of the epoch in which it acknowledged. That is any epoch that was published with it
-//!    as the writer and is not older than the entry. During a change of members a writer may still act under the
-//!    earlier configuration;
-//! 3. at least Q of these voters recorded, before the acknowledgement, first `synced` covering the entry and then
-//!    `committed` of it, and had not removed it from their logs in between; or `installed` a snapshot that covers it;
-//!    and
-//! 4. their entries with that version are the same: the chained checksums agree with the writer's. The checksum of a
-//!    snapshot must agree with that of a member that committed the snapshot's last entry.
+//! 1. the node that replied recorded `acknowledged` for that entry, between the write's invocation
+//!    and its `ok`;
+//! 2. it counted at least Q voters of the epoch in which it acknowledged. That is any epoch that
+//!    was published with it as the writer and is not older than the entry. During a change of
+//!    members a writer may still act under the earlier configuration;
+//! 3. at least Q of these voters recorded, before the acknowledgement, first `synced` covering the
+//!    entry and then `committed` of it, and had not removed it from their logs in between; or
+//!    `installed` a snapshot that covers it; and
+//! 4. their entries with that version are the same: the chained checksums agree with the writer's.
+//!    The checksum of a snapshot must agree with that of a member that committed the snapshot's
+//!    last entry.
 //!
-//! Later events do not matter: a later power loss violates other guarantees. The order of events is their global index,
-//! never a clock. A member without any record makes the verdict `unknown`, if it could have completed the quorum. A
-//! member with a record that does not show the entry makes it `violated`.
+//! Later events do not matter: a later power loss violates other guarantees. The order of events is
+//! their global index, never a clock. A member without any record makes the verdict `unknown`, if
+//! it could have completed the quorum. A member with a record that does not show the entry makes it
+//! `violated`.
 
 use super::{
     Claim,
@@ -54,7 +57,8 @@ impl<'e> Claim<'_, 'e> {
         let mut worst: Option<Verdict> = None;
         for configuration in configurations {
             let verdict = self.quorum(acknowledged, &configuration)?;
-            // The newest configuration gives the best explanation; if an older one leaves the verdict open, it stays open.
+            // The newest configuration gives the best explanation; if an older one leaves the
+            // verdict open, it stays open.
             worst = Some(match worst {
                 Some(worst) if !verdict.is_unknown() => worst,
                 _ => verdict,
@@ -66,10 +70,7 @@ impl<'e> Claim<'_, 'e> {
     /// The acknowledgement that led to the client's `ok` (point 1).
     fn acknowledged(&self) -> Result<&Acknowledged<'e>, Verdict> {
         let begun = self.history.invocation(self.write).index;
-        let ended = self
-            .history
-            .completion(self.write)
-            .and_then(|event| event.index);
+        let ended = self.history.completion(self.write).and_then(|event| event.index);
         let of_entry = self.records.acknowledged(self.shard, self.version);
         let is_this = |found: &&Acknowledged<'_>| {
             let by_it = self.write.node.is_none() || number(found.event) == self.write.node;
@@ -79,11 +80,7 @@ impl<'e> Claim<'_, 'e> {
             return Ok(found);
         }
         let version = self.version;
-        if let Some(node) = self
-            .write
-            .node
-            .filter(|node| !self.records.is_present(*node))
-        {
+        if let Some(node) = self.write.node.filter(|node| !self.records.is_present(*node)) {
             let reason = format!("node {node}, which acknowledged {version}, recorded no events");
             return Err(Verdict::unknown(reason));
         }
@@ -101,10 +98,8 @@ impl<'e> Claim<'_, 'e> {
         };
         let why = format!("{} {missing} of it in that time", self.text());
         let elsewhere = of_entry.iter().map(|found| found.event).take(2);
-        let published = shard
-            .iter()
-            .rfind(|shard| Some(shard.event.index) < ended)
-            .map(|shard| shard.event);
+        let published =
+            shard.iter().rfind(|shard| Some(shard.event.index) < ended).map(|shard| shard.event);
         Err(self.violated(why, published.into_iter().chain(elsewhere)))
     }
 
@@ -120,16 +115,14 @@ impl<'e> Claim<'_, 'e> {
         let mut found: Vec<Configuration<'e>> =
             earlier.clone().filter(as_writer).cloned().collect();
         if found.is_empty() {
-            found = earlier
-                .filter(|known| known.epoch == self.version.epoch)
-                .cloned()
-                .collect();
+            found = earlier.filter(|known| known.epoch == self.version.epoch).cloned().collect();
         }
         found.dedup_by(|a, b| (&a.voters, a.write_quorum) == (&b.voters, b.write_quorum));
         found
     }
 
-    /// Checks that a quorum of this configuration is shown (points 2 to 4). `None` means that it is.
+    /// Checks that a quorum of this configuration is shown (points 2 to 4). `None` means that it
+    /// is.
     fn quorum(
         &self,
         acknowledged: &Acknowledged<'e>,
@@ -155,10 +148,7 @@ impl<'e> Claim<'_, 'e> {
         let mut silent: Vec<u64> = Vec::new();
         let mut lacking: Option<(u64, &str, Option<&NodeEvent>)> = None;
         for &member in &counted {
-            match self
-                .records
-                .proof(self.shard, member, version, acknowledged.event.index)
-            {
+            match self.records.proof(self.shard, member, version, acknowledged.event.index) {
                 Proof::Shown(committed) => shown.push((member, committed)),
                 Proof::Installed(snapshot) if self.records.agree_on(self.shard, &snapshot) => {
                     installed += 1;
@@ -185,11 +175,9 @@ impl<'e> Claim<'_, 'e> {
         }
         let (member, reason, event) = match (lacking, other) {
             (Some(lacking), _) => lacking,
-            (None, Some((member, found))) => (
-                member,
-                "had committed another entry with that version",
-                Some(found.event),
-            ),
+            (None, Some((member, found))) => {
+                (member, "had committed another entry with that version", Some(found.event))
+            }
             (None, None) => (silent[0], "recorded no events", None),
         };
         let why = format!(
@@ -210,26 +198,18 @@ fn number(event: &NodeEvent) -> Option<u64> {
     event.node.map(|node| node.0)
 }
 
-/// Keeps the members whose entry is the writer's (or, without the writer, the most common), and returns a member with
-/// another one.
+/// Keeps the members whose entry is the writer's (or, without the writer, the most common), and
+/// returns a member with another one.
 fn keep_same_entry<'e>(
     shown: &mut Vec<(u64, Committed<'e>)>,
     writer: Option<u64>,
 ) -> Option<(u64, Committed<'e>)> {
     let of_writer = shown.iter().find(|(member, _)| Some(*member) == writer);
-    let count = |chain: u32| {
-        shown
-            .iter()
-            .filter(|(_, found)| found.chain == chain)
-            .count()
-    };
+    let count = |chain: u32| shown.iter().filter(|(_, found)| found.chain == chain).count();
     let (_, reference) =
         of_writer.or_else(|| shown.iter().max_by_key(|(_, found)| count(found.chain)))?;
     let chain = reference.chain;
-    let other = shown
-        .iter()
-        .find(|(_, found)| found.chain != chain)
-        .copied();
+    let other = shown.iter().find(|(_, found)| found.chain != chain).copied();
     shown.retain(|(_, found)| found.chain == chain);
     other
 }

@@ -1,22 +1,26 @@
-//! No lost write: after healing, every acknowledged write is still there, or was properly overwritten.
+//! No lost write: after healing, every acknowledged write is still there, or was properly
+//! overwritten.
 //!
-//! **With the logs.** If the run ended with a `final_log` of a shard, every `ok` write in that shard has its (epoch,
-//! offset) in one of the log's runs, at or below its `committed`. The version does not identify the entry: two sides of
-//! a split brain can give the same version to different entries. So if both the node that replied and the holder of the
-//! final log recorded `committed` for that version, the chained checksums must agree. If they differ there and agree
-//! just before, the entry itself is another one: the write is lost. If they differ before too, this write cannot be
-//! told from its predecessors, and the verdict is `unknown` unless another write proves the loss.
+//! **With the logs.** If the run ended with a `final_log` of a shard, every `ok` write in that
+//! shard has its (epoch, offset) in one of the log's runs, at or below its `committed`. The version
+//! does not identify the entry: two sides of a split brain can give the same version to different
+//! entries. So if both the node that replied and the holder of the final log recorded `committed`
+//! for that version, the chained checksums must agree. If they differ there and agree just before,
+//! the entry itself is another one: the write is lost. If they differ before too, this write cannot
+//! be told from its predecessors, and the verdict is `unknown` unless another write proves the
+//! loss.
 //!
-//! **Without.** For each written key, the final read is the last `ok` read to begin (of level lease, quorum or none: a
-//! local or replica read may merely be stale). Let W be the writes that may have written its result (for a missing key:
-//! the deletes, and the initial state). An `ok` write `w` that ended before the read began is lost if every one of W is
-//! `ok` and had ended before `w` began. An `ok` write may have ended only after that read began. It is known to be kept
-//! if the read returns it, or a value that may have come after it. Otherwise the verdict is `unknown`, as it is for a
-//! key without a final read.
+//! **Without.** For each written key, the final read is the last `ok` read to begin (of level
+//! lease, quorum or none: a local or replica read may merely be stale). Let W be the writes that
+//! may have written its result (for a missing key: the deletes, and the initial state). An `ok`
+//! write `w` that ended before the read began is lost if every one of W is `ok` and had ended
+//! before `w` began. An `ok` write may have ended only after that read began. It is known to be
+//! kept if the read returns it, or a value that may have come after it. Otherwise the verdict is
+//! `unknown`, as it is for a key without a final read.
 //!
-//! **After a move.** The log of a shard still has the writes of a key that has moved to another shard. So the final read
-//! decides there, too. If it has a version, every `ok` write with a higher one is lost: a later owner has all writes of
-//! the earlier ones, and its versions are higher.
+//! **After a move.** The log of a shard still has the writes of a key that has moved to another
+//! shard. So the final read decides there, too. If it has a version, every `ok` write with a higher
+//! one is lost: a later owner has all writes of the earlier ones, and its versions are higher.
 
 use super::{
     Claim,
@@ -45,9 +49,7 @@ pub(crate) fn check(
         let mut needs_read = false;
         let by_log = Verdict::of_all(writes.filter_map(|write| {
             let claim = Claim::new(history, records, write).ok();
-            let log = claim
-                .as_ref()
-                .and_then(|it| records.final_logs.get(&it.shard));
+            let log = claim.as_ref().and_then(|it| records.final_logs.get(&it.shard));
             needs_read |= log.is_none();
             claim?.check_kept(log?)
         }));
@@ -61,10 +63,7 @@ impl Claim<'_, '_> {
     /// Checks the entry by the final log. `None` means that the guarantee holds.
     fn check_kept(&self, log: &FinalLog<'_>) -> Option<Verdict> {
         let Version { epoch, offset } = self.version;
-        let held = log
-            .runs
-            .iter()
-            .find(|(_, first, last)| (*first..=*last).contains(&offset));
+        let held = log.runs.iter().find(|(_, first, last)| (*first..=*last).contains(&offset));
         let missing = match held {
             Some(&(held, ..)) if held != epoch => {
                 format!("holds an entry of epoch {held} at that offset")
@@ -75,15 +74,12 @@ impl Claim<'_, '_> {
             }
             Some(_) => return self.check_content(log),
         };
-        let why = format!(
-            "{} the final log of shard {} {missing}",
-            self.text(),
-            self.shard
-        );
+        let why = format!("{} the final log of shard {} {missing}", self.text(), self.shard);
         Some(self.history.violation(why, [log.event], [self.write]))
     }
 
-    /// Checks that the entry with the right version has the right content, as far as checksums show.
+    /// Checks that the entry with the right version has the right content, as far as checksums
+    /// show.
     fn check_content(&self, log: &FinalLog<'_>) -> Option<Verdict> {
         let answered = self.history.completion(self.write)?.index?;
         let (writer, holder) = (self.write.node?, log.event.node?.0);
@@ -96,10 +92,8 @@ impl Claim<'_, '_> {
         if then.chain == now.chain {
             return None;
         }
-        let before = |node, until| {
-            self.records
-                .chain_below(self.shard, node, self.version.offset, until)
-        };
+        let before =
+            |node, until| self.records.chain_below(self.shard, node, self.version.offset, until);
         let (below_then, below_now) = (before(writer, answered), before(holder, log.event.index));
         if self.version.offset > 1 && (below_then.is_none() || below_then != below_now) {
             let reason = format!(

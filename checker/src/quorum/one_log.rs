@@ -1,13 +1,14 @@
-//! One log: the members of a shard commit the same entries in the same order, and an epoch has one writer.
+//! One log: the members of a shard commit the same entries in the same order, and an epoch has one
+//! writer.
 //!
-//! 1. At each (shard, offset), all `committed` events agree on the epoch and on the chained checksum, independent of
-//!    the recording member and of repetitions. Since the checksum is chained, the logs diverge at the first offset
-//!    where they differ.
+//! 1. At each (shard, offset), all `committed` events agree on the epoch and on the chained
+//!    checksum, independent of the recording member and of repetitions. Since the checksum is
+//!    chained, the logs diverge at the first offset where they differ.
 //! 2. For each (shard, epoch), all `promoted` events are of one incarnation of one node.
 //!
-//! These are Raft's State Machine Safety and Election Safety (Ongaro and Ousterhout, *In search of an understandable
-//! consensus algorithm*, figure 3). A voter that left no record could have committed anything, so it makes the verdict
-//! `unknown`.
+//! These are Raft's State Machine Safety and Election Safety (Ongaro and Ousterhout, *In search of
+//! an understandable consensus algorithm*, figure 3). A voter that left no record could have
+//! committed anything, so it makes the verdict `unknown`.
 
 use std::collections::BTreeMap;
 
@@ -20,15 +21,11 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
     if let Some(violated) = violated {
         return violated;
     }
-    if records
-        .all_committed()
-        .all(|(_, committed)| committed.is_empty())
-    {
+    if records.all_committed().all(|(_, committed)| committed.is_empty()) {
         return Verdict::unknown("no node recorded a committed entry");
     }
     for shard in records.configured() {
-        let voters = records.configurations(shard).iter();
-        let mut voters = voters.flat_map(|known| &known.voters);
+        let mut voters = records.configurations(shard).iter().flat_map(|known| &known.voters);
         if let Some(silent) = voters.find(|voter| !records.is_present(**voter)) {
             return Verdict::unknown(format!(
                 "node {silent}, a voter of shard {shard}, recorded no events"
@@ -70,9 +67,7 @@ fn diverged(history: &History, records: &NodeEventIndex<'_>) -> Option<Verdict> 
 fn two_writers(history: &History, records: &NodeEventIndex<'_>) -> Option<Verdict> {
     let mut first: BTreeMap<(u32, u64), &Promoted<'_>> = BTreeMap::new();
     for promoted in &records.promoted {
-        let first = first
-            .entry((promoted.shard, promoted.epoch))
-            .or_insert(promoted);
+        let first = first.entry((promoted.shard, promoted.epoch)).or_insert(promoted);
         let process = |promoted: &Promoted<'_>| (promoted.event.node, promoted.event.incarnation);
         if process(first) != process(promoted) {
             let name = |promoted: &Promoted<'_>| {

@@ -1,12 +1,13 @@
 //! Index of the recorded events by shard, member and version.
 //!
-//! Three kinds of events describe a member's log: the last durable entry (`synced`), the committed entries
-//! (`committed`), and the truncations (`truncated`, `data_lost`). Epochs never fall along a log. So a log that is
-//! durable up to (e2, o2) holds the entry (e, o) durably if o ≤ o2 and e ≤ e2, as long as it is not truncated below o:
-//! the member's own `committed` shows that the entry at o is of epoch e and not of another.
+//! Three kinds of events describe a member's log: the last durable entry (`synced`), the committed
+//! entries (`committed`), and the truncations (`truncated`, `data_lost`). Epochs never fall along a
+//! log. So a log that is durable up to (e2, o2) holds the entry (e, o) durably if o ≤ o2 and e ≤
+//! e2, as long as it is not truncated below o: the member's own `committed` shows that the entry at
+//! o is of epoch e and not of another.
 //!
-//! Two processes of a member that use their logs at the same time have a disk each: one machine is a copy. The events
-//! of one say nothing about the log of the other.
+//! Two processes of a member that use their logs at the same time have a disk each: one machine is
+//! a copy. The events of one say nothing about the log of the other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,8 +63,7 @@ impl Configuration<'_> {
     }
 
     pub(crate) fn owns(&self, slot: Slot) -> bool {
-        let mut slots = self.slots.into_iter().flatten();
-        slots.any(|range| range.contains(slot))
+        self.slots.into_iter().flatten().any(|range| range.contains(slot))
     }
 }
 
@@ -139,8 +139,8 @@ struct MemberLog<'e> {
     synced: Vec<(Version, &'e NodeEvent)>,
     committed: Vec<Committed<'e>>,
     cuts: Vec<(u64, &'e NodeEvent)>,
-    /// The installed snapshots. From then on, everything up to their last entries was durable and committed on the
-    /// member.
+    /// The installed snapshots. From then on, everything up to their last entries was durable and
+    /// committed on the member.
     installed: Vec<Committed<'e>>,
     /// The indexes of the first and the last of these events, by incarnation.
     spans: BTreeMap<u64, (u64, u64)>,
@@ -150,15 +150,13 @@ struct MemberLog<'e> {
 pub(crate) enum Proof<'e> {
     /// The member had synced and committed the entry.
     Shown(Committed<'e>),
-    /// The member had installed a snapshot that covers the entry. The value is the snapshot's last entry.
+    /// The member had installed a snapshot that covers the entry. The value is the snapshot's last
+    /// entry.
     Installed(Committed<'e>),
     /// There are no events of that node.
     NoLog,
     /// There are events of that node, and they do not show the entry.
-    Lacking {
-        why: &'static str,
-        event: Option<&'e NodeEvent>,
-    },
+    Lacking { why: &'static str, event: Option<&'e NodeEvent> },
 }
 
 impl<'e> NodeEventIndex<'e> {
@@ -171,8 +169,7 @@ impl<'e> NodeEventIndex<'e> {
             records.add(event);
         }
         for log in records.members.values_mut() {
-            log.committed
-                .sort_by_key(|committed| (committed.version, committed.event.index));
+            log.committed.sort_by_key(|committed| (committed.version, committed.event.index));
         }
         let mut shards: BTreeSet<u32> = records.configured().collect();
         shards.extend(records.members.keys().map(|(shard, _)| shard));
@@ -189,16 +186,8 @@ impl<'e> NodeEventIndex<'e> {
         }
         match event.kind {
             Kind::Node(ref recorded) => self.add_node_event(node, recorded, event),
-            Kind::FinalLog {
-                shard,
-                ref runs,
-                committed,
-            } => {
-                let log = FinalLog {
-                    runs,
-                    committed,
-                    event,
-                };
+            Kind::FinalLog { shard, ref runs, committed } => {
+                let log = FinalLog { runs, committed, event };
                 self.final_logs.insert(shard, log);
             }
             Kind::Links {
@@ -221,28 +210,11 @@ impl<'e> NodeEventIndex<'e> {
             Kind::Availability { timeout_ns } => {
                 self.availability = Some(Availability { timeout_ns, event });
             }
-            Kind::Probe {
-                shard,
-                session,
-                ref key,
-                within_ns,
-            } => {
-                let probe = Probe {
-                    session,
-                    key,
-                    within_ns,
-                    event,
-                };
+            Kind::Probe { shard, session, ref key, within_ns } => {
+                let probe = Probe { session, key, within_ns, event };
                 self.probes.insert(shard, probe);
             }
-            Kind::FinalState {
-                shard,
-                epoch,
-                committed: offset,
-                digest,
-                live,
-                quiet_ns,
-            } => {
+            Kind::FinalState { shard, epoch, committed: offset, digest, live, quiet_ns } => {
                 let state = FinalState {
                     node,
                     end: Version { epoch, offset },
@@ -271,11 +243,8 @@ impl<'e> NodeEventIndex<'e> {
         let Some(shard) = event.kind.shard() else {
             return;
         };
-        let committed = |version: kv_core::Version, chain| Committed {
-            version: version.into(),
-            chain,
-            event,
-        };
+        let committed =
+            |version: kv_core::Version, chain| Committed { version: version.into(), chain, event };
         match recorded.event {
             Event::ShardRecord(ref published) => {
                 let configurations = self.configurations.entry(shard).or_default();
@@ -289,20 +258,10 @@ impl<'e> NodeEventIndex<'e> {
                     event,
                 });
             }
-            Event::Promoted(epoch) => self.promoted.push(Promoted {
-                shard,
-                epoch: epoch.0,
-                event,
-            }),
-            Event::Acknowledged {
-                version,
-                ref members,
-            } => {
+            Event::Promoted(epoch) => self.promoted.push(Promoted { shard, epoch: epoch.0, event }),
+            Event::Acknowledged { version, ref members } => {
                 let acknowledged = self.acknowledged.entry((shard, version.into()));
-                acknowledged.or_default().push(Acknowledged {
-                    members: numbers(members),
-                    event,
-                });
+                acknowledged.or_default().push(Acknowledged { members: numbers(members), event });
             }
             Event::Truncated { after } | Event::DataLost { after } => {
                 self.member(shard, node, event).cuts.push((after.0, event));
@@ -345,8 +304,8 @@ impl<'e> NodeEventIndex<'e> {
         self.configurations.keys().copied()
     }
 
-    /// Whether the shard has no slots at the end: others have got them all in later epochs. Its members may not have observed its last
-    /// record.
+    /// Whether the shard has no slots at the end: others have got them all in later epochs. Its
+    /// members may not have observed its last record.
     pub(crate) fn is_without_slots(&self, shard: u32) -> bool {
         let Some(last) = self.newest(shard) else {
             return false;
@@ -361,19 +320,16 @@ impl<'e> NodeEventIndex<'e> {
         SlotRange::without(slots, &taken).is_empty()
     }
 
-    /// The configuration that was published last. Without revisions, the last one that was recorded in the highest epoch.
+    /// The configuration that was published last. Without revisions, the last one that was recorded
+    /// in the highest epoch.
     pub(crate) fn newest(&self, shard: u32) -> Option<Configuration<'e>> {
         let known = self.configurations(shard).iter();
-        known
-            .max_by_key(|known| (known.epoch, known.revision, known.event.index))
-            .cloned()
+        known.max_by_key(|known| (known.epoch, known.revision, known.event.index)).cloned()
     }
 
     /// All committed entries, by shard and member.
     pub(crate) fn all_committed(&self) -> impl Iterator<Item = (u32, &[Committed<'e>])> {
-        self.members
-            .iter()
-            .map(|((shard, _), log)| (*shard, log.committed.as_slice()))
+        self.members.iter().map(|((shard, _), log)| (*shard, log.committed.as_slice()))
     }
 
     /// The shards with a final state of some member.
@@ -388,9 +344,7 @@ impl<'e> NodeEventIndex<'e> {
     }
 
     pub(crate) fn acknowledged(&self, shard: u32, version: Version) -> &[Acknowledged<'e>] {
-        self.acknowledged
-            .get(&(shard, version))
-            .map_or(&[], Vec::as_slice)
+        self.acknowledged.get(&(shard, version)).map_or(&[], Vec::as_slice)
     }
 
     /// The last time that a member committed this entry before the global index `before`.
@@ -401,14 +355,11 @@ impl<'e> NodeEventIndex<'e> {
         version: Version,
         before: u64,
     ) -> Option<Committed<'e>> {
-        self.members
-            .get(&(shard, node))?
-            .committed_before(version, before)
-            .last()
-            .copied()
+        self.members.get(&(shard, node))?.committed_before(version, before).last().copied()
     }
 
-    /// The checksum of a member's log just below an offset, as it last committed it before the global index `before`.
+    /// The checksum of a member's log just below an offset, as it last committed it before the
+    /// global index `before`.
     pub(crate) fn chain_below(
         &self,
         shard: u32,
@@ -420,9 +371,7 @@ impl<'e> NodeEventIndex<'e> {
         let below = committed.iter().filter(|found| {
             Some(found.version.offset) == offset.checked_sub(1) && found.event.index < before
         });
-        below
-            .max_by_key(|found| found.event.index)
-            .map(|found| found.chain)
+        below.max_by_key(|found| found.event.index).map(|found| found.chain)
     }
 
     /// Whether no member has committed the last entry of a snapshot with another checksum.
@@ -432,27 +381,22 @@ impl<'e> NodeEventIndex<'e> {
         committed.all(|it| it.version != snapshot.version || it.chain == snapshot.chain)
     }
 
-    /// Evidence that a member had synced and committed an entry before the global index `before`, and still held it
-    /// then.
+    /// Evidence that a member had synced and committed an entry before the global index `before`,
+    /// and still held it then.
     pub(crate) fn proof(&self, shard: u32, node: u64, version: Version, before: u64) -> Proof<'e> {
         if !self.is_present(node) {
             return Proof::NoLog;
         }
         match self.members.get(&(shard, node)) {
             Some(log) => log.proof(version, before),
-            None => Proof::Lacking {
-                why: "recorded nothing about that shard",
-                event: None,
-            },
+            None => Proof::Lacking { why: "recorded nothing about that shard", event: None },
         }
     }
 }
 
 impl<'e> MemberLog<'e> {
     fn committed_before(&self, version: Version, before: u64) -> &[Committed<'e>] {
-        let start = self
-            .committed
-            .partition_point(|committed| committed.version < version);
+        let start = self.committed.partition_point(|committed| committed.version < version);
         let of_entry = &self.committed[start..];
         let end = of_entry
             .partition_point(|found| found.version == version && found.event.index < before);
@@ -477,9 +421,7 @@ impl<'e> MemberLog<'e> {
         let committed = self.committed_before(version, before);
         let covers = |end: Version| end.offset >= version.offset && end.epoch >= version.epoch;
         let shown = committed.iter().find(|found| {
-            let end = self
-                .synced
-                .partition_point(|(_, event)| event.index < found.event.index);
+            let end = self.synced.partition_point(|(_, event)| event.index < found.event.index);
             let earlier = self.synced[..end].iter().rev();
             let first = durable_since(found.event);
             let mut since = earlier.take_while(|(_, event)| event.index >= first);
@@ -507,22 +449,18 @@ impl<'e> MemberLog<'e> {
             },
             (None, _) => {
                 let late = self.committed.iter().find(|found| found.version == version);
-                let other = self
-                    .committed
-                    .iter()
-                    .find(|found| found.version.offset == version.offset);
+                let other =
+                    self.committed.iter().find(|found| found.version.offset == version.offset);
                 let event = late.or(other).map(|found| found.event);
-                Proof::Lacking {
-                    why: "had not committed it by then",
-                    event,
-                }
+                Proof::Lacking { why: "had not committed it by then", event }
             }
         }
     }
 }
 
-/// Whether an event shows that the node kept a record itself. Other events come from elsewhere: the coordination
-/// service publishes configurations, the test records the final events, and the nemesis injects faults.
+/// Whether an event shows that the node kept a record itself. Other events come from elsewhere: the
+/// coordination service publishes configurations, the test records the final events, and the
+/// nemesis injects faults.
 fn is_by_the_node(kind: &Kind) -> bool {
     match kind {
         Kind::Node(recorded) => !matches!(recorded.event, Event::ShardRecord(_)),

@@ -1,16 +1,19 @@
 //! Recovery: after the last fault heals, each shard accepts writes again within T.
 //!
-//! Once the last fault has healed (`healed`, with coordination up), a session writes a key of each shard until that is
-//! `ok`, as the event `probe` describes. A shard has recovered in time if one of these writes, invoked after `healed`,
-//! was `ok` no later than `within_ns` after it. If none was, that is a violation as long as at least max(Q, E) voters
-//! of the newest configuration were live, E = N − Q + 1: fewer can neither write nor elect.
+//! Once the last fault has healed (`healed`, with coordination up), a session writes a key of each
+//! shard until that is `ok`, as the event `probe` describes. A shard has recovered in time if one
+//! of these writes, invoked after `healed`, was `ok` no later than `within_ns` after it. If none
+//! was, that is a violation as long as at least max(Q, E) voters of the newest configuration were
+//! live, E = N − Q + 1: fewer can neither write nor elect.
 //!
-//! The `final_state` of each member shows whether it was live. Without one in that shard, the last `links` event does.
-//! The verdict is `unknown` without `healed`, without a probe of the shard, or if the session made no attempt in time.
-//! It is also `unknown` if the number of live voters was too low or is not known.
+//! The `final_state` of each member shows whether it was live. Without one in that shard, the last
+//! `links` event does. The verdict is `unknown` without `healed`, without a probe of the shard, or
+//! if the session made no attempt in time. It is also `unknown` if the number of live voters was
+//! too low or is not known.
 //!
-//! This is a liveness property with a bound, which makes Alpern and Schneider's *Defining liveness* (1985) checkable:
-//! the partition is over, so an available service replies (Gilbert and Lynch 2002).
+//! This is a liveness property with a bound, which makes Alpern and Schneider's *Defining liveness*
+//! (1985) checkable: the partition is over, so an available service replies (Gilbert and Lynch
+//! 2002).
 
 use super::records::{Configuration, NodeEventIndex, Probe};
 use crate::{
@@ -30,13 +33,7 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
         return Verdict::unknown("the event probe is missing, which sets the time for recovery");
     }
     let probed = records.probes.iter().map(|(&shard, probe)| {
-        let attempts = Attempts {
-            history,
-            records,
-            shard,
-            healed,
-            probe,
-        };
+        let attempts = Attempts { history, records, shard, healed, probe };
         attempts.check()
     });
     let unprobed = records
@@ -76,9 +73,8 @@ impl Attempts<'_, '_> {
             return Verdict::Holds;
         }
         let Probe { session, key, .. } = self.probe;
-        let tried = attempts
-            .iter()
-            .any(|attempt| self.history.invocation(attempt).time <= deadline);
+        let tried =
+            attempts.iter().any(|attempt| self.history.invocation(attempt).time <= deadline);
         if !tried {
             return Verdict::unknown(format!(
                 "session {session} did not try to write {key} of shard {} in time, so its recovery is unknown",
@@ -103,22 +99,17 @@ impl Attempts<'_, '_> {
             && self.history.invocation(operation).index > Some(self.healed.index)
     }
 
-    /// Checks that enough members were live for the shard to accept a write; otherwise returns the reason.
+    /// Checks that enough members were live for the shard to accept a write; otherwise returns the
+    /// reason.
     fn enough_live(&self) -> Result<(), String> {
         let Some(configuration) = self.records.newest(self.shard) else {
             return Err("no shard_record describes it".to_owned());
         };
-        let Configuration {
-            voters,
-            write_quorum,
-            ..
-        } = configuration;
+        let Configuration { voters, write_quorum, .. } = configuration;
         let needed = write_quorum.max((voters.len() + 1).saturating_sub(write_quorum));
         let mut states = self.records.final_states(self.shard).peekable();
         let live = if states.peek().is_some() {
-            states
-                .filter(|state| state.live && voters.contains(&state.node))
-                .count()
+            states.filter(|state| state.live && voters.contains(&state.node)).count()
         } else {
             let links = self.records.links.last();
             let links = links.ok_or("no event shows which of its members were live")?;
@@ -128,9 +119,7 @@ impl Attempts<'_, '_> {
         if live >= needed {
             return Ok(());
         }
-        Err(format!(
-            "only {live} of the {needed} voters that it needs were live"
-        ))
+        Err(format!("only {live} of the {needed} voters that it needs were live"))
     }
 
     fn violated(&self, attempts: &[&Operation], ok: Option<&Operation>) -> Verdict {
@@ -149,7 +138,6 @@ impl Attempts<'_, '_> {
         );
         let (first, last) = (attempts.first().copied(), attempts.last().copied());
         let shown = first.into_iter().chain(ok.or(last));
-        self.history
-            .violation(why, [self.healed, self.probe.event], shown)
+        self.history.violation(why, [self.healed, self.probe.event], shown)
     }
 }

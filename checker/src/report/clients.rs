@@ -16,8 +16,9 @@ pub(super) struct Lanes {
 }
 
 impl Lanes {
-    /// Gives each client a lane. If there are many clients, one that begins later takes the lane of one that is done: a
-    /// process of Jepsen ends with each unknown outcome, and a new one continues.
+    /// Gives each client a lane. If there are many clients, one that begins later takes the lane of
+    /// one that is done: a process of Jepsen ends with each unknown outcome, and a new one
+    /// continues.
     pub(super) fn new(operations: &[Recorded]) -> Self {
         // First and last operation of each client.
         let mut clients: BTreeMap<(bool, u64), (usize, usize)> = BTreeMap::new();
@@ -51,9 +52,6 @@ impl Lanes {
             lanes.insert(client, lane as u32);
         }
         let of = operations.iter().map(|operation| lanes[&client(operation)]);
-        Self {
-            of: of.collect(),
-            names,
-        }
+        Self { of: of.collect(), names }
     }
 }

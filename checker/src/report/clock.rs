@@ -22,9 +22,8 @@ impl Clock {
     /// Selects the axis and a unit for the events of a history.
     pub(super) fn new<'e>(history: impl Iterator<Item = &'e Event>) -> Self {
         let times = history.map(|event| event.time);
-        let (first, last) = times.fold((u64::MAX, 0), |(first, last), time| {
-            (first.min(time), last.max(time))
-        });
+        let (first, last) =
+            times.fold((u64::MAX, 0), |(first, last), time| (first.min(time), last.max(time)));
         let length = last.saturating_sub(first);
         // Times since 1970, or since the machine started, are hard to read.
         let origin = if first > length { first } else { 0 };
@@ -34,28 +33,21 @@ impl Clock {
             10_000..1_000_000_000 => ("ms", 1_000_000),
             _ => ("s", 1_000_000_000),
         };
-        Self {
-            unit,
-            unit_length,
-            is_time: last > 0,
-            origin: if last > 0 { origin } else { 0 },
-        }
+        Self { unit, unit_length, is_time: last > 0, origin: if last > 0 { origin } else { 0 } }
     }
 
     /// Position of an event of the history. `line` counts the events.
     pub(super) fn of(self, event: &Event, line: usize) -> u64 {
-        match self.is_time {
-            true => event.time.saturating_sub(self.origin),
-            false => event.index.unwrap_or(line as u64),
+        if self.is_time {
+            event.time.saturating_sub(self.origin)
+        } else {
+            event.index.unwrap_or(line as u64)
         }
     }
 
     /// Position of an event of a node.
     pub(super) fn of_node(self, event: &NodeEvent) -> u64 {
-        match self.is_time {
-            true => event.time.saturating_sub(self.origin),
-            false => event.index,
-        }
+        if self.is_time { event.time.saturating_sub(self.origin) } else { event.index }
     }
 
     /// The position as text with its unit.

@@ -1,4 +1,5 @@
-//! Data of the page's script, as compact JSON. Operations are columns, since there can be very many.
+//! Data of the page's script, as compact JSON. Operations are columns, since there can be very
+//! many.
 
 use std::collections::BTreeMap;
 
@@ -89,13 +90,9 @@ impl<'a> PageData<'a> {
             });
             let function = texts.index(&format!("f {function}"), || shortened(function));
             operations.function.push(function);
-            operations
-                .key
-                .push(texts.index(&format!("k {key}"), || operation.key()));
+            operations.key.push(texts.index(&format!("k {key}"), || operation.key()));
             operations.value.push(operation.value());
-            operations
-                .detail
-                .push(texts.index(&format!("d {detail}"), || detail.clone()));
+            operations.detail.push(texts.index(&format!("d {detail}"), || detail.clone()));
             let entry = last.version.map(|it| format!("{}.{}", it.epoch, it.offset));
             operations.entry.push(entry.unwrap_or_default());
         }
@@ -118,7 +115,8 @@ impl<'a> PageData<'a> {
     }
 }
 
-/// End of each operation. One without a completion lasts until its client begins the next, or until the end.
+/// End of each operation. One without a completion lasts until its client begins the next, or until
+/// the end.
 fn ends(operations: &[Recorded], lanes: &Lanes, end: u64) -> Vec<u64> {
     let mut next = vec![end; lanes.names.len()];
     let mut ends = vec![0; operations.len()];

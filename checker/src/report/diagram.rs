@@ -1,4 +1,5 @@
-//! Space-time diagram of the messages around a violation: clients, members and coordination are columns, time goes down.
+//! Space-time diagram of the messages around a violation: clients, members and coordination are
+//! columns, time goes down.
 //!
 //! ```text
 //!          client 1        n1         n2      coordination
@@ -65,8 +66,11 @@ pub(super) fn diagram(run: &Run, lanes: &[NodeLane], finding: &Finding) -> Optio
         let lane = lanes.iter().find(|lane| lane.node == node.0);
         lane.is_none_or(|lane| lane.shard.is_none_or(|of| of == shard))
     };
-    let all = run.messages.iter().flatten();
-    let all = all.filter(|message| is_member(message.from) && is_member(message.to));
+    let all = run
+        .messages
+        .iter()
+        .flatten()
+        .filter(|message| is_member(message.from) && is_member(message.to));
     let mut arrows = messages(all, &evidence, (first, last));
     if arrows.is_empty() {
         return None;
@@ -80,7 +84,8 @@ pub(super) fn diagram(run: &Run, lanes: &[NodeLane], finding: &Finding) -> Optio
     Some(Layout::new(run, columns, arrows).draw(lanes, shard))
 }
 
-/// Selects the messages of the evidence's log entries, of elections and refusals, and the first lost one of each link.
+/// Selects the messages of the evidence's log entries, of elections and refusals, and the first
+/// lost one of each link.
 fn messages<'r>(
     all: impl Iterator<Item = &'r RecordedMessage> + Clone,
     evidence: &[&Recorded],
@@ -94,10 +99,7 @@ fn messages<'r>(
         let (sent, message) = message;
         chosen.insert((sent, message.from, message.to), message);
     };
-    for operation in evidence
-        .iter()
-        .filter(|operation| operation.function != "read")
-    {
+    for operation in evidence.iter().filter(|operation| operation.function != "read") {
         let Some(version) = operation.last().version else {
             continue;
         };
@@ -144,9 +146,10 @@ fn requests(operation: &Recorded) -> Vec<Arrow> {
     let value = operation.value();
     let (key, function) = (operation.key(), &operation.function);
     let is_read = function == "read";
-    let request = match value.is_empty() || is_read {
-        true => format!("{function} {key}"),
-        false => format!("{function} {key} = {value}"),
+    let request = if value.is_empty() || is_read {
+        format!("{function} {key}")
+    } else {
+        format!("{function} {key} = {value}")
     };
     let reply = match (operation.outcome(), is_read) {
         (EventKind::Ok, true) => format!("{key} = {value}"),
@@ -168,15 +171,12 @@ fn requests(operation: &Recorded) -> Vec<Arrow> {
 
 /// Elections, and the first time that each member observes a new writer.
 fn records(run: &Run, shard: u32, (first, last): (u64, u64)) -> Vec<Arrow> {
-    let of_elector = run
-        .events
-        .iter()
-        .filter_map(|event| match event.kind.node_event()? {
-            Event::Elected { epoch, .. } if event.kind.shard() == Some(shard) => {
-                Some((event.node?, *epoch))
-            }
-            _ => None,
-        });
+    let of_elector = run.events.iter().filter_map(|event| match event.kind.node_event()? {
+        Event::Elected { epoch, .. } if event.kind.shard() == Some(shard) => {
+            Some((event.node?, *epoch))
+        }
+        _ => None,
+    });
     let of_elector: BTreeSet<_> = of_elector.collect();
     let mut known = BTreeSet::new();
     let mut arrows = Vec::new();
@@ -210,14 +210,7 @@ fn records(run: &Run, shard: u32, (first, last): (u64, u64)) -> Vec<Arrow> {
             }
             _ => continue,
         };
-        arrows.push(Arrow {
-            from,
-            to,
-            start: at,
-            end: Some(at),
-            text,
-            is_evidence: false,
-        });
+        arrows.push(Arrow { from, to, start: at, end: Some(at), text, is_evidence: false });
     }
     arrows
 }
@@ -254,20 +247,14 @@ impl<'r> Layout<'r> {
                 y += PAUSE;
             }
             y += if is_end { ROW / 2.0 } else { ROW };
-            match is_end {
-                true => places[index].1 = y,
-                false => places[index] = (y, y + ROW),
+            if is_end {
+                places[index].1 = y
+            } else {
+                places[index] = (y, y + ROW)
             }
             axis.push((time, y));
         }
-        Self {
-            run,
-            columns,
-            arrows,
-            places,
-            axis,
-            pauses,
-        }
+        Self { run, columns, arrows, places, axis, pauses }
     }
 
     fn x(&self, column: &Column) -> f64 {
@@ -278,10 +265,7 @@ impl<'r> Layout<'r> {
     /// Vertical position of any time.
     fn y(&self, time: u64) -> f64 {
         let next = self.axis.partition_point(|(known, _)| *known < time);
-        match (
-            next.checked_sub(1).map(|last| self.axis[last]),
-            self.axis.get(next),
-        ) {
+        match (next.checked_sub(1).map(|last| self.axis[last]), self.axis.get(next)) {
             (None, _) => TOP - 6.0,
             (_, None) => self.height() - 4.0,
             (Some((from, top)), Some((to, bottom))) => {
@@ -339,15 +323,13 @@ impl<'r> Layout<'r> {
         let direction = (to - from).signum();
         let (from, to): (Point, Point) =
             ((from + 4.0 * direction, start), (to - 5.0 * direction, end));
-        let (colour, text_colour) = match arrow.is_evidence {
-            true => (Colour::Violated, Colour::Violated),
-            false => (Colour::Muted, Colour::Text),
+        let (colour, text_colour) = if arrow.is_evidence {
+            (Colour::Violated, Colour::Violated)
+        } else {
+            (Colour::Muted, Colour::Text)
         };
         drawing.arrow(from, to, colour, arrow.end.is_none());
-        let anchor = match direction > 0.0 {
-            true => Anchor::Start,
-            false => Anchor::End,
-        };
+        let anchor = if direction > 0.0 { Anchor::Start } else { Anchor::End };
         let text = (from.0 + 8.0 * direction, start - 4.0);
         drawing.label(text, anchor, text_colour, &arrow.text);
     }

@@ -138,13 +138,7 @@ impl Drawing {
             let y = end.1 - 9.0 * along.1 + side * along.0;
             format!("{} {}", round(x), round(y))
         };
-        let tip = format!(
-            "M{} {} L{} L{} z",
-            end.0,
-            end.1,
-            corner(across),
-            corner(-across)
-        );
+        let tip = format!("M{} {} L{} L{} z", end.0, end.1, corner(across), corner(-across));
         self.push(html! { path d=(tip) fill=(colour) {} });
     }
 

@@ -17,7 +17,8 @@ pub(super) struct Fault {
     number: Option<u64>,
 }
 
-/// Collects the injected faults. If the run does not name them, they are the changes of nodes and links.
+/// Collects the injected faults. If the run does not name them, they are the changes of nodes and
+/// links.
 pub(super) fn faults(run: &Run) -> Vec<Fault> {
     let mut faults: Vec<Fault> = Vec::new();
     for event in &run.events {
@@ -29,23 +30,15 @@ pub(super) fn faults(run: &Run) -> Vec<Fault> {
             continue;
         }
         let number = fields.get("fault").and_then(Value::as_u64);
-        let known = faults
-            .iter_mut()
-            .rfind(|fault| number.is_some() && fault.number == number);
+        let known = faults.iter_mut().rfind(|fault| number.is_some() && fault.number == number);
         match (fields.get("phase").and_then(Value::as_str), known) {
-            (Some("begin") | None, _) | (_, None) => faults.push(Fault {
-                from: at,
-                to: at,
-                text: text(fields),
-                number,
-            }),
+            (Some("begin") | None, _) | (_, None) => {
+                faults.push(Fault { from: at, to: at, text: text(fields), number })
+            }
             (_, Some(fault)) => fault.to = at,
         }
     }
-    match faults.is_empty() {
-        true => links(run),
-        false => faults,
-    }
+    if faults.is_empty() { links(run) } else { faults }
 }
 
 /// Description of a fault. It names nodes in place of roles.
@@ -54,8 +47,8 @@ fn text(fields: &Map<String, Value>) -> String {
     let mut text = what.and_then(Value::as_str).unwrap_or("fault").to_owned();
     let roles = fields.get("roles").and_then(Value::as_object);
     for (role, nodes) in roles.into_iter().flatten() {
-        let nodes = nodes.as_array().into_iter().flatten();
-        let nodes: Vec<String> = nodes.map(|node| format!("n{node}")).collect();
+        let nodes: Vec<String> =
+            nodes.as_array().into_iter().flatten().map(|node| format!("n{node}")).collect();
         text = text.replace(role, &nodes.join(", "));
     }
     text
@@ -74,18 +67,10 @@ fn links(run: &Run) -> Vec<Fault> {
             fault.to = at;
         }
         let mut parts: Vec<String> = down.iter().map(|node| format!("n{node} is down")).collect();
-        parts.extend(
-            cut.iter()
-                .map(|(from, to)| format!("n{from} cannot reach n{to}")),
-        );
+        parts.extend(cut.iter().map(|(from, to)| format!("n{from} cannot reach n{to}")));
         is_open = !parts.is_empty();
         if is_open {
-            faults.push(Fault {
-                from: at,
-                to: run.end(),
-                text: parts.join(", "),
-                number: None,
-            });
+            faults.push(Fault { from: at, to: run.end(), text: parts.join(", "), number: None });
         }
     }
     faults

@@ -68,13 +68,10 @@ fn rank(guarantee: Guarantee) -> usize {
 
 /// Describes all violations.
 pub(super) fn findings(run: &Run, lanes: &[NodeLane], faults: &[Fault]) -> Vec<Finding> {
-    let violated = run
-        .verdicts
-        .iter()
-        .filter_map(|(guarantee, verdict)| match verdict {
-            Verdict::Violated(evidence) => Some((*guarantee, evidence)),
-            _ => None,
-        });
+    let violated = run.verdicts.iter().filter_map(|(guarantee, verdict)| match verdict {
+        Verdict::Violated(evidence) => Some((*guarantee, evidence)),
+        _ => None,
+    });
     let finding = |(guarantee, evidence): (Guarantee, &Evidence)| {
         let sentence = stale_read(run, evidence).or_else(|| lost_write(run, evidence));
         let (shard, steps) = steps(run, lanes, faults, evidence);
@@ -127,10 +124,7 @@ fn lost_write(run: &Run, evidence: &Evidence) -> Option<String> {
     let operations = evidence.operations().filter_map(|it| find(run, it));
     let mut lost = operations.filter(|(_, operation)| operation.outcome() == EventKind::Ok);
     let (_, write) = lost.next()?;
-    let node = write
-        .last()
-        .node
-        .map_or(String::new(), |node| format!(" by n{node}"));
+    let node = write.last().node.map_or(String::new(), |node| format!(" by n{node}"));
     Some(format!(
         "{} was acknowledged to {}{node} at {}, but is missing in the final log",
         assignment(write),
@@ -147,10 +141,7 @@ fn find<'r>(
     let is_it = |operation: &&Recorded| {
         operation.invoke == *invoke && operation.completion.as_ref() == completion
     };
-    let index = run
-        .operations
-        .iter()
-        .position(|operation| is_it(&operation))?;
+    let index = run.operations.iter().position(|operation| is_it(&operation))?;
     Some((index as u32, &run.operations[index]))
 }
 
@@ -190,7 +181,8 @@ fn steps(
         }
     }
     let first = steps.iter().map(|step| step.from).min().unwrap_or(0);
-    // Logs and states at the end of the run show the violation, but nothing after the last operation has caused it.
+    // Logs and states at the end of the run show the violation, but nothing after the last
+    // operation has caused it.
     let operations = steps.iter().filter(|step| step.operation.is_some());
     let last = operations.map(|step| step.to).max();
     let last = last.or(steps.iter().map(|step| step.to).max()).unwrap_or(0);
@@ -214,12 +206,7 @@ fn steps(
     let since = causes.iter().map(|fault| fault.from).min().unwrap_or(first);
     for fault in causes {
         let nemesis = || "fault".to_owned();
-        steps.push(circumstance(
-            fault.from,
-            None,
-            nemesis(),
-            fault.text.clone(),
-        ));
+        steps.push(circumstance(fault.from, None, nemesis(), fault.text.clone()));
         if fault.from < fault.to && fault.to <= last {
             let text = format!("ends: {}", fault.text);
             steps.push(circumstance(fault.to, None, nemesis(), text));
@@ -231,16 +218,8 @@ fn steps(
     let mut elections: Vec<_> = writers(lanes).filter(is_between).collect();
     elections.sort_by_key(|(_, span)| span.from);
     for (node, span) in elections.into_iter().take(ELECTIONS_MAX) {
-        let text = format!(
-            "becomes the writer of shard {} in epoch {}",
-            span.shard, span.epoch
-        );
-        steps.push(circumstance(
-            span.from,
-            Some(node),
-            format!("n{node}"),
-            text,
-        ));
+        let text = format!("becomes the writer of shard {} in epoch {}", span.shard, span.epoch);
+        steps.push(circumstance(span.from, Some(node), format!("n{node}"), text));
     }
     steps.sort_by_key(|step| (step.to, step.is_evidence));
     (shard, steps)
@@ -250,9 +229,10 @@ fn operation_step(run: &Run, lanes: &[NodeLane], index: u32, operation: &Recorde
     let last = operation.last();
     let mut text = past(operation);
     if let (Some(node), EventKind::Ok) = (last.node, operation.outcome()) {
-        text += &match operation.function == "read" {
-            true => format!(" from n{node}"),
-            false => format!(", acknowledged by n{node}"),
+        text += &if operation.function == "read" {
+            format!(" from n{node}")
+        } else {
+            format!(", acknowledged by n{node}")
         };
     }
     Step {
@@ -329,10 +309,7 @@ pub(super) fn replaced_writers(run: &Run, lanes: &[NodeLane]) -> Vec<String> {
         let Some(until) = late.iter().map(|operation| operation.end).max() else {
             continue;
         };
-        let writes = late
-            .iter()
-            .filter(|operation| operation.function != "read")
-            .count();
+        let writes = late.iter().filter(|operation| operation.function != "read").count();
         sentences.push(format!(
             "n{new} replaced n{old} as the writer of shard {} at {}. But n{old} continued as the writer of epoch {}: \
              until {} it acknowledged {} and answered {}.",

@@ -1,4 +1,5 @@
-//! Lanes of the nodes in the timeline: their roles with epochs, the times when they are down, and what happens to them.
+//! Lanes of the nodes in the timeline: their roles with epochs, the times when they are down, and
+//! what happens to them.
 
 use std::collections::BTreeMap;
 
@@ -43,9 +44,10 @@ pub(super) fn lanes(run: &Run) -> Vec<NodeLane> {
         let at = run.clock.of_node(event);
         if let NodeEventKind::Links { down: nodes, .. } = &event.kind {
             for (node, since) in std::mem::take(&mut down) {
-                match nodes.contains(&node) {
-                    true => drop(down.insert(node, since)),
-                    false => lanes.entry(node).or_default().down.push((since, at)),
+                if nodes.contains(&node) {
+                    drop(down.insert(node, since))
+                } else {
+                    lanes.entry(node).or_default().down.push((since, at))
                 }
             }
             for node in nodes {
@@ -73,11 +75,7 @@ impl NodeLane {
         let is_open = |span: &&mut WriterSpan| span.to == end && Some(span.shard) == shard;
         match &recorded.event {
             Event::ShardRecord(published) => {
-                if published
-                    .voters
-                    .iter()
-                    .any(|voter| Some(*voter) == event.node)
-                {
+                if published.voters.iter().any(|voter| Some(*voter) == event.node) {
                     self.shard = shard;
                 }
                 return;
@@ -120,10 +118,7 @@ impl NodeLane {
 
 /// Times in which nodes act as writers, each with its node.
 pub(super) fn writers(lanes: &[NodeLane]) -> impl Iterator<Item = (u64, WriterSpan)> {
-    lanes.iter().flat_map(|lane| {
-        let spans = lane.writer.iter();
-        spans.map(|span| (lane.node, *span))
-    })
+    lanes.iter().flat_map(|lane| lane.writer.iter().map(|span| (lane.node, *span)))
 }
 
 /// Writer of a shard with the highest epoch at a time, and its node.
@@ -134,9 +129,12 @@ pub(super) fn newest_writer(lanes: &[NodeLane], shard: u32, at: u64) -> Option<(
 
 /// Writes words in lower case that a timeline without colours emphasizes by capitals.
 pub(super) fn calm(text: &str) -> String {
-    let word = |word: &str| match word.len() > 1 && word.chars().all(|c| c.is_ascii_uppercase()) {
-        true => word.to_lowercase(),
-        false => word.to_owned(),
+    let word = |word: &str| {
+        if word.len() > 1 && word.chars().all(|c| c.is_ascii_uppercase()) {
+            word.to_lowercase()
+        } else {
+            word.to_owned()
+        }
     };
     let words: Vec<String> = text.split(' ').map(word).collect();
     words.join(" ")

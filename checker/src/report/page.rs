@@ -104,12 +104,8 @@ pub fn document(title: &str, body: &Markup, script: &str) -> String {
 }
 
 fn summary(run: &Run) -> String {
-    let count = |outcome| {
-        let operations = run.operations.iter();
-        operations
-            .filter(|operation| operation.outcome() == outcome)
-            .count()
-    };
+    let count =
+        |outcome| run.operations.iter().filter(|operation| operation.outcome() == outcome).count();
     let mut parts = Vec::new();
     parts.extend(run.about.seed.map(|seed| format!("seed {seed}")));
     parts.extend(run.about.fencing.as_deref().map(|fencing| match fencing {
@@ -129,11 +125,7 @@ fn summary(run: &Run) -> String {
 
 fn headline(findings: &[Finding], run: &Run) -> String {
     let checked = run.verdicts.len();
-    let unknown = run
-        .verdicts
-        .iter()
-        .filter(|(_, verdict)| verdict.is_unknown())
-        .count();
+    let unknown = run.verdicts.iter().filter(|(_, verdict)| verdict.is_unknown()).count();
     match (findings.len(), unknown) {
         (0, 0) => format!("All {checked} checked guarantees hold"),
         (0, _) => format!("No violation; {unknown} of {checked} guarantees could not be checked"),
@@ -143,8 +135,7 @@ fn headline(findings: &[Finding], run: &Run) -> String {
 
 fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
     let with = |wanted: fn(&Verdict) -> bool| {
-        let verdicts = run.verdicts.iter();
-        verdicts.filter(move |(_, verdict)| wanted(verdict))
+        run.verdicts.iter().filter(move |(_, verdict)| wanted(verdict))
     };
     html! {
         @for (number, finding) in findings.iter().enumerate() {
@@ -197,11 +188,8 @@ fn name(guarantee: Guarantee) -> Markup {
 
 /// `has_events` is for runs whose nodes and faults are known.
 fn timeline(has_events: bool) -> Markup {
-    let of_events = [
-        ("fault", "fault"),
-        ("down", "node down or paused"),
-        ("event", "event of a node"),
-    ];
+    let of_events =
+        [("fault", "fault"), ("down", "node down or paused"), ("event", "event of a node")];
     let legend = [
         ("write", "write, delete"),
         ("read", "read"),
@@ -331,9 +319,10 @@ fn order_section(run: &Run, order: &Order) -> Markup {
 }
 
 fn commands(run: &Run, is_wrong: bool) -> Markup {
-    let path = match run.path.contains(|c: char| c.is_whitespace() || c == '\'') {
-        true => format!("'{}'", run.path.replace('\'', r"'\''")),
-        false => run.path.clone(),
+    let path = if run.path.contains(|c: char| c.is_whitespace() || c == '\'') {
+        format!("'{}'", run.path.replace('\'', r"'\''"))
+    } else {
+        run.path.clone()
     };
     let check = format!("cargo checker check {path}");
     // A run of real processes can only be checked again.
@@ -348,9 +337,7 @@ fn commands(run: &Run, is_wrong: bool) -> Markup {
         ("Check the history again", Some(check)),
         (
             "Open the run in Perfetto",
-            Some(format!(
-                "cargo checker report {path} --format chrome-trace -o trace.json"
-            )),
+            Some(format!("cargo checker report {path} --format chrome-trace -o trace.json")),
         ),
     ];
     html! {

@@ -66,7 +66,8 @@ pub(super) struct About {
 }
 
 impl Run {
-    /// Reads a history and the files beside it, and checks the run. `events` replaces `events.jsonl`.
+    /// Reads a history and the files beside it, and checks the run. `events` replaces
+    /// `events.jsonl`.
     ///
     /// Invalid lines are left out and reported on the page.
     ///
@@ -92,7 +93,8 @@ impl Run {
         Ok(run)
     }
 
-    /// Parses and checks a history, and the events of the nodes if there are any. Both come with their names for errors.
+    /// Parses and checks a history, and the events of the nodes if there are any. Both come with
+    /// their names for errors.
     pub fn parse(history: &[u8], file: &str, events: Option<(&[u8], &str)>) -> Self {
         let mut errors = Vec::new();
         let (bytes, name) = events.unwrap_or_default();
@@ -103,13 +105,18 @@ impl Run {
         let (lines, verdicts, order) = match History::parse(history, file) {
             Ok(history) => {
                 let guarantees = Guarantee::for_input(&history, events.is_some());
-                let verdicts = match errors.is_empty() {
-                    true => check_all(&history, &node_events, &guarantees, &Limits::default()),
-                    false => Vec::new(),
+                let verdicts = if errors.is_empty() {
+                    check_all(&history, &node_events, &guarantees, &Limits::default())
+                } else {
+                    Vec::new()
                 };
                 let order = order(&history, &verdicts);
-                let lines = history.events().iter().cloned();
-                let lines: Vec<_> = lines.map(|event| (event.f.to_string(), event)).collect();
+                let lines: Vec<_> = history
+                    .events()
+                    .iter()
+                    .cloned()
+                    .map(|event| (event.f.to_string(), event))
+                    .collect();
                 (lines, verdicts, order)
             }
             Err(error) => {
@@ -190,28 +197,20 @@ impl Recorded {
 impl Guarantee {
     /// Guarantees that are checked unless the user selects some: those that the input can show.
     pub fn for_input(history: &History, has_events: bool) -> Vec<Self> {
-        match has_events {
-            true => Self::ALL.to_vec(),
-            false => Self::shown_by(history),
-        }
+        if has_events { Self::ALL.to_vec() } else { Self::shown_by(history) }
     }
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    fs::read(path).map_err(|reason| Error::Unreadable {
-        path: path.to_owned(),
-        reason,
-    })
+    fs::read(path).map_err(|reason| Error::Unreadable { path: path.to_owned(), reason })
 }
 
 /// Finds the longest order of the key whose operations prove that the history is not linearizable.
 fn order(history: &History, verdicts: &[(Guarantee, Verdict)]) -> Option<Order> {
-    let evidence = verdicts
-        .iter()
-        .find_map(|(guarantee, verdict)| match verdict {
-            Verdict::Violated(evidence) if *guarantee == Guarantee::Linearizable => Some(evidence),
-            _ => None,
-        })?;
+    let evidence = verdicts.iter().find_map(|(guarantee, verdict)| match verdict {
+        Verdict::Violated(evidence) if *guarantee == Guarantee::Linearizable => Some(evidence),
+        _ => None,
+    })?;
     let key = evidence.operations().next()?.0.key.as_deref();
     let longest = longest_order(history, history.key_id(key)?);
     let index = |invoked| {
@@ -237,7 +236,8 @@ fn valid_lines<T: DeserializeOwned>(bytes: &[u8]) -> Vec<T> {
     events
 }
 
-/// Events of the lines that describe any operation, with its name. Unsupported operations count as writes.
+/// Events of the lines that describe any operation, with its name. Unsupported operations count as
+/// writes.
 fn lenient_lines(bytes: &[u8]) -> Vec<(String, Event)> {
     let event = |text: &[u8]| {
         let mut fields: Map<String, Value> = serde_json::from_slice(text).ok()?;
@@ -259,7 +259,8 @@ fn lenient_lines(bytes: &[u8]) -> Vec<(String, Event)> {
     events
 }
 
-/// Pairs invocations and completions. A completion without an invocation becomes an operation without a duration.
+/// Pairs invocations and completions. A completion without an invocation becomes an operation
+/// without a duration.
 fn pair(lines: Vec<(String, Event)>, clock: Clock) -> Vec<Recorded> {
     let mut operations: Vec<Recorded> = Vec::new();
     let mut open: BTreeMap<u64, usize> = BTreeMap::new();

@@ -34,28 +34,14 @@ pub fn trace(run: &Run) -> String {
         });
         let name = format!("{function} {key} {value}");
         let (from, to) = (operation.start, operation.end);
-        events.push(slice(
-            CLIENTS,
-            u64::from(*lane),
-            name.trim_end(),
-            from,
-            to,
-            args,
-        ));
+        events.push(slice(CLIENTS, u64::from(*lane), name.trim_end(), from, to, args));
     }
     for lane in lanes(run) {
         let node = format!("n{}", lane.node);
         events.push(named("thread_name", NODES, lane.node, &node));
         for span in &lane.writer {
             let name = format!("writer of shard {}, epoch {}", span.shard, span.epoch);
-            events.push(slice(
-                NODES,
-                lane.node,
-                &name,
-                span.from,
-                span.to,
-                json!({}),
-            ));
+            events.push(slice(NODES, lane.node, &name, span.from, span.to, json!({})));
         }
         for (at, text) in &lane.events {
             events.push(json!({
@@ -66,14 +52,7 @@ pub fn trace(run: &Run) -> String {
     }
     for (track, fault) in faults(run).iter().enumerate() {
         let (from, to) = (fault.from, fault.to);
-        events.push(slice(
-            FAULTS,
-            track as u64,
-            &fault.text,
-            from,
-            to,
-            json!({}),
-        ));
+        events.push(slice(FAULTS, track as u64, &fault.text, from, to, json!({})));
     }
     json!({ "displayTimeUnit": "ms", "traceEvents": events }).to_string()
 }

@@ -1,16 +1,17 @@
 //! Monotonic reads: from read to read, a session never goes back.
 //!
-//! For two reads `r1 < r2` in scope, of one session and key, version(r2) ≥ version(r1). Both rules are applied wherever
-//! possible:
-//! - *By value*: r1 returned x and r2 returned y, and every write of y that began before r2 ended had ended, `ok`,
-//!   before any write of x began. Failed and indeterminate writes could have taken effect late, so they explain the
-//!   result. Values that no client wrote are left to other guarantees. If y is no value, the deletes may explain it;
-//!   the initial state may not, since x had been seen. If x is no value, it may be the initial state, and nothing is
-//!   older than that. This rule needs only the order of the lines, so it is always sound.
+//! For two reads `r1 < r2` in scope, of one session and key, version(r2) ≥ version(r1). Both rules
+//! are applied wherever possible:
+//! - *By value*: r1 returned x and r2 returned y, and every write of y that began before r2 ended
+//!   had ended, `ok`, before any write of x began. Failed and indeterminate writes could have taken
+//!   effect late, so they explain the result. Values that no client wrote are left to other
+//!   guarantees. If y is no value, the deletes may explain it; the initial state may not, since x
+//!   had been seen. If x is no value, it may be the initial state, and nothing is older than that.
+//!   This rule needs only the order of the lines, so it is always sound.
 //! - *By version*: r2 carries a version below that of r1.
 //!
-//! As for read-your-writes, versions that contradict each other on a key are not used. Then the verdict is `unknown` if
-//! the values alone do not decide.
+//! As for read-your-writes, versions that contradict each other on a key are not used. Then the
+//! verdict is `unknown` if the values alone do not decide.
 
 use std::collections::BTreeMap;
 
@@ -24,12 +25,7 @@ use crate::{
 /// Checks monotonic reads.
 pub(crate) fn check<'h>(history: &'h History, versions: &VersionIndex<'h>) -> Verdict {
     Verdict::of_all(history.key_ids().map(|key| {
-        let on_key = OnKey {
-            history,
-            versions,
-            writers: versions.writers(key),
-            key,
-        };
+        let on_key = OnKey { history, versions, writers: versions.writers(key), key };
         let reads = history
             .on_key(key)
             .filter(|operation| operation.is_ok() && !operation.is_write() && in_scope(operation));
@@ -51,7 +47,8 @@ struct Seen<'h> {
     /// The reads that have ended, in that order.
     ended: Vec<&'h Operation>,
     highest: Highest<'h>,
-    /// The read that saw the newest write, with the earliest position at which that write may have begun.
+    /// The read that saw the newest write, with the earliest position at which that write may have
+    /// begun.
     newest: Option<(Position, &'h Operation)>,
 }
 
@@ -103,15 +100,12 @@ impl<'h> OnKey<'_, 'h> {
         }
     }
 
-    /// Whether the values alone show that a read is not older than those before it. It is enough to compare it with the
-    /// reads that have no other read between: the order of the writes that they saw is transitive.
+    /// Whether the values alone show that a read is not older than those before it. It is enough to
+    /// compare it with the reads that have no other read between: the order of the writes that they
+    /// saw is transitive.
     fn certainly_in_order(&self, seen: &Seen<'h>, read: &Operation) -> bool {
         let begun = seen.ended.iter().map(|before| before.invoked).max();
-        let mut last = seen
-            .ended
-            .iter()
-            .rev()
-            .take_while(|before| Some(before.completed) >= begun);
+        let mut last = seen.ended.iter().rev().take_while(|before| Some(before.completed) >= begun);
         last.all(|before| self.is_newer_than(before, read))
     }
 
@@ -132,10 +126,7 @@ impl<'h> OnKey<'_, 'h> {
 
     fn violated(&self, before: &'h Operation, read: &'h Operation) -> Verdict {
         let key = self.history.key_name(read.key);
-        let (first, then) = (
-            self.history.value_text(before),
-            self.history.value_text(read),
-        );
+        let (first, then) = (self.history.value_text(before), self.history.value_text(read));
         let because = match (before.version, read.version) {
             (Some(before), Some(read)) if read < before => {
                 format!("version {read} is older than {before}")
@@ -143,10 +134,8 @@ impl<'h> OnKey<'_, 'h> {
             _ if read.value == ValueId::ABSENT => "no delete since then can explain it".to_owned(),
             _ => format!("every write of {then} had ended before one of {first} began"),
         };
-        let why = format!(
-            "{} read {key} = {first}, and then {key} = {then}: {because}",
-            read.session
-        );
+        let why =
+            format!("{} read {key} = {first}, and then {key} = {then}: {because}", read.session);
         let source = |of: &'h Operation| sources(self.writers, of.value, of).next();
         let proof = [source(before), source(read), Some(before), Some(read)];
         self.history.violation(why, [], proof.into_iter().flatten())

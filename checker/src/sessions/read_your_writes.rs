@@ -1,25 +1,28 @@
 //! Read-your-writes: a session reads nothing older than its own writes.
 //!
-//! **read-your-writes.** After a session's `ok` write `w` of a key (a delete is a write), its reads in scope return a
-//! version ≥ version(w). Without versions: never the value of a write `w'` with `w' < w`, and no value only if a delete
-//! can explain it. Its own `info` writes bind nothing.
+//! **read-your-writes.** After a session's `ok` write `w` of a key (a delete is a write), its reads
+//! in scope return a version ≥ version(w). Without versions: never the value of a write `w'` with
+//! `w' < w`, and no value only if a delete can explain it. Its own `info` writes bind nothing.
 //!
 //! Both rules are applied wherever possible:
-//! - *By value*: the read returned x, and every write of x that began before the read ended had ended, `ok`, before `w`
-//!   began. Failed and indeterminate writes could have taken effect late, so they explain the result. Values that no
-//!   client wrote are left to other guarantees. This rule needs only the order of the lines, so it is always sound.
+//! - *By value*: the read returned x, and every write of x that began before the read ended had
+//!   ended, `ok`, before `w` began. Failed and indeterminate writes could have taken effect late,
+//!   so they explain the result. Values that no client wrote are left to other guarantees. This
+//!   rule needs only the order of the lines, so it is always sound.
 //! - *By version*: the read carries a version below that of `w`. A read of no value without a
-//!   version is left to the rule by value: a delete that the store no longer remembers may explain it.
+//!   version is left to the rule by value: a delete that the store no longer remembers may explain
+//!   it.
 //!
-//! The rule by version is only as good as the versions (`versions`). If they contradict each other on a key, it is not
-//! applied, and the verdict is `unknown` if the values alone do not decide. By value, a read is certainly in order if
-//! it returned the value of `w`. The same holds for a value that was written only by writes that began after `w` had
-//! ended.
+//! The rule by version is only as good as the versions (`versions`). If they contradict each other
+//! on a key, it is not applied, and the verdict is `unknown` if the values alone do not decide. By
+//! value, a read is certainly in order if it returned the value of `w`. The same holds for a value
+//! that was written only by writes that began after `w` had ended.
 //!
-//! **read-your-writes on a stable writer.** The same rules, but only for a write and a read that one node answered.
-//! From the write's invocation to the read's completion, there must be no `promoted`, `demoted` or `started` of any
-//! member of that shard. A single writer without fencing guarantees this much. Here versions need to be consistent only
-//! within one such period at one node.
+//! **read-your-writes on a stable writer.** The same rules, but only for a write and a read that
+//! one node answered. From the write's invocation to the read's completion, there must be no
+//! `promoted`, `demoted` or `started` of any member of that shard. A single writer without fencing
+//! guarantees this much. Here versions need to be consistent only within one such period at one
+//! node.
 
 use std::{cell::OnceCell, collections::BTreeMap};
 
@@ -37,13 +40,9 @@ use crate::{
 pub(crate) fn check(history: &History, versions: &VersionIndex<'_>) -> Verdict {
     Verdict::of_all(history.key_ids().map(|key| {
         let operations: Vec<&Operation> = history.on_key(key).filter(|it| it.is_ok()).collect();
-        check_period(
-            history,
-            versions.writers(key),
-            &operations,
-            in_scope,
-            || versions.contradiction(key),
-        )
+        check_period(history, versions.writers(key), &operations, in_scope, || {
+            versions.contradiction(key)
+        })
     }))
 }
 
@@ -83,8 +82,8 @@ pub(crate) fn check_stable(
     }))
 }
 
-/// A period in which one node was the writer: the node, and the number of changes before. Only operations within one
-/// period are compared.
+/// A period in which one node was the writer: the node, and the number of changes before. Only
+/// operations within one period are compared.
 type StablePeriod = (u64, usize);
 
 /// Global indexes at which the writer of a shard may have changed.
@@ -122,9 +121,7 @@ impl Changes {
                     .iter()
                     .for_each(|shard| by_shard.entry(*shard).or_default().push(event.index)),
                 // The event names no shard, so it may concern any.
-                (_, None) => by_shard
-                    .values_mut()
-                    .for_each(|changes| changes.push(event.index)),
+                (_, None) => by_shard.values_mut().for_each(|changes| changes.push(event.index)),
             }
         }
         for changes in by_shard.values_mut().chain([&mut anywhere]) {
@@ -134,8 +131,8 @@ impl Changes {
         Self { by_shard, anywhere }
     }
 
-    /// The stable period that contains an operation; `None` if the writer changed while it ran, or if it has no
-    /// completion.
+    /// The stable period that contains an operation; `None` if the writer changed while it ran, or
+    /// if it has no completion.
     fn period(&self, history: &History, operation: &Operation) -> Option<StablePeriod> {
         let by_shard = operation.shard.and_then(|shard| self.by_shard.get(&shard));
         let changes = by_shard.unwrap_or(&self.anywhere);
@@ -156,18 +153,15 @@ struct Own<'h> {
 
 impl<'h> Own<'h> {
     fn add(&mut self, write: &'h Operation) {
-        if self
-            .latest
-            .is_none_or(|latest| latest.invoked < write.invoked)
-        {
+        if self.latest.is_none_or(|latest| latest.invoked < write.invoked) {
             self.latest = Some(write);
         }
         self.highest.add(write);
     }
 }
 
-/// Checks the operations on one key within a period, given in the order of their invocations. `contradiction` explains
-/// why their versions cannot be used, if that is so.
+/// Checks the operations on one key within a period, given in the order of their invocations.
+/// `contradiction` explains why their versions cannot be used, if that is so.
 fn check_period<'c>(
     history: &History,
     writers: &[&Operation],
@@ -175,9 +169,8 @@ fn check_period<'c>(
     in_scope: impl Fn(&Operation) -> bool,
     contradiction: impl Fn() -> Option<&'c str>,
 ) -> Verdict {
-    let (mut writes, reads): (Vec<&Operation>, Vec<&Operation>) = operations
-        .iter()
-        .partition(|operation| operation.is_write());
+    let (mut writes, reads): (Vec<&Operation>, Vec<&Operation>) =
+        operations.iter().partition(|operation| operation.is_write());
     writes.sort_by_key(|write| write.completed);
     let mut writes = writes.into_iter().peekable();
     let mut sessions: BTreeMap<Session, Own<'_>> = BTreeMap::new();

@@ -1,13 +1,16 @@
-//! Monotonic writes and writes-follow-reads: a session's write comes after the session's earlier writes and reads.
+//! Monotonic writes and writes-follow-reads: a session's write comes after the session's earlier
+//! writes and reads.
 //!
-//! - **Monotonic writes.** For two `ok` writes `w1 < w2` of one session and key, version(w1) < version(w2).
-//! - **Writes follow reads.** For a read `r` in scope and an `ok` write `w` with `r < w`, of one session and key,
-//!   version(r) < version(w). A read of no value without a version binds nothing, since the write that it saw is
-//!   unknown.
+//! - **Monotonic writes.** For two `ok` writes `w1 < w2` of one session and key, version(w1) <
+//!   version(w2).
+//! - **Writes follow reads.** For a read `r` in scope and an `ok` write `w` with `r < w`, of one
+//!   session and key, version(r) < version(w). A read of no value without a version binds nothing,
+//!   since the write that it saw is unknown.
 //!
-//! Both concern the order in which writes take effect. Only versions show it. So a completion without a version makes
-//! the verdict `unknown`, as soon as there is a pair to check. A version that does not rise is always a violation. But if the versions on a key contradict each other,
-//! a rising one proves nothing, and the verdict is `unknown`.
+//! Both concern the order in which writes take effect. Only versions show it. So a completion
+//! without a version makes the verdict `unknown`, as soon as there is a pair to check. A version
+//! that does not rise is always a violation. But if the versions on a key contradict each other, a
+//! rising one proves nothing, and the verdict is `unknown`.
 
 use std::collections::BTreeMap;
 
@@ -43,11 +46,7 @@ fn check(
     versions: &VersionIndex<'_>,
     binds: impl Fn(&Operation) -> bool,
 ) -> Verdict {
-    Verdict::of_all(
-        history
-            .key_ids()
-            .map(|key| check_key(history, versions, key, &binds)),
-    )
+    Verdict::of_all(history.key_ids().map(|key| check_key(history, versions, key, &binds)))
 }
 
 fn check_key<'h>(
@@ -56,15 +55,10 @@ fn check_key<'h>(
     key: KeyId,
     binds: &impl Fn(&Operation) -> bool,
 ) -> Verdict {
-    let answered: Vec<&Operation> = history
-        .on_key(key)
-        .filter(|operation| operation.is_ok())
-        .collect();
-    let mut by_end: Vec<&Operation> = answered
-        .iter()
-        .copied()
-        .filter(|operation| binds(operation))
-        .collect();
+    let answered: Vec<&Operation> =
+        history.on_key(key).filter(|operation| operation.is_ok()).collect();
+    let mut by_end: Vec<&Operation> =
+        answered.iter().copied().filter(|operation| binds(operation)).collect();
     by_end.sort_by_key(|operation| operation.completed);
     let mut by_end = by_end.into_iter().peekable();
     let mut sessions: BTreeMap<Session, Bound<'h>> = BTreeMap::new();
@@ -96,18 +90,16 @@ fn check_key<'h>(
         return verdict;
     }
     match versions.contradiction(key) {
-        Some(contradiction) => Verdict::unknown(format!(
-            "the versions contradict each other: {contradiction}"
-        )),
+        Some(contradiction) => {
+            Verdict::unknown(format!("the versions contradict each other: {contradiction}"))
+        }
         None => Verdict::Holds,
     }
 }
 
 /// Whether a write and all operations that bind it have versions.
 fn comparable(history: &History, bound: &Bound<'_>, write: &Operation) -> Verdict {
-    let without = bound
-        .without_version
-        .or(Some(write).filter(|write| write.version.is_none()));
+    let without = bound.without_version.or(Some(write).filter(|write| write.version.is_none()));
     if let Some(without) = without {
         return Verdict::unknown(format!(
             "event {} is a {} of {}, and its ok has no version, which shows the order of writes",

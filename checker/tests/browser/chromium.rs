@@ -8,7 +8,8 @@ use std::{
 
 use serde_json::{Value, json};
 
-/// The browser reads commands from file 3, and writes replies to file 4. Each message ends with a zero byte.
+/// The browser reads commands from file 3, and writes replies to file 4. Each message ends with a
+/// zero byte.
 const START: &str = "exec chromium --headless=new --no-sandbox --disable-gpu --no-first-run --remote-debugging-pipe \
     --user-data-dir=\"$0\" about:blank 3<&0 4>&1 </dev/null >/dev/null 2>&1";
 
@@ -73,14 +74,13 @@ impl Chromium {
         result["result"]["value"].clone()
     }
 
-    /// Errors and messages in the console, and requests to anything but data of the page and addresses that begin with `own`.
+    /// Errors and messages in the console, and requests to anything but data of the page and
+    /// addresses that begin with `own`.
     pub(crate) fn complaints(&self, own: &str) -> Vec<&Value> {
         let is_complaint = |event: &&Value| match event["method"].as_str() {
             Some("Runtime.exceptionThrown" | "Runtime.consoleAPICalled" | "Log.entryAdded") => true,
             Some("Network.requestWillBeSent") => {
-                let url = event["params"]["request"]["url"]
-                    .as_str()
-                    .unwrap_or_default();
+                let url = event["params"]["request"]["url"].as_str().unwrap_or_default();
                 !url.starts_with(own) && !url.starts_with("data:")
             }
             _ => false,

@@ -1,4 +1,5 @@
-//! A short run with two writers: n1 is paused, n2 replaces it, and n1 then answers from its old data.
+//! A short run with two writers: n1 is paused, n2 replaces it, and n1 then answers from its old
+//! data.
 
 use std::{fs, path::Path};
 
@@ -68,11 +69,7 @@ pub(crate) fn files() -> Files {
         json!({"sent": 6_100_000_000_u64, "received": 6_200_000_000_u64, "from": 2, "to": 3, "epoch": 2, "text": "Prepare 2",
             "entries": [2, 2]}),
     ];
-    Files {
-        history: lines(&history),
-        events: lines(&events),
-        messages: lines(&messages),
-    }
+    Files { history: lines(&history), events: lines(&events), messages: lines(&messages) }
 }
 
 /// Writes the files to a directory, and reads the run.

@@ -1,4 +1,5 @@
-//! A run of a store that keeps every guarantee: two shards of three nodes, eight clients, links that come and go.
+//! A run of a store that keeps every guarantee: two shards of three nodes, eight clients, links
+//! that come and go.
 //!
 //! Operations overlap, and take effect when they are completed. Random choices come from a seed.
 
@@ -40,10 +41,7 @@ struct Client {
 impl Run {
     /// Simulates a run with the given number of operations.
     pub(crate) fn play(seed: u64, operations: usize) -> Self {
-        let mut run = Self {
-            random: seed | 1,
-            ..Self::default()
-        };
+        let mut run = Self { random: seed | 1, ..Self::default() };
         run.begin();
         let mut clients: Vec<Client> = (0..CLIENTS).map(client).collect();
         while run.history.len() < 2 * operations {
@@ -85,7 +83,8 @@ impl Run {
         self.links(vec![], vec![]);
     }
 
-    /// Changes the links. At most one replica of each shard is unreachable, so that every writer keeps its quorum.
+    /// Changes the links. At most one replica of each shard is unreachable, so that every writer
+    /// keeps its quorum.
     fn change_links(&mut self) {
         let (one, other) = (nodes(0)[1 + self.draw(2) as usize], nodes(1)[0]);
         let (down, cut) = match self.draw(3) {
@@ -198,8 +197,8 @@ impl Run {
         version.into()
     }
 
-    /// Ends the run: all faults heal, every shard accepts a write, every key is read, and the final events are
-    /// recorded.
+    /// Ends the run: all faults heal, every shard accepts a write, every key is read, and the final
+    /// events are recorded.
     fn end(&mut self) {
         self.links(vec![], vec![]);
         self.record(None, Kind::other("healed", []));
@@ -215,13 +214,8 @@ impl Run {
         }
         let probes = (0..u64::from(SHARDS)).map(|key| (Function::Write, key));
         for (f, key) in probes.chain((0..KEYS).map(|key| (Function::Read, key))) {
-            let mut event = Event::new(
-                last.process,
-                EventKind::Invoke,
-                f,
-                &format!("k{key}"),
-                Value::Null,
-            );
+            let mut event =
+                Event::new(last.process, EventKind::Invoke, f, &format!("k{key}"), Value::Null);
             event.session = Some(last.session);
             if f == Function::Write {
                 self.next_value += 1;
@@ -235,11 +229,7 @@ impl Run {
         self.time += QUIET_NS + STEP_NS;
         for shard in 0..SHARDS {
             let committed = self.logs.get(&shard).copied().unwrap_or_default();
-            let kind = Kind::FinalLog {
-                shard,
-                runs: vec![(1, 1, committed)],
-                committed,
-            };
+            let kind = Kind::FinalLog { shard, runs: vec![(1, 1, committed)], committed };
             self.record(Some(nodes(shard)[0]), kind);
             for node in nodes(shard) {
                 let kind = Kind::FinalState {
@@ -282,7 +272,8 @@ impl Run {
     }
 
     fn draw(&mut self, below: u64) -> u64 {
-        // Xorshift. It mixes the operations well enough, and gives the same numbers on every platform.
+        // Xorshift. It mixes the operations well enough, and gives the same numbers on every
+        // platform.
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;
         self.random ^= self.random << 17;
@@ -291,12 +282,7 @@ impl Run {
 }
 
 fn client(session: u64) -> Client {
-    Client {
-        session,
-        process: session,
-        open: None,
-        tokens: BTreeMap::new(),
-    }
+    Client { session, process: session, open: None, tokens: BTreeMap::new() }
 }
 
 fn shard_of(key: u64) -> u32 {

@@ -1,7 +1,7 @@
 //! Events of a node, for the checker, the simulator and logs.
 //!
-//! A node writes them into a file as JSON, and the checker reads it (`checker/FORMAT.md`). Fields that are only for the log are not
-//! written.
+//! A node writes them into a file as JSON, and the checker reads it (`checker/FORMAT.md`). Fields
+//! that are only for the log are not written.
 
 mod message;
 
@@ -24,7 +24,8 @@ pub enum Event {
         /// Position at which recovery cut off the log, if it did: file and byte.
         #[serde(skip)]
         cut: Option<(String, u64)>,
-        /// Position of damaged bytes that may have been synced: file and byte. The node then needs repair.
+        /// Position of damaged bytes that may have been synced: file and byte. The node then needs
+        /// repair.
         #[serde(skip)]
         suspect: Option<(String, u64)>,
     },
@@ -94,15 +95,16 @@ pub enum Event {
         /// The sender.
         from: NodeId,
     },
-    /// The member dropped a message that contradicts its committed entries (R5): a bug, or a forged message.
+    /// The member dropped a message that contradicts its committed entries (R5): a bug, or a forged
+    /// message.
     CommitConflict {
         /// The offset of the contradicting entry.
         offset: Offset,
         /// The sender.
         from: NodeId,
     },
-    /// The disk of the member may have lost promises, and synced entries above `after`. The member takes no part in elections until
-    /// `RepairFinished`.
+    /// The disk of the member may have lost promises, and synced entries above `after`. The member
+    /// takes no part in elections until `RepairFinished`.
     DataLost {
         /// The last entry of the recovered log.
         after: Offset,
@@ -157,7 +159,8 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// Order in which configurations of a shard were published. Nodes may observe them later, and so in another order.
+    /// Order in which configurations of a shard were published. Nodes may observe them later, and
+    /// so in another order.
     #[must_use]
     pub fn order(&self) -> (Epoch, Option<u64>) {
         (self.epoch, self.revision)
@@ -241,7 +244,8 @@ pub struct ShardEvent {
 }
 
 impl ShardEvent {
-    /// Combines an event with the shard of the node. Returns `None` if the event concerns a shard, and none is given.
+    /// Combines an event with the shard of the node. Returns `None` if the event concerns a shard,
+    /// and none is given.
     #[must_use]
     pub fn new(shard: Option<ShardId>, event: Event) -> Option<Self> {
         let is_of_node = matches!(

@@ -1,6 +1,7 @@
 //! Invariants of a whole cluster, for the simulator, the model checker and tests.
 //!
-//! One pure type receives observations in any order that causality allows. It reports at once when two of them contradict each other:
+//! One pure type receives observations in any order that causality allows. It reports at once when
+//! two of them contradict each other:
 //!
 //! | invariant | observed by | rules |
 //! |---|---|---|
@@ -10,8 +11,8 @@
 //! | Promises never decrease, and one that was sent to others survives a crash. | `promised`, `sealed` | R3 |
 //! | A reply to a writer or to an elector contains only synced state. | [`check_synced`] | R3, R4, R13 |
 //!
-//! They hold under `Fencing::Epoch` only. The unfenced protocol breaks each of them. `replies.rs` has further ones, for an observer of whole
-//! replicas.
+//! They hold under `Fencing::Epoch` only. The unfenced protocol breaks each of them. `replies.rs`
+//! has further ones, for an observer of whole replicas.
 
 mod replies;
 
@@ -43,7 +44,8 @@ pub enum Violation {
         /// The other process.
         second: Incarnation,
     },
-    /// Two members committed different entries at one offset, or the same entry after different histories.
+    /// Two members committed different entries at one offset, or the same entry after different
+    /// histories.
     TwoLogs {
         /// The entry that was committed first.
         first: Version,
@@ -66,7 +68,8 @@ pub enum Violation {
         /// The last entry that stayed.
         after: Offset,
     },
-    /// A process promised a lower epoch than before, or than an earlier incarnation of its node had sent to others.
+    /// A process promised a lower epoch than before, or than an earlier incarnation of its node had
+    /// sent to others.
     PromiseLowered {
         /// The process.
         process: Incarnation,
@@ -91,39 +94,22 @@ pub enum Violation {
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::TwoWriters {
-                epoch,
-                first,
-                second,
-            } => write!(f, "{epoch} has two writers: {first} and {second}"),
+            Self::TwoWriters { epoch, first, second } => {
+                write!(f, "{epoch} has two writers: {first} and {second}")
+            }
             Self::TwoLogs { first, second } => {
                 write!(f, "{first} is committed, and so is {second}, elsewhere")
             }
             Self::WriterLacks { writer, committed } => {
-                write!(
-                    f,
-                    "{writer} became the writer without {committed}, which is committed"
-                )
+                write!(f, "{writer} became the writer without {committed}, which is committed")
             }
-            Self::Removed {
-                process,
-                committed,
-                after,
-            } => write!(
-                f,
-                "{process} had committed up to {committed} and removed all above {after}"
-            ),
-            Self::PromiseLowered {
-                process,
-                before,
-                now,
-            } => write!(f, "{process} promises {now} after {before}"),
-            Self::NotSynced {
-                process,
-                epoch,
-                upto,
-                synced,
-            } => write!(
+            Self::Removed { process, committed, after } => {
+                write!(f, "{process} had committed up to {committed} and removed all above {after}")
+            }
+            Self::PromiseLowered { process, before, now } => {
+                write!(f, "{process} promises {now} after {before}")
+            }
+            Self::NotSynced { process, epoch, upto, synced } => write!(
                 f,
                 "{process} answers up to {upto} in {epoch}, and its disk has no more than {synced}, or no such promise"
             ),
@@ -158,11 +144,12 @@ struct Seen {
 }
 
 impl Invariants {
-    /// A process becomes the writer of an epoch with this log, by an election or by a rollback. An external observer may not know the log.
+    /// A process becomes the writer of an epoch with this log, by an election or by a rollback. An
+    /// external observer may not know the log.
     ///
     /// # Errors
-    /// If the epoch has another writer, or if the log lacks a committed entry. A process that learns late of an old role may lack entries
-    /// that newer epochs have committed: it is fenced.
+    /// If the epoch has another writer, or if the log lacks a committed entry. A process that
+    /// learns late of an old role may lack entries that newer epochs have committed: it is fenced.
     pub fn promoted(
         &mut self,
         shard: ShardId,
@@ -173,21 +160,14 @@ impl Invariants {
         let seen = self.shards.entry(shard).or_default();
         let first = *seen.writers.entry(epoch).or_insert(process);
         if first != process {
-            return Err(Violation::TwoWriters {
-                epoch,
-                first,
-                second: process,
-            });
+            return Err(Violation::TwoWriters { epoch, first, second: process });
         }
         if seen.writers.keys().next_back() != Some(&epoch) {
             return Ok(());
         }
         let lacks = |&&(version, _): &&(Version, u64)| log.is_some_and(|log| !log.holds(version));
         match seen.committed.values().find(lacks) {
-            Some(&(committed, _)) => Err(Violation::WriterLacks {
-                writer: process,
-                committed,
-            }),
+            Some(&(committed, _)) => Err(Violation::WriterLacks { writer: process, committed }),
             None => Ok(()),
         }
     }
@@ -208,12 +188,10 @@ impl Invariants {
         *reached = version.offset.max(*reached);
         let known = seen.committed.entry(version.offset);
         let first = *known.or_insert((version, chain));
-        match first == (version, chain) {
-            true => Ok(()),
-            false => Err(Violation::TwoLogs {
-                first: first.0,
-                second: version,
-            }),
+        if first == (version, chain) {
+            Ok(())
+        } else {
+            Err(Violation::TwoLogs { first: first.0, second: version })
         }
     }
 
@@ -229,17 +207,15 @@ impl Invariants {
     ) -> Result<(), Violation> {
         let seen = self.shards.entry(shard).or_default();
         let committed = seen.reached.get(&process).copied().unwrap_or_default();
-        match after >= committed {
-            true => Ok(()),
-            false => Err(Violation::Removed {
-                process,
-                committed,
-                after,
-            }),
+        if after >= committed {
+            Ok(())
+        } else {
+            Err(Violation::Removed { process, committed, after })
         }
     }
 
-    /// A process promises an epoch. A restarted process also reports the promise that it finds on its disk.
+    /// A process promises an epoch. A restarted process also reports the promise that it finds on
+    /// its disk.
     ///
     /// # Errors
     /// If it has promised a higher epoch, or if its node has sent a higher promise to others.
@@ -250,21 +226,14 @@ impl Invariants {
         epoch: Epoch,
     ) -> Result<(), Violation> {
         let seen = self.shards.entry(shard).or_default();
-        let announced = seen
-            .announced
-            .get(&process.node)
-            .copied()
-            .unwrap_or_default();
+        let announced = seen.announced.get(&process.node).copied().unwrap_or_default();
         let own = seen.promised.entry(process).or_default();
         let before = announced.max(*own);
         *own = epoch.max(*own);
-        match epoch >= before {
-            true => Ok(()),
-            false => Err(Violation::PromiseLowered {
-                process,
-                before,
-                now: epoch,
-            }),
+        if epoch >= before {
+            Ok(())
+        } else {
+            Err(Violation::PromiseLowered { process, before, now: epoch })
         }
     }
 
@@ -285,37 +254,16 @@ impl Invariants {
     /// The same observations after a renaming of the nodes.
     #[must_use]
     pub fn renamed(&self, node: &dyn Fn(NodeId) -> NodeId) -> Self {
-        let process = |process: &Incarnation| Incarnation {
-            node: node(process.node),
-            ..*process
-        };
+        let process = |process: &Incarnation| Incarnation { node: node(process.node), ..*process };
         let seen = |seen: &Seen| Seen {
-            writers: seen
-                .writers
-                .iter()
-                .map(|(epoch, it)| (*epoch, process(it)))
-                .collect(),
+            writers: seen.writers.iter().map(|(epoch, it)| (*epoch, process(it))).collect(),
             committed: seen.committed.clone(),
-            reached: seen
-                .reached
-                .iter()
-                .map(|(it, offset)| (process(it), *offset))
-                .collect(),
-            promised: seen
-                .promised
-                .iter()
-                .map(|(it, epoch)| (process(it), *epoch))
-                .collect(),
-            announced: seen
-                .announced
-                .iter()
-                .map(|(id, epoch)| (node(*id), *epoch))
-                .collect(),
+            reached: seen.reached.iter().map(|(it, offset)| (process(it), *offset)).collect(),
+            promised: seen.promised.iter().map(|(it, epoch)| (process(it), *epoch)).collect(),
+            announced: seen.announced.iter().map(|(id, epoch)| (node(*id), *epoch)).collect(),
         };
         let shards = self.shards.iter().map(|(shard, it)| (*shard, seen(it)));
-        Self {
-            shards: shards.collect(),
-        }
+        Self { shards: shards.collect() }
     }
 
     /// The newest epoch that has a writer, and that writer.
@@ -333,10 +281,12 @@ impl Invariants {
     }
 }
 
-/// Checks a message that a process sends. `promised` is the promise on its disk, if known, and `synced` the last synced entry.
+/// Checks a message that a process sends. `promised` is the promise on its disk, if known, and
+/// `synced` the last synced entry.
 ///
 /// # Errors
-/// If the message is a reply that contains more: its receiver would rely on state that a crash can undo.
+/// If the message is a reply that contains more: its receiver would rely on state that a crash can
+/// undo.
 pub fn check_synced(
     process: Incarnation,
     message: &Message,
@@ -350,19 +300,16 @@ pub fn check_synced(
         _ => return Ok(()),
     };
     let is_promised = promised.is_none_or(|promised| promised >= message.epoch);
-    match is_promised && upto <= synced {
-        true => Ok(()),
-        false => Err(Violation::NotSynced {
-            process,
-            epoch: message.epoch,
-            upto,
-            synced,
-        }),
+    if is_promised && upto <= synced {
+        Ok(())
+    } else {
+        Err(Violation::NotSynced { process, epoch: message.epoch, upto, synced })
     }
 }
 
-/// The hash of a log up to an entry, computed from the hash up to the previous entry (zero before the first). FNV-1a, 64 bits: it
-/// distinguishes logs that were not forged, and is the same on every machine.
+/// The hash of a log up to an entry, computed from the hash up to the previous entry (zero before
+/// the first). FNV-1a, 64 bits: it distinguishes logs that were not forged, and is the same on
+/// every machine.
 #[must_use]
 pub fn chain(previous: u64, entry: &Entry) -> u64 {
     const PRIME: u64 = 0x0100_0000_01b3;
@@ -376,9 +323,7 @@ pub fn chain(previous: u64, entry: &Entry) -> u64 {
     let Version { epoch, offset } = entry.version;
     let numbers = [previous, epoch.0, offset.0, kind, key_bytes].map(u64::to_le_bytes);
     let bytes = numbers.iter().flatten().chain(key).chain(value);
-    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(*byte)).wrapping_mul(PRIME)
-    })
+    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(PRIME))
 }
 
 #[cfg(test)]
@@ -405,18 +350,9 @@ mod tests {
     fn an_epoch_has_one_writer_and_a_restarted_node_is_another_one() {
         let mut seen = Invariants::default();
         let log = LogEpochs::default();
-        assert_eq!(
-            seen.promoted(SHARD, Epoch(1), process(1, 0), Some(&log)),
-            Ok(())
-        );
-        assert_eq!(
-            seen.promoted(SHARD, Epoch(1), process(1, 0), Some(&log)),
-            Ok(())
-        );
-        assert_eq!(
-            seen.promoted(SHARD, Epoch(2), process(2, 0), Some(&log)),
-            Ok(())
-        );
+        assert_eq!(seen.promoted(SHARD, Epoch(1), process(1, 0), Some(&log)), Ok(()));
+        assert_eq!(seen.promoted(SHARD, Epoch(1), process(1, 0), Some(&log)), Ok(()));
+        assert_eq!(seen.promoted(SHARD, Epoch(2), process(2, 0), Some(&log)), Ok(()));
         let other_shard = seen.promoted(ShardId(2), Epoch(1), process(3, 0), Some(&log));
         assert_eq!(other_shard, Ok(()));
         let newest = Some((Epoch(2), process(2, 0)));
@@ -424,11 +360,7 @@ mod tests {
         let (epoch, first, second) = (Epoch(1), process(1, 0), process(1, 1));
         assert_eq!(
             seen.promoted(SHARD, epoch, second, Some(&log)),
-            Err(Violation::TwoWriters {
-                epoch,
-                first,
-                second
-            })
+            Err(Violation::TwoWriters { epoch, first, second })
         );
     }
 
@@ -444,10 +376,7 @@ mod tests {
         );
         assert_eq!(
             seen.committed(SHARD, process(3, 0), first, 8),
-            Err(Violation::TwoLogs {
-                first,
-                second: first
-            }),
+            Err(Violation::TwoLogs { first, second: first }),
             "one name, two histories"
         );
         assert_eq!(seen.committed_log(SHARD).collect::<Vec<_>>(), [first]);
@@ -459,36 +388,18 @@ mod tests {
         let (old, new) = (process(1, 0), process(2, 0));
         assert_eq!(seen.committed(SHARD, old, version(1, 2), 7), Ok(()));
         assert_eq!(seen.truncated(SHARD, old, Offset(2)), Ok(()));
-        assert_eq!(
-            seen.truncated(SHARD, new, Offset(1)),
-            Ok(()),
-            "its own copy was not committed"
-        );
+        assert_eq!(seen.truncated(SHARD, new, Offset(1)), Ok(()), "its own copy was not committed");
         let (committed, after) = (Offset(2), Offset(1));
         assert_eq!(
             seen.truncated(SHARD, old, after),
-            Err(Violation::Removed {
-                process: old,
-                committed,
-                after
-            })
+            Err(Violation::Removed { process: old, committed, after })
         );
-        assert_eq!(
-            seen.promoted(SHARD, Epoch(2), new, Some(&log(1, 2))),
-            Ok(())
-        );
+        assert_eq!(seen.promoted(SHARD, Epoch(2), new, Some(&log(1, 2))), Ok(()));
         assert_eq!(
             seen.promoted(SHARD, Epoch(3), new, Some(&log(1, 1))),
-            Err(Violation::WriterLacks {
-                writer: new,
-                committed: version(1, 2)
-            })
+            Err(Violation::WriterLacks { writer: new, committed: version(1, 2) })
         );
-        assert_eq!(
-            seen.promoted(SHARD, Epoch(1), old, Some(&log(1, 1))),
-            Ok(()),
-            "it is late"
-        );
+        assert_eq!(seen.promoted(SHARD, Epoch(1), old, Some(&log(1, 1))), Ok(()), "it is late");
     }
 
     #[test]
@@ -499,42 +410,21 @@ mod tests {
         seen.sealed(SHARD, NodeId(1), Epoch(2));
         assert_eq!(seen.promised(SHARD, first, Epoch(3)), Ok(()));
         let taken_back = |process, before, now| {
-            Err(Violation::PromiseLowered {
-                process,
-                before: Epoch(before),
-                now: Epoch(now),
-            })
+            Err(Violation::PromiseLowered { process, before: Epoch(before), now: Epoch(now) })
         };
-        assert_eq!(
-            seen.promised(SHARD, first, Epoch(2)),
-            taken_back(first, 3, 2)
-        );
+        assert_eq!(seen.promised(SHARD, first, Epoch(2)), taken_back(first, 3, 2));
         assert_eq!(seen.promised(SHARD, second, Epoch(2)), Ok(()));
         let third = process(1, 2);
-        assert_eq!(
-            seen.promised(SHARD, third, Epoch(1)),
-            taken_back(third, 2, 1)
-        );
+        assert_eq!(seen.promised(SHARD, third, Epoch(1)), taken_back(third, 2, 1));
     }
 
     #[test]
     fn an_answer_names_what_is_synced_and_what_the_promise_on_the_disk_allows() {
         let says = |body: Body, promised: u64, synced: u64| {
-            let message = Message {
-                epoch: Epoch(2),
-                body,
-            };
-            check_synced(
-                process(1, 0),
-                &message,
-                Some(Epoch(promised)),
-                Offset(synced),
-            )
+            let message = Message { epoch: Epoch(2), body };
+            check_synced(process(1, 0), &message, Some(Epoch(promised)), Offset(synced))
         };
-        let prepared = || Body::Prepared {
-            upto: Offset(3),
-            committed: Offset(0),
-        };
+        let prepared = || Body::Prepared { upto: Offset(3), committed: Offset(0) };
         assert_eq!(says(prepared(), 2, 3), Ok(()));
         let not_synced = |upto, synced| {
             Err(Violation::NotSynced {
@@ -561,10 +451,7 @@ mod tests {
             },
         };
         let key = Bytes::from_static(b"ab");
-        let delete = Entry {
-            version: version(1, 1),
-            operation: Operation::Delete { key },
-        };
+        let delete = Entry { version: version(1, 1), operation: Operation::Delete { key } };
         let all = [
             chain(0, &set("a", "b")),
             chain(0, &set("ab", "")),

@@ -1,30 +1,39 @@
 //! The replication protocol of Splitbrain, sans-IO: [`Replica::step`] is the whole protocol.
 //!
-//! The comments and assertions refer to the numbered rules of `docs/protocol.md`. This crate owns no socket, file, thread, clock or random
-//! source. So the same type runs in the server, in the simulator and in the model checker.
+//! The comments and assertions refer to the numbered rules of `docs/protocol.md`. This crate owns
+//! no socket, file, thread, clock or random source. So the same type runs in the server, in the
+//! simulator and in the model checker.
 //!
 //! # Duties of the driver
 //!
-//! 1. **Order.** The driver performs the effects of one step in order, and all of them before the next step.
-//! 2. **Durability.** `Append`, `Truncate` and `Promise` reach the disk in the order in which they were issued. [`Input::Synced`] reports
-//!    each once, after the sync that covers it has returned and never before. One sync may cover many. After a failed write or sync the
-//!    replica gets no further input.
-//! 3. **Shipping.** [`Effect::SendEntries`] sends the entries of the log as it is at that effect, in as many `Prepare`s as the message size
-//!    requires.
-//! 4. **Applying.** [`Effect::Apply`] is complete before the next effect is performed, so that a later [`Effect::Read`] reads its result.
-//! 5. **Requests.** A [`RequestId`] is never used twice. Each request is answered once, by `Reply` or by `Read`. At its deadline the
-//!    driver passes [`Input::DeadlineExceeded`].
-//! 6. **Leases.** [`Input::Lease`] reports whether the lease holds by R16. The lease is counted from the *send* time of the last answered
-//!    write to the coordination service in the present session. After a `lease` read the driver checks the clock again.
-//! 7. **Coordination.** The driver answers a `Lock` when it is granted, or when the session has ended. It answers each `SetRecord`
-//!    exactly once, after a timeout with `Unknown`: a late answer would be taken for that of the next set. It retries a `ReadRecord`
-//!    until it succeeds, and then passes an `Input::Record` even if nothing has changed. It also passes the record without a request
-//!    whenever the record, or the liveness of the writer's session, changes.
-//! 8. **Snapshots.** The driver transfers the bytes of a snapshot itself, between members that accept each other's messages
-//!    ([`Replica::accepts_from`]). It reports each request for them by [`Input::SnapshotRequested`].
-//! 9. **Recovery.** A restarted replica gets exactly the durable state ([`Recovered`]), checked with [`follows`] (R21).
-//! 10. **Migrations.** The driver fetches the data that [`Replica::imports`] names from members of the source, and passes it as
-//!     [`Input::Copied`]. It reads a key for a client only if [`Replica::slot_state`] allows that at that moment (R23).
+//! 1. **Order.** The driver performs the effects of one step in order, and all of them before the
+//!    next step.
+//! 2. **Durability.** `Append`, `Truncate` and `Promise` reach the disk in the order in which they
+//!    were issued. [`Input::Synced`] reports each once, after the sync that covers it has returned
+//!    and never before. One sync may cover many. After a failed write or sync the replica gets no
+//!    further input.
+//! 3. **Shipping.** [`Effect::SendEntries`] sends the entries of the log as it is at that effect,
+//!    in as many `Prepare`s as the message size requires.
+//! 4. **Applying.** [`Effect::Apply`] is complete before the next effect is performed, so that a
+//!    later [`Effect::Read`] reads its result.
+//! 5. **Requests.** A [`RequestId`] is never used twice. Each request is answered once, by `Reply`
+//!    or by `Read`. At its deadline the driver passes [`Input::DeadlineExceeded`].
+//! 6. **Leases.** [`Input::Lease`] reports whether the lease holds by R16. The lease is counted
+//!    from the *send* time of the last answered write to the coordination service in the present
+//!    session. After a `lease` read the driver checks the clock again.
+//! 7. **Coordination.** The driver answers a `Lock` when it is granted, or when the session has
+//!    ended. It answers each `SetRecord` exactly once, after a timeout with `Unknown`: a late
+//!    answer would be taken for that of the next set. It retries a `ReadRecord` until it succeeds,
+//!    and then passes an `Input::Record` even if nothing has changed. It also passes the record
+//!    without a request whenever the record, or the liveness of the writer's session, changes.
+//! 8. **Snapshots.** The driver transfers the bytes of a snapshot itself, between members that
+//!    accept each other's messages ([`Replica::accepts_from`]). It reports each request for them by
+//!    [`Input::SnapshotRequested`].
+//! 9. **Recovery.** A restarted replica gets exactly the durable state ([`Recovered`]), checked
+//!    with [`follows`] (R21).
+//! 10. **Migrations.** The driver fetches the data that [`Replica::imports`] names from members of
+//!     the source, and passes it as [`Input::Copied`]. It reads a key for a client only if
+//!     [`Replica::slot_state`] allows that at that moment (R23).
 
 #![warn(missing_docs)]
 

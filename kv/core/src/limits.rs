@@ -10,10 +10,12 @@ pub const ROWS_BYTES_MAX: usize = KEY_BYTES_MAX + VALUE_BYTES_MAX + 1024;
 pub const BATCH_ENTRIES_MAX: u64 = 256;
 /// The most bytes of entries that one `Prepare` carries, unless a single entry is larger.
 pub const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// The most entries in flight to a follower. Beyond them the writer starts again after the follower's last matching entry.
+/// The most entries in flight to a follower. Beyond them the writer starts again after the
+/// follower's last matching entry.
 pub const IN_FLIGHT_ENTRIES_MAX: u64 = 64 * BATCH_ENTRIES_MAX;
-/// The most epochs by which a message may be ahead of the shard record that a member knows. Each election and each rollback raises the
-/// record's epoch by one, so a correct member stays far below this.
+/// The most epochs by which a message may be ahead of the shard record that a member knows. Each
+/// election and each rollback raises the record's epoch by one, so a correct member stays far below
+/// this.
 pub const EPOCHS_AHEAD_MAX: u64 = 1 << 20;
 /// The most members of a shard.
 pub const REPLICATION_FACTOR_MAX: usize = 15;

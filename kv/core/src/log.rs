@@ -1,7 +1,9 @@
-//! The epochs of a log: a map from offsets to the epochs of the entries. The entries themselves are in the WAL.
+//! The epochs of a log: a map from offsets to the epochs of the entries. The entries themselves are
+//! in the WAL.
 //!
-//! By R1 a version identifies one entry. So two logs that have the same version at an offset are equal up to it (Raft's log matching,
-//! Ongaro and Ousterhout 2014, §5.3). A log is therefore kept as runs of equal epoch:
+//! By R1 a version identifies one entry. So two logs that have the same version at an offset are
+//! equal up to it (Raft's log matching, Ongaro and Ousterhout 2014, §5.3). A log is therefore kept
+//! as runs of equal epoch:
 //!
 //! ```text
 //! offset   1 2 3 4 5 6 7        runs: (epoch 1, from 1) (epoch 3, from 4) (epoch 4, from 6)
@@ -10,9 +12,11 @@
 
 use crate::{Epoch, Offset, Version};
 
-/// Whether an entry may directly follow another in a log (R21): the offset rises by one, the epoch never falls.
+/// Whether an entry may directly follow another in a log (R21): the offset rises by one, the epoch
+/// never falls.
 ///
-/// After a truncation, old bytes may follow new ones on a disk. Recovery detects them with this function.
+/// After a truncation, old bytes may follow new ones on a disk. Recovery detects them with this
+/// function.
 #[must_use]
 pub fn follows(previous: Version, next: Version) -> bool {
     previous.offset.0.checked_add(1) == Some(next.offset.0)
@@ -49,11 +53,7 @@ impl LogEpochs {
     pub fn runs(&self) -> Vec<(Epoch, Offset, Offset)> {
         let lasts = self.runs.iter().skip(1).map(|(_, first)| first.previous());
         let lasts = lasts.chain(std::iter::once(self.end));
-        self.runs
-            .iter()
-            .zip(lasts)
-            .map(|(&(epoch, first), last)| (epoch, first, last))
-            .collect()
+        self.runs.iter().zip(lasts).map(|(&(epoch, first), last)| (epoch, first, last)).collect()
     }
 
     /// The last entry, or [`Version::ZERO`].
@@ -85,22 +85,13 @@ impl LogEpochs {
     /// The greatest entry that is not above `bound`, compared lexicographically (R4's hint).
     #[must_use]
     pub fn greatest_not_above(&self, bound: Version) -> Version {
-        let run = self
-            .runs
-            .partition_point(|&(epoch, first)| Version::new(epoch, first) <= bound);
+        let run = self.runs.partition_point(|&(epoch, first)| Version::new(epoch, first) <= bound);
         if run == 0 {
             return Version::ZERO;
         }
         let epoch = self.runs[run - 1].0;
-        let last = self
-            .runs
-            .get(run)
-            .map_or(self.end, |(_, first)| first.previous());
-        let offset = if epoch == bound.epoch {
-            last.min(bound.offset)
-        } else {
-            last
-        };
+        let last = self.runs.get(run).map_or(self.end, |(_, first)| first.previous());
+        let offset = if epoch == bound.epoch { last.min(bound.offset) } else { last };
         Version::new(epoch, offset)
     }
 
@@ -109,10 +100,7 @@ impl LogEpochs {
     /// # Panics
     /// If the entry does not follow the last one (R21).
     pub fn append(&mut self, version: Version) {
-        assert!(
-            follows(self.end(), version),
-            "R21: an entry follows the one before it"
-        );
+        assert!(follows(self.end(), version), "R21: an entry follows the one before it");
         if self.end().epoch < version.epoch {
             self.runs.push((version.epoch, version.offset));
         }
@@ -143,19 +131,8 @@ mod tests {
     #[test]
     fn runs_name_every_entry() {
         let log = sample();
-        let names: Vec<_> = (0..=8)
-            .map(|offset| log.version_at(Offset(offset)))
-            .collect();
-        let expected = [
-            (0, 0),
-            (1, 1),
-            (1, 2),
-            (1, 3),
-            (3, 4),
-            (3, 5),
-            (4, 6),
-            (4, 7),
-        ];
+        let names: Vec<_> = (0..=8).map(|offset| log.version_at(Offset(offset))).collect();
+        let expected = [(0, 0), (1, 1), (1, 2), (1, 3), (3, 4), (3, 5), (4, 6), (4, 7)];
         let mut expected: Vec<_> = expected.iter().map(|&(e, o)| Some(version(e, o))).collect();
         expected.push(None);
         assert_eq!(names, expected);
@@ -170,10 +147,7 @@ mod tests {
         assert_eq!(log.greatest_not_above(version(4, 5)), version(3, 5));
         assert_eq!(log.greatest_not_above(version(2, 9)), version(1, 3));
         assert_eq!(log.greatest_not_above(version(0, 9)), Version::ZERO);
-        assert_eq!(
-            LogEpochs::default().greatest_not_above(version(4, 9)),
-            Version::ZERO
-        );
+        assert_eq!(LogEpochs::default().greatest_not_above(version(4, 9)), Version::ZERO);
     }
 
     #[test]
@@ -193,10 +167,7 @@ mod tests {
     fn r21_only_the_next_offset_of_no_lower_epoch_follows() {
         assert!(follows(version(2, 4), version(2, 5)));
         assert!(follows(version(2, 4), version(7, 5)));
-        assert!(
-            !follows(version(2, 4), version(1, 5)),
-            "old bytes behind new ones"
-        );
+        assert!(!follows(version(2, 4), version(1, 5)), "old bytes behind new ones");
         assert!(!follows(version(2, 4), version(2, 6)));
         assert!(!follows(version(2, 4), version(2, 4)));
         assert!(!follows(Version::ZERO, version(0, 1)));

@@ -1,4 +1,5 @@
-//! Messages between the members of a shard. Any message may be lost, duplicated, delayed or reordered.
+//! Messages between the members of a shard. Any message may be lost, duplicated, delayed or
+//! reordered.
 
 use crate::{Entry, Epoch, Offset, SessionId, Version};
 
@@ -14,7 +15,8 @@ pub struct Message {
 /// The content of a message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Body {
-    /// Writer to replica: append `entries` after `prev`. Without entries, it is a heartbeat (R4, R7).
+    /// Writer to replica: append `entries` after `prev`. Without entries, it is a heartbeat (R4,
+    /// R7).
     Prepare {
         /// The entry before the first of `entries`.
         prev: Version,
@@ -23,7 +25,8 @@ pub enum Body {
         /// The writer's commit offset.
         committed: Offset,
     },
-    /// Replica to writer: the replica's log equals the writer's up to `upto`, and is synced up to there (R4).
+    /// Replica to writer: the replica's log equals the writer's up to `upto`, and is synced up to
+    /// there (R4).
     Prepared {
         /// The last synced entry that `Prepare`s of this epoch verified.
         upto: Offset,
@@ -52,7 +55,8 @@ pub enum Body {
         /// The commit offset.
         upto: Offset,
     },
-    /// Elector to voter: promise this epoch and report the end of your log (R13). Under `Fencing::None` the voter promises nothing.
+    /// Elector to voter: promise this epoch and report the end of your log (R13). Under
+    /// `Fencing::None` the voter promises nothing.
     Seal,
     /// Voter to elector: the promise is synced, and the synced log ends at `end`.
     Sealed {
@@ -71,9 +75,11 @@ pub enum Body {
         /// The number of the confirmed batch.
         round: u64,
     },
-    /// Repairing member to writer or elector: the disk has lost synced data, so earlier replies of this member no longer count (R18).
+    /// Repairing member to writer or elector: the disk has lost synced data, so earlier replies of
+    /// this member no longer count (R18).
     RepairRequest {
-        /// The session of the repairing member. It identifies the incarnation that reports the loss.
+        /// The session of the repairing member. It identifies the incarnation that reports the
+        /// loss.
         session: SessionId,
     },
     /// Writer to repairing member: all data that the member can have lost lies at or below `end`.
@@ -83,7 +89,8 @@ pub enum Body {
         /// The end of the writer's log.
         end: Offset,
     },
-    /// Writer to replica: the writer no longer has the entries that the replica lacks, and offers a snapshot instead.
+    /// Writer to replica: the writer no longer has the entries that the replica lacks, and offers a
+    /// snapshot instead.
     SnapshotOffer {
         /// The last entry that the snapshot covers.
         at: Version,

@@ -10,9 +10,10 @@
 //! served by      the source          │ neither                         │ the target
 //! ```
 //!
-//! The state of a slot in a shard follows from that shard's log alone ([`SlotState::after`]), so every new writer knows it (R23). One table
-//! says what a writer does next ([`SlotState::next_step`]): it depends on this state and on the shard's own record. No shard reads the
-//! record of the other one.
+//! The state of a slot in a shard follows from that shard's log alone ([`SlotState::after`]), so
+//! every new writer knows it (R23). One table says what a writer does next
+//! ([`SlotState::next_step`]): it depends on this state and on the shard's own record. No shard
+//! reads the record of the other one.
 
 mod record;
 mod restore;
@@ -66,7 +67,8 @@ pub enum SlotState {
     Importing {
         /// The migration.
         migration: MigrationId,
-        /// Offset in the source's log up to which everything is copied, once the snapshot is complete.
+        /// Offset in the source's log up to which everything is copied, once the snapshot is
+        /// complete.
         copied: Offset,
         /// Whether all parts of the snapshot are in the log.
         is_complete: bool,
@@ -111,7 +113,8 @@ pub enum SlotChange {
     },
     /// Target: another part of the snapshot.
     Part {
-        /// The end of the source's log that the part was read at. It is not before that of the first part.
+        /// The end of the source's log that the part was read at. It is not before that of the
+        /// first part.
         at: Offset,
         /// Whether the snapshot is complete.
         is_last: bool,
@@ -121,7 +124,8 @@ pub enum SlotChange {
         /// The offset of the last one in the source's log.
         upto: Offset,
     },
-    /// Target: the last entries before the source's `Freeze`, and the `Freeze`. Nothing follows it (R27).
+    /// Target: the last entries before the source's `Freeze`, and the `Freeze`. Nothing follows it
+    /// (R27).
     Finish {
         /// Its epoch.
         frozen_in: Epoch,
@@ -162,16 +166,15 @@ pub enum NextStep {
 }
 
 impl SlotState {
-    /// The state after an entry of this epoch. `None` if a correct writer appends no such entry in this state.
+    /// The state after an entry of this epoch. `None` if a correct writer appends no such entry in
+    /// this state.
     #[must_use]
     pub fn after(self, epoch: Epoch, migration: MigrationId, change: SlotChange) -> Option<Self> {
         let is_in_migration = self.migration() == Some(migration);
         Some(match (self, change) {
-            (Self::Owned { since }, SlotChange::Freeze) => Self::Frozen {
-                migration,
-                since,
-                frozen_in: epoch,
-            },
+            (Self::Owned { since }, SlotChange::Freeze) => {
+                Self::Frozen { migration, since, frozen_in: epoch }
+            }
             (Self::Frozen { since, .. }, SlotChange::Thaw) if is_in_migration => {
                 Self::Owned { since }
             }
@@ -181,38 +184,21 @@ impl SlotState {
                 Self::importing(migration, at)
             }
             (
-                Self::Importing {
-                    copied,
-                    is_complete: false,
-                    ..
-                },
+                Self::Importing { copied, is_complete: false, .. },
                 SlotChange::Part { at, is_last },
-            ) if is_in_migration && at >= copied => Self::Importing {
-                migration,
-                copied,
-                is_complete: is_last,
-            },
-            (
-                Self::Importing {
-                    copied,
-                    is_complete: true,
-                    ..
-                },
-                SlotChange::Copy { upto },
-            ) if is_in_migration && upto > copied => Self::Importing {
-                migration,
-                copied: upto,
-                is_complete: true,
-            },
-            (
-                Self::Importing {
-                    is_complete: true, ..
-                },
-                SlotChange::Finish { frozen_in },
-            ) if is_in_migration => Self::Imported {
-                migration,
-                frozen_in,
-            },
+            ) if is_in_migration && at >= copied => {
+                Self::Importing { migration, copied, is_complete: is_last }
+            }
+            (Self::Importing { copied, is_complete: true, .. }, SlotChange::Copy { upto })
+                if is_in_migration && upto > copied =>
+            {
+                Self::Importing { migration, copied: upto, is_complete: true }
+            }
+            (Self::Importing { is_complete: true, .. }, SlotChange::Finish { frozen_in })
+                if is_in_migration =>
+            {
+                Self::Imported { migration, frozen_in }
+            }
             (Self::Imported { .. }, SlotChange::Adopt { since }) if is_in_migration => {
                 Self::Owned { since }
             }
@@ -221,11 +207,7 @@ impl SlotState {
     }
 
     fn importing(migration: MigrationId, at: Offset) -> Self {
-        Self::Importing {
-            migration,
-            copied: at,
-            is_complete: false,
-        }
+        Self::Importing { migration, copied: at, is_complete: false }
     }
 
     /// The migration that the slot is in, by the log.
@@ -239,18 +221,19 @@ impl SlotState {
         }
     }
 
-    /// R26 to R29: the next step of the shard's writer. `self` is the state by its whole log, and `record` is the newest one that it has
-    /// read.
+    /// R26 to R29: the next step of the shard's writer. `self` is the state by its whole log, and
+    /// `record` is the newest one that it has read.
     #[must_use]
     pub fn next_step(self, record: SlotRecord) -> NextStep {
         let is_leaving = record.leaving.is_some() && record.leaving == self.migration();
         let is_arriving = record.arriving.is_some() && record.arriving == self.migration();
         match (self, record.since) {
             (Self::Absent, _) => record.arriving.map_or(NextStep::Nothing, NextStep::Import),
-            // The record names the ownership that the migration takes away. A later one has a migration of its own.
-            (Self::Owned { since }, Some(recorded)) if since == recorded => record
-                .leaving
-                .map_or(NextStep::Nothing, NextStep::FreezeOnRequest),
+            // The record names the ownership that the migration takes away. A later one has a
+            // migration of its own.
+            (Self::Owned { since }, Some(recorded)) if since == recorded => {
+                record.leaving.map_or(NextStep::Nothing, NextStep::FreezeOnRequest)
+            }
             (Self::Owned { .. }, _) => NextStep::Nothing,
             (Self::Frozen { migration, .. }, _) if is_leaving => NextStep::AwaitFlip(migration),
             (Self::Frozen { since, .. }, recorded) if recorded == Some(since) => {
@@ -281,7 +264,8 @@ impl SlotState {
         }
     }
 
-    /// R23: whether the writer may return a value that it reads now. `self` is the state by the committed log.
+    /// R23: whether the writer may return a value that it reads now. `self` is the state by the
+    /// committed log.
     #[must_use]
     pub fn admits_read(self) -> bool {
         matches!(self, Self::Owned { .. })
@@ -296,36 +280,34 @@ impl SlotState {
         }
     }
 
-    /// R23, R30: whether a member answers a `replica` read of a session that has seen an owner since the epoch `seen`. `self` is the state
-    /// by the committed log. What the member has applied may be older than the latest write, but not older than the session's token.
+    /// R23, R30: whether a member answers a `replica` read of a session that has seen an owner
+    /// since the epoch `seen`. `self` is the state by the committed log. What the member has
+    /// applied may be older than the latest write, but not older than the session's token.
     #[must_use]
     pub fn admits_replica_read(self, seen: Epoch) -> bool {
         self.since().is_some_and(|since| since >= seen)
     }
 
-    /// R25: whether a member may give its data to a migration that takes the slot from the ownership since `since`. `self` is the state by
-    /// the committed log. A member that is still in an earlier ownership lacks later writes.
+    /// R25: whether a member may give its data to a migration that takes the slot from the
+    /// ownership since `since`. `self` is the state by the committed log. A member that is still in
+    /// an earlier ownership lacks later writes.
     #[must_use]
     pub fn gives_copies(self, migration: MigrationId, since: Epoch) -> bool {
         match self {
             Self::Owned { since: own } => own == since,
-            Self::Frozen {
-                migration: own,
-                since: own_since,
-                ..
-            } => own == migration && own_since == since,
+            Self::Frozen { migration: own, since: own_since, .. } => {
+                own == migration && own_since == since
+            }
             Self::Absent | Self::Importing { .. } | Self::Imported { .. } => false,
         }
     }
 }
 
-/// R27: the epoch of the target after the flip. It is above that of the `Freeze`, so that versions of a key rise from owner to owner.
+/// R27: the epoch of the target after the flip. It is above that of the `Freeze`, so that versions
+/// of a key rise from owner to owner.
 #[must_use]
 pub fn epoch_after_flip(target: Epoch, frozen_in: Epoch) -> Epoch {
-    match target > frozen_in {
-        true => target,
-        false => frozen_in.next(),
-    }
+    if target > frozen_in { target } else { frozen_in.next() }
 }
 
 #[cfg(test)]
@@ -345,11 +327,7 @@ mod tests {
     }
 
     fn record(since: Option<Epoch>, leaving: Option<MigrationId>) -> SlotRecord {
-        SlotRecord {
-            since,
-            leaving,
-            arriving: None,
-        }
+        SlotRecord { since, leaving, arriving: None }
     }
 
     #[test]
@@ -371,10 +349,7 @@ mod tests {
 
     #[test]
     fn r25_r27_r28_target_copies_in_order_and_serves_after_the_flip() {
-        let arriving = SlotRecord {
-            arriving: Some(M),
-            ..SlotRecord::default()
-        };
+        let arriving = SlotRecord { arriving: Some(M), ..SlotRecord::default() };
         let (at, upto) = (Offset(4), Offset(6));
         let begin = SlotChange::Begin { at };
         let is_last = true;
@@ -384,19 +359,11 @@ mod tests {
             assert_eq!(state.next_step(arriving), NextStep::Import(M));
             state = fold(state, &[change]);
         }
-        assert_eq!(
-            state.after(SINCE, M, SlotChange::Copy { upto }),
-            None,
-            "each once"
-        );
+        assert_eq!(state.after(SINCE, M, SlotChange::Copy { upto }), None, "each once");
         let frozen_in = FROZEN_IN;
         let imported = fold(state, &[SlotChange::Finish { frozen_in }]);
         assert_eq!(imported.next_step(arriving), NextStep::Flip(M));
-        assert_eq!(
-            imported.after(SINCE, M, begin),
-            None,
-            "not after it is complete"
-        );
+        assert_eq!(imported.after(SINCE, M, begin), None, "not after it is complete");
         let since = epoch_after_flip(Epoch(2), frozen_in);
         assert_eq!(since, Epoch(6));
         let adopt = SlotChange::Adopt { since };
@@ -418,10 +385,7 @@ mod tests {
         ] {
             assert_eq!(begun.after(SINCE, M, early), None);
         }
-        let part = |at| SlotChange::Part {
-            at: Offset(at),
-            is_last: true,
-        };
+        let part = |at| SlotChange::Part { at: Offset(at), is_last: true };
         assert_eq!(begun.after(SINCE, OTHER, part(4)), None);
         assert_eq!(begun.after(SINCE, M, part(3)), None, "read too early");
     }

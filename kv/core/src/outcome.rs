@@ -6,7 +6,8 @@ use crate::NodeId;
 
 /// Outcome of a request. The replica, the node and the client all use this type.
 ///
-/// A node has a [`Refusal`] for `fail`, and no reason for `info`. A client has further reasons: `F` and `I`.
+/// A node has a [`Refusal`] for `fail`, and no reason for `info`. A client has further reasons: `F`
+/// and `I`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[must_use]
 pub enum Outcome<T, F = Refusal, I = ()> {
@@ -14,13 +15,14 @@ pub enum Outcome<T, F = Refusal, I = ()> {
     Ok(T),
     /// The request had no effect and never will have one.
     Fail(F),
-    /// The write may have taken effect, or may do so later. Reads have no effect, so they never end like this.
+    /// The write may have taken effect, or may do so later. Reads have no effect, so they never end
+    /// like this.
     Info(I),
 }
 
 impl<T, F, I> Outcome<T, F, I> {
-    /// R19: a client retries on its own only requests that were definitely refused. An unanswered operation that is sent again takes effect
-    /// twice.
+    /// R19: a client retries on its own only requests that were definitely refused. An unanswered
+    /// operation that is sent again takes effect twice.
     #[must_use]
     pub fn may_retry(&self) -> bool {
         matches!(self, Self::Fail(_))
@@ -67,7 +69,8 @@ pub enum Refusal {
     Behind,
     /// Too few voters confirmed the writer's epoch in time.
     Unconfirmed,
-    /// The node is at its limit of requests in flight. It refuses at once, so that no client waits in vain.
+    /// The node is at its limit of requests in flight. It refuses at once, so that no client waits
+    /// in vain.
     Busy,
     /// The disk has no space for more data. The node still serves deletes and reads.
     DiskFull,

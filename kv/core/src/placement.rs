@@ -1,5 +1,5 @@
-//! Placement: the assignment of nodes to shards, and of slots to shards. Pure functions compute a plan from the registered nodes; the node
-//! that holds the coordinator lock carries it out.
+//! Placement: the assignment of nodes to shards, and of slots to shards. Pure functions compute a
+//! plan from the registered nodes; the node that holds the coordinator lock carries it out.
 
 mod plan;
 
@@ -47,7 +47,8 @@ pub fn nodes_needed(shards: u16, replication_factor: usize) -> usize {
     usize::from(shards) * replication_factor
 }
 
-/// Computes the first assignment: N nodes for each shard in the order of their ids, the slots split evenly. Remaining nodes stay idle.
+/// Computes the first assignment: N nodes for each shard in the order of their ids, the slots split
+/// evenly. Remaining nodes stay idle.
 ///
 /// # Errors
 /// If there are fewer nodes than all shards need together.
@@ -122,10 +123,7 @@ mod tests {
     fn too_few_nodes_are_counted_and_nothing_is_assigned() {
         let refused = first_assignment(&nodes(1..=5), 2, 3).unwrap_err();
         assert_eq!(refused, NotEnough { have: 5, need: 6 });
-        assert_eq!(
-            refused.to_string(),
-            "5 nodes are registered; the shards need 6"
-        );
+        assert_eq!(refused.to_string(), "5 nodes are registered; the shards need 6");
     }
 
     #[test]

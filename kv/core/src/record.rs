@@ -1,4 +1,5 @@
-//! The shard record: the state of a shard in the coordination service. It changes only by conditional set.
+//! The shard record: the state of a shard in the coordination service. It changes only by
+//! conditional set.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,14 +15,16 @@ pub struct ShardRecord {
     pub epoch: Epoch,
     /// The writer. `None` while an election runs and after a release.
     pub writer: Option<WriterRecord>,
-    /// The writer that released the role last (R17). It is not chosen again at once if others can be.
+    /// The writer that released the role last (R17). It is not chosen again at once if others can
+    /// be.
     pub released_by: Option<NodeId>,
-    /// The node that was published last as the writer. Its disk has everything that is committed (R6), even after the node has lost the
-    /// role (R18).
+    /// The node that was published last as the writer. Its disk has everything that is committed
+    /// (R6), even after the node has lost the role (R18).
     pub last_writer: Option<NodeId>,
     /// The voting members (R18).
     pub voters: BTreeSet<NodeId>,
-    /// Q: the number of voters, the writer included, that must commit a write before it is acknowledged.
+    /// Q: the number of voters, the writer included, that must commit a write before it is
+    /// acknowledged.
     pub write_quorum: usize,
     /// E: the number of voters that must be sealed before one is promoted; Q + E > N.
     pub election_quorum: usize,
@@ -33,8 +36,8 @@ pub struct ShardRecord {
     pub requested: Option<Membership>,
     /// The migrations that take slots from the shard, or bring some (R24).
     pub migrations: Vec<Migration>,
-    /// The members whose disks were replaced, with the id of the present disk of each. The process on the earlier disk may still run, and
-    /// must get no messages of later epochs (R18).
+    /// The members whose disks were replaced, with the id of the present disk of each. The process
+    /// on the earlier disk may still run, and must get no messages of later epochs (R18).
     pub replaced_disks: BTreeMap<NodeId, u64>,
 }
 
@@ -43,7 +46,8 @@ pub struct ShardRecord {
 pub struct OwnedSlots {
     /// The slots.
     pub range: SlotRange,
-    /// The epoch in which the shard got them: [`OwnedSlots::FIRST`], or a later one after a migration.
+    /// The epoch in which the shard got them: [`OwnedSlots::FIRST`], or a later one after a
+    /// migration.
     pub since: Epoch,
 }
 
@@ -82,12 +86,12 @@ pub struct Membership {
 }
 
 impl ShardRecord {
-    /// The members whose disks were replaced since an earlier record, or at any time if there is none.
+    /// The members whose disks were replaced since an earlier record, or at any time if there is
+    /// none.
     #[must_use]
     pub fn replaced_since(&self, earlier: Option<&Self>) -> Vec<NodeId> {
         let before = |node: &NodeId| earlier?.replaced_disks.get(node);
-        let disks = self.replaced_disks.iter();
-        let replaced = disks.filter(|(node, disk)| before(node) != Some(disk));
+        let replaced = self.replaced_disks.iter().filter(|(node, disk)| before(node) != Some(disk));
         replaced.map(|(node, _)| *node).collect()
     }
 
@@ -107,8 +111,8 @@ impl ShardRecord {
     /// The part of the record that is about one slot.
     #[must_use]
     pub fn slot(&self, slot: Slot) -> SlotRecord {
-        let mut migrations = self.migrations.iter();
-        let found = migrations.find(|it| it.slots.iter().any(|range| range.contains(slot)));
+        let found =
+            self.migrations.iter().find(|it| it.slots.iter().any(|range| range.contains(slot)));
         let is_leaving = |migration: &&Migration| migration.source == self.shard;
         SlotRecord {
             since: self.since(slot),
@@ -120,10 +124,7 @@ impl ShardRecord {
     /// The members.
     #[must_use]
     pub fn members(&self) -> BTreeSet<NodeId> {
-        let joining = self
-            .requested
-            .iter()
-            .flat_map(|requested| &requested.voters);
+        let joining = self.requested.iter().flat_map(|requested| &requested.voters);
         self.voters.iter().chain(joining).copied().collect()
     }
 }
@@ -137,10 +138,12 @@ pub struct WriterRecord {
     pub session: SessionId,
 }
 
-/// A shard record as it was read, and the liveness of the writer node that it names, read afterwards (R12).
+/// A shard record as it was read, and the liveness of the writer node that it names, read
+/// afterwards (R12).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ObservedRecord {
-    /// The revision of the record. It rises with every set; a conditional set names the revision that it replaces.
+    /// The revision of the record. It rises with every set; a conditional set names the revision
+    /// that it replaces.
     pub revision: u64,
     /// The record.
     pub record: ShardRecord,
@@ -179,19 +182,12 @@ impl std::fmt::Display for QuorumError {
                 "replication_factor is {n}; allowed: 1 to {}",
                 crate::limits::REPLICATION_FACTOR_MAX
             ),
-            Self::WriteQuorum {
-                write_quorum,
-                replication_factor,
-            } => write!(
+            Self::WriteQuorum { write_quorum, replication_factor } => write!(
                 f,
                 "write_quorum is {write_quorum} with replication_factor {replication_factor}; \
                  allowed: 1 to {replication_factor}"
             ),
-            Self::ElectionQuorum {
-                election_quorum,
-                write_quorum,
-                replication_factor,
-            } => write!(
+            Self::ElectionQuorum { election_quorum, write_quorum, replication_factor } => write!(
                 f,
                 "election_quorum is {election_quorum} with write_quorum {write_quorum} and \
                  replication_factor {replication_factor}: an election could miss an acknowledged \
@@ -217,10 +213,7 @@ pub fn election_quorum(
         return Err(QuorumError::ReplicationFactor(replication_factor));
     }
     if !(1..=replication_factor).contains(&write_quorum) {
-        return Err(QuorumError::WriteQuorum {
-            write_quorum,
-            replication_factor,
-        });
+        return Err(QuorumError::WriteQuorum { write_quorum, replication_factor });
     }
     let least = replication_factor - write_quorum + 1;
     let election_quorum = by_hand.unwrap_or(least);

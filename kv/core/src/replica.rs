@@ -1,6 +1,7 @@
 //! One shard member as a pure state machine: all control flow of the protocol.
 //!
-//! [`Replica::step`] passes each input to the handler of the member's present role. The handlers are in the directory beside this file:
+//! [`Replica::step`] passes each input to the handler of the member's present role. The handlers
+//! are in the directory beside this file:
 //!
 //! | file | content |
 //! |---|---|
@@ -65,7 +66,8 @@ pub struct Recovered {
     pub promised: Epoch,
     /// The log on disk.
     pub log: LogEpochs,
-    /// The states of the slots by that log, of which the entries up to `applied` count as committed.
+    /// The states of the slots by that log, of which the entries up to `applied` count as
+    /// committed.
     pub slots: LogSlots,
     /// The last entry that the engine has applied durably. All entries up to it are committed.
     pub applied: Offset,
@@ -91,8 +93,8 @@ impl Recovered {
 
 /// One shard member as a pure state machine: no clock, no socket, no disk, no randomness.
 ///
-/// The driver passes [`Input`]s and performs the [`Effect`]s in order; the crate's documentation lists its duties. The type is `Eq + Hash`,
-/// so that the model checker can explore it directly.
+/// The driver passes [`Input`]s and performs the [`Effect`]s in order; the crate's documentation
+/// lists its duties. The type is `Eq + Hash`, so that the model checker can explore it directly.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Replica {
     member: Member,
@@ -110,15 +112,18 @@ struct Member {
     lease: bool,
     /// The newest shard record that this member has read.
     observed: Option<ObservedRecord>,
-    /// The last session of each writer that is known to have ended. No node is published in such a session again.
+    /// The last session of each writer that is known to have ended. No node is published in such a
+    /// session again.
     ended: BTreeMap<NodeId, SessionId>,
     /// The conditional set of the record that is in flight.
     proposal: Option<Proposal>,
-    /// R18: new voters that were proposed on a revision of the record. They may have taken effect until a newer revision is read.
+    /// R18: new voters that were proposed on a revision of the record. They may have taken effect
+    /// until a newer revision is read.
     unresolved: Option<(u64, ShardRecord)>,
     /// R3: messages of lower epochs are refused. Stays zero under `Fencing::None`.
     promised: Epoch,
-    /// The greatest epoch in which this process was the writer. It never writes in that epoch again (R1, R11).
+    /// The greatest epoch in which this process was the writer. It never writes in that epoch again
+    /// (R1, R11).
     written: Epoch,
     log: LogEpochs,
     slots: LogSlots,
@@ -146,26 +151,21 @@ impl Replica {
     /// If the engine has applied more than the log holds. The driver must not start on such a disk.
     #[must_use]
     pub fn new(recovered: Recovered) -> Self {
-        Self {
-            member: Member::new(recovered),
-            role: Role::Follower(Follower::default()),
-        }
+        Self { member: Member::new(recovered), role: Role::Follower(Follower::default()) }
     }
 
     /// Handles one input completely. Malformed network input is dropped and never causes a panic.
     ///
     /// # Panics
-    /// On a broken invariant, which is a bug in this crate or in the driver. The node stops so that the error does not spread.
+    /// On a broken invariant, which is a bug in this crate or in the driver. The node stops so that
+    /// the error does not spread.
     pub fn step(&mut self, input: Input, effects: &mut Vec<Effect>) {
         let (promised_before, committed_before) = (self.member.promised, self.member.committed);
         self.on_input(input, effects);
         self.move_slots(effects);
         self.step_down_when_idle(effects);
         let member = &self.member;
-        assert!(
-            member.promised >= promised_before,
-            "R3: a promise is never taken back"
-        );
+        assert!(member.promised >= promised_before, "R3: a promise is never taken back");
         assert!(
             member.committed <= member.durability.log,
             "R6, R7: nothing commits that is not on the own disk"
@@ -208,11 +208,9 @@ impl Replica {
                 }
                 Role::Writer(writer) => writer.on_write(member, writes, effects),
             },
-            Input::Read {
-                request,
-                level: Level::Replica,
-                token,
-            } => member.on_replica_read(request, token, effects),
+            Input::Read { request, level: Level::Replica, token } => {
+                member.on_replica_read(request, token, effects)
+            }
             Input::Read { request, level, .. } => match role {
                 Role::Follower(follower) => {
                     effects.push(refuse(request, follower.redirect(member)));
@@ -280,12 +278,12 @@ impl Replica {
         }
         let epoch_max = self.member.record_epoch().0 + EPOCHS_AHEAD_MAX;
         if epoch.0 > epoch_max && self.member.fencing.has_promises() {
-            return; // R3: the record cannot have reached that epoch, and no election could exceed such a promise.
+            // R3: the record cannot have reached that epoch, and no election could exceed such a
+            // promise.
+            return;
         }
-        let needs_promise = matches!(
-            body,
-            Body::Prepare { .. } | Body::SnapshotOffer { .. } | Body::Seal
-        );
+        let needs_promise =
+            matches!(body, Body::Prepare { .. } | Body::SnapshotOffer { .. } | Body::Seal);
         if needs_promise && !self.accept_epoch(from, epoch, effects) {
             return;
         }
@@ -345,9 +343,7 @@ fn refuse_all(
     requests: impl IntoIterator<Item = RequestId>,
     why: Refusal,
 ) -> impl Iterator<Item = Effect> {
-    requests
-        .into_iter()
-        .map(move |request| refuse(request, why))
+    requests.into_iter().map(move |request| refuse(request, why))
 }
 
 fn send(to: NodeId, epoch: Epoch, body: Body) -> Effect {

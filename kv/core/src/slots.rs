@@ -47,7 +47,8 @@ pub struct SlotRange {
 }
 
 impl SlotRange {
-    /// The slots from `start` up to, but not including, `end`. `None` if the range is empty or exceeds 1024.
+    /// The slots from `start` up to, but not including, `end`. `None` if the range is empty or
+    /// exceeds 1024.
     #[must_use]
     pub fn new(start: u16, end: u16) -> Option<Self> {
         (start < end && end <= SLOT_COUNT).then_some(Self { start, end })
@@ -74,10 +75,7 @@ impl SlotRange {
     /// The range of one slot.
     #[must_use]
     pub fn of(slot: Slot) -> Self {
-        Self {
-            start: slot.0,
-            end: slot.0 + 1,
-        }
+        Self { start: slot.0, end: slot.0 + 1 }
     }
 
     /// The first slot.
@@ -121,7 +119,8 @@ impl SlotRange {
         joined
     }
 
-    /// Splits all slots into `count` ranges whose sizes differ by at most one. `None` for 0 or more than 1024.
+    /// Splits all slots into `count` ranges whose sizes differ by at most one. `None` for 0 or more
+    /// than 1024.
     #[must_use]
     pub fn partition(count: u16) -> Option<Vec<Self>> {
         if count == 0 || count > SLOT_COUNT {
@@ -131,9 +130,7 @@ impl SlotRange {
             let bound = u32::from(index) * u32::from(SLOT_COUNT) / u32::from(count);
             u16::try_from(bound).expect("a bound is at most 1024")
         };
-        (0..count)
-            .map(|index| Self::new(bound(index), bound(index + 1)))
-            .collect()
+        (0..count).map(|index| Self::new(bound(index), bound(index + 1))).collect()
     }
 }
 
@@ -164,10 +161,7 @@ mod tests {
     #[test]
     fn the_slot_is_the_crc32_of_the_key() {
         // 0xCBF43926 is the published check value of CRC-32 (zlib) for "123456789".
-        assert_eq!(
-            slot_of(b"123456789").number(),
-            (0xCBF4_3926_u32 % 1024) as u16
-        );
+        assert_eq!(slot_of(b"123456789").number(), (0xCBF4_3926_u32 % 1024) as u16);
         assert_eq!(slot_of(b"").number(), 0);
     }
 
@@ -194,10 +188,7 @@ mod tests {
             assert_eq!(ranges.len(), usize::from(count));
             for number in 0..SLOT_COUNT {
                 let slot = Slot::new(number).unwrap();
-                assert_eq!(
-                    ranges.iter().filter(|range| range.contains(slot)).count(),
-                    1
-                );
+                assert_eq!(ranges.iter().filter(|range| range.contains(slot)).count(), 1);
             }
             let sizes = ranges.iter().map(|range| range.end() - range.start());
             assert!(sizes.clone().max().unwrap() - sizes.min().unwrap() <= 1);

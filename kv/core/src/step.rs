@@ -17,7 +17,8 @@ pub enum Input {
         /// The message.
         message: Message,
     },
-    /// The given number of durable effects (`Append`, `Truncate`, `Promise`) are durable: the oldest ones that were not reported yet.
+    /// The given number of durable effects (`Append`, `Truncate`, `Promise`) are durable: the
+    /// oldest ones that were not reported yet.
     Synced(usize),
     /// Clients request these writes.
     Write(Vec<(RequestId, Operation)>),
@@ -34,13 +35,14 @@ pub enum Input {
     DeadlineExceeded(RequestId),
     /// A timer that was set has fired.
     Timer(Timer),
-    /// The disk may have lost entries or promises that it had synced: it was replaced, or is an older copy (R18). This input comes before
-    /// the `Session` in which the node takes part again.
+    /// The disk may have lost entries or promises that it had synced: it was replaced, or is an
+    /// older copy (R18). This input comes before the `Session` in which the node takes part again.
     DataLost,
-    /// An operator has accepted the loss of the missing data. The member counts again with the data that it holds (R18).
+    /// An operator has accepted the loss of the missing data. The member counts again with the data
+    /// that it holds (R18).
     LossAccepted,
-    /// The session with the coordination service: a new one, once the node is registered under it, or `None` after the last one has
-    /// expired.
+    /// The session with the coordination service: a new one, once the node is registered under it,
+    /// or `None` after the last one has expired.
     Session(Option<SessionId>),
     /// Whether the lease of the present session holds (R16).
     Lease(bool),
@@ -50,21 +52,24 @@ pub enum Input {
     Lock(bool),
     /// Result of the `SetRecord`.
     Set(SetResult),
-    /// A follower has requested a part of a snapshot. It sends no other replies meanwhile, so this counts as one (R17).
+    /// A follower has requested a part of a snapshot. It sends no other replies meanwhile, so this
+    /// counts as one (R17).
     SnapshotRequested {
         /// The follower.
         by: NodeId,
         /// The epoch in which the snapshot was offered.
         epoch: Epoch,
     },
-    /// A snapshot of committed entries has been installed: the engine holds, durably, everything up to the end of this log. The states of
-    /// the slots are those at that end.
+    /// A snapshot of committed entries has been installed: the engine holds, durably, everything up
+    /// to the end of this log. The states of the slots are those at that end.
     Installed(LogEpochs, SlotTable),
-    /// Data of a migration has arrived from the source. A writer that does not need it drops it (R25).
+    /// Data of a migration has arrived from the source. A writer that does not need it drops it
+    /// (R25).
     Copied(SlotEntry),
     /// The target of a migration has caught up, and requests the `Freeze` (R26).
     FreezeRequested(MigrationId),
-    /// The operator wants this member to step down if it is the writer (R17). The driver repeats this input until it sees another writer.
+    /// The operator wants this member to step down if it is the writer (R17). The driver repeats
+    /// this input until it sees another writer.
     StepDown,
 }
 
@@ -79,7 +84,8 @@ pub enum SetResult {
     Unknown,
 }
 
-/// A timer of a replica. The driver chooses its duration and jitter. Setting a timer again replaces it.
+/// A timer of a replica. The driver chooses its duration and jitter. Setting a timer again replaces
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Timer {
     /// The writer sends its next round of `Prepare`s.
@@ -117,7 +123,8 @@ pub enum Effect {
         /// The message.
         message: Message,
     },
-    /// Send `Prepare`s with the entries after `prev` up to `last`, read from the WAL as it is at this effect.
+    /// Send `Prepare`s with the entries after `prev` up to `last`, read from the WAL as it is at
+    /// this effect.
     SendEntries {
         /// The receiver.
         to: NodeId,
@@ -127,17 +134,19 @@ pub enum Effect {
         prev: Version,
         /// The last entry that is sent; `prev.offset` for an empty `Prepare`.
         last: Offset,
-        /// Whether one `Prepare` is enough, if the message size does not permit all entries. The reply shows what to send next.
+        /// Whether one `Prepare` is enough, if the message size does not permit all entries. The
+        /// reply shows what to send next.
         is_probe: bool,
         /// The writer's commit offset.
         committed: Offset,
     },
-    /// Durable: replace the log by this one. The WAL has none of its entries, since a snapshot holds their effects. The promise stays. Ends
-    /// as [`Input::Synced`].
+    /// Durable: replace the log by this one. The WAL has none of its entries, since a snapshot
+    /// holds their effects. The promise stays. Ends as [`Input::Synced`].
     ResetLog(LogEpochs),
     /// Durable, but not reported: this member has again all data that its disk may have lost.
     FinishRepair,
-    /// Fetch this snapshot from a member. After the installation, the driver passes [`Input::Installed`].
+    /// Fetch this snapshot from a member. After the installation, the driver passes
+    /// [`Input::Installed`].
     Fetch {
         /// The member that offers it.
         from: NodeId,
@@ -153,14 +162,14 @@ pub enum Effect {
         /// The last entry to apply.
         upto: Offset,
     },
-    /// Under `Fencing::None` only: committed entries above `after` were truncated. The engine returns to that position without undoing
-    /// them.
+    /// Under `Fencing::None` only: committed entries above `after` were truncated. The engine
+    /// returns to that position without undoing them.
     Rewind {
         /// The last entry that now counts as applied.
         after: Offset,
     },
-    /// Read the engine now and answer. With [`Level::Lease`], check the clock once more after the read (R16). If the lease has ended, pass
-    /// the request again with [`Level::Quorum`].
+    /// Read the engine now and answer. With [`Level::Lease`], check the clock once more after the
+    /// read (R16). If the lease has ended, pass the request again with [`Level::Quorum`].
     Read {
         /// The request.
         request: RequestId,
@@ -182,7 +191,8 @@ pub enum Effect {
     Lock,
     /// Release the lock, or stop waiting for it.
     Unlock,
-    /// Read the shard record, then the liveness of the session that it names (R12). Ends as [`Input::Record`].
+    /// Read the shard record, then the liveness of the session that it names (R12). Ends as
+    /// [`Input::Record`].
     ReadRecord,
     /// Replace the shard record if it still has that revision. Ends as [`Input::Set`].
     SetRecord {

@@ -34,7 +34,8 @@ number!(
     Epoch, "e"
 );
 number!(
-    /// The sequence number of a log entry within its shard, from 1. Zero is the position before the first entry.
+    /// The sequence number of a log entry within its shard, from 1. Zero is the position before the
+    /// first entry.
     Offset, "o"
 );
 number!(
@@ -92,10 +93,7 @@ pub struct Version {
 
 impl Version {
     /// The position before the first entry of a log.
-    pub const ZERO: Self = Self {
-        epoch: Epoch(0),
-        offset: Offset(0),
-    };
+    pub const ZERO: Self = Self { epoch: Epoch(0), offset: Offset(0) };
 
     /// The version of the entry that `epoch` created at `offset`.
     #[must_use]
@@ -154,11 +152,14 @@ pub struct Entry {
 /// Consistency level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Level {
-    /// Served by the writer without a check: read-your-writes on a stable writer, no guarantee across a failover.
+    /// Served by the writer without a check: read-your-writes on a stable writer, no guarantee
+    /// across a failover.
     Local,
-    /// Served by the writer while its lease holds (R16): linearizable as long as clocks drift less than the bound.
+    /// Served by the writer while its lease holds (R16): linearizable as long as clocks drift less
+    /// than the bound.
     Lease,
-    /// Served by the writer after Q members confirmed its epoch: linearizable whatever the clocks do.
+    /// Served by the writer after Q members confirmed its epoch: linearizable whatever the clocks
+    /// do.
     Quorum,
     /// Served by any member: eventual. With a session token: read-your-writes and monotonic reads.
     Replica,

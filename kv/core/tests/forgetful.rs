@@ -1,9 +1,7 @@
-//! The state that the model checker removes from a replica makes no difference: the shard continues as before.
+//! The state that the model checker removes from a replica makes no difference: the shard continues
+//! as before.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a harness is a test; what it unwraps must be there"
-)]
+#![allow(clippy::unwrap_used, reason = "a harness is a test; what it unwraps must be there")]
 
 #[allow(dead_code, reason = "each test binary uses a part of the harness")]
 #[path = "harness/cluster.rs"]
@@ -40,11 +38,7 @@ fn who_has_forgotten_an_ended_session_goes_on_as_before() {
     cluster.depose(n(1));
     for node in [n(1), n(2), n(3)] {
         let over: Vec<SessionId> = cluster.replica(node).ended().map(|(_, it)| it).collect();
-        assert_eq!(
-            over.len(),
-            1,
-            "{node} knows that the session of n1 has ended"
-        );
+        assert_eq!(over.len(), 1, "{node} knows that the session of n1 has ended");
         let replica = cluster.replica(node).forgetting(&over);
         assert_eq!(replica.ended().count(), 0);
         assert!(!replica.has_heard_in(over[0]));

@@ -1,8 +1,9 @@
-//! With arbitrary inputs, from any sender and in any order, a replica never panics and never lowers a promise or its commit offset. It
-//! never requests an impossible action of its driver.
+//! With arbitrary inputs, from any sender and in any order, a replica never panics and never lowers
+//! a promise or its commit offset. It never requests an impossible action of its driver.
 //!
-//! The tests trust the driver, which reports a durable effect when it is durable, and the shard record, which is well formed. Everything
-//! else is arbitrary: messages with any numbers, timers that were never set, replies to requests that were never sent.
+//! The tests trust the driver, which reports a durable effect when it is durable, and the shard
+//! record, which is well formed. Everything else is arbitrary: messages with any numbers, timers
+//! that were never set, replies to requests that were never sent.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
@@ -86,18 +87,14 @@ fn entry(version: Version, slots: &SlotEntry) -> Entry {
     let operation = match version.offset.0 % 4 {
         0 => Operation::EpochStart,
         3 => Operation::Slots(Box::new(slots.clone())),
-        1 => Operation::Delete {
-            key: Bytes::from_static(b"k"),
-        },
-        _ => Operation::Set {
-            key: Bytes::from_static(b"k"),
-            value: Bytes::new(),
-        },
+        1 => Operation::Delete { key: Bytes::from_static(b"k") },
+        _ => Operation::Set { key: Bytes::from_static(b"k"), value: Bytes::new() },
     };
     Entry { version, operation }
 }
 
-/// Entries that follow their `prev`, so that the replica accepts some of them, and entries that do not.
+/// Entries that follow their `prev`, so that the replica accepts some of them, and entries that do
+/// not.
 fn prepare() -> impl Strategy<Value = Body> {
     let prev = prop_oneof![
         4 => (0..4_u64, 0..6_u64).prop_map(|(epoch, offset)| Version::new(Epoch(epoch), Offset(offset))),
@@ -116,11 +113,7 @@ fn prepare() -> impl Strategy<Value = Body> {
             entries.push(entry(last, &slots));
         }
         entries.extend(stray.map(|version| entry(version, &slots)));
-        Body::Prepare {
-            prev,
-            entries,
-            committed,
-        }
+        Body::Prepare { prev, entries, committed }
     })
 }
 
@@ -151,10 +144,7 @@ fn message() -> impl Strategy<Value = Input> {
     let epoch = prop_oneof![30 => 0..8_u64, 1 => any::<u64>()];
     (1..=4_u64, epoch, body()).prop_map(|(from, epoch, body)| Input::Message {
         from: NodeId(from),
-        message: Message {
-            epoch: Epoch(epoch),
-            body,
-        },
+        message: Message { epoch: Epoch(epoch), body },
     })
 }
 
@@ -168,10 +158,7 @@ fn record() -> impl Strategy<Value = Input> {
     let who = (writer, released_by, lives);
     (0..12_u64, 0..8_u64, who, quorum, migrations).prop_map(
         |(revision, epoch, (writer, released_by, writer_session), write_quorum, migrations)| {
-            let writer = writer.map(|(node, session)| WriterRecord {
-                node: NodeId(node),
-                session,
-            });
+            let writer = writer.map(|(node, session)| WriterRecord { node: NodeId(node), session });
             let record = ShardRecord {
                 shard: ShardId(1),
                 epoch: Epoch(epoch),
@@ -187,11 +174,7 @@ fn record() -> impl Strategy<Value = Input> {
                 migrations,
                 replaced_disks: [].into(),
             };
-            Input::Record(ObservedRecord {
-                revision,
-                record,
-                writer_session,
-            })
+            Input::Record(ObservedRecord { revision, record, writer_session })
         },
     )
 }
@@ -254,10 +237,7 @@ struct Driver {
 
 impl Driver {
     fn new(fencing: Fencing) -> Self {
-        let runs = [
-            (Epoch(1), Offset(1), Offset(2)),
-            (Epoch(2), Offset(3), Offset(3)),
-        ];
+        let runs = [(Epoch(1), Offset(1), Offset(2)), (Epoch(2), Offset(3), Offset(3))];
         let none = SlotEntry {
             migration: MigrationId(0),
             slots: Vec::new(),
@@ -302,16 +282,10 @@ impl Driver {
                 Input::Synced(count)
             }
             Event::Write(count) => {
-                let delete = || Operation::Delete {
-                    key: Bytes::from_static(b"k"),
-                };
+                let delete = || Operation::Delete { key: Bytes::from_static(b"k") };
                 Input::Write((0..count).map(|_| (self.request(), delete())).collect())
             }
-            Event::Read(level, token) => Input::Read {
-                request: self.request(),
-                level,
-                token,
-            },
+            Event::Read(level, token) => Input::Read { request: self.request(), level, token },
         };
         let (promised, committed) = (self.replica.promised(), self.replica.committed());
         let mut effects = Vec::new();
@@ -322,10 +296,7 @@ impl Driver {
             self.perform(effect);
         }
         assert_eq!(self.applied, self.replica.committed());
-        let end = self
-            .entries
-            .last()
-            .map_or(Version::ZERO, |entry| entry.version);
+        let end = self.entries.last().map_or(Version::ZERO, |entry| entry.version);
         assert_eq!(self.replica.log().end(), end);
     }
 

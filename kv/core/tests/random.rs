@@ -1,12 +1,10 @@
-//! Goal: no run of messages, syncs, timers, crashes and coordination replies breaks the guarantees of the fenced protocol, and every
-//! cluster recovers once it is healed. The unfenced protocol loses writes, which proves that these checks can find a loss. Method:
-//! thousands of seeded random runs over the in-memory harness, each checked after every event. A failure prints the seed and the transcript
-//! of the run. `SEED=n` replays one seed, `SEEDS=n` runs `n` seeds from `SEED` on.
+//! Goal: no run of messages, syncs, timers, crashes and coordination replies breaks the guarantees
+//! of the fenced protocol, and every cluster recovers once it is healed. The unfenced protocol
+//! loses writes, which proves that these checks can find a loss. Method: thousands of seeded random
+//! runs over the in-memory harness, each checked after every event. A failure prints the seed and
+//! the transcript of the run. `SEED=n` replays one seed, `SEEDS=n` runs `n` seeds from `SEED` on.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a harness is a test; what it unwraps must be there"
-)]
+#![allow(clippy::unwrap_used, reason = "a harness is a test; what it unwraps must be there")]
 
 #[path = "harness/chance.rs"]
 mod chance;
@@ -43,11 +41,7 @@ fn transcript(seed: u64, fencing: Fencing) -> String {
 #[test]
 fn the_fenced_protocol_keeps_its_promises_in_random_runs() {
     let first = number("SEED").unwrap_or(0);
-    let count = number("SEEDS").unwrap_or(if number("SEED").is_some() {
-        1
-    } else {
-        RUN_COUNT
-    });
+    let count = number("SEEDS").unwrap_or(if number("SEED").is_some() { 1 } else { RUN_COUNT });
     let mut total = Tally::default();
     for seed in first..first + count {
         match explore(seed, Fencing::Epoch) {
@@ -69,30 +63,12 @@ fn the_fenced_protocol_keeps_its_promises_in_random_runs() {
     }
     println!("{count} runs: {total:?}");
     if count >= RUN_COUNT {
-        assert!(
-            total.acknowledged_count > count,
-            "vacuous: hardly a write was acknowledged"
-        );
-        assert!(
-            total.rolled_back_count > 0,
-            "vacuous: no write was rolled back"
-        );
-        assert!(
-            total.install_count > count / 20,
-            "vacuous: hardly a snapshot was taken over"
-        );
-        assert!(
-            total.rot_count > count / 20,
-            "vacuous: hardly a disk lost anything"
-        );
-        assert!(
-            total.hand_over_count > count / 20,
-            "vacuous: hardly a writer was asked to go"
-        );
-        assert!(
-            total.quorum_read_count > count / 10,
-            "vacuous: hardly a read was served"
-        );
+        assert!(total.acknowledged_count > count, "vacuous: hardly a write was acknowledged");
+        assert!(total.rolled_back_count > 0, "vacuous: no write was rolled back");
+        assert!(total.install_count > count / 20, "vacuous: hardly a snapshot was taken over");
+        assert!(total.rot_count > count / 20, "vacuous: hardly a disk lost anything");
+        assert!(total.hand_over_count > count / 20, "vacuous: hardly a writer was asked to go");
+        assert!(total.quorum_read_count > count / 10, "vacuous: hardly a read was served");
         assert!(total.crash_count > count / 10, "vacuous: hardly a crash");
         assert!(total.epoch > 2 * count, "vacuous: hardly an election");
     }
@@ -120,14 +96,8 @@ fn members_that_change_at_any_time_lose_no_write() {
         }
     }
     println!("{count} runs: {change_count} changes, {acknowledged_count} acknowledged writes");
-    assert!(
-        change_count > count / 2,
-        "vacuous: hardly a change took effect"
-    );
-    assert!(
-        acknowledged_count > count,
-        "vacuous: hardly a write was acknowledged"
-    );
+    assert!(change_count > count / 2, "vacuous: hardly a change took effect");
+    assert!(acknowledged_count > count, "vacuous: hardly a write was acknowledged");
 }
 
 #[test]
@@ -136,31 +106,19 @@ fn the_plain_protocol_loses_an_acknowledged_write_and_it_is_seen() {
     for seed in 0..RUN_COUNT / 3 {
         match explore(seed, Fencing::None) {
             Ok(tally) => losing_count += u64::from(tally.lost_count > 0),
-            Err(trouble) => panic!(
-                "{}\nseed {seed}: {trouble}",
-                transcript(seed, Fencing::None)
-            ),
+            Err(trouble) => panic!("{}\nseed {seed}: {trouble}", transcript(seed, Fencing::None)),
         }
     }
-    println!(
-        "{losing_count} runs of {} lose an acknowledged write",
-        RUN_COUNT / 3
-    );
-    assert!(
-        losing_count > 0,
-        "the explorer is blind: it finds no lost write"
-    );
+    println!("{losing_count} runs of {} lose an acknowledged write", RUN_COUNT / 3);
+    assert!(losing_count > 0, "the explorer is blind: it finds no lost write");
 }
 
 #[test]
 fn a_disk_that_loses_synced_entries_unnoticed_loses_an_acknowledged_write_and_it_is_seen() {
     let mut seen_count = 0;
     for seed in 0..RUN_COUNT {
-        let ended = catch_unwind(|| {
-            Run::new(seed, Fencing::Epoch, false)
-                .with_blind_eye()
-                .finish()
-        });
+        let ended =
+            catch_unwind(|| Run::new(seed, Fencing::Epoch, false).with_blind_eye().finish());
         seen_count += u64::from(!matches!(ended, Ok(Ok(_))));
     }
     println!("{seen_count} runs of {RUN_COUNT} are in trouble");
@@ -170,9 +128,6 @@ fn a_disk_that_loses_synced_entries_unnoticed_loses_an_acknowledged_write_and_it
 #[test]
 fn a_seed_gives_the_same_run_twice() {
     for seed in 0..20 {
-        assert_eq!(
-            transcript(seed, Fencing::Epoch),
-            transcript(seed, Fencing::Epoch)
-        );
+        assert_eq!(transcript(seed, Fencing::Epoch), transcript(seed, Fencing::Epoch));
     }
 }

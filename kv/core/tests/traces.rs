@@ -1,5 +1,6 @@
-//! Golden transcripts: `traces/*.txt` contain steps and the cluster's output. A line that starts with `> ` is a step; the lines after it
-//! are its output. `BLESS=1 cargo test -p kv-core --test traces` rewrites them.
+//! Golden transcripts: `traces/*.txt` contain steps and the cluster's output. A line that starts
+//! with `> ` is a step; the lines after it are its output.
+//! `BLESS=1 cargo test -p kv-core --test traces` rewrites them.
 //!
 //! | step | effect |
 //! |---|---|
@@ -13,10 +14,7 @@
 //! | `settle` | all events happen that do not depend on time |
 //! | `logs` | prints the logs; the committed entries of a member are those before the bar |
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a harness is a test; what it unwraps must be there"
-)]
+#![allow(clippy::unwrap_used, reason = "a harness is a test; what it unwraps must be there")]
 
 #[allow(dead_code, reason = "each test binary uses a part of the harness")]
 #[path = "harness/cluster.rs"]
@@ -52,9 +50,7 @@ fn perform(cluster: &mut Cluster, words: &[&str]) {
         ["deliver", from, to] => {
             let (from, to) = (node(from), node(to));
             let flights = &cluster.network.flights;
-            let oldest = flights
-                .iter()
-                .position(|flight| (flight.from, flight.to) == (from, to));
+            let oldest = flights.iter().position(|flight| (flight.from, flight.to) == (from, to));
             cluster.deliver(oldest.expect("a message is on its way"));
         }
         ["sync", id] => cluster.sync(node(id), usize::MAX),
@@ -107,10 +103,8 @@ fn rewrite(transcript: &str) -> String {
 #[test]
 fn every_transcript_is_what_the_cluster_does() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/traces");
-    let mut files: Vec<PathBuf> = fs::read_dir(dir)
-        .unwrap()
-        .map(|file| file.unwrap().path())
-        .collect();
+    let mut files: Vec<PathBuf> =
+        fs::read_dir(dir).unwrap().map(|file| file.unwrap().path()).collect();
     files.sort();
     assert!(!files.is_empty(), "vacuous: no transcript");
     for file in files {
@@ -119,11 +113,7 @@ fn every_transcript_is_what_the_cluster_does() {
         if std::env::var_os("BLESS").is_some() {
             fs::write(&file, now).unwrap();
         } else {
-            assert!(
-                before == now,
-                "{} says now:\n{now}\n(BLESS=1 rewrites it)",
-                file.display()
-            );
+            assert!(before == now, "{} says now:\n{now}\n(BLESS=1 rewrites it)", file.display());
         }
     }
 }

@@ -8,8 +8,8 @@ use kv::fs::memory::MemoryFileSystem;
 use kv::store::snapshot::{Reader, Snapshot, load};
 use kv::store::{Generation, inspect};
 
-/// A snapshot that can be read to its end can be loaded if it states its position. The engine must then report the same
-/// position. No other snapshot can be loaded.
+/// A snapshot that can be read to its end can be loaded if it states its position. The engine must
+/// then report the same position. No other snapshot can be loaded.
 pub(crate) fn snapshot(bytes: &[u8]) {
     let dir: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::default());
     let name = "snapshot-fuzzed";
@@ -26,15 +26,8 @@ pub(crate) fn snapshot(bytes: &[u8]) {
             Err(_) => break false,
         }
     };
-    let snapshot = Snapshot {
-        at,
-        name: name.to_owned(),
-        bytes: bytes.len() as u64,
-    };
-    let generation = Generation {
-        kind: EngineKind::Memory,
-        number: 1,
-    };
+    let snapshot = Snapshot { at, name: name.to_owned(), bytes: bytes.len() as u64 };
+    let generation = Generation { kind: EngineKind::Memory, number: 1 };
     if let Ok(position) = load(&dir, &snapshot, generation, EngineConfig::default()) {
         assert!(is_whole, "only what is whole is loaded");
         assert_eq!(position.names.end(), at);

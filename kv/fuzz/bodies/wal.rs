@@ -10,10 +10,7 @@ use kv::wal::record::{ALIGN_BYTES, HEAD_BYTES, Record};
 use kv::wal::{WalConfig, open, whitening};
 use kv_core::{LogEpochs, Offset};
 
-const CONFIG: WalConfig = WalConfig {
-    segment_bytes: 300,
-    preallocate_bytes: 0,
-};
+const CONFIG: WalConfig = WalConfig { segment_bytes: 300, preallocate_bytes: 0 };
 
 /// Encoding a decoded record must give the same bytes.
 pub(crate) fn record(bytes: &[u8]) {
@@ -29,8 +26,9 @@ pub(crate) fn record(bytes: &[u8]) {
     }
 }
 
-/// Files that can be opened must open again with the same content. Files that cannot be opened must stay unchanged. The first
-/// byte selects how much of the files is valid, so that the code behind the first checks is reached, too.
+/// Files that can be opened must open again with the same content. Files that cannot be opened must
+/// stay unchanged. The first byte selects how much of the files is valid, so that the code behind
+/// the first checks is reached, too.
 pub(crate) fn files(bytes: &[u8]) {
     let Some((&kind, bytes)) = bytes.split_first() else {
         return;
@@ -50,11 +48,7 @@ pub(crate) fn files(bytes: &[u8]) {
     let looked = inspect(dir.as_ref(), &mut |_, _, _| {});
     assert_eq!(content(&dir), before, "looking changes nothing");
     let opened = block_on(open(&dir, CONFIG, &LogEpochs::default()));
-    assert_eq!(
-        looked.is_ok(),
-        opened.is_ok() || before.is_empty(),
-        "both judge alike"
-    );
+    assert_eq!(looked.is_ok(), opened.is_ok() || before.is_empty(), "both judge alike");
     let Ok((log, _, recovered)) = opened else {
         assert_eq!(content(&dir), before, "what is damaged is left as it is");
         return;
@@ -62,16 +56,10 @@ pub(crate) fn files(bytes: &[u8]) {
     let entries = log.read(recovered.first, Offset(u64::MAX), usize::MAX);
     let opened = block_on(open(&dir, CONFIG, &LogEpochs::default()));
     let (log, _, again) = opened.expect("what was recovered is whole");
-    assert_eq!(
-        (&again.log, again.promised),
-        (&recovered.log, recovered.promised)
-    );
+    assert_eq!((&again.log, again.promised), (&recovered.log, recovered.promised));
     assert_eq!((&again.suspect, again.cut), (&recovered.suspect, None));
     let entries_again = log.read(again.first, Offset(u64::MAX), usize::MAX);
-    assert_eq!(
-        entries_again.expect("they are there"),
-        entries.expect("they are there")
-    );
+    assert_eq!(entries_again.expect("they are there"), entries.expect("they are there"));
 }
 
 fn split_number(bytes: &[u8]) -> (u64, &[u8]) {
@@ -109,8 +97,8 @@ fn after_header(mut bytes: Vec<u8>) -> Vec<u8> {
     file
 }
 
-/// Splits the bytes into pieces, and makes each the body of a record with valid checksums. The first byte of a piece is its
-/// length.
+/// Splits the bytes into pieces, and makes each the body of a record with valid checksums. The
+/// first byte of a piece is its length.
 fn with_checksums(mut bytes: &[u8]) -> Vec<u8> {
     let header = after_header(Vec::new()).len();
     let mut out = Vec::new();

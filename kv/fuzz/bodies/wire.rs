@@ -7,8 +7,8 @@ use kv::request::Request;
 use kv::wire::{self, WireError, proto};
 use prost::Message;
 
-/// A message that can be decoded must be within the limits, and the same after it is encoded and decoded again. The first byte
-/// selects the kind of message.
+/// A message that can be decoded must be within the limits, and the same after it is encoded and
+/// decoded again. The first byte selects the kind of message.
 pub(crate) fn message(bytes: &[u8]) {
     let Some((&kind, bytes)) = bytes.split_first() else {
         return;
@@ -32,9 +32,7 @@ pub(crate) fn message(bytes: &[u8]) {
         5 => drop(read(bytes, wire::read_reply_from_proto)),
         6 => drop(read(bytes, wire::write_reply_from_proto)),
         7 => drop(read(bytes, wire::info_from_proto)),
-        _ => drop(read(bytes, |reply: proto::KillReply| {
-            Ok(wire::kill_from_proto(&reply))
-        })),
+        _ => drop(read(bytes, |reply: proto::KillReply| Ok(wire::kill_from_proto(&reply)))),
     }
 }
 

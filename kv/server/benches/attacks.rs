@@ -1,8 +1,9 @@
-//! Latencies of clients while a caller attacks the node, compared with those without the attack in the same run.
+//! Latencies of clients while a caller attacks the node, compared with those without the attack in
+//! the same run.
 //!
-//! `cargo bench -p kv-server --bench attacks`, or `-- --seconds 10 flood`. The node runs in its own process and requires a
-//! token. Clients send 200 requests a second over open connections. New connections pass through a proxy that adds 25 ms in
-//! each direction.
+//! `cargo bench -p kv-server --bench attacks`, or `-- --seconds 10 flood`. The node runs in its own
+//! process and requires a token. Clients send 200 requests a second over open connections. New
+//! connections pass through a proxy that adds 25 ms in each direction.
 #![allow(clippy::unwrap_used, reason = "a benchmark fails by panicking")]
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
 
@@ -166,9 +167,10 @@ struct Latencies {
 
 async fn timed(times: &mut Histogram<u64>, failed: &mut u64, work: impl Future<Output = bool>) {
     let started = Instant::now();
-    match work.await {
-        true => times.saturating_record(started.elapsed().as_micros() as u64),
-        false => *failed += 1,
+    if work.await {
+        times.saturating_record(started.elapsed().as_micros() as u64)
+    } else {
+        *failed += 1
     }
 }
 
@@ -196,11 +198,7 @@ async fn measure(node: &Watched, far: &str, time: Duration) -> Latencies {
         }
     };
     tokio::join!(over_open_connections, over_new_connections);
-    Latencies {
-        requests,
-        connects,
-        failed: failed + not_connected,
-    }
+    Latencies { requests, connects, failed: failed + not_connected }
 }
 
 fn shown(times: &Histogram<u64>) -> String {
@@ -225,11 +223,7 @@ async fn main() {
         let mut client = node.client(&node.address, Duration::from_secs(20));
         for number in 0..80 {
             let key = format!("large-{number}").into();
-            client
-                .set(key, vec![b'v'; MIB - 100].into())
-                .await
-                .ok()
-                .unwrap();
+            client.set(key, vec![b'v'; MIB - 100].into()).await.ok().unwrap();
         }
         let large = client.set("large".into(), vec![b'v'; MIB].into()).await;
         assert!(large.ok().is_some());
@@ -237,7 +231,8 @@ async fn main() {
         let without = measure(&node, &far, time).await;
         let before = node.memory_mib();
         let attacker = tokio::spawn(attack(node.address.clone()));
-        tokio::time::sleep(Duration::from_secs(1)).await; // Until the attack has reached its full load.
+        // Until the attack has reached its full load.
+        tokio::time::sleep(Duration::from_secs(1)).await;
         let with = measure(&node, &far, time).await;
         attacker.abort();
         println!(

@@ -1,9 +1,11 @@
-//! Time without a writer after the writer's process is killed. Three real nodes run over a real ZooKeeper, and the writer is
-//! killed repeatedly. Each time is measured from SIGKILL to the next acknowledged write of the clients, which write
-//! continuously. At the end, the checker checks the clients' history.
+//! Time without a writer after the writer's process is killed. Three real nodes run over a real
+//! ZooKeeper, and the writer is killed repeatedly. Each time is measured from SIGKILL to the next
+//! acknowledged write of the clients, which write continuously. At the end, the checker checks the
+//! clients' history.
 //!
-//! `cargo bench -p kv-server --bench failover`, or `-- --kills 5 --session-timeout 2s --tick-ms 500`. ZooKeeper keeps a silent
-//! session up to one tick longer than its timeout, and grants no timeout below two ticks. The default is Debian's
+//! `cargo bench -p kv-server --bench failover`, or
+//! `-- --kills 5 --session-timeout 2s --tick-ms 500`. ZooKeeper keeps a silent session up to one
+//! tick longer than its timeout, and grants no timeout below two ticks. The default is Debian's
 //! configuration, with ticks of 2 s.
 #![allow(clippy::unwrap_used, reason = "a benchmark fails by panicking")]
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
@@ -53,11 +55,7 @@ fn main() {
     let mut times = Vec::new();
     for kill in 1..=options.kills {
         let (node, took) = cluster.kill_writer();
-        println!(
-            "kill {kill:2}: n{} was the writer, {:.2} s",
-            node + 1,
-            took.as_secs_f64()
-        );
+        println!("kill {kill:2}: n{} was the writer, {:.2} s", node + 1, took.as_secs_f64());
         times.push(took);
         cluster.revive(node);
         cluster.wait_until_caught_up(node);

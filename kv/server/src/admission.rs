@@ -62,7 +62,8 @@ impl Default for Limits {
 pub struct Admission {
     pub limits: Limits,
     pub security: Arc<Security>,
-    /// Requests and bytes in flight, of all ports together. It also counts the results of admission control.
+    /// Requests and bytes in flight, of all ports together. It also counts the results of admission
+    /// control.
     pub requests: RequestLimiter,
 }
 

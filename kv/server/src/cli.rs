@@ -1,7 +1,7 @@
 //! The command line: its commands and exit codes.
 //!
-//! Results go to stdout, everything else to stderr. Exit codes: 0 done; 1 failed, or the key does not exist; 2 wrong usage; 3 the write may
-//! or may not have happened.
+//! Results go to stdout, everything else to stderr. Exit codes: 0 done; 1 failed, or the key does
+//! not exist; 2 wrong usage; 3 the write may or may not have happened.
 
 use std::fmt::Display;
 use std::io::Write as _;
@@ -96,10 +96,7 @@ pub(crate) async fn run(arguments: Arguments) -> ExitCode {
         .unwrap_or_else(|error| {
             let hint = error.downcast_ref().and_then(output::hint);
             print_error(&error_chain(&*error), hint);
-            match error.is::<UsageError>() {
-                true => Exit::Usage,
-                false => Exit::Failed,
-            }
+            if error.is::<UsageError>() { Exit::Usage } else { Exit::Failed }
         })
         .into()
 }

@@ -42,7 +42,8 @@ const HEALTH_BYTES_MAX: usize = 1024;
 /// Maximum size of a message to the reflection service.
 const REFLECTION_BYTES_MAX: usize = 4 * 1024;
 
-/// Maximum time of a client's request, whatever deadline it sets. Its body must also arrive within this time.
+/// Maximum time of a client's request, whatever deadline it sets. Its body must also arrive within
+/// this time.
 pub(crate) const REQUEST_TIME_MAX: Duration = DEADLINE_MAX.saturating_add(TRAVEL_TIME_MAX);
 
 /// Starts a node that serves admitted callers only.
@@ -67,12 +68,7 @@ impl GrpcServer for Admission {
         listen: &str,
         services: Services,
     ) -> Result<(SocketAddr, Serving), ServerError> {
-        let Services {
-            kv,
-            peer,
-            node,
-            shutdown: stop,
-        } = services;
+        let Services { kv, peer, node, shutdown: stop } = services;
         let listener = Listener::bind(address, Protocol::Grpc, self).await;
         let listener = listener.map_err(|error| ServerError::from_io(listen, error))?;
         let address = listener.address();

@@ -10,8 +10,9 @@
 //! | `GET /readyz` | whether the node can serve or forward requests: 200, or 503 with the reason |
 //! | `GET /metrics` | metrics for Prometheus |
 //!
-//! Connections and requests pass the node's admission control, as those of gRPC do (`admission.rs`). `/healthz` and `/readyz` need no
-//! authentication. A request must name a host that this node is known by (`hosts.rs`). No request takes longer than its deadline.
+//! Connections and requests pass the node's admission control, as those of gRPC do
+//! (`admission.rs`). `/healthz` and `/readyz` need no authentication. A request must name a host
+//! that this node is known by (`hosts.rs`). No request takes longer than its deadline.
 
 mod health;
 mod hosts;
@@ -83,8 +84,8 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Starts serving a node on `listen` (`HOST:PORT`), for requests to one of the `hosts`. Requests for the keys of other nodes are
-    /// forwarded through `client`.
+    /// Starts serving a node on `listen` (`HOST:PORT`), for requests to one of the `hosts`.
+    /// Requests for the keys of other nodes are forwarded through `client`.
     ///
     /// # Errors
     /// If the node cannot listen on the address.
@@ -96,12 +97,7 @@ impl HttpServer {
         client: Client,
         hosts: KnownHosts,
     ) -> Result<Self, ServerError> {
-        let state = HttpState {
-            node,
-            agent,
-            client: Arc::new(client),
-            sessions: Arc::default(),
-        };
+        let state = HttpState { node, agent, client: Arc::new(client), sessions: Arc::default() };
         let address = server::resolve(listen).await?;
         let listener = Listener::bind(address, Protocol::Http, admission).await;
         let listener = listener.map_err(|error| ServerError::from_io(listen, error))?;
@@ -113,11 +109,7 @@ impl HttpServer {
         let requests_max = admission.limits.requests_per_connection;
         let serving = listener::serve(listener, head_time_max, requests_max, routes, stop);
         let task = tokio::spawn(serving);
-        Ok(Self {
-            address,
-            shutdown,
-            task,
-        })
+        Ok(Self { address, shutdown, task })
     }
 
     #[must_use]
@@ -125,10 +117,12 @@ impl HttpServer {
         self.address
     }
 
-    /// Accepts no further requests, and waits for the replies to those in flight, at most for `timeout`.
+    /// Accepts no further requests, and waits for the replies to those in flight, at most for
+    /// `timeout`.
     pub async fn stop(mut self, timeout: Duration) {
         self.shutdown.set();
-        let _ = tokio::time::timeout(timeout, &mut self.task).await; // Requests that remain are aborted.
+        // Requests that remain are aborted.
+        let _ = tokio::time::timeout(timeout, &mut self.task).await;
     }
 }
 
@@ -149,10 +143,7 @@ fn routes(state: HttpState, admission: Admission, hosts: KnownHosts) -> Router {
         .route("/info", get(health::info))
         .route("/metrics", get(health::metrics))
         .route("/placement", get(placement::read).post(placement::change))
-        .route_layer(middleware::from_fn_with_state(
-            admission.clone(),
-            authenticate,
-        ))
+        .route_layer(middleware::from_fn_with_state(admission.clone(), authenticate))
         .merge(open)
         .fallback(async || refused(StatusCode::NOT_FOUND, "no-such-path", PATHS))
         .method_not_allowed_fallback(async || {
@@ -161,10 +152,7 @@ fn routes(state: HttpState, admission: Admission, hosts: KnownHosts) -> Router {
         .layer(DefaultBodyLimit::max(VALUE_BYTES_MAX))
         .layer(middleware::from_fn_with_state(admission, count_bytes))
         .layer(middleware::from_fn_with_state(hosts, hosts::check))
-        .layer(TimeoutLayer::with_status_code(
-            StatusCode::REQUEST_TIMEOUT,
-            REQUEST_TIME_MAX,
-        ))
+        .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, REQUEST_TIME_MAX))
         .with_state(state)
 }
 

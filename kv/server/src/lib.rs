@@ -1,4 +1,5 @@
-//! Parts that a node needs on a real network, around the library `kv`. The `kv` program consists of them.
+//! Parts that a node needs on a real network, around the library `kv`. The `kv` program consists of
+//! them.
 //!
 //! | file | content |
 //! |---|---|
@@ -12,10 +13,7 @@
 //! | `repair.rs` | copies the data of a member to one with a damaged directory |
 //! | `main.rs`, `cli.rs` | the program |
 
-#![allow(
-    missing_docs,
-    reason = "only the program uses this library; many names say enough"
-)]
+#![allow(missing_docs, reason = "only the program uses this library; many names say enough")]
 
 pub mod admin;
 pub mod admission;

@@ -7,7 +7,8 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use clap::Parser as _;
 
-/// The system's allocator does not reuse memory that another thread has freed. With a large store, this costs some hundred megabytes.
+/// The system's allocator does not reuse memory that another thread has freed. With a large store,
+/// this costs some hundred megabytes.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

@@ -9,8 +9,8 @@
 //! | `auth.rs` | admits requests to a service |
 //! | `body.rs` | counts the bytes of requests and replies |
 //!
-//! A caller that has not authenticated costs the node a bounded amount of memory and time, and does not keep others out. The limits
-//! are in `admission.rs`.
+//! A caller that has not authenticated costs the node a bounded amount of memory and time, and does
+//! not keep others out. The limits are in `admission.rs`.
 
 mod auth;
 mod body;

@@ -1,8 +1,9 @@
 //! Repair of a directory whose log or engine is damaged, with a copy of a peer's data.
 //!
-//! The peer's snapshot becomes the directory's engine, and the log starts again at the snapshot's end. The node had promised and
-//! acknowledged more than it knows now, so it starts in repair. It takes part in no election until the shard's writer has sent it all
-//! entries that it may have lost (`kv_core`, `replica/catch_up.rs`). The damaged files are kept.
+//! The peer's snapshot becomes the directory's engine, and the log starts again at the snapshot's
+//! end. The node had promised and acknowledged more than it knows now, so it starts in repair. It
+//! takes part in no election until the shard's writer has sent it all entries that it may have lost
+//! (`kv_core`, `replica/catch_up.rs`). The damaged files are kept.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -52,10 +53,12 @@ pub struct Source {
     pub access: Credentials,
 }
 
-/// Replaces the engine and the log of a directory by a copy of a peer's data. An empty directory is assigned to the node `begin`.
+/// Replaces the engine and the log of a directory by a copy of a peer's data. An empty directory is
+/// assigned to the node `begin`.
 ///
 /// # Errors
-/// If the repair is impossible or fails. The directory is then still damaged, but may have got the id of its node.
+/// If the repair is impossible or fails. The directory is then still damaged, but may have got the
+/// id of its node.
 pub async fn repair(
     file_system: &Arc<dyn FileSystem>,
     peer: &Source,
@@ -86,31 +89,19 @@ pub async fn repair(
     let mut aside = (1..).map(|number: u64| format!("{ASIDE}{number}"));
     let aside = aside.find(|aside| !taken.contains(aside));
     let aside = aside.unwrap_or_else(|| ASIDE.to_owned());
-    // The log is still damaged until it is restarted in repair, so no node starts on the directory meanwhile.
+    // The log is still damaged until it is restarted in repair, so no node starts on the directory
+    // meanwhile.
     store::make_current_generation(file_system, new).await?;
     let mut kept = wal::repair::start_over(file_system.as_ref(), &position.names, &aside).await?;
     for file in old {
         let to = format!("{aside}/{file}");
-        file_system
-            .rename(&file, &to)
-            .context("cannot move the old engine aside")?;
+        file_system.rename(&file, &to).context("cannot move the old engine aside")?;
         kept.push(to);
     }
-    file_system
-        .remove(FETCHED)
-        .context("cannot remove the loaded snapshot")?;
-    file_system
-        .sync_names()
-        .await
-        .context("cannot sync the directory")?;
+    file_system.remove(FETCHED).context("cannot remove the loaded snapshot")?;
+    file_system.sync_names().await.context("cannot sync the directory")?;
     drop(lock);
-    Ok(Repaired {
-        node,
-        shard,
-        at: fetched.at,
-        bytes: fetched.bytes,
-        aside: kept,
-    })
+    Ok(Repaired { node, shard, at: fetched.at, bytes: fetched.bytes, aside: kept })
 }
 
 /// Checks that the peer can repair the node, and returns its shard.
@@ -122,13 +113,8 @@ async fn shard_to_copy(peer: &Source, node: NodeId) -> anyhow::Result<ShardId> {
         status.node != node,
         "{peer} is the damaged node itself; use another member of its shard"
     );
-    ensure!(
-        !status.is_repairing,
-        "{peer} is under repair itself; use another member of the shard"
-    );
-    let view = status
-        .shard
-        .and_then(|shard| Some((shard, info.cluster.shards.get(&shard)?)));
+    ensure!(!status.is_repairing, "{peer} is under repair itself; use another member of the shard");
+    let view = status.shard.and_then(|shard| Some((shard, info.cluster.shards.get(&shard)?)));
     match view {
         Some((shard, view)) if view.voters.contains(&node) => Ok(shard),
         view => {
@@ -142,9 +128,7 @@ async fn shard_to_copy(peer: &Source, node: NodeId) -> anyhow::Result<ShardId> {
 }
 
 fn unreachable(peer: &Source) -> ClientError {
-    ClientError::Unreachable {
-        tried: vec![peer.address.clone()],
-    }
+    ClientError::Unreachable { tried: vec![peer.address.clone()] }
 }
 
 /// Fetches the peer's snapshot into a file.
@@ -155,8 +139,7 @@ async fn fetch(
     let peer = &from.address;
     let file = file_system.open(FETCHED);
     let file = file.context("cannot open a file for the snapshot")?;
-    file.set_len(0)
-        .context("cannot clear the file for the snapshot")?;
+    file.set_len(0).context("cannot clear the file for the snapshot")?;
     let endpoint = from.access.endpoint(peer).map_err(|_| unreachable(from))?;
     let channel = endpoint.connect_timeout(from.timeout).connect().await;
     let channel = channel.map_err(|_| unreachable(from))?;
@@ -165,9 +148,7 @@ async fn fetch(
         let why = status.message();
         anyhow!("the transfer of the snapshot from {peer} failed ({why}); run the command again")
     };
-    let chunks = client
-        .fetch_snapshot(from.access.request(proto::FetchSnapshotRequest {}))
-        .await;
+    let chunks = client.fetch_snapshot(from.access.request(proto::FetchSnapshotRequest {})).await;
     let mut chunks = chunks.map_err(broken)?.into_inner();
     let (mut received, mut at) = (0, None);
     // The first chunk may take as long as the peer needs to write the snapshot.
@@ -179,16 +160,11 @@ async fn fetch(
             is_next && crc32fast::hash(&chunk.bytes) == chunk.crc,
             "{peer} sent a damaged part of its snapshot; run the command again"
         );
-        file.write_at(received, &chunk.bytes)
-            .context("cannot write the snapshot")?;
+        file.write_at(received, &chunk.bytes).context("cannot write the snapshot")?;
         at = Some(chunk.at);
         received += chunk.bytes.len() as u64;
     }
     file.sync().await.context("cannot sync the snapshot")?;
     let at = at.with_context(|| format!("{peer} sent no snapshot; run the command again"))?;
-    Ok(snapshot::Snapshot {
-        at,
-        name: FETCHED.to_owned(),
-        bytes: received,
-    })
+    Ok(snapshot::Snapshot { at, name: FETCHED.to_owned(), bytes: received })
 }

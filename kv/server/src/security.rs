@@ -1,13 +1,16 @@
 //! Authentication of callers, and their permissions: certificates and tokens.
 //!
-//! There are three kinds of callers. **Clients** read and write. **Operators** may also make requests that cost the node more, such as
-//! a digest of all data. **Peers** are the other nodes of the cluster. Only they may send the messages of the protocol, so no client can
-//! ever send a `Prepare`. A peer has a certificate of `peer_ca` that names its node (the URI `kv://node/3` among its alternative names),
-//! or the peers' token. An operator has a certificate of `peer_ca` with the URI `kv://operator`, or an operator's token. A client has a
-//! certificate of `client_ca`, or a client's token. A peer may do what an operator may, and an operator what a client may.
+//! There are three kinds of callers. **Clients** read and write. **Operators** may also make
+//! requests that cost the node more, such as a digest of all data. **Peers** are the other nodes of
+//! the cluster. Only they may send the messages of the protocol, so no client can ever send a
+//! `Prepare`. A peer has a certificate of `peer_ca` that names its node (the URI `kv://node/3`
+//! among its alternative names), or the peers' token. An operator has a certificate of `peer_ca`
+//! with the URI `kv://operator`, or an operator's token. A client has a certificate of `client_ca`,
+//! or a client's token. A peer may do what an operator may, and an operator what a client may.
 //!
-//! Without configured credentials, all callers have access. This is meant for addresses that only this machine can reach. All files are
-//! read once, at the start. No secret is ever part of a message, of an error, or of `Debug` output.
+//! Without configured credentials, all callers have access. This is meant for addresses that only
+//! this machine can reach. All files are read once, at the start. No secret is ever part of a
+//! message, of an error, or of `Debug` output.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -144,10 +147,12 @@ impl AuthError {
 }
 
 impl Security {
-    /// Reads the files of a node and checks that they are consistent. A node that runs `alone` has no peers to admit.
+    /// Reads the files of a node and checks that they are consistent. A node that runs `alone` has
+    /// no peers to admit.
     ///
     /// # Errors
-    /// Names the file, what is wrong with it, and what to do. The error never contains what the file holds.
+    /// Names the file, what is wrong with it, and what to do. The error never contains what the
+    /// file holds.
     pub fn load(files: &SecurityFiles, node: NodeId, alone: bool) -> anyhow::Result<Loaded> {
         let SecurityFiles { tls, auth } = files;
         let mut warnings = Vec::new();
@@ -157,7 +162,8 @@ impl Security {
         let peer_tokens = tokens(&auth.peer_token_file)?;
         let (server, mut access) = tls::load(tls, node, &mut warnings)?;
         access.token = peer_tokens.as_ref().map(Tokens::bearer);
-        access.allows_plain_token = true; // Only `auth.insecure` lets a node speak plain text beyond this machine.
+        // Only `auth.insecure` lets a node speak plain text beyond this machine.
+        access.allows_plain_token = true;
         let authenticates_clients = tls.client_ca.is_some() || client_tokens.is_some();
         let has_peer_credentials = tls.peer_ca.is_some() || peer_tokens.is_some();
         let security = Arc::new(Self {
@@ -168,15 +174,11 @@ impl Security {
             authenticates_clients,
             authenticates_peers: has_peer_credentials || alone && authenticates_clients,
         });
-        Ok(Loaded {
-            security,
-            access,
-            warnings,
-        })
+        Ok(Loaded { security, access, warnings })
     }
 
-    /// TLS config of a port with these protocols (ALPN), or `None` for plain text. A caller may present a certificate, which
-    /// [`caller`](Self::caller) identifies.
+    /// TLS config of a port with these protocols (ALPN), or `None` for plain text. A caller may
+    /// present a certificate, which [`caller`](Self::caller) identifies.
     #[must_use]
     pub fn server_config(&self, protocols: Vec<Vec<u8>>) -> Option<Arc<ServerConfig>> {
         let mut config = self.server.as_ref()?.config.clone();
@@ -184,7 +186,8 @@ impl Security {
         Some(Arc::new(config))
     }
 
-    /// Caller that the certificates of a connection identify. TLS has verified that the caller owns them.
+    /// Caller that the certificates of a connection identify. TLS has verified that the caller owns
+    /// them.
     #[must_use]
     pub fn caller(&self, shown: Option<&[CertificateDer<'_>]>) -> Caller {
         let (Some(server), Some([own, others @ ..])) = (&self.server, shown) else {
@@ -202,16 +205,16 @@ impl Security {
         }
     }
 
-    /// Expiry of the first certificate that secures a connection, in seconds since 1970. This includes the node's own certificates and
-    /// those that the caller has `shown`.
+    /// Expiry of the first certificate that secures a connection, in seconds since 1970. This
+    /// includes the node's own certificates and those that the caller has `shown`.
     #[must_use]
     pub fn expires(&self, shown: Option<&[CertificateDer<'_>]>) -> Option<u64> {
         let own = self.server.as_ref().and_then(|server| server.expires);
-        let shown = shown.unwrap_or_default().iter();
-        shown.filter_map(certificates::expires).chain(own).min()
+        shown.unwrap_or_default().iter().filter_map(certificates::expires).chain(own).min()
     }
 
-    /// The caller of a request over a connection that has `shown` a certificate, with this `Authorization`, if it has permission.
+    /// The caller of a request over a connection that has `shown` a certificate, with this
+    /// `Authorization`, if it has permission.
     ///
     /// # Errors
     /// If the caller has no permission. The error names the required credentials.
@@ -252,8 +255,8 @@ impl Security {
         }
     }
 
-    /// Whether a caller may make requests that are for operators. If any caller may send the messages of members, any caller may make
-    /// these, too.
+    /// Whether a caller may make requests that are for operators. If any caller may send the
+    /// messages of members, any caller may make these, too.
     #[must_use]
     pub fn is_operator(&self, caller: Caller) -> bool {
         let is_open = !self.authenticates_peers && self.operator_tokens.is_none();

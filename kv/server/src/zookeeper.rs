@@ -2,15 +2,17 @@
 //!
 //! The crate differs from the contract of [`Session`] in four areas, and each has its file:
 //!
-//! - `session.rs`: the crate gives a session up by its own clock after 7/5 of the timeout without contact to a server. Only a server can
-//!   end a session, so this module resumes it. It reports `Expired` only when a server does.
-//! - `watches.rs`: the crate has a watcher for each call; the contract has one event for each path and change.
-//! - `calls.rs`: the crate waits for a connection without a limit; here every call has a timeout. A `multi` creates missing parents, and a
-//!   path that does not exist can be watched.
+//! - `session.rs`: the crate gives a session up by its own clock after 7/5 of the timeout without
+//!   contact to a server. Only a server can end a session, so this module resumes it. It reports
+//!   `Expired` only when a server does.
+//! - `watches.rs`: the crate has a watcher for each call; the contract has one event for each path
+//!   and change.
+//! - `calls.rs`: the crate waits for a connection without a limit; here every call has a timeout. A
+//!   `multi` creates missing parents, and a path that does not exist can be watched.
 //! - `address.rs`: servers, chroot and identity, checked before the first connection.
 //!
-//! Any server that the session is connected to answers reads. The result may be out of date, but never older than what the session has
-//! seen. All decisions are made by conditional writes.
+//! Any server that the session is connected to answers reads. The result may be out of date, but
+//! never older than what the session has seen. All decisions are made by conditional writes.
 
 mod address;
 mod calls;
@@ -35,22 +37,20 @@ pub struct ZooKeeper {
 }
 
 impl ZooKeeper {
-    /// Service at this address. With an identity, only this identity can read or change the znodes that the node creates; without one, any
-    /// client can. The servers may grant another session timeout than the requested one.
+    /// Service at this address. With an identity, only this identity can read or change the znodes
+    /// that the node creates; without one, any client can. The servers may grant another session
+    /// timeout than the requested one.
     #[must_use]
     pub fn new(
         address: ZooKeeperAddress,
         identity: Option<Identity>,
         session_timeout: Duration,
     ) -> Self {
-        Self {
-            address,
-            identity,
-            session_timeout,
-        }
+        Self { address, identity, session_timeout }
     }
 
-    /// Connector with the session timeout and the identity. Its session ends with the client, unless the connector is detached.
+    /// Connector with the session timeout and the identity. Its session ends with the client,
+    /// unless the connector is detached.
     fn connector(&self) -> zk::Connector {
         let connector = zk::Client::connector().with_session_timeout(self.session_timeout);
         match &self.identity {
@@ -102,8 +102,9 @@ impl Coordination for ZooKeeper {
         Ok(Box::new(ZooKeeperSession::start(self.clone(), client)))
     }
 
-    /// A follower forwards a write, and the leader performs it without renewing the session. The leader learns that the session is alive
-    /// from the follower's next reply to its pings, twice a tick.
+    /// A follower forwards a write, and the leader performs it without renewing the session. The
+    /// leader learns that the session is alive from the follower's next reply to its pings, twice a
+    /// tick.
     fn lease_proof(&self) -> LeaseProof {
         LeaseProof::NextWrite
     }

@@ -1,4 +1,5 @@
-//! Admission control against callers that use more than their share. Each of these attacks once succeeded.
+//! Admission control against callers that use more than their share. Each of these attacks once
+//! succeeded.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
 
@@ -70,7 +71,8 @@ async fn unfinished_calls_of_a_stranger_cost_little() {
             continue;
         };
         let sent = call.send(4 * MIB as u32 - 8, 4 * MIB - 16);
-        let _ = tokio::time::timeout(Duration::from_millis(200), sent).await; // The node accepts no more.
+        // The node accepts no more.
+        let _ = tokio::time::timeout(Duration::from_millis(200), sent).await;
         calls.push(call);
     }
     let grown = node.memory_mib() - before;
@@ -141,7 +143,8 @@ async fn unread_replies_take_no_more_than_their_budget() {
     node.still_serves();
 }
 
-/// Regression: idle connections without credentials locked out clients, health checks and the other members.
+/// Regression: idle connections without credentials locked out clients, health checks and the other
+/// members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_strangers_lock_nobody_out() {
     let certs = Certs::make();
@@ -187,8 +190,8 @@ async fn idle_strangers_lock_nobody_out() {
     drop(idle);
 }
 
-/// Regression: 2,000 silent connections a second locked out every client with 50 ms latency. Each new connection evicted the
-/// oldest handshake.
+/// Regression: 2,000 silent connections a second locked out every client with 50 ms latency. Each
+/// new connection evicted the oldest handshake.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn distant_client_connects_through_a_flood() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -208,7 +211,8 @@ async fn distant_client_connects_through_a_flood() {
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
         }
     });
-    tokio::time::sleep(Duration::from_secs(1)).await; // The limit of handshakes has been reached by then.
+    // The limit of handshakes has been reached by then.
+    tokio::time::sleep(Duration::from_secs(1)).await;
     let far = far_away(node.address.clone(), Duration::from_millis(25)).await;
     let mut count = 0;
     while !flood.is_finished() {
@@ -253,9 +257,7 @@ async fn digest_is_for_operators_and_does_not_stop_the_writer() {
         written.ok().unwrap();
     }
     let asked = Client::info(address, TIMEOUT, true, &certs.access("client")).await;
-    let Err(ClientError::Rejected(status)) = asked else {
-        panic!("{asked:?}")
-    };
+    let Err(ClientError::Rejected(status)) = asked else { panic!("{asked:?}") };
     assert!(status.message().contains("operator"), "{status:?}");
     let status = nodes[0].node.handle().status().await.unwrap();
     let access = certs.access("operator");
@@ -269,9 +271,7 @@ async fn digest_is_for_operators_and_does_not_stop_the_writer() {
     let (digests, ()) = tokio::join!(digests, writes);
     let digests = digests.into_iter().map(|info| info.unwrap().status);
     let has_digest = |status: &Option<kv::status::Status>| {
-        status
-            .as_ref()
-            .is_some_and(|status| status.digest.is_some())
+        status.as_ref().is_some_and(|status| status.digest.is_some())
     };
     assert!(digests.filter(has_digest).count() > 0);
     let now = nodes[0].node.handle().status().await.unwrap();
@@ -313,15 +313,11 @@ async fn connection_ends_when_its_certificate_expires() {
     holds(&mut client(&nodes, certs.access("client"), TIMEOUT), "kept").await;
 }
 
-/// Regression: one member asked two others to promise an epoch that no election could reach, so the shard lost its writer
-/// permanently.
+/// Regression: one member asked two others to promise an epoch that no election could reach, so the
+/// shard lost its writer permanently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_member_does_not_end_a_shard() {
-    let nodes = start(
-        &[(); 3].map(|()| SecurityFiles::default()),
-        &Limits::default(),
-    )
-    .await;
+    let nodes = start(&[(); 3].map(|()| SecurityFiles::default()), &Limits::default()).await;
     let mut good = client(&nodes, Credentials::default(), TIMEOUT);
     serves(&mut good, "kept").await;
     for epoch in [1_000_000, (1 << 62) - 1] {
@@ -359,10 +355,7 @@ async fn token_is_not_sent_in_plain_text() {
     let data = tempfile::tempdir().unwrap();
     let token = data.path().join("token");
     std::fs::write(&token, TOKEN).unwrap();
-    let files = ClientFiles {
-        token: Some(token),
-        ..ClientFiles::default()
-    };
+    let files = ClientFiles { token: Some(token), ..ClientFiles::default() };
     let options = ClientConfig {
         access: client_access(&files).unwrap().0,
         timeout: Duration::from_secs(1),
@@ -370,10 +363,7 @@ async fn token_is_not_sent_in_plain_text() {
     };
     let mut client = Client::new(vec!["192.0.2.1:7001".to_owned()], options);
     let outcome = client.set("a".into(), "b".into()).await;
-    assert!(
-        matches!(outcome, Outcome::Fail(ClientError::PlainToken { .. })),
-        "{outcome:?}"
-    );
+    assert!(matches!(outcome, Outcome::Fail(ClientError::PlainToken { .. })), "{outcome:?}");
 }
 
 /// A request that the node did not accept has not taken effect, so the client may retry it.

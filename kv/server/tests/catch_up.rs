@@ -1,5 +1,5 @@
-//! Real nodes on real disks that lack entries which the others have removed from their logs. They catch up by a snapshot, or by
-//! a repair from another member.
+//! Real nodes on real disks that lack entries which the others have removed from their logs. They
+//! catch up by a snapshot, or by a repair from another member.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[path = "processes/ports.rs"]
@@ -44,8 +44,8 @@ async fn a_member_that_was_away_for_too_long_gets_a_snapshot_and_then_the_log() 
         shard.converge().await;
         let installed = |event: &Event| matches!(event, Event::Installed { .. });
         assert!(shard.events[away].has(installed), "{kind}");
-        // Regression: a snapshot was offered again while it was being loaded. It was fetched into the file that was removed at
-        // the end of the loading.
+        // Regression: a snapshot was offered again while it was being loaded. It was fetched into
+        // the file that was removed at the end of the loading.
         let refused = |event: &Event| matches!(event, Event::SnapshotRefused { .. });
         assert!(!shard.events[away].has(refused), "{kind}: false alarm");
         // The node also continues from there after a restart.
@@ -53,10 +53,7 @@ async fn a_member_that_was_away_for_too_long_gets_a_snapshot_and_then_the_log() 
         shard.start_node(away).await.unwrap();
         shard.write(&mut client, 520, 530).await;
         shard.converge().await;
-        assert!(
-            !shard.events[away].has(installed),
-            "{kind}: once was enough"
-        );
+        assert!(!shard.events[away].has(installed), "{kind}: once was enough");
         for number in 480..530 {
             let key = Bytes::from(format!("key-{}", number % 50));
             let read = client.get(key, Level::Lease).await.ok().unwrap();
@@ -97,28 +94,14 @@ async fn a_log_that_is_damaged_before_its_tail_is_taken_from_a_peer() {
     let error = without_peers.unwrap_err();
     assert!(error.is::<ClientError>(), "{error:?}");
     let peer = shard.addresses[(broken + 1) % 3].clone();
-    let done = repair(&files, &source(&peer), None, None, options)
-        .await
-        .unwrap();
+    let done = repair(&files, &source(&peer), None, None, options).await.unwrap();
     assert!(done.at > Version::ZERO);
-    let kept = done
-        .aside
-        .iter()
-        .find(|name| name.ends_with(&sealed))
-        .unwrap();
+    let kept = done.aside.iter().find(|name| name.ends_with(&sealed)).unwrap();
     let kept = std::fs::read(shard.dir.path().join(format!("{broken}/{kept}"))).unwrap();
     assert_eq!(kept, damaged, "what was damaged is kept aside");
 
     shard.start_node(broken).await.unwrap();
-    let started = |event: &Event| {
-        matches!(
-            event,
-            Event::Started {
-                suspect: Some(_),
-                ..
-            }
-        )
-    };
+    let started = |event: &Event| matches!(event, Event::Started { suspect: Some(_), .. });
     assert!(shard.events[broken].has(started), "it knows what it is");
     shard.write(&mut client, 200, 210).await;
     shard.converge().await;
@@ -197,10 +180,7 @@ async fn directories_of_the_old_format_are_adopted_once() {
         value.as_object_mut().unwrap().remove("disk").unwrap();
         std::fs::write(&identity, value.to_string()).unwrap();
         let path = format!("disks/{}", index + 1);
-        let delete = Change::Delete {
-            path,
-            version: None,
-        };
+        let delete = Change::Delete { path, version: None };
         session.multi(vec![delete]).await.unwrap();
     }
     for index in 0..3 {
@@ -241,36 +221,22 @@ async fn accepted_loss_restores_writes_and_the_abandoned_disk_starts_over() {
     let both = [dead, replaced];
     shard.registered(behind).await;
     while let Err(AcceptLossError::HasWriter { .. }) = accept(&both, true).await {
-        tokio::time::sleep(Duration::from_millis(50)).await; // The session of the old writer has not ended yet.
+        // The session of the old writer has not ended yet.
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let too_few = accept(&both, false).await.unwrap_err();
-    assert!(
-        matches!(too_few, AcceptLossError::TooFew { .. }),
-        "{too_few}"
-    );
+    assert!(matches!(too_few, AcceptLossError::TooFew { .. }), "{too_few}");
     shard.start_node(replaced).await.unwrap();
     shard.registered(replaced).await;
     let other = accept(&[dead], false).await.unwrap_err();
-    assert!(
-        matches!(other, AcceptLossError::OtherNodes { .. }),
-        "{other}"
-    );
+    assert!(matches!(other, AcceptLossError::OtherNodes { .. }), "{other}");
     accept(&both, true).await.unwrap();
-    assert!(
-        registry::losses(session.as_ref(), ShardId(0))
-            .await
-            .unwrap()
-            .1
-            .is_empty()
-    );
+    assert!(registry::losses(session.as_ref(), ShardId(0)).await.unwrap().1.is_empty());
     let accepted = accept(&both, false).await.unwrap();
     assert_eq!(accepted.kept, [node(replaced), node(behind)].into());
     shard.write(&mut client, 100, 140).await;
     let needless = accept(&both, false).await.unwrap_err();
-    assert!(
-        matches!(needless, AcceptLossError::HasWriter { .. }),
-        "{needless}"
-    );
+    assert!(matches!(needless, AcceptLossError::HasWriter { .. }), "{needless}");
 
     shard.start_node(dead).await.unwrap();
     let stopped = shard.nodes[dead].as_mut().unwrap().stopped();
@@ -280,10 +246,7 @@ async fn accepted_loss_restores_writes_and_the_abandoned_disk_starts_over() {
     shard.start_node(dead).await.unwrap();
     shard.converge().await;
     let dirs = shard.files(dead).list("").unwrap();
-    assert!(
-        dirs.iter().any(|name| name.starts_with("abandoned-")),
-        "{dirs:?}"
-    );
+    assert!(dirs.iter().any(|name| name.starts_with("abandoned-")), "{dirs:?}");
     let read = client.get(Bytes::from("key-35"), Level::Lease).await;
     let value = read.ok().unwrap().value.unwrap();
     assert!(value.starts_with(b"135-"), "the new writes count");
@@ -300,22 +263,15 @@ async fn records_of_a_lost_coordination_service_are_restored_from_the_nodes() {
     shard.service = Embedded::in_memory(timing().session_timeout);
     shard.start_node(0).await.unwrap();
     let stopped = shard.nodes[0].as_mut().unwrap().stopped().await;
-    assert!(
-        matches!(stopped, NodeError::OtherCluster { .. }),
-        "{stopped}"
-    );
+    assert!(matches!(stopped, NodeError::OtherCluster { .. }), "{stopped}");
     shard.stop_node(0).await;
 
     let session = shard.service.connect().await.unwrap();
     let first = [shard.files(0)];
-    let restored = restore_records(session.as_ref(), &first, false, 7)
-        .await
-        .unwrap();
+    let restored = restore_records(session.as_ref(), &first, false, 7).await.unwrap();
     assert_eq!(restored.incomplete.len(), 1, "one of three cannot elect");
     let second = [shard.files(2)];
-    let restored = restore_records(session.as_ref(), &second, false, 7)
-        .await
-        .unwrap();
+    let restored = restore_records(session.as_ref(), &second, false, 7).await.unwrap();
     assert!(restored.is_complete(), "{restored:?}");
     for index in 0..3 {
         shard.start_node(index).await.unwrap();
@@ -353,13 +309,7 @@ async fn empty_directory_is_repaired_for_the_node_that_is_named() {
     shard.replace_disk(replaced);
     let (files, peer) = (shard.files(replaced), source(&shard.addresses[peer]));
     let node = NodeId(replaced as u64 + 1);
-    let done = repair(
-        &files,
-        &peer,
-        Some(node),
-        None,
-        engine::EngineConfig::default(),
-    );
+    let done = repair(&files, &peer, Some(node), None, engine::EngineConfig::default());
     let done = done.await.unwrap();
     assert_eq!(done.node, node);
     assert!(done.at > Version::ZERO);
@@ -382,16 +332,9 @@ async fn a_repair_asks_only_another_member_of_the_same_shard() {
     };
     let line = refusal(&files).await;
     assert!(line.contains("no data directory of a node"), "{line}");
-    drop(
-        kv::data_dir::lock_dir(files.as_ref(), NodeId(9))
-            .await
-            .unwrap(),
-    );
+    drop(kv::data_dir::lock_dir(files.as_ref(), NodeId(9)).await.unwrap());
     let line = refusal(&files).await;
-    assert!(
-        line.contains("n9 is not a member") && line.contains("n1, n2, n3"),
-        "{line}"
-    );
+    assert!(line.contains("n9 is not a member") && line.contains("n1, n2, n3"), "{line}");
     let in_use = shard.files(0);
     let line = refusal(&in_use).await;
     assert!(line.contains("in use by another process"), "{line}");

@@ -17,7 +17,8 @@ fn stderr(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).unwrap()
 }
 
-/// Checks that the arguments are refused as wrong usage, and that the error contains all of `words`.
+/// Checks that the arguments are refused as wrong usage, and that the error contains all of
+/// `words`.
 fn refused(arguments: &[&str], words: &[&str]) {
     let output = kv(arguments);
     let said = stderr(&output);
@@ -37,21 +38,15 @@ fn unused_address() -> String {
 #[test]
 fn every_command_has_a_help_with_an_example() {
     let all = stdout(&kv(&["--help"]));
-    for command in [
-        "serve", "cluster", "get", "set", "delete", "slot", "info", "kill", "repl", "load", "wal",
-    ] {
-        assert!(
-            all.contains(&format!("\n  {command} ")),
-            "{command} is not listed"
-        );
+    for command in
+        ["serve", "cluster", "get", "set", "delete", "slot", "info", "kill", "repl", "load", "wal"]
+    {
+        assert!(all.contains(&format!("\n  {command} ")), "{command} is not listed");
         let output = kv(&[command, "--help"]);
         assert_eq!(output.status.code(), Some(0));
         let help = stdout(&output);
         assert!(help.contains("Example"), "{command}: {help}");
-        assert!(
-            help.contains(&format!("\n  kv {command}")),
-            "{command}: {help}"
-        );
+        assert!(help.contains(&format!("\n  kv {command}")), "{command}: {help}");
     }
 }
 
@@ -67,18 +62,9 @@ fn wrong_usage_is_named_and_ends_with_2() {
     refused(&["get", ""], &["the key has 0 bytes; allowed: 1 to 4096"]);
     refused(&["get", &"k".repeat(4097)], &["4097 bytes"]);
     refused(&["set", "key"], &["<VALUE>"]);
-    refused(
-        &["get", "key", "--level", "strong"],
-        &["strong", "lease", "quorum"],
-    );
-    refused(
-        &["get", "key", "--level", "lease", "--replica", "2"],
-        &["--level replica"],
-    );
-    refused(
-        &["get", "key", "--node", "nonsense"],
-        &["expected HOST:PORT"],
-    );
+    refused(&["get", "key", "--level", "strong"], &["strong", "lease", "quorum"]);
+    refused(&["get", "key", "--level", "lease", "--replica", "2"], &["--level replica"]);
+    refused(&["get", "key", "--node", "nonsense"], &["expected HOST:PORT"]);
     refused(&["get", "key", "--timeout", "5"], &["300ms"]);
     refused(&["kill"], &["--node <HOST:PORT>"]);
     refused(&["serve"], &["--data <DIR>"]);
@@ -89,23 +75,11 @@ fn wrong_usage_is_named_and_ends_with_2() {
 
 #[test]
 fn a_cluster_that_cannot_be_is_refused_before_it_starts() {
-    refused(
-        &["cluster", "--write-quorum", "4"],
-        &["write_quorum is 4", "allowed: 1 to 3"],
-    );
-    refused(
-        &["cluster", "--replication-factor", "0"],
-        &["replication_factor is 0"],
-    );
+    refused(&["cluster", "--write-quorum", "4"], &["write_quorum is 4", "allowed: 1 to 3"]);
+    refused(&["cluster", "--replication-factor", "0"], &["replication_factor is 0"]);
     refused(&["cluster", "--shards", "0"], &["0"]);
-    refused(
-        &["cluster", "--base-port", "65533"],
-        &["6 nodes", "--base-port"],
-    );
-    refused(
-        &["cluster", "--fencing", "maybe"],
-        &["maybe", "epoch", "none"],
-    );
+    refused(&["cluster", "--base-port", "65533"], &["6 nodes", "--base-port"]);
+    refused(&["cluster", "--fencing", "maybe"], &["maybe", "epoch", "none"]);
 }
 
 #[test]
@@ -122,10 +96,7 @@ fn no_node_to_reach_is_named_with_what_helps() {
         let output = kv(&[command, &["--node", &unused]].concat());
         assert_eq!(output.status.code(), Some(1), "{command:?}");
         let said = stderr(&output);
-        assert!(
-            said.contains(&unused) && said.contains("kv cluster"),
-            "{said}"
-        );
+        assert!(said.contains(&unused) && said.contains("kv cluster"), "{said}");
         assert_eq!(stdout(&output), "");
     }
 }
@@ -164,17 +135,11 @@ fn write_log(dir: &std::path::Path) {
     use std::sync::Arc;
 
     let files: Arc<dyn FileSystem> = Arc::new(kv::fs::os::OsFileSystem::open(dir).unwrap());
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
-        let options = WalConfig {
-            segment_bytes: 150,
-            preallocate_bytes: 0,
-        };
-        let (mut log, writer, _) = open(&files, options, &kv_core::LogEpochs::default())
-            .await
-            .unwrap();
+        let options = WalConfig { segment_bytes: 150, preallocate_bytes: 0 };
+        let (mut log, writer, _) =
+            open(&files, options, &kv_core::LogEpochs::default()).await.unwrap();
         let (sender, mut reports) = tokio::sync::mpsc::unbounded_channel();
         let task = tokio::spawn(writer.run(sender));
         log.promise(Epoch(1));
@@ -212,10 +177,8 @@ fn a_log_can_be_looked_at() {
         assert!(text.contains(words), "no `{words}` in:\n{text}");
     }
     let dump = stdout(&kv(&["wal", "dump", path, "--json"]));
-    let lines: Vec<serde_json::Value> = dump
-        .lines()
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect();
+    let lines: Vec<serde_json::Value> =
+        dump.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(lines.last().unwrap()["outcome"], "whole");
     let sets = lines.iter().filter(|line| line["record"] == "set");
     let values: Vec<_> = sets.map(|line| line["value"].as_str().unwrap()).collect();
@@ -232,10 +195,7 @@ fn a_log_can_be_looked_at() {
     let verify = kv(&["wal", "verify", path]);
     assert_eq!(verify.status.code(), Some(1));
     let said = stderr(&verify);
-    assert!(
-        said.contains("wal/0000000001 is damaged at byte "),
-        "{said}"
-    );
+    assert!(said.contains("wal/0000000001 is damaged at byte "), "{said}");
 }
 
 /// Opens a log, changes it, and waits until the changes are written.
@@ -248,14 +208,9 @@ fn change_log(
     use std::sync::Arc;
 
     let files: Arc<dyn FileSystem> = Arc::new(kv::fs::os::OsFileSystem::open(dir).unwrap());
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
-        let options = kv::wal::WalConfig {
-            preallocate_bytes: 0,
-            ..kv::wal::WalConfig::default()
-        };
+        let options = kv::wal::WalConfig { preallocate_bytes: 0, ..kv::wal::WalConfig::default() };
         let opened = kv::wal::open(&files, options, checkpoint).await;
         let (mut log, writer, _) = opened.unwrap();
         change(&mut log);
@@ -294,16 +249,10 @@ fn a_log_tells_what_it_has_dropped_and_what_is_damaged() {
     assert_eq!(verify.status.code(), Some(1));
     let said = stdout(&verify);
     assert!(said.contains("the log has a damaged tail"), "{said}");
-    assert!(
-        said.contains(&format!("from byte {} of wal/0000000002", end - 32)),
-        "{said}"
-    );
+    assert!(said.contains(&format!("from byte {} of wal/0000000002", end - 32)), "{said}");
     let verify = stdout(&kv(&["wal", "verify", path, "--json"]));
     let json: serde_json::Value = serde_json::from_str(&verify).unwrap();
-    assert_eq!(
-        (&json["outcome"], &json["first"]),
-        (&"damaged".into(), &101.into())
-    );
+    assert_eq!((&json["outcome"], &json["first"]), (&"damaged".into(), &101.into()));
     assert_eq!(json["damaged"]["byte"], end - 32);
 }
 
@@ -311,10 +260,7 @@ fn a_log_tells_what_it_has_dropped_and_what_is_damaged() {
 fn where_there_is_no_log_none_is_made() {
     let dir = tempfile::tempdir().unwrap();
     let absent = dir.path().join("absent");
-    for (path, says) in [
-        (dir.path(), "has no log"),
-        (&absent, "there is no directory"),
-    ] {
+    for (path, says) in [(dir.path(), "has no log"), (&absent, "there is no directory")] {
         let output = kv(&["wal", "verify", path.to_str().unwrap()]);
         assert_eq!(output.status.code(), Some(1));
         assert!(stderr(&output).contains(says), "{}", stderr(&output));

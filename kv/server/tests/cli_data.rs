@@ -38,13 +38,11 @@ struct Dir {
 }
 
 impl Dir {
-    /// Creates a directory that a node has used. It has checkpoints, and the log has removed the entries that they cover.
+    /// Creates a directory that a node has used. It has checkpoints, and the log has removed the
+    /// entries that they cover.
     fn used(engine: &str) -> Self {
         let top = tempfile::tempdir().unwrap();
-        let dir = Self {
-            top,
-            engine: engine.to_owned(),
-        };
+        let dir = Self { top, engine: engine.to_owned() };
         let (node, address) = dir.serve();
         let file = dir.top.path().join("value");
         for key in 0..KEYS {
@@ -110,9 +108,10 @@ impl Dir {
 fn gather(dir: &Path, files: &mut BTreeMap<PathBuf, Vec<u8>>) {
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
-        match path.is_dir() {
-            true => gather(&path, files),
-            false => drop(files.insert(path.clone(), std::fs::read(path).unwrap())),
+        if path.is_dir() {
+            gather(&path, files)
+        } else {
+            drop(files.insert(path.clone(), std::fs::read(path).unwrap()))
         }
     }
 }
@@ -140,10 +139,7 @@ fn refused(output: &Output) -> String {
 fn stat_tells_what_a_dir_holds() {
     let dir = Dir::used("redb");
     let told = dir.stat();
-    assert_eq!(
-        (&told["engine"], &told["node"]),
-        (&"redb".into(), &1.into())
-    );
+    assert_eq!((&told["engine"], &told["node"]), (&"redb".into(), &1.into()));
     let number = |of: &Value| of.as_u64().unwrap();
     let checkpoint = number(&told["checkpoint"]["offset"]);
     let end = number(&told["log_end"]["offset"]);
@@ -156,10 +152,7 @@ fn stat_tells_what_a_dir_holds() {
     let words = data(&["stat"], &dir.data());
     let words = text(&words.stdout);
     let node = dir.node();
-    assert!(
-        words.contains("node        n1\nengine      redb, "),
-        "{words}"
-    );
+    assert!(words.contains("node        n1\nengine      redb, "), "{words}");
     assert!(words.contains(&format!("a start replays {} entries", end - checkpoint)));
     let same = data(&["stat"], &node);
     assert_eq!(text(&same.stdout), words, "either directory is understood");
@@ -175,16 +168,10 @@ fn a_dir_goes_from_engine_to_engine_with_all_its_data() {
         let said = text(&output.stdout);
         let way = format!("pairs from {} to {engine}; ", dir.engine);
         // Regression: it reported that nothing was moved, while everything was in the log.
-        assert!(
-            said.contains(&way) && said.contains(" entries are in the log"),
-            "{said}"
-        );
+        assert!(said.contains(&way) && said.contains(" entries are in the log"), "{said}");
         let old = std::mem::replace(&mut dir.engine, engine.to_owned());
         let line = dir.refuses_to_serve(&["--engine", &old]);
-        assert!(
-            line.contains(&format!("holds engine {engine}, and not {old}")),
-            "{line}"
-        );
+        assert!(line.contains(&format!("holds engine {engine}, and not {old}")), "{line}");
         assert_eq!(dir.stat()["engine"], engine);
         let engines = std::fs::read_dir(dir.node()).unwrap();
         let names = engines.map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -214,21 +201,14 @@ fn what_is_no_data_dir_is_named() {
     let absent = top.path().join("absent");
     for action in [&["stat"][..], &["migrate", "--to", "sled"]] {
         let line = refused(&data(action, &absent));
-        assert!(
-            line.contains("there is no directory") && line.ends_with("absent"),
-            "{line}"
-        );
+        assert!(line.contains("there is no directory") && line.ends_with("absent"), "{line}");
         let line = refused(&data(action, top.path()));
         assert!(
             line.contains("is no data directory of a node: it has no file `identity`"),
             "{line}"
         );
     }
-    assert_eq!(
-        std::fs::read_dir(top.path()).unwrap().count(),
-        0,
-        "nothing was made"
-    );
+    assert_eq!(std::fs::read_dir(top.path()).unwrap().count(), 0, "nothing was made");
 }
 
 #[test]
@@ -239,10 +219,7 @@ fn an_engine_of_another_name_or_build_is_refused() {
     assert_eq!(unknown.status.code(), Some(2));
     assert!(text(&unknown.stderr).contains("the engines are: memory, redb, sled, rocksdb"));
     let line = dir.refuses_to_serve(&["--engine", "sled"]);
-    let both = [
-        "start the node with `--engine redb`",
-        "`kv data migrate --to sled ",
-    ];
+    let both = ["start the node with `--engine redb`", "`kv data migrate --to sled "];
     assert!(both.iter().all(|way| line.contains(way)), "{line}");
     assert_eq!(dir.files(), before);
     #[cfg(not(feature = "rocksdb"))]
@@ -262,10 +239,9 @@ fn an_engine_of_another_name_or_build_is_refused() {
 #[test]
 fn a_dir_of_a_newer_version_is_refused() {
     let dir = Dir::used("redb");
-    for (file, newer) in [
-        ("identity", r#"{"format":3,"node":1}"#),
-        ("engine", r#"{"format":3,"engine":"lmdb"}"#),
-    ] {
+    for (file, newer) in
+        [("identity", r#"{"format":3,"node":1}"#), ("engine", r#"{"format":3,"engine":"lmdb"}"#)]
+    {
         let path = dir.node().join(file);
         let kept = std::fs::read(&path).unwrap();
         std::fs::write(&path, newer).unwrap();
@@ -286,9 +262,10 @@ fn a_dir_of_a_newer_version_is_refused() {
     dir.holds_everything();
 }
 
-/// Regression: a file records which engine is in use. Without it, a node treated the directory as new, and removed the engine's
-/// only copy. Without the engine's file, `kv data stat` created an empty one and reported on that. An incomplete directory must
-/// never be initialized again. Once the missing part is restored, all data is there.
+/// Regression: a file records which engine is in use. Without it, a node treated the directory as
+/// new, and removed the engine's only copy. Without the engine's file, `kv data stat` created an
+/// empty one and reported on that. An incomplete directory must never be initialized again. Once
+/// the missing part is restored, all data is there.
 #[test]
 fn half_a_dir_is_refused_and_left_as_it_is() {
     for engine in ["redb", "memory", "sled"] {
@@ -318,14 +295,12 @@ fn half_a_dir_is_refused_and_left_as_it_is() {
     }
 }
 
-/// The same for a new directory whose engine is still empty. There, replacing the log by an empty one would go unnoticed.
+/// The same for a new directory whose engine is still empty. There, replacing the log by an empty
+/// one would go unnoticed.
 #[test]
 fn half_of_a_young_dir_is_refused_too() {
     let top = tempfile::tempdir().unwrap();
-    let dir = Dir {
-        top,
-        engine: "redb".to_owned(),
-    };
+    let dir = Dir { top, engine: "redb".to_owned() };
     let (node, address) = dir.serve();
     assert!(ask(&address, &["set", "a", "b"]).status.success());
     node.kill();
@@ -333,10 +308,7 @@ fn half_of_a_young_dir_is_refused_too() {
         let (path, away) = (dir.node().join(missing), dir.top.path().join("away"));
         std::fs::rename(&path, &away).unwrap();
         let line = dir.refuses_to_serve(&["--engine", "redb"]);
-        assert!(
-            line.contains("no log") || line.contains("lacks `engine`"),
-            "{line}"
-        );
+        assert!(line.contains("no log") || line.contains("lacks `engine`"), "{line}");
         std::fs::rename(away, path).unwrap();
     }
     let (node, address) = dir.serve();
@@ -357,9 +329,7 @@ fn start_takes_the_access_of_other_users_away() {
     };
     for engine in ["redb", "sled"] {
         let data = data.join(engine);
-        Served::spawn(&data, &address, &["--engine", engine])
-            .wait()
-            .kill();
+        Served::spawn(&data, &address, &["--engine", engine]).wait().kill();
         let private = |path: &Path| {
             let mut found = vec![path.to_owned()];
             let mut next = 0;
@@ -385,9 +355,7 @@ fn start_takes_the_access_of_other_users_away() {
         let node = Served::spawn(&data, &address, &["--engine", engine]).wait();
         private(&data);
         let said = node.kill_and_read();
-        let warnings = said
-            .lines()
-            .filter(|line| line.contains("access of other users"));
+        let warnings = said.lines().filter(|line| line.contains("access of other users"));
         assert_eq!(warnings.count(), 1, "{said}");
     }
 }

@@ -29,7 +29,8 @@ fn kv() -> Command {
     Command::new(env!("CARGO_BIN_EXE_kv"))
 }
 
-/// Cluster in its own process, with one shard of three nodes. It is stopped at the end of the test, also after a panic.
+/// Cluster in its own process, with one shard of three nodes. It is stopped at the end of the test,
+/// also after a panic.
 struct Cluster {
     process: Child,
     node: String,
@@ -50,10 +51,7 @@ impl Cluster {
         command.arg(base_port.to_string()).arg("--data").arg(dir);
         let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
         let stdout = BufReader::new(process.stdout.take().unwrap());
-        let cluster = Self {
-            process,
-            node: format!("127.0.0.1:{base_port}"),
-        };
+        let cluster = Self { process, node: format!("127.0.0.1:{base_port}") };
         let mut lines = stdout.lines();
         let said = lines.next().unwrap().unwrap();
         assert!(said.contains("the cluster is up"), "{said}");
@@ -127,14 +125,8 @@ fn what_a_cluster_answers_under_load_is_recorded_and_a_stale_value_in_it_is_foun
     for _ in 0..2 {
         // In the second run, the keys have the values of the first one.
         let report = json(&cluster.run(&run));
-        assert!(
-            report["operations"]["get"]["ok"].as_u64() > Some(0),
-            "{report}"
-        );
-        assert!(
-            report["operations"]["set"]["ok"].as_u64() > Some(0),
-            "{report}"
-        );
+        assert!(report["operations"]["get"]["ok"].as_u64() > Some(0), "{report}");
+        assert!(report["operations"]["set"]["ok"].as_u64() > Some(0), "{report}");
         let history = History::read(&file).unwrap();
         let mut events = history.events().to_vec();
         for (guarantee, verdict) in judge(events.clone()) {
@@ -169,15 +161,7 @@ fn an_open_loop_asks_at_its_rate_and_the_latencies_are_written_for_other_tools()
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(&dir.path().join("cluster"));
     let file = dir.path().join("latencies.hlog");
-    let run = [
-        "--rate",
-        "200",
-        "--duration",
-        "2s",
-        "--distribution",
-        "zipf",
-        "--json",
-    ];
+    let run = ["--rate", "200", "--duration", "2s", "--distribution", "zipf", "--json"];
     let report = json(&cluster.run(&[&run[..], &["--histogram", file.to_str().unwrap()]].concat()));
     let all = &report["operations"]["all"];
     let sent = all["ok"].as_u64().unwrap() + sum(&all["fail"]) + sum(&all["info"]);
@@ -197,15 +181,11 @@ fn an_open_loop_asks_at_its_rate_and_the_latencies_are_written_for_other_tools()
     });
     let counts: std::collections::BTreeMap<_, _> = counts.collect();
     assert_eq!(counts["all"], all["ok"].as_u64().unwrap(), "{counts:?}");
-    assert_eq!(
-        counts["all"],
-        counts["get"] + counts["set"] + counts["delete"]
-    );
+    assert_eq!(counts["all"], counts["get"] + counts["set"] + counts["delete"]);
 }
 
 fn sum(reasons: &Value) -> u64 {
-    let counts = reasons.as_object().unwrap().values();
-    counts.map(|count| count.as_u64().unwrap()).sum()
+    reasons.as_object().unwrap().values().map(|count| count.as_u64().unwrap()).sum()
 }
 
 /// Decodes base64.
@@ -248,10 +228,7 @@ fn ctrl_c_sums_up_what_was_done_so_far() {
     let output = load.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(0));
     let report = json(&output);
-    assert!(
-        report["operations"]["all"]["ok"].as_u64() > Some(0),
-        "{report}"
-    );
+    assert!(report["operations"]["all"]["ok"].as_u64() > Some(0), "{report}");
     assert!(report["measured_s"].as_f64() < Some(3599.0), "{report}");
     let history = History::read(&file).unwrap();
     assert!(history.operations().len() > 20);
@@ -263,10 +240,7 @@ fn what_cannot_be_is_refused_before_anything_is_asked() {
         (&["--clients", "0"][..], &["1..=65535"][..]),
         (&["--rate", "0"], &["from 0.01"]),
         (&["--rate", "fast"], &["expected a number"]),
-        (
-            &["--mix", "get=50,put=50"],
-            &["`put=50`", "get=50,set=40,delete=10"],
-        ),
+        (&["--mix", "get=50,put=50"], &["`put=50`", "get=50,set=40,delete=10"]),
         (&["--mix", "get=0"], &["all parts are 0"]),
         (&["--value-bytes", "1048577"], &["from 0 to 1048576"]),
         (&["--keys", "0"], &["1..=100000000"]),
@@ -274,10 +248,7 @@ fn what_cannot_be_is_refused_before_anything_is_asked() {
         (&["--distribution", "normal"], &["uniform", "zipf"]),
         (&["--zipf-exponent", "NaN"], &["from 0.01 to 10"]),
         (&["--level", "strong"], &["lease", "quorum"]),
-        (
-            &["--history", "never-made", "--value-bytes", "8"],
-            &["20 digits", "--value-bytes"],
-        ),
+        (&["--history", "never-made", "--value-bytes", "8"], &["20 digits", "--value-bytes"]),
     ] {
         let output = kv().arg("load").args(arguments).output().unwrap();
         let said = String::from_utf8(output.stderr).unwrap();
@@ -297,10 +268,7 @@ fn a_cluster_that_is_not_there_and_a_file_that_cannot_be_are_named() {
     drop(listener);
     for (arguments, word) in [
         (&["--node", &unused][..], unused.as_str()),
-        (
-            &["--history", "/nowhere/history.jsonl"],
-            "/nowhere/history.jsonl",
-        ),
+        (&["--history", "/nowhere/history.jsonl"], "/nowhere/history.jsonl"),
         (&["--histogram", "/nowhere/latencies"], "/nowhere/latencies"),
     ] {
         let mut command = kv();
@@ -310,9 +278,7 @@ fn a_cluster_that_is_not_there_and_a_file_that_cannot_be_are_named() {
         assert_eq!(output.status.code(), Some(1), "{arguments:?}: {said}");
         let errors = said.lines().filter(|line| line.starts_with("error: "));
         let errors: Vec<_> = errors.collect();
-        let [error] = errors[..] else {
-            panic!("{arguments:?}: not one line: {said}")
-        };
+        let [error] = errors[..] else { panic!("{arguments:?}: not one line: {said}") };
         assert!(error.contains(word), "{arguments:?}: {error}");
     }
 }

@@ -1,4 +1,5 @@
-//! The command line against a real node in its own process, and against a mock that leaves every write indeterminate.
+//! The command line against a real node in its own process, and against a mock that leaves every
+//! write indeterminate.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -45,8 +46,8 @@ impl Served {
         Self { process, address }
     }
 
-    /// Runs a command with a deadline that is long enough for a node that has just started, or that waits for the end of its
-    /// previous session.
+    /// Runs a command with a deadline that is long enough for a node that has just started, or that
+    /// waits for the end of its previous session.
     fn ask(&self, arguments: &[&str]) -> Output {
         let mut command = kv();
         command.args(arguments).args(["--node", &self.address]);
@@ -90,10 +91,7 @@ fn what_was_set_is_read_until_it_is_deleted() {
     assert_eq!(text(&get.stdout), "");
     assert!(text(&get.stderr).contains("no key `greeting`"));
     let get = line(&node.ask(&["get", "greeting", "--json"]));
-    assert_eq!(
-        (&get["outcome"], &get["found"]),
-        (&json!("ok"), &json!(false))
-    );
+    assert_eq!((&get["outcome"], &get["found"]), (&json!("ok"), &json!(false)));
 }
 
 #[test]
@@ -119,20 +117,14 @@ fn a_value_from_a_file_is_checked_and_need_not_be_text() {
     let file = data.path().join("value");
     let path = file.to_str().unwrap();
     std::fs::write(&file, [0xff, 0, b'a']).unwrap();
-    assert_eq!(
-        node.ask(&["set", "bytes", "--file", path]).status.code(),
-        Some(0)
-    );
+    assert_eq!(node.ask(&["set", "bytes", "--file", path]).status.code(), Some(0));
     // Regression: the value was escaped, and followed by a line end.
     assert_eq!(node.ask(&["get", "bytes"]).stdout, [0xff, 0, b'a']);
     let copy = data.path().join("copy");
     let got = node.ask(&["get", "bytes", "--output", copy.to_str().unwrap()]);
     assert_eq!((got.status.code(), got.stdout), (Some(0), Vec::new()));
     assert_eq!(std::fs::read(copy).unwrap(), [0xff, 0, b'a']);
-    assert_eq!(
-        line(&node.ask(&["get", "bytes", "--json"]))["value_hex"],
-        "ff0061"
-    );
+    assert_eq!(line(&node.ask(&["get", "bytes", "--json"]))["value_hex"], "ff0061");
 
     std::fs::write(&file, vec![0; VALUE_BYTES_MAX + 1]).unwrap();
     let large = node.ask(&["set", "bytes", "--file", path]);
@@ -147,10 +139,7 @@ fn a_node_is_killed_only_where_that_is_allowed() {
     let refused = node.ask(&["kill"]);
     assert_eq!(refused.status.code(), Some(1));
     assert!(text(&refused.stderr).contains("--allow-kill"));
-    assert!(
-        node.process.try_wait().unwrap().is_none(),
-        "it stopped all the same"
-    );
+    assert!(node.process.try_wait().unwrap().is_none(), "it stopped all the same");
 
     let data = tempfile::tempdir().unwrap();
     let mut node = Served::start(data.path(), &["--allow-kill"]);
@@ -193,18 +182,11 @@ fn the_repl_takes_lines_from_a_pipe() {
     let node = Served::start(data.path(), &[]);
     assert_eq!(node.ask(&["set", "ready", "yes"]).status.code(), Some(0));
     let mut repl = kv();
-    repl.args(["repl", "--node", &node.address])
-        .env("XDG_STATE_HOME", data.path());
-    repl.stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
+    repl.args(["repl", "--node", &node.address]).env("XDG_STATE_HOME", data.path());
+    repl.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut repl = repl.spawn().unwrap();
     let lines = "set a hello, world\nget a\nlevel quorum\nnonsense\nget a\nexit\nget a\n";
-    repl.stdin
-        .take()
-        .unwrap()
-        .write_all(lines.as_bytes())
-        .unwrap();
+    repl.stdin.take().unwrap().write_all(lines.as_bytes()).unwrap();
     let output = repl.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(0));
     let said = text(&output.stdout);
@@ -243,15 +225,9 @@ async fn undecided(address: &str) -> kv::server::Server {
     });
     let handle = NodeHandle::new(NodeId(1), asks, cluster);
     let deliver = Arc::new(|_, _| {});
-    kv::server::serve(
-        address,
-        handle,
-        deliver,
-        false,
-        &kv_server::admission::Admission::default(),
-    )
-    .await
-    .unwrap()
+    kv::server::serve(address, handle, deliver, false, &kv_server::admission::Admission::default())
+        .await
+        .unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -32,16 +32,10 @@ async fn a_cluster_serves_and_survives_the_loss_of_a_writer() {
     for (number, address) in (1..).zip(&addresses) {
         nodes.push(Some(start(number, address, &cluster, &service).await));
     }
-    let options = ClientConfig {
-        timeout: Duration::from_secs(10),
-        ..ClientConfig::default()
-    };
+    let options = ClientConfig { timeout: Duration::from_secs(10), ..ClientConfig::default() };
     let mut client = Client::new(addresses, options);
     for number in 0..40_u32 {
-        let (key, value) = (
-            Bytes::from(format!("key-{number}")),
-            Bytes::from(number.to_string()),
-        );
+        let (key, value) = (Bytes::from(format!("key-{number}")), Bytes::from(number.to_string()));
         let written = client.set(key, value).await;
         assert!(matches!(written, Outcome::Ok(_)), "{written:?}");
     }
@@ -52,14 +46,8 @@ async fn a_cluster_serves_and_survives_the_loss_of_a_writer() {
         let key = Bytes::from(format!("key-{number}"));
         for level in [Level::Lease, Level::Quorum, Level::Replica] {
             let read = client.get(key.clone(), level).await;
-            let Outcome::Ok(read) = read else {
-                panic!("{level:?}: {read:?}")
-            };
-            assert_eq!(
-                read.value,
-                Some(Bytes::from(number.to_string())),
-                "{level:?}"
-            );
+            let Outcome::Ok(read) = read else { panic!("{level:?}: {read:?}") };
+            assert_eq!(read.value, Some(Bytes::from(number.to_string())), "{level:?}");
         }
         let deleted = client.delete(key.clone()).await;
         assert!(matches!(deleted, Outcome::Ok(_)), "{deleted:?}");
@@ -71,11 +59,7 @@ async fn a_cluster_serves_and_survives_the_loss_of_a_writer() {
 /// Reads at the writer after its replicas are gone, while its lease is valid.
 async fn lease_read_without_replicas(lease_reads: bool) -> Outcome<kv::request::Reply> {
     let cluster = ClusterConfig::new(1, 3, 2, None, Fencing::Epoch).unwrap();
-    let timing = Timing {
-        session_timeout: Duration::from_secs(30),
-        lease_reads,
-        ..timing()
-    };
+    let timing = Timing { session_timeout: Duration::from_secs(30), lease_reads, ..timing() };
     let service = Embedded::in_memory(timing.session_timeout);
     let addresses = free_addresses(3);
     let mut nodes = Vec::new();
@@ -84,16 +68,9 @@ async fn lease_read_without_replicas(lease_reads: bool) -> Outcome<kv::request::
         let disk = Arc::new(MemoryFileSystem::default());
         let transport = GrpcTransport::new(config.id, number);
         let environment = environment(disk, number, &service, transport);
-        nodes.push(
-            start_node(config, environment, Admission::default())
-                .await
-                .unwrap(),
-        );
+        nodes.push(start_node(config, environment, Admission::default()).await.unwrap());
     }
-    let options = ClientConfig {
-        timeout: Duration::from_secs(10),
-        ..ClientConfig::default()
-    };
+    let options = ClientConfig { timeout: Duration::from_secs(10), ..ClientConfig::default() };
     let mut client = Client::new(addresses, options);
     let key = Bytes::from_static(b"key");
     let written = client.set(key.clone(), Bytes::from_static(b"x")).await;
@@ -118,10 +95,7 @@ async fn cluster_without_enough_nodes_is_reported_as_such() {
     let service = Embedded::in_memory(timing().session_timeout);
     let address = free_address();
     let _node = start(1, &address, &cluster, &service).await;
-    let options = ClientConfig {
-        timeout: Duration::from_secs(2),
-        ..ClientConfig::default()
-    };
+    let options = ClientConfig { timeout: Duration::from_secs(2), ..ClientConfig::default() };
     let mut client = Client::new(vec![address], options);
     let Outcome::Fail(fail) = client.set("a".into(), "b".into()).await else {
         panic!("there is no shard")

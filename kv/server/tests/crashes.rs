@@ -1,9 +1,12 @@
-//! Goal: no acknowledged write is lost when a node's process is killed, at any moment and with any engine.
-//! Method: a real `kv serve` runs with small log files and frequent checkpoints. Clients write, delete and read while it
-//! repeatedly gets SIGKILL, at random moments, also during its start. The checker checks their history.
+//! Goal: no acknowledged write is lost when a node's process is killed, at any moment and with any
+//! engine.
+//! Method: a real `kv serve` runs with small log files and frequent checkpoints. Clients write,
+//! delete and read while it repeatedly gets SIGKILL, at random moments, also during its start. The
+//! checker checks their history.
 //!
-//! Data that a process has written stays in the page cache when it is killed. So this tests the order of operations and the
-//! recovery, but not the syncs. `wal_crashes.rs` and the simulator test those. `SEED=N` repeats the same kills and operations.
+//! Data that a process has written stays in the page cache when it is killed. So this tests the
+//! order of operations and the recovery, but not the syncs. `wal_crashes.rs` and the simulator test
+//! those. `SEED=N` repeats the same kills and operations.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
 
@@ -87,7 +90,8 @@ impl Run {
         node.kill();
     }
 
-    /// Runs an incarnation that is killed while the node serves, once it has acknowledged a few writes.
+    /// Runs an incarnation that is killed while the node serves, once it has acknowledged a few
+    /// writes.
     fn live(&mut self) {
         self.live_for(WRITES_PER_LIFE);
     }
@@ -112,9 +116,8 @@ impl Run {
     fn look(&mut self) {
         let files = std::fs::read_dir(self.data().join("node/wal"));
         let names = files.into_iter().flatten().map(|entry| entry.unwrap());
-        let there: BTreeSet<_> = names
-            .map(|entry| entry.file_name().into_string().unwrap())
-            .collect();
+        let there: BTreeSet<_> =
+            names.map(|entry| entry.file_name().into_string().unwrap()).collect();
         self.log_files_seen.extend(there.iter().cloned());
         self.log_files_dropped = self.log_files_seen.len() - there.len();
     }
@@ -126,12 +129,11 @@ impl Run {
         let told: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!(told["engine"], self.engine);
         assert_eq!(told["suspect"], false, "a kill damages no log: {told}");
-        self.checkpoints
-            .insert(told["checkpoint"]["offset"].as_u64().unwrap());
+        self.checkpoints.insert(told["checkpoint"]["offset"].as_u64().unwrap());
     }
 
-    /// Runs a last incarnation in which every key is read, then checks the clients' history. If it violates a guarantee, it is
-    /// kept in a file.
+    /// Runs a last incarnation in which every key is read, then checks the clients' history. If it
+    /// violates a guarantee, it is kept in a file.
     fn judge(self) -> Vec<(Guarantee, Verdict)> {
         let node = self.serve().wait();
         let (engine, seed) = (self.engine, self.seed);
@@ -139,15 +141,14 @@ impl Run {
         node.kill();
         let dir = Path::new(env!("CARGO_TARGET_TMPDIR"));
         let file = dir.join(format!("kills-{engine}-{seed}.jsonl"));
-        let lines = events
-            .iter()
-            .map(|it| serde_json::to_string(it).unwrap() + "\n");
+        let lines = events.iter().map(|it| serde_json::to_string(it).unwrap() + "\n");
         std::fs::write(&file, lines.collect::<String>()).unwrap();
         let history = History::from_events(events).unwrap();
         let verdicts = checker::check_all(&history, &[], &GUARANTEES, &Limits::default());
-        match verdicts.iter().all(|(_, verdict)| verdict.holds()) {
-            true => std::fs::remove_file(file).unwrap(),
-            false => eprintln!("what the clients saw is in {}", file.display()),
+        if verdicts.iter().all(|(_, verdict)| verdict.holds()) {
+            std::fs::remove_file(file).unwrap()
+        } else {
+            eprintln!("what the clients saw is in {}", file.display())
         }
         verdicts
     }
@@ -172,10 +173,7 @@ fn survives(engine: &'static str) {
         run.log_files_dropped,
         run.log_files_seen.len()
     );
-    assert!(
-        acknowledged > 10 * KILLS as usize,
-        "vacuous: {acknowledged} writes"
-    );
+    assert!(acknowledged > 10 * KILLS as usize, "vacuous: {acknowledged} writes");
     assert!(run.checkpoints.len() > 1, "vacuous: no checkpoint");
     assert!(run.log_files_dropped > 0, "vacuous: the log kept all");
     for (guarantee, verdict) in run.judge() {
@@ -210,15 +208,16 @@ fn copy(from: &Path, to: &Path) {
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let to = to.join(entry.file_name());
-        match entry.file_type().unwrap().is_dir() {
-            true => copy(&entry.path(), &to),
-            false => drop(std::fs::copy(entry.path(), to).unwrap()),
+        if entry.file_type().unwrap().is_dir() {
+            copy(&entry.path(), &to)
+        } else {
+            drop(std::fs::copy(entry.path(), to).unwrap())
         }
     }
 }
 
-/// Shows that the check is effective: a disk that is reset to its state at an earlier kill has lost writes, and the checker
-/// reports them.
+/// Shows that the check is effective: a disk that is reset to its state at an earlier kill has lost
+/// writes, and the checker reports them.
 #[test]
 fn a_disk_that_goes_back_is_found_out() {
     let mut run = Run::start("redb", seed());

@@ -1,8 +1,9 @@
-//! A node whose disk accepts no more writes stops with one clear error, and loses no acknowledged write.
+//! A node whose disk accepts no more writes stops with one clear error, and loses no acknowledged
+//! write.
 //!
-//! The disks are real: a small file system, or one that is mounted read-only, in a separate namespace. If the system does not
-//! allow such namespaces, the tests that need them print a message and are skipped. A limit on the size of files works
-//! everywhere.
+//! The disks are real: a small file system, or one that is mounted read-only, in a separate
+//! namespace. If the system does not allow such namespaces, the tests that need them print a
+//! message and are skipped. A limit on the size of files works everywhere.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
 
@@ -23,9 +24,7 @@ const VALUE_BYTES: usize = 150_000;
 
 /// Whether the system allows separate namespaces.
 fn has_namespaces() -> bool {
-    let made = Command::new("unshare")
-        .args(["-Urmpf", "--kill-child", "true"])
-        .output();
+    let made = Command::new("unshare").args(["-Urmpf", "--kill-child", "true"]).output();
     let has = made.is_ok_and(|made| made.status.success());
     if !has {
         eprintln!("left out: this system gives no namespaces (`unshare -Urmpf`)");
@@ -36,34 +35,15 @@ fn has_namespaces() -> bool {
 /// Runs a script in a separate namespace. `$0` is the directory, and `"$@"` is `kv serve`.
 fn in_namespace(script: &str, dir: &Path, serve: &[String]) -> Command {
     let mut command = Command::new("unshare");
-    command
-        .args(["-Urmpf", "--kill-child", "sh", "-c", script])
-        .arg(dir);
+    command.args(["-Urmpf", "--kill-child", "sh", "-c", script]).arg(dir);
     command.arg(env!("CARGO_BIN_EXE_kv")).args(serve);
     command
 }
 
 fn serve(data: &Path, address: &str, engine: &str) -> Vec<String> {
-    let words = [
-        "serve",
-        "--data",
-        data.to_str().unwrap(),
-        "--listen",
-        address,
-    ];
-    let flags = [
-        "--engine",
-        engine,
-        "--checkpoint-mib",
-        "1",
-        "--wal-segment-mib",
-        "1",
-    ];
-    words
-        .iter()
-        .chain(&flags)
-        .map(|word| (*word).to_owned())
-        .collect()
+    let words = ["serve", "--data", data.to_str().unwrap(), "--listen", address];
+    let flags = ["--engine", engine, "--checkpoint-mib", "1", "--wal-segment-mib", "1"];
+    words.iter().chain(&flags).map(|word| (*word).to_owned()).collect()
 }
 
 /// Sets new keys until a write fails. Returns the number of acknowledged writes.
@@ -87,14 +67,7 @@ fn holds(address: &str, keys: usize) {
     for key in 0..keys {
         let get = || {
             let mut get = kv();
-            get.args([
-                "get",
-                &key.to_string(),
-                "--node",
-                address,
-                "--timeout",
-                "20s",
-            ]);
+            get.args(["get", &key.to_string(), "--node", address, "--timeout", "20s"]);
             get.output().unwrap()
         };
         let got = get();
@@ -107,7 +80,8 @@ fn run(address: &str, words: &[&str]) -> std::process::Output {
     kv().args(words).args(target).output().unwrap()
 }
 
-/// Regression: after a client had filled the disk, the node could not start, so no data could be deleted.
+/// Regression: after a client had filled the disk, the node could not start, so no data could be
+/// deleted.
 #[test]
 fn full_disk_refuses_values_and_lets_the_node_restart_read_and_delete() {
     if !has_namespaces() {
@@ -125,10 +99,7 @@ fn full_disk_refuses_values_and_lets_the_node_restart_read_and_delete() {
         let mut node = Served::run(&mut in_namespace(script, &disk, &serve)).wait();
         let keys = fill(dir.path(), &address);
         let refused = run(&address, &["set", "more", &"v".repeat(2000)]);
-        let line = refusal(
-            refused.status.code(),
-            &String::from_utf8_lossy(&refused.stderr),
-        );
+        let line = refusal(refused.status.code(), &String::from_utf8_lossy(&refused.stderr));
         assert!(line.contains("disk is full"), "{engine}: {line}");
         holds(&address, keys);
         for _ in 0..2 {
@@ -189,21 +160,15 @@ fn a_full_disk_ends_the_node_and_more_space_lets_it_go_on() {
         let node = node.wait();
         holds(&address, keys);
         let said = node.kill_and_read();
-        let errors: Vec<_> = said
-            .lines()
-            .filter(|line| line.starts_with("error: "))
-            .collect();
+        let errors: Vec<_> = said.lines().filter(|line| line.starts_with("error: ")).collect();
         assert_eq!(errors.len(), 1, "{engine}: {said}");
-        assert!(
-            errors[0].contains("No space left on device"),
-            "{engine}: {said}"
-        );
+        assert!(errors[0].contains("No space left on device"), "{engine}: {said}");
         assert!(!said.contains("panicked"), "{engine}: {said}");
     }
 }
 
-/// Regression: the node's embedded coordination service could not write, so it sent no more replies. The node continued without
-/// an error, and served no requests.
+/// Regression: the node's embedded coordination service could not write, so it sent no more
+/// replies. The node continued without an error, and served no requests.
 #[test]
 fn a_disk_that_is_full_from_the_start_is_said() {
     if !has_namespaces() {
@@ -227,8 +192,8 @@ fn a_disk_that_is_full_from_the_start_is_said() {
     }
 }
 
-/// Regression: a read used the engine after its checkpoint had failed, and before the node knew of that. The node then stopped
-/// without an error about the disk.
+/// Regression: a read used the engine after its checkpoint had failed, and before the node knew of
+/// that. The node then stopped without an error about the disk.
 #[test]
 fn a_file_that_may_not_grow_ends_the_node() {
     for engine in ENGINES {
@@ -236,9 +201,9 @@ fn a_file_that_may_not_grow_ends_the_node() {
         let data = dir.path().join("data");
         let address = free_address();
         let mut limited = Command::new("sh");
-        // The limit is in blocks of 512 bytes. A segment of the log fits. Eight values do not fit in one of sled's blobs, which
-        // it soon creates. (One of sixteen values may take long to appear.) A process that ignores the signal gets an error, as
-        // from a full disk.
+        // The limit is in blocks of 512 bytes. A segment of the log fits. Eight values do not fit
+        // in one of sled's blobs, which it soon creates. (One of sixteen values may take long to
+        // appear.) A process that ignores the signal gets an error, as from a full disk.
         limited.args(["-c", r#"trap "" XFSZ; ulimit -f 2300; exec "$0" "$@""#]);
         limited.arg(env!("CARGO_BIN_EXE_kv"));
         let words = serve(&data, &address, engine);
@@ -268,31 +233,17 @@ fn a_read_only_dir_is_named() {
     node.kill();
     let within = |path: PathBuf| path.to_str().unwrap().to_owned();
     let there = within(data.clone());
-    let words = |words: &[&str]| {
-        words
-            .iter()
-            .map(|word| (*word).to_owned())
-            .collect::<Vec<_>>()
-    };
+    let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
     for command in [
         words(&["serve", "--listen", &address, "--data", &there]),
-        words(&[
-            "serve",
-            "--listen",
-            &address,
-            "--data",
-            &within(data.join("new")),
-        ]),
+        words(&["serve", "--listen", &address, "--data", &within(data.join("new"))]),
         words(&["data", "stat", &there]),
         words(&["data", "migrate", "--to", "sled", &there]),
     ] {
         let script = r#"mount --bind "$0" "$0" && mount -o remount,bind,ro "$0" && exec "$@""#;
         let (code, said) = Served::run(&mut in_namespace(script, &data, &command)).stops();
         let line = refusal(code, &said);
-        assert!(
-            line.contains("Read-only file system") && line.contains(&there),
-            "{line}"
-        );
+        assert!(line.contains("Read-only file system") && line.contains(&there), "{line}");
     }
     let node = Served::spawn(&data, &address, &[]).wait();
     node.kill();

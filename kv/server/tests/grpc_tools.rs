@@ -35,9 +35,7 @@ async fn health_is_told_and_the_services_are_listed() {
 
     let mut health = HealthClient::new(channel.clone());
     for service in ["", "kv.Kv"] {
-        let request = HealthCheckRequest {
-            service: service.to_owned(),
-        };
+        let request = HealthCheckRequest { service: service.to_owned() };
         // The stream of changes ends only in the expected state.
         let mut changes = health.watch(request).await.unwrap().into_inner();
         let serving = async {
@@ -72,10 +70,7 @@ async fn health_is_told_and_the_services_are_listed() {
         assert!(names.contains(&name), "{names:?}");
     }
     let file = answers.message().await.unwrap().unwrap();
-    let found = matches!(
-        file.message_response,
-        Some(MessageResponse::FileDescriptorResponse(_))
-    );
+    let found = matches!(file.message_response, Some(MessageResponse::FileDescriptorResponse(_)));
     assert!(found, "{file:?}");
     drop(node);
 }
@@ -84,9 +79,7 @@ async fn health_is_told_and_the_services_are_listed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_in_python_works() {
     let python = |arguments: &[&str]| {
-        let output = std::process::Command::new("python3")
-            .args(arguments)
-            .output();
+        let output = std::process::Command::new("python3").args(arguments).output();
         output.ok().filter(|output| output.status.success())
     };
     if python(&["-c", "import grpc_reflection"]).is_none() {

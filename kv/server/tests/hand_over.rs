@@ -62,13 +62,12 @@ impl Cluster {
 
 /// Waits for a writer that serves, and returns its id.
 async fn writer(client: &mut Client) -> NodeId {
-    let written = client
-        .set(Bytes::from_static(b"first"), Bytes::from_static(b"x"))
-        .await;
+    let written = client.set(Bytes::from_static(b"first"), Bytes::from_static(b"x")).await;
     written.ok().unwrap().node
 }
 
-/// Writes and reads its own writes until it is stopped. Returns the number of rounds, and the longest latency.
+/// Writes and reads its own writes until it is stopped. Returns the number of rounds, and the
+/// longest latency.
 async fn work(mut client: Client, number: usize, is_over: Arc<AtomicBool>) -> (u32, Duration) {
     let key = Bytes::from(format!("key-{number}"));
     let (mut count, mut longest) = (0, Duration::ZERO);
@@ -78,9 +77,7 @@ async fn work(mut client: Client, number: usize, is_over: Arc<AtomicBool>) -> (u
         let written = client.set(key.clone(), value.clone()).await;
         assert!(matches!(written, Outcome::Ok(_)), "{written:?}");
         let read = client.get(key.clone(), Level::Lease).await;
-        let Outcome::Ok(read) = read else {
-            panic!("{read:?}")
-        };
+        let Outcome::Ok(read) = read else { panic!("{read:?}") };
         assert_eq!(read.value, Some(value));
         count += 1;
         longest = longest.max(begun.elapsed());
@@ -102,9 +99,7 @@ async fn no_request_fails_while_the_writer_stops_in_good_order() {
         .collect();
     let stopping = cluster.take(first);
     let departure = stopping.stop(TIMEOUT).await.unwrap();
-    let ShutdownResult::SteppedDown(second) = departure else {
-        panic!("{departure:?}")
-    };
+    let ShutdownResult::SteppedDown(second) = departure else { panic!("{departure:?}") };
     assert_ne!(second, first);
     // Two of three nodes are left, which is a write quorum.
     assert_eq!(writer(&mut client).await, second);
@@ -123,10 +118,7 @@ async fn the_others_go_on_when_a_follower_stops() {
     let first = writer(&mut client).await;
     let follower = [1, 2, 3].map(NodeId).into_iter().find(|id| *id != first);
     let follower = cluster.take(follower.unwrap());
-    assert_eq!(
-        follower.stop(TIMEOUT).await.unwrap(),
-        ShutdownResult::NotWriter
-    );
+    assert_eq!(follower.stop(TIMEOUT).await.unwrap(), ShutdownResult::NotWriter);
     assert_eq!(writer(&mut client).await, first);
 }
 
@@ -136,10 +128,7 @@ async fn a_node_that_is_a_shard_by_itself_just_stops() {
     let mut client = cluster.client(0);
     let only = writer(&mut client).await;
     let only = cluster.take(only);
-    assert_eq!(
-        only.stop(TIMEOUT).await.unwrap(),
-        ShutdownResult::NoOtherMember
-    );
+    assert_eq!(only.stop(TIMEOUT).await.unwrap(), ShutdownResult::NoOtherMember);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -150,8 +139,5 @@ async fn a_writer_that_nobody_can_follow_stops_all_the_same() {
     let stopping = cluster.take(first);
     cluster.nodes.clear();
     let patience = Duration::from_millis(700);
-    assert_eq!(
-        stopping.stop(patience).await.unwrap(),
-        ShutdownResult::NoSuccessor
-    );
+    assert_eq!(stopping.stop(patience).await.unwrap(), ShutdownResult::NoSuccessor);
 }

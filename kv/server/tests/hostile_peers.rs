@@ -1,5 +1,5 @@
-//! Unauthenticated callers that send garbage, nothing, large messages or many connections. The node keeps serving within
-//! bounded memory, and loses no data.
+//! Unauthenticated callers that send garbage, nothing, large messages or many connections. The node
+//! keeps serving within bounded memory, and loses no data.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
 
@@ -101,16 +101,11 @@ async fn garbage_is_hung_up_on_and_counted() {
     let said: Vec<Vec<u8>> = noise.into_iter().chain([hello, cut_short]).collect();
     let count = said.len() as u64;
     let strangers = tokio::task::spawn_blocking(move || {
-        said.iter()
-            .map(|says| hears(&address, says))
-            .collect::<Vec<_>>()
+        said.iter().map(|says| hears(&address, says)).collect::<Vec<_>>()
     });
     assert!(strangers.await.unwrap().iter().all(Vec::is_empty));
     let counters = nodes[0].admission.requests.counters();
-    until("each is counted", || {
-        counters.get(AdmissionResult::ProtocolError) == count
-    })
-    .await;
+    until("each is counted", || counters.get(AdmissionResult::ProtocolError) == count).await;
     holds(&mut good, "kept").await;
 }
 
@@ -136,26 +131,17 @@ async fn plain_text_and_garbage_at_a_port_of_tls_are_hung_up_on() {
     serves(&mut good, "kept").await;
     let mut plain = client(&nodes, Credentials::default(), Duration::from_millis(500));
     let outcome = plain.delete(Bytes::from_static(b"kept")).await;
-    assert!(
-        matches!(outcome, Outcome::Fail(ClientError::Unreachable { .. })),
-        "{outcome:?}"
-    );
+    assert!(matches!(outcome, Outcome::Fail(ClientError::Unreachable { .. })), "{outcome:?}");
     let address = nodes[0].address.clone();
     let strangers = tokio::task::spawn_blocking(move || {
         for seed in 1..=20 {
             hears(&address, &garbage(seed));
-            hears(
-                &address,
-                &[&[0x16, 3, 1, 0, 200][..], &garbage(seed)].concat(),
-            );
+            hears(&address, &[&[0x16, 3, 1, 0, 200][..], &garbage(seed)].concat());
         }
     });
     strangers.await.unwrap();
     let counters = nodes[0].admission.requests.counters();
-    until("each is counted", || {
-        counters.get(AdmissionResult::ProtocolError) >= 40
-    })
-    .await;
+    until("each is counted", || counters.get(AdmissionResult::ProtocolError) >= 40).await;
     holds(&mut good, "kept").await;
 }
 
@@ -194,10 +180,7 @@ async fn half_open_connections_by_the_thousand_shut_nobody_out() {
     }
     let silent = flood.await.unwrap();
     let counters = nodes[0].admission.requests.counters().clone();
-    assert!(
-        counters.get(AdmissionResult::Evicted) > 1000,
-        "{counters:?}"
-    );
+    assert!(counters.get(AdmissionResult::Evicted) > 1000, "{counters:?}");
     until("the last silent ones are given up", || {
         counters.get(AdmissionResult::HandshakeTimeout) > 0
     })
@@ -209,10 +192,7 @@ async fn half_open_connections_by_the_thousand_shut_nobody_out() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn further_client_is_busy_until_another_one_has_gone() {
-    let limits = Limits {
-        connections: 3,
-        ..Limits::default()
-    };
+    let limits = Limits { connections: 3, ..Limits::default() };
     let (nodes, mut good) = lone(limits).await;
     serves(&mut good, "kept").await;
     let mut others = Vec::new();
@@ -223,21 +203,15 @@ async fn further_client_is_busy_until_another_one_has_gone() {
     }
     let mut further = client(&nodes, Credentials::default(), Duration::from_millis(500));
     let outcome = further.set("a".into(), "b".into()).await;
-    assert!(
-        matches!(outcome, Outcome::Fail(ClientError::Refused(Refusal::Busy))),
-        "{outcome:?}"
-    );
+    assert!(matches!(outcome, Outcome::Fail(ClientError::Refused(Refusal::Busy))), "{outcome:?}");
     assert!(nodes[0].count(AdmissionResult::LimitReached) > 0);
     holds(&mut good, "kept").await;
     drop(others);
-    serves(
-        &mut client(&nodes, Credentials::default(), TIMEOUT),
-        "newcomer",
-    )
-    .await;
+    serves(&mut client(&nodes, Credentials::default(), TIMEOUT), "newcomer").await;
 }
 
-/// The header of a message contains its length. A message of 1 GiB is refused before the rest of it arrives.
+/// The header of a message contains its length. A message of 1 GiB is refused before the rest of it
+/// arrives.
 #[test]
 fn messages_of_a_gib_are_refused_before_they_are_buffered() {
     let node = Watched::start("");
@@ -260,7 +234,8 @@ fn messages_of_a_gib_are_refused_before_they_are_buffered() {
     node.still_serves();
 }
 
-/// Callers that request much data and read none of it fill their own flow control windows, not the node's memory.
+/// Callers that request much data and read none of it fill their own flow control windows, not the
+/// node's memory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readers_that_do_not_read_cost_little_and_hold_up_nobody() {
     let node = Watched::start("limits.request_bytes = \"16MiB\"");
@@ -299,8 +274,8 @@ async fn readers_that_do_not_read_cost_little_and_hold_up_nobody() {
     for _ in 0..20 {
         holds(&mut good, "kept").await;
     }
-    // Replies of 1 GB in total were requested. Those beyond 16 MiB were refused, except for the data in the streams' own
-    // windows.
+    // Replies of 1 GB in total were requested. Those beyond 16 MiB were refused, except for the
+    // data in the streams' own windows.
     let grown = node.memory_mib() - before;
     assert!(grown < 120, "{grown} MiB more");
     drop(slow);
@@ -328,29 +303,24 @@ async fn next_request(asked: &mut mpsc::Receiver<DriverRequest>) -> ReplyTo {
     }
 }
 
-/// A node at its request limit: further requests are refused at once, and accepted ones get their reply.
+/// A node at its request limit: further requests are refused at once, and accepted ones get their
+/// reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_node_says_busy_at_once_and_serves_again_afterwards() {
     let (asks, mut asked) = mpsc::channel(16);
     let (_cluster, known) = watch::channel(ClusterMap::default());
-    let limits = Limits {
-        requests: 2,
-        ..Limits::default()
-    };
+    let limits = Limits { requests: 2, ..Limits::default() };
     let admission = Admission::new(limits, Arc::default());
     let handle = NodeHandle::new(NodeId(1), asks, known).with_limiter(admission.requests.clone());
     let address = free_address();
-    let _server = kv::server::serve(&address, handle, Arc::new(|_, _| {}), false, &admission)
-        .await
-        .unwrap();
+    let _server =
+        kv::server::serve(&address, handle, Arc::new(|_, _| {}), false, &admission).await.unwrap();
     let set = |client: &KvClient<_>| {
         let mut client = client.clone();
         let request = kv::wire::set_to_proto("k".into(), "v".into(), TIMEOUT);
         tokio::spawn(async move { client.set(request).await.unwrap().into_inner().result })
     };
-    let client = KvClient::connect(format!("http://{address}"))
-        .await
-        .unwrap();
+    let client = KvClient::connect(format!("http://{address}")).await.unwrap();
     let held = [set(&client), set(&client)];
     let mut replies = Vec::new();
     for _ in &held {
@@ -367,32 +337,17 @@ async fn a_full_node_says_busy_at_once_and_serves_again_afterwards() {
         let is_request = matches!(ask, DriverRequest::Request(..));
         assert!(!is_request, "what was refused never reached the driver");
     }
-    let written = || {
-        Outcome::Ok(Reply::written(
-            Version::ZERO,
-            ShardId(0),
-            Epoch(1),
-            NodeId(1),
-        ))
-    };
+    let written = || Outcome::Ok(Reply::written(Version::ZERO, ShardId(0), Epoch(1), NodeId(1)));
     for reply in replies {
         reply.send(written());
     }
     for held in held {
         let result = held.await.unwrap();
-        assert!(
-            matches!(result, Some(proto::write_reply::Result::Written(_))),
-            "{result:?}"
-        );
+        assert!(matches!(result, Some(proto::write_reply::Result::Written(_))), "{result:?}");
     }
     let again = set(&client);
-    let Some(DriverRequest::Request(_, _, reply)) = asked.recv().await else {
-        panic!("a request")
-    };
+    let Some(DriverRequest::Request(_, _, reply)) = asked.recv().await else { panic!("a request") };
     reply.send(written());
     let again = again.await.unwrap();
-    assert!(
-        matches!(again, Some(proto::write_reply::Result::Written(_))),
-        "{again:?}"
-    );
+    assert!(matches!(again, Some(proto::write_reply::Result::Written(_))), "{again:?}");
 }

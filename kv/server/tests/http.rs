@@ -84,9 +84,8 @@ async fn ask(
     headers: &[(&str, &str)],
     body: &[u8],
 ) -> Answer {
-    let mut request = ureq::http::Request::builder()
-        .method(method)
-        .uri(format!("http://{address}{path}"));
+    let mut request =
+        ureq::http::Request::builder().method(method).uri(format!("http://{address}{path}"));
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
@@ -129,23 +128,12 @@ async fn every_node_answers_for_every_key() {
             for level in ["writer", "lease", "quorum"] {
                 let headers = [("Kv-Level", level)];
                 let read = ask("GET", other, &path, &headers, &[]).await;
-                assert_eq!(
-                    (read.status, &read.body[..]),
-                    (200, value.as_bytes()),
-                    "{level}"
-                );
+                assert_eq!((read.status, &read.body[..]), (200, value.as_bytes()), "{level}");
                 assert_eq!(read.version, written.version);
             }
-            let path = format!(
-                "/kv/{key}?level=replica&token={}&timeout=10s",
-                written.token
-            );
+            let path = format!("/kv/{key}?level=replica&token={}&timeout=10s", written.token);
             let read = ask("GET", other, &path, &[], &[]).await;
-            assert_eq!(
-                (read.status, &read.body[..]),
-                (200, value.as_bytes()),
-                "{read:?}"
-            );
+            assert_eq!((read.status, &read.body[..]), (200, value.as_bytes()), "{read:?}");
         }
     }
     let deleted = ask("DELETE", addresses[0], "/kv/plain", &[], &[]).await;
@@ -227,16 +215,12 @@ async fn who_says_half_a_request_is_cut_off_and_others_are_served() {
     let slow: Vec<TcpStream> = (0..8)
         .map(|_| {
             let mut stream = TcpStream::connect(address).unwrap();
-            stream
-                .write_all(b"GET /kv/a HTTP/1.1\r\nHost: a\r\nX-Slow")
-                .unwrap();
+            stream.write_all(b"GET /kv/a HTTP/1.1\r\nHost: a\r\nX-Slow").unwrap();
             stream
         })
         .collect();
     for mut stream in slow {
-        stream
-            .set_read_timeout(Some(Duration::from_secs(20)))
-            .unwrap();
+        stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         let mut rest = Vec::new();
         let ended = tokio::task::spawn_blocking(move || stream.read_to_end(&mut rest));
         ended.await.unwrap().unwrap(); // The server has closed the connection.
@@ -245,8 +229,8 @@ async fn who_says_half_a_request_is_cut_off_and_others_are_served() {
     assert_eq!(read.status, 200, "their places are free again");
 }
 
-/// Regression: a web page could make a browser send requests to the node, under a host name that the page's owner had pointed
-/// to the node's address.
+/// Regression: a web page could make a browser send requests to the node, under a host name that
+/// the page's owner had pointed to the node's address.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn request_to_an_unknown_host_is_refused() {
     let cluster = Cluster::start(Limits::default()).await;
@@ -273,12 +257,7 @@ async fn request_to_an_unknown_host_is_refused() {
 async fn path_with_a_wrong_escape_is_refused() {
     let cluster = Cluster::start(Limits::default()).await;
     let address = cluster.addresses()[0];
-    for (path, status) in [
-        ("%zz", "400"),
-        ("a%", "400"),
-        ("a%4", "400"),
-        ("%41%25", "200"),
-    ] {
+    for (path, status) in [("%zz", "400"), ("a%", "400"), ("a%4", "400"), ("%41%25", "200")] {
         let request = format!(
             "PUT /kv/{path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: 1\r\n\r\nx"
         );
@@ -290,9 +269,6 @@ async fn path_with_a_wrong_escape_is_refused() {
             answer
         });
         let answer = answer.await.unwrap();
-        assert!(
-            answer.starts_with(&format!("HTTP/1.1 {status}")),
-            "{path}: {answer}"
-        );
+        assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{path}: {answer}");
     }
 }

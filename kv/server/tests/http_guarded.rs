@@ -1,4 +1,5 @@
-//! HTTP API with admission control: over TLS, only for authenticated callers, except for the health checks.
+//! HTTP API with admission control: over TLS, only for authenticated callers, except for the health
+//! checks.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::net::SocketAddr;
@@ -53,10 +54,7 @@ fn tls(certs: &Certs, identity: Option<&str>) -> TlsConfig {
         let key = PrivateKey::from_pem(&pem(&format!("{name}.key"))).unwrap();
         ClientCert::new_with_certs(&[certificate], key)
     });
-    TlsConfig::builder()
-        .root_certs(RootCerts::new_with_certs(&[ca]))
-        .client_cert(shown)
-        .build()
+    TlsConfig::builder().root_certs(RootCerts::new_with_certs(&[ca])).client_cert(shown).build()
 }
 
 fn url(scheme: &str, address: SocketAddr, path: &str) -> String {
@@ -106,11 +104,8 @@ async fn a_token_opens_the_face_and_a_wrong_one_does_not() {
     let mut files = SecurityFiles::default();
     files.auth.client_tokens_file = Some(tokens);
     let nodes = start(&[files], &Limits::default()).await;
-    let face = face(
-        &nodes[0],
-        Client::new(vec![nodes[0].address.clone()], ClientConfig::default()),
-    )
-    .await;
+    let face =
+        face(&nodes[0], Client::new(vec![nodes[0].address.clone()], ClientConfig::default())).await;
     let metrics = url("http", face.address(), "/metrics");
     assert_eq!(get(metrics.clone(), None, Some(TOKEN)).await, Some(200));
     let wrong = Some("another-token-0123456789");
@@ -141,10 +136,7 @@ async fn placement(
         };
         let mut reply = reply.unwrap();
         let text = reply.body_mut().read_to_string().unwrap();
-        (
-            reply.status().as_u16(),
-            serde_json::from_str(&text).unwrap(),
-        )
+        (reply.status().as_u16(), serde_json::from_str(&text).unwrap())
     });
     asked.await.unwrap()
 }
@@ -161,11 +153,7 @@ async fn only_operators_see_and_change_the_placement() {
     files.auth.operator_tokens_file = Some(operators);
     let nodes = start(&[files], &Limits::default()).await;
     let options = ClientConfig::default();
-    let face = face(
-        &nodes[0],
-        Client::new(vec![nodes[0].address.clone()], options),
-    )
-    .await;
+    let face = face(&nodes[0], Client::new(vec![nodes[0].address.clone()], options)).await;
     let at = face.address();
 
     let removal = Some(r#"{"remove_shard":0}"#);

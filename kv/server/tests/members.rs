@@ -50,10 +50,8 @@ async fn every_replica_of_a_shard_is_replaced_while_clients_write() {
     let mut load = shard.client();
     let changes = async {
         shard.stop_node(dead).await;
-        let replace = |old: usize, new: usize| MemberChange::Replace {
-            node: node(old),
-            with: node(new),
-        };
+        let replace =
+            |old: usize, new: usize| MemberChange::Replace { node: node(old), with: node(new) };
         let record = change(session, replace(dead, spare)).await;
         assert_eq!(record.voters, [writer, kept, spare].map(node).into());
         let record = change(session, replace(writer, another)).await;
@@ -95,34 +93,19 @@ async fn impossible_changes_are_refused_with_the_reason() {
     let spare = node(shard.add_node().await);
     let n = NodeId;
     for (change, reason) in [
-        (
-            MemberChange::Add(n(1)),
-            "n1 is already a replica of shard s0",
-        ),
+        (MemberChange::Add(n(1)), "n1 is already a replica of shard s0"),
         (MemberChange::Add(n(9)), "n9 is not running; start it first"),
-        (
-            MemberChange::Remove(spare),
-            "n4 is not a replica of shard s0, which has n1, n2, n3",
-        ),
+        (MemberChange::Remove(spare), "n4 is not a replica of shard s0, which has n1, n2, n3"),
         (
             MemberChange::SetQuorum(4),
             "a write quorum of 4 is not possible with 3 replicas; allowed: 1 to 3",
         ),
-        (
-            MemberChange::SetQuorum(2),
-            "the shard has had this write quorum already: 2",
-        ),
+        (MemberChange::SetQuorum(2), "the shard has had this write quorum already: 2"),
     ] {
         let refused = change_members(session.as_ref(), SHARD, change, false).await;
         assert_eq!(refused.unwrap_err().to_string(), reason);
     }
-    let other = change_members(
-        session.as_ref(),
-        ShardId(5),
-        MemberChange::Add(spare),
-        false,
-    )
-    .await;
+    let other = change_members(session.as_ref(), ShardId(5), MemberChange::Add(spare), false).await;
     assert_eq!(other.unwrap_err().to_string(), "there is no shard s5");
     let planned = change_members(session.as_ref(), SHARD, MemberChange::Add(spare), true);
     let voters: BTreeSet<NodeId> = [1, 2, 3, 4].map(NodeId).into();

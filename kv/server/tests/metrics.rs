@@ -25,9 +25,7 @@ const WRITES: u64 = 25;
 
 /// Value of a metric, by its printed name and labels.
 fn value(text: &str, name: &str) -> Option<f64> {
-    let line = text
-        .lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line.map(|number| number.parse().unwrap())
 }
 
@@ -40,10 +38,7 @@ async fn the_writer_counts_its_requests_its_phases_and_its_replicas() {
     for (number, address) in (1..).zip(&addresses) {
         nodes.push(start(number, address, &cluster, &service).await);
     }
-    let options = ClientConfig {
-        timeout: Duration::from_secs(10),
-        ..ClientConfig::default()
-    };
+    let options = ClientConfig { timeout: Duration::from_secs(10), ..ClientConfig::default() };
     let mut client = Client::new(addresses, options);
     let mut writer = None;
     for number in 0..WRITES {
@@ -56,29 +51,19 @@ async fn the_writer_counts_its_requests_its_phases_and_its_replicas() {
         assert!(matches!(read, Outcome::Ok(_)), "{read:?}");
     }
     let writer = writer.unwrap();
-    let (writers, others): (Vec<_>, Vec<_>) = nodes
-        .iter()
-        .map(|node| node.handle().clone())
-        .partition(|handle| handle.node == writer);
+    let (writers, others): (Vec<_>, Vec<_>) =
+        nodes.iter().map(|node| node.handle().clone()).partition(|handle| handle.node == writer);
     let text = writers[0].metrics().await;
     let is = |name: &str| value(&text, &format!("splitbrain_{name}")).unwrap_or(f64::NAN);
     let ok = r#"outcome="ok",reason="""#;
     let writes = WRITES as f64;
-    assert_eq!(
-        is(&format!(r#"requests_total{{operation="set",{ok}}}"#)),
-        writes
-    );
-    assert_eq!(
-        is(&format!(r#"requests_total{{operation="get",{ok}}}"#)),
-        writes
-    );
+    assert_eq!(is(&format!(r#"requests_total{{operation="set",{ok}}}"#)), writes);
+    assert_eq!(is(&format!(r#"requests_total{{operation="get",{ok}}}"#)), writes);
     // Requests before the writer was ready were refused and retried.
     assert!(is(r#"request_duration_seconds_count{operation="set"}"#) >= writes);
     for phase in ["log", "commit", "acknowledge"] {
         // With one client at a time, each write is a batch of its own.
-        let count = is(&format!(
-            r#"write_phase_duration_seconds_count{{phase="{phase}"}}"#
-        ));
+        let count = is(&format!(r#"write_phase_duration_seconds_count{{phase="{phase}"}}"#));
         assert_eq!(count, writes, "{phase}:\n{text}");
     }
     assert_eq!(is(r#"events_total{event="promoted"}"#), 1.0);

@@ -24,9 +24,7 @@ fn example() -> PathBuf {
 
 fn print_config(file: &Path, flags: &[&str]) -> Output {
     let mut command = kv();
-    command
-        .args(["serve", "--print-config", "--config"])
-        .arg(file);
+    command.args(["serve", "--print-config", "--config"]).arg(file);
     command.args(flags).output().unwrap()
 }
 
@@ -72,9 +70,7 @@ fn the_example_says_every_setting_and_its_default() {
     for (section, keys) in &defaults {
         let keys = keys.as_table().unwrap().keys();
         for key in keys {
-            let there = lines
-                .lines()
-                .any(|line| line.starts_with(&format!("{key} = ")));
+            let there = lines.lines().any(|line| line.starts_with(&format!("{key} = ")));
             assert!(there, "{section}.{key} is not in the example");
         }
     }
@@ -83,14 +79,7 @@ fn the_example_says_every_setting_and_its_default() {
 #[test]
 fn what_is_printed_can_be_read_again() {
     let dir = tempfile::tempdir().unwrap();
-    let flags = [
-        "--node-id",
-        "7",
-        "--engine",
-        "memory",
-        "--listen",
-        "127.0.0.1:7007",
-    ];
+    let flags = ["--node-id", "7", "--engine", "memory", "--listen", "127.0.0.1:7007"];
     let once = printed(&example(), &flags);
     let again = printed(&written(dir.path(), &once.to_string()), &[]);
     assert_eq!(once, again);
@@ -121,9 +110,7 @@ fn a_node_runs_from_its_file() {
     let node = Served::run(kv().args(["serve", "--config"]).arg(&file)).wait();
     let ask = |words: &[&str]| {
         let mut command = kv();
-        command
-            .args(words)
-            .args(["--node", &address, "--timeout", "20s"]);
+        command.args(words).args(["--node", &address, "--timeout", "20s"]);
         command.output().unwrap()
     };
     let set = ask(&["set", "greeting", "hello"]);
@@ -161,9 +148,8 @@ fn a_node_tells_what_happens_as_json_if_it_shall() {
     node.wait().unwrap();
     let whole = lines.rsplit_once('\n').unwrap().0;
     let events = whole.lines().filter(|line| line.starts_with('{'));
-    let events: Vec<serde_json::Value> = events
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect();
+    let events: Vec<serde_json::Value> =
+        events.map(|line| serde_json::from_str(line).unwrap()).collect();
     let of = |name: &str| {
         let event = events.iter().find(|event| event["event"] == name);
         event.unwrap_or_else(|| panic!("no {name}: {lines}"))
@@ -180,41 +166,20 @@ fn every_mistake_names_its_place_its_value_and_what_is_allowed() {
         ("node = 5", &["line 1", "`node`", "integer `5`"][..]),
         ("[node\n", &["line 1"]),
         ("[nodes]\n", &["line 1", "`nodes`", "`node`", "`storage`"]),
-        (
-            "\n[storage]\ncash = \"1MiB\"",
-            &["line 3", "`cash`", "`cache`"],
-        ),
-        (
-            "[storage]\ncache = 64",
-            &["line 2", "`cache`", "integer `64`", "\"8KiB\""],
-        ),
-        (
-            "[storage]\ncache = \"64\"",
-            &["line 2", "`cache`", "\"64\"", "KiB"],
-        ),
-        (
-            "[storage]\nengine = \"x\"",
-            &["line 2", "\"x\"", "memory, redb"],
-        ),
+        ("\n[storage]\ncash = \"1MiB\"", &["line 3", "`cash`", "`cache`"]),
+        ("[storage]\ncache = 64", &["line 2", "`cache`", "integer `64`", "\"8KiB\""]),
+        ("[storage]\ncache = \"64\"", &["line 2", "`cache`", "\"64\"", "KiB"]),
+        ("[storage]\nengine = \"x\"", &["line 2", "\"x\"", "memory, redb"]),
         ("[cluster]\nfencing = \"x\"", &["line 2", "`x`", "`epoch`"]),
-        (
-            "[timing]\nseal_interval = \"4\"",
-            &["line 2", "`seal_interval`", "\"4\"", "ms"],
-        ),
+        ("[timing]\nseal_interval = \"4\"", &["line 2", "`seal_interval`", "\"4\"", "ms"]),
         ("", &["node.data is not set", "--data"]),
         ("[node]\ndata = \"d\"\nid = 0", &["node.id is 0", "from 1"]),
-        (
-            "[node]\ndata = \"d\"\nlisten = \"x\"",
-            &["node.listen is \"x\"", "HOST:PORT"],
-        ),
+        ("[node]\ndata = \"d\"\nlisten = \"x\"", &["node.listen is \"x\"", "HOST:PORT"]),
         (
             "[node]\ndata = \"d\"\nlisten = \"0.0.0.0:7001\"",
             &["node.advertise", "every address", "--advertise"],
         ),
-        (
-            &format!("{data}[storage]\ncache = \"0B\""),
-            &["storage.cache is 0B", "1MiB to 1024GiB"],
-        ),
+        (&format!("{data}[storage]\ncache = \"0B\""), &["storage.cache is 0B", "1MiB to 1024GiB"]),
         (
             &format!("{data}[timing]\nseal_interval = \"2h\""),
             &["timing.seal_interval is 2h", "1ms to 1h"],
@@ -272,18 +237,9 @@ fn a_node_is_not_opened_to_the_world_by_accident() {
             "[node]\ndata = \"d\"\n[http]\nlisten = \"0.0.0.0:8001\"\n".to_owned(),
             "http.listen is 0.0.0.0:8001",
         ),
-        (
-            "[node]\ndata = \"d\"\n[tls]\ncert = \"c\"\n".to_owned(),
-            "tls.key is not set",
-        ),
-        (
-            "[node]\ndata = \"d\"\n[tls]\nkey = \"k\"\n".to_owned(),
-            "tls.cert is not set",
-        ),
-        (
-            "[node]\ndata = \"d\"\n[tls]\npeer_ca = \"c\"\n".to_owned(),
-            "tls.cert is not set",
-        ),
+        ("[node]\ndata = \"d\"\n[tls]\ncert = \"c\"\n".to_owned(), "tls.key is not set"),
+        ("[node]\ndata = \"d\"\n[tls]\nkey = \"k\"\n".to_owned(), "tls.cert is not set"),
+        ("[node]\ndata = \"d\"\n[tls]\npeer_ca = \"c\"\n".to_owned(), "tls.cert is not set"),
         (
             "[node]\ndata = \"d\"\n[limits]\nconnections = 0\n".to_owned(),
             "limits.connections is 0; allowed: 1 to 1000000",
@@ -336,9 +292,7 @@ fn a_node_with_certificates_and_tokens_serves_the_command_line_and_shows_no_secr
     let node = Served::run(kv().args(["serve", "--config"]).arg(&file)).wait();
     let ask = |words: &[&str], flags: &[(&str, &str)]| {
         let mut command = kv();
-        command
-            .args(words)
-            .args(["--node", &address, "--timeout", "20s"]);
+        command.args(words).args(["--node", &address, "--timeout", "20s"]);
         for (flag, name) in flags {
             command.arg(flag).arg(dir.path().join(name));
         }
@@ -356,10 +310,7 @@ fn a_node_with_certificates_and_tokens_serves_the_command_line_and_shows_no_secr
     assert!(text(&info.stdout).contains("writer"), "{info:?}");
     for (flags, says) in [
         (&[ca][..], "use a token"),
-        (
-            &[("--tls-ca", "certs/client-ca.pem"), token][..],
-            "invalid peer certificate",
-        ),
+        (&[("--tls-ca", "certs/client-ca.pem"), token][..], "invalid peer certificate"),
     ] {
         let refused = ask(&["get", "a"], flags);
         let line = refusal(refused.status.code(), text(&refused.stderr));

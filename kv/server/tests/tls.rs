@@ -1,4 +1,5 @@
-//! Authentication and authorization: certificates and tokens of clients, members and unknown callers.
+//! Authentication and authorization: certificates and tokens of clients, members and unknown
+//! callers.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -36,11 +37,8 @@ const PAST: (i32, i32) = (2020, 2021);
 fn token(dir: &Certs, token: &str) -> Credentials {
     let path = dir.path("token");
     write(&path, token);
-    let files = ClientFiles {
-        ca: Some(dir.path("peer-ca.pem")),
-        identity: None,
-        token: Some(path),
-    };
+    let files =
+        ClientFiles { ca: Some(dir.path("peer-ca.pem")), identity: None, token: Some(path) };
     client_access(&files).unwrap().0
 }
 
@@ -54,7 +52,8 @@ fn either(certs: &Certs) -> SecurityFiles {
     files
 }
 
-/// Opens a connection with the certificate of that name, if any, even if the certificate is invalid.
+/// Opens a connection with the certificate of that name, if any, even if the certificate is
+/// invalid.
 async fn channel(certs: &Certs, node: &Guarded, name: Option<&str>) -> Result<Channel, String> {
     let pem = |name: String| std::fs::read(certs.path(&name)).unwrap();
     let mut tls =
@@ -65,10 +64,7 @@ async fn channel(certs: &Certs, node: &Guarded, name: Option<&str>) -> Result<Ch
     }
     let endpoint = Endpoint::from_shared(format!("https://{}", node.address)).unwrap();
     let connecting = endpoint.tls_config(tls).unwrap();
-    connecting
-        .connect()
-        .await
-        .map_err(|error| format!("{error:?}"))
+    connecting.connect().await.map_err(|error| format!("{error:?}"))
 }
 
 async fn deliver<T>(channel: Channel, change: T, from: u64) -> Status
@@ -79,10 +75,7 @@ where
     let envelope = proto::Envelope {
         from,
         to: 1,
-        message: Some(proto::PeerMessage {
-            epoch: 1,
-            body: Some(commit),
-        }),
+        message: Some(proto::PeerMessage { epoch: 1, body: Some(commit) }),
     };
     let mut request = Request::new(stream::iter(vec![envelope]));
     change(&mut request);
@@ -111,21 +104,10 @@ async fn a_client_shows_a_token_or_a_certificate_and_is_told_so_if_it_does_not()
     let nodes = start(&[either(&certs)], &Limits::default()).await;
     let mut known = client(&nodes, token(&certs, TOKEN), TIMEOUT);
     serves(&mut known, "token").await;
-    serves(
-        &mut client(&nodes, certs.access("client"), TIMEOUT),
-        "certificate",
-    )
-    .await;
-    serves(
-        &mut client(&nodes, token(&certs, PEER_TOKEN), TIMEOUT),
-        "peer",
-    )
-    .await;
+    serves(&mut client(&nodes, certs.access("client"), TIMEOUT), "certificate").await;
+    serves(&mut client(&nodes, token(&certs, PEER_TOKEN), TIMEOUT), "peer").await;
 
-    let nothing = ClientFiles {
-        ca: Some(certs.path("peer-ca.pem")),
-        ..ClientFiles::default()
-    };
+    let nothing = ClientFiles { ca: Some(certs.path("peer-ca.pem")), ..ClientFiles::default() };
     let nothing = client_access(&nothing).unwrap().0;
     let wrong = token(&certs, "correct-horse-battery-stapler");
     // Regression: a stream that was refused when it was opened looked like an unreachable node.
@@ -142,9 +124,7 @@ async fn a_client_shows_a_token_or_a_certificate_and_is_told_so_if_it_does_not()
         };
         let mut stranger = Client::new(vec![nodes[0].address.clone()], options);
         let outcome = stranger.delete("token".into()).await;
-        let Outcome::Fail(ClientError::Rejected(status)) = outcome else {
-            panic!("{outcome:?}")
-        };
+        let Outcome::Fail(ClientError::Rejected(status)) = outcome else { panic!("{outcome:?}") };
         assert_eq!(status.code(), Code::Unauthenticated);
         assert!(status.message().contains(says), "{status:?}");
         assert!(!format!("{status:?}").contains("staple"), "{status:?}");
@@ -153,7 +133,8 @@ async fn a_client_shows_a_token_or_a_certificate_and_is_told_so_if_it_does_not()
     holds(&mut known, "token").await;
 }
 
-/// A caller with an invalid certificate is refused in the handshake. The client learns this from its first request.
+/// A caller with an invalid certificate is refused in the handshake. The client learns this from
+/// its first request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_certificate_of_another_ca_and_one_that_has_expired_open_nothing() {
     let (certs, others) = (Certs::make(), Certs::make());
@@ -168,17 +149,13 @@ async fn a_certificate_of_another_ca_and_one_that_has_expired_open_nothing() {
     for name in ["expired", "foreign"] {
         let before = nodes[0].count(AdmissionResult::ProtocolError);
         let refused = match channel(&certs, &nodes[0], Some(name)).await {
-            Ok(channel) => KvClient::new(channel)
-                .info(proto::InfoRequest { digest: false })
-                .await
-                .is_err(),
+            Ok(channel) => {
+                KvClient::new(channel).info(proto::InfoRequest { digest: false }).await.is_err()
+            }
             Err(_) => true,
         };
         assert!(refused, "{name}");
-        assert!(
-            nodes[0].count(AdmissionResult::ProtocolError) > before,
-            "{name}"
-        );
+        assert!(nodes[0].count(AdmissionResult::ProtocolError) > before, "{name}");
     }
     let mut foreign = client(&nodes, others.access("client"), Duration::from_millis(600));
     let Outcome::Fail(ClientError::TlsFailed { why, .. }) = foreign.delete("kept".into()).await
@@ -214,10 +191,7 @@ async fn a_client_sees_that_a_node_has_expired() {
     let access = certs.access("client");
     let asked = Client::info(&address, TIMEOUT, false, &access).await;
     let error = asked.unwrap_err().to_string();
-    assert!(
-        error.contains("expired") && error.contains(&address),
-        "{error}"
-    );
+    assert!(error.contains("expired") && error.contains(&address), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -239,10 +213,7 @@ async fn no_client_speaks_as_a_member_and_no_member_as_another() {
         let refused = deliver(channel(&certs, node, name).await.unwrap(), |_| {}, 2).await;
         assert_eq!(refused.code(), code, "{name:?}: {refused:?}");
         let mut peer = PeerClient::new(channel(&certs, node, name).await.unwrap());
-        let refused = peer
-            .fetch_snapshot(proto::FetchSnapshotRequest {})
-            .await
-            .unwrap_err();
+        let refused = peer.fetch_snapshot(proto::FetchSnapshotRequest {}).await.unwrap_err();
         assert_eq!(refused.code(), code, "{name:?}: {refused:?}");
     }
     let with = |token: &'static str| {
@@ -254,20 +225,14 @@ async fn no_client_speaks_as_a_member_and_no_member_as_another() {
     let plain = channel(&certs, node, None).await.unwrap();
     let client_token = deliver(plain.clone(), with(TOKEN), 2).await;
     assert_eq!(client_token.code(), Code::PermissionDenied);
-    assert_eq!(
-        deliver(plain.clone(), with("x"), 2).await.code(),
-        Code::Unauthenticated
-    );
+    assert_eq!(deliver(plain.clone(), with("x"), 2).await.code(), Code::Unauthenticated);
     assert_eq!(deliver(plain, with(PEER_TOKEN), 2).await.code(), Code::Ok);
 
     let second = channel(&certs, node, Some("node-2")).await.unwrap();
     assert_eq!(deliver(second.clone(), |_| {}, 2).await.code(), Code::Ok);
     let other = deliver(second, |_| {}, 3).await;
     assert_eq!(other.code(), Code::PermissionDenied);
-    assert!(
-        other.message().contains("n2") && other.message().contains("n3"),
-        "{other:?}"
-    );
+    assert!(other.message().contains("n2") && other.message().contains("n3"), "{other:?}");
     assert!(node.count(AdmissionResult::Forbidden) > 0);
     holds(&mut known, "kept").await;
 }
@@ -311,46 +276,20 @@ fn files_that_do_not_go_together_are_refused_by_name() {
         files
     };
     for (files, says) in [
-        (
-            with("expired.pem", "expired.key"),
-            &["expired.pem", "expired at"][..],
-        ),
-        (
-            with("early.pem", "early.key"),
-            &["early.pem", "not valid before"],
-        ),
-        (
-            with("node-1.pem", "node-2.key"),
-            &["node-1.pem", "node-2.key", "does not belong"],
-        ),
-        (
-            with("node-2.pem", "node-2.key"),
-            &["node-2.pem", "names node 2", "kv://node/1"],
-        ),
-        (
-            with("nameless.pem", "nameless.key"),
-            &["names no node", "kv://node/1"],
-        ),
-        (
-            with("empty.pem", "node-1.key"),
-            &["empty.pem", "no certificate in PEM"],
-        ),
-        (
-            with("node-1.pem", "node-1.pem"),
-            &["node-1.pem", "no private key in PEM"],
-        ),
+        (with("expired.pem", "expired.key"), &["expired.pem", "expired at"][..]),
+        (with("early.pem", "early.key"), &["early.pem", "not valid before"]),
+        (with("node-1.pem", "node-2.key"), &["node-1.pem", "node-2.key", "does not belong"]),
+        (with("node-2.pem", "node-2.key"), &["node-2.pem", "names node 2", "kv://node/1"]),
+        (with("nameless.pem", "nameless.key"), &["names no node", "kv://node/1"]),
+        (with("empty.pem", "node-1.key"), &["empty.pem", "no certificate in PEM"]),
+        (with("node-1.pem", "node-1.pem"), &["node-1.pem", "no private key in PEM"]),
         (with("gone.pem", "node-1.key"), &["gone.pem", "cannot read"]),
     ] {
-        let refused = Security::load(&files, NodeId(1), false)
-            .unwrap_err()
-            .to_string();
+        let refused = Security::load(&files, NodeId(1), false).unwrap_err().to_string();
         for word in says {
             assert!(refused.contains(word), "{word} is not in: {refused}");
         }
-        assert!(
-            !refused.contains('\n') && !refused.contains("BEGIN "),
-            "{refused}"
-        );
+        assert!(!refused.contains('\n') && !refused.contains("BEGIN "), "{refused}");
     }
 }
 
@@ -362,20 +301,11 @@ fn a_secret_that_others_can_read_is_worth_a_warning() {
     let key = certs.path("node-1.key");
     let mode = std::fs::metadata(&key).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600, "`kv certs` keeps its keys to itself");
-    let load = || {
-        Security::load(&certs.of_node(1), NodeId(1), false)
-            .unwrap()
-            .warnings
-    };
+    let load = || Security::load(&certs.of_node(1), NodeId(1), false).unwrap().warnings;
     assert_eq!(load(), Vec::<String>::new());
     std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o640)).unwrap();
-    let [warning] = &load()[..] else {
-        panic!("one warning")
-    };
-    assert!(
-        warning.contains("node-1.key") && warning.contains("chmod 600"),
-        "{warning}"
-    );
+    let [warning] = &load()[..] else { panic!("one warning") };
+    assert!(warning.contains("node-1.key") && warning.contains("chmod 600"), "{warning}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,5 @@
-//! Writes that arrive during a sync of the log: they wait for its end, and then share one sync. A write that is still waiting
-//! at its deadline has not taken effect, and never will.
+//! Writes that arrive during a sync of the log: they wait for its end, and then share one sync. A
+//! write that is still waiting at its deadline has not taken effect, and never will.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[path = "cluster/nodes.rs"]
@@ -107,14 +107,8 @@ impl File for GatedFile {
 
 /// Starts a single node, waits until it serves, and returns it with the gate of its disk.
 async fn node_behind_a_gate() -> (Node, Arc<Gate>) {
-    let gate = Arc::new(Gate {
-        is_open: watch::Sender::new(true),
-        begun: AtomicUsize::new(0),
-    });
-    let disk = Gated {
-        disk: MemoryFileSystem::default(),
-        gate: Arc::clone(&gate),
-    };
+    let gate = Arc::new(Gate { is_open: watch::Sender::new(true), begun: AtomicUsize::new(0) });
+    let disk = Gated { disk: MemoryFileSystem::default(), gate: Arc::clone(&gate) };
     let cluster = ClusterConfig::new(1, 1, 1, None, Fencing::Epoch).unwrap();
     let service = Embedded::in_memory(LONG);
     let address = ports::free_address();
@@ -167,10 +161,7 @@ async fn writes_that_come_during_a_sync_share_the_next_one() {
         assert!(matches!(answer, Outcome::Ok(_)), "{answer:?}");
     }
     let syncs = gate.begun.load(Ordering::SeqCst) - before;
-    assert!(
-        syncs <= 2,
-        "the first one's, and one for all others: {syncs}"
-    );
+    assert!(syncs <= 2, "the first one's, and one for all others: {syncs}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -184,11 +175,7 @@ async fn a_write_that_never_reached_the_log_in_time_has_not_happened() {
         set(handle, 2, short).await
     };
     let (logged, held) = tokio::join!(set(handle, 1, short), second);
-    assert_eq!(
-        logged,
-        Outcome::Info(()),
-        "it is in the log, and may become durable"
-    );
+    assert_eq!(logged, Outcome::Info(()), "it is in the log, and may become durable");
     assert_eq!(held, Outcome::Fail(Refusal::NotReady));
     gate.is_open.send_replace(true);
     assert!(matches!(set(handle, 3, LONG).await, Outcome::Ok(_)));

@@ -1,6 +1,8 @@
-//! Goal: a real ZooKeeper keeps the contract of `Coordination`, whatever fails between it and its clients.
-//! Method: the conformance suite, then one fault in each test: a server is paused, killed or disconnected, or one of three is
-//! down. The tests check both sides. Each starts its own servers, and a proxy where a link is to be cut.
+//! Goal: a real ZooKeeper keeps the contract of `Coordination`, whatever fails between it and its
+//! clients.
+//! Method: the conformance suite, then one fault in each test: a server is paused, killed or
+//! disconnected, or one of three is down. The tests check both sides. Each starts its own servers,
+//! and a proxy where a link is to be cut.
 #![allow(clippy::unwrap_used, reason = "this file is a test")]
 #![allow(clippy::disallowed_methods, reason = "real servers take real time")]
 
@@ -40,19 +42,11 @@ async fn long_session() -> (Server, Box<dyn Session>) {
 }
 
 fn create(path: &str, mode: CreateMode) -> Vec<Change> {
-    vec![Change::Create {
-        path: path.to_owned(),
-        data: b"here".to_vec(),
-        mode,
-    }]
+    vec![Change::Create { path: path.to_owned(), data: b"here".to_vec(), mode }]
 }
 
 fn set(path: &str) -> Vec<Change> {
-    vec![Change::Set {
-        path: path.to_owned(),
-        data: Vec::new(),
-        version: None,
-    }]
+    vec![Change::Set { path: path.to_owned(), data: Vec::new(), version: None }]
 }
 
 async fn next(session: &dyn Session) -> SessionEvent {
@@ -107,10 +101,7 @@ async fn a_server_that_pauses_for_a_moment_costs_no_session() {
         return;
     }
     let (server, session) = long_session().await;
-    session
-        .multi(create("nodes/1", CreateMode::Ephemeral))
-        .await
-        .unwrap();
+    session.multi(create("nodes/1", CreateMode::Ephemeral)).await.unwrap();
     session.read("marker").await.unwrap();
     server.pause();
     assert_eq!(next(session.as_ref()).await, SessionEvent::Disconnected);
@@ -125,8 +116,8 @@ async fn a_server_that_pauses_for_a_moment_costs_no_session() {
     assert_eq!(next(session.as_ref()).await, SessionEvent::Changed { path });
 }
 
-/// After its pause, the server may first notice the timeout, or first receive a message from the client. Both results are
-/// valid.
+/// After its pause, the server may first notice the timeout, or first receive a message from the
+/// client. Both results are valid.
 #[tokio::test]
 #[ignore = "needs ZooKeeper: cargo xtask test runs it"]
 async fn after_a_long_pause_the_client_learns_whether_its_session_lives() {
@@ -166,24 +157,15 @@ async fn a_restart_of_the_server_forgets_nothing() {
         return;
     }
     let (mut server, session) = long_session().await;
-    session
-        .multi(create("shards/0", CreateMode::Persistent))
-        .await
-        .unwrap();
-    session
-        .multi(create("nodes/1", CreateMode::Ephemeral))
-        .await
-        .unwrap();
+    session.multi(create("shards/0", CreateMode::Persistent)).await.unwrap();
+    session.multi(create("nodes/1", CreateMode::Ephemeral)).await.unwrap();
     session.read("nodes/2").await.unwrap();
     server.kill();
     assert_eq!(next(session.as_ref()).await, SessionEvent::Disconnected);
     let while_down = session.read("nodes/1").await;
     assert_eq!(while_down, Err(CoordinationError::Unreachable));
     let silent = tokio::time::timeout(session.timeout() * 2, session.event()).await;
-    assert!(
-        silent.is_err(),
-        "no server can report that it is over: {silent:?}"
-    );
+    assert!(silent.is_err(), "no server can report that it is over: {silent:?}");
     server.run();
     assert_eq!(next_state(session.as_ref()).await, SessionEvent::Connected);
     let own = session.read("nodes/1").await.unwrap().unwrap();
@@ -194,11 +176,9 @@ async fn a_restart_of_the_server_forgets_nothing() {
     while session.read("nodes/2").await.unwrap().is_none() {
         let second = create("nodes/2", CreateMode::Ephemeral);
         let _ = session.multi(second).await;
-        while next(session.as_ref()).await
-            != (SessionEvent::Changed {
-                path: "nodes/2".to_owned(),
-            })
-        {}
+        while next(session.as_ref()).await != (SessionEvent::Changed { path: "nodes/2".to_owned() })
+        {
+        }
     }
 }
 
@@ -216,9 +196,7 @@ async fn who_is_cut_off_loses_its_session_after_its_lease_and_learns_it_when_bac
     let registered = registry::register(cut_off.as_ref(), NodeId(1), "a:1", &[], None).await;
     assert_eq!(registered, Ok(Registered::Yes));
     let lease_end = Instant::now() + lease_duration(cut_off.timeout(), 0);
-    registry::renew_lease(cut_off.as_ref(), NodeId(1), None)
-        .await
-        .unwrap();
+    registry::renew_lease(cut_off.as_ref(), NodeId(1), None).await.unwrap();
 
     proxy.cut();
     let asked_at = Instant::now();
@@ -229,10 +207,7 @@ async fn who_is_cut_off_loses_its_session_after_its_lease_and_learns_it_when_bac
     let refused = cut_off.multi(set("nodes/1")).await;
     assert_eq!(refused, Err(CoordinationError::Unreachable));
     gone(watcher.as_ref(), "nodes/1").await;
-    assert!(
-        Instant::now() > lease_end,
-        "the session ended within its lease"
-    );
+    assert!(Instant::now() > lease_end, "the session ended within its lease");
     let silent = tokio::time::timeout(SESSION_TIMEOUT * 2, cut_off.event()).await;
     assert!(silent.is_err(), "no server can report it yet: {silent:?}");
     let connected = tokio::time::timeout(SESSION_TIMEOUT * 3, service.connect()).await;
@@ -263,10 +238,7 @@ async fn a_session_outlives_any_one_server_of_three() {
     let timeout = Duration::from_secs(20);
     let service = ZooKeeper::new(address.parse().unwrap(), None, timeout);
     let session = service.connect().await.unwrap();
-    session
-        .multi(create("nodes/1", CreateMode::Ephemeral))
-        .await
-        .unwrap();
+    session.multi(create("nodes/1", CreateMode::Ephemeral)).await.unwrap();
     let granted = session.timeout();
     assert!(granted < timeout, "what is granted counts: {granted:?}");
     let mut versions = 0;

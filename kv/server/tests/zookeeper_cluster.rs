@@ -1,7 +1,7 @@
-//! Goal: real processes over a real ZooKeeper form a cluster, fail over, and survive faults of ZooKeeper. A node that does not
-//! belong to the cluster is refused with one clear error.
-//! Method: `kv serve` runs in separate processes over a ZooKeeper server that each test starts. Clients run all the time, and
-//! the checker checks their history.
+//! Goal: real processes over a real ZooKeeper form a cluster, fail over, and survive faults of
+//! ZooKeeper. A node that does not belong to the cluster is refused with one clear error.
+//! Method: `kv serve` runs in separate processes over a ZooKeeper server that each test starts.
+//! Clients run all the time, and the checker checks their history.
 #![allow(clippy::unwrap_used, reason = "this file is a test")]
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
 
@@ -82,13 +82,11 @@ fn writer_is_replaced_by_a_new_node_while_clients_write() {
     let (new, old) = (cluster.add_node(), cluster.writer());
     let [with, node] = [new, old].map(|index| (index + 1).to_string());
     let said = cluster.admin(&["replace", &node, "--with", &with]);
-    assert!(
-        said.contains("n4") && !said.contains(&format!("n{node}")),
-        "{said}"
-    );
+    assert!(said.contains("n4") && !said.contains(&format!("n{node}")), "{said}");
     cluster.kill(old);
     cluster.wait_for_writes(10);
-    // With the old writer gone for good, the shard survives another loss only if the new node counts.
+    // With the old writer gone for good, the shard survives another loss only if the new node
+    // counts.
     let (killed, _) = cluster.kill_writer();
     cluster.revive(killed);
     cluster.wait_until_caught_up(killed);
@@ -107,23 +105,14 @@ fn cluster_grows_and_shrinks_by_a_shard_while_clients_write() {
     }
     assert_eq!(cluster.admin(&["rebalance"]).trim(), "done");
     let status = cluster.admin(&["status"]);
-    assert!(
-        status.contains("slots 0..512") && status.contains("slots 512..1024"),
-        "{status}"
-    );
+    assert!(status.contains("slots 0..512") && status.contains("slots 512..1024"), "{status}");
     cluster.wait_for_writes(50);
     cluster.admin(&["move", "0..100", "--to", "1"]);
     let refused = cluster.refused(&["move", "0..100", "--to", "1"]);
-    assert!(
-        refused.contains("shard s1 owns these slots already"),
-        "{refused}"
-    );
+    assert!(refused.contains("shard s1 owns these slots already"), "{refused}");
     cluster.admin(&["remove-shard", "0"]);
     let status = cluster.admin(&["status"]);
-    assert!(
-        status.contains("slots 0..1024") && status.contains("retired: n1, n2, n3"),
-        "{status}"
-    );
+    assert!(status.contains("slots 0..1024") && status.contains("retired: n1, n2, n3"), "{status}");
     let refused = cluster.refused(&["remove-shard", "1"]);
     assert!(refused.contains("shard s1 is the only one"), "{refused}");
     cluster.wait_for_writes(50);
@@ -155,7 +144,8 @@ fn a_cluster_goes_on_when_zookeeper_comes_back() {
     }
     let mut cluster = Cluster::start(Server::start(), SESSION_TIMEOUT, 2);
     cluster.zookeeper.kill();
-    // Longer than a session survives without a server. The writer's lease ends, so `lease` reads wait. Writes need no lease.
+    // Longer than a session survives without a server. The writer's lease ends, so `lease` reads
+    // wait. Writes need no lease.
     cluster.wait_for_writes(10);
     std::thread::sleep(Duration::from_secs(3));
     cluster.zookeeper.run();
@@ -167,8 +157,8 @@ fn a_cluster_goes_on_when_zookeeper_comes_back() {
     cluster.judge();
 }
 
-/// Regression: the session ended with the node, and a task that only watches the session ended first. The process ended with
-/// exit code 0, and without an error about the disk.
+/// Regression: the session ended with the node, and a task that only watches the session ended
+/// first. The process ended with exit code 0, and without an error about the disk.
 #[test]
 #[ignore = "needs ZooKeeper: cargo xtask test runs it"]
 fn node_whose_disk_fails_exits_with_the_reason() {
@@ -182,28 +172,21 @@ fn node_whose_disk_fails_exits_with_the_reason() {
         let (data, address) = (dir.path().join(round.to_string()), free_address());
         let zookeeper = format!("{}/{round}", server.address());
         let mut limited = Command::new("sh");
-        // The limit is 2 MiB, in blocks of 512 bytes. A process that ignores the signal gets an error, as from a full disk.
+        // The limit is 2 MiB, in blocks of 512 bytes. A process that ignores the signal gets an
+        // error, as from a full disk.
         limited.args(["-c", r#"trap "" XFSZ; ulimit -f 4096; exec "$0" "$@""#]);
-        limited
-            .args([env!("CARGO_BIN_EXE_kv"), "serve", "--data"])
-            .arg(data);
+        limited.args([env!("CARGO_BIN_EXE_kv"), "serve", "--data"]).arg(data);
         limited.args(["--listen", &address, "--zookeeper", &zookeeper]);
         limited.args(["--replication-factor", "1", "--engine", "memory"]);
         let node = Served::run(&mut limited).wait();
         let to_node = ["--node", &address, "--timeout", "60s"];
         let set = served::kv().args(["set", "a", "b"]).args(to_node).output();
         assert!(set.as_ref().unwrap().status.success(), "{set:?}");
-        // Many clients wait when the disk fails. The node needs a moment to end all of their requests.
+        // Many clients wait when the disk fails. The node needs a moment to end all of their
+        // requests.
         let mut load = served::kv();
-        load.args([
-            "load",
-            "--mix",
-            "get=0,set=100,delete=0",
-            "--value-bytes",
-            "4000",
-        ]);
-        load.args(["--warm-up", "0s", "--duration", "60s"])
-            .args(to_node);
+        load.args(["load", "--mix", "get=0,set=100,delete=0", "--value-bytes", "4000"]);
+        load.args(["--warm-up", "0s", "--duration", "60s"]).args(to_node);
         let load = load.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         let (code, said) = node.stops();
         let mut load = load.unwrap();
@@ -211,10 +194,7 @@ fn node_whose_disk_fails_exits_with_the_reason() {
         load.wait().unwrap();
         let line = served::refusal(code, &said);
         assert!(line.contains("File too large"), "{round}: {line}");
-        assert!(
-            said.trim_end().ends_with(&line),
-            "not the last line: {said}"
-        );
+        assert!(said.trim_end().ends_with(&line), "not the last line: {said}");
     }
 }
 
@@ -246,28 +226,13 @@ fn a_node_waits_for_zookeeper_and_says_so_once() {
     server.run();
     server.wait();
     let set = served::kv()
-        .args([
-            "set",
-            "greeting",
-            "hello",
-            "--timeout",
-            "60s",
-            "--node",
-            &address,
-        ])
+        .args(["set", "greeting", "hello", "--timeout", "60s", "--node", &address])
         .output()
         .unwrap();
     assert!(set.status.success(), "{set:?}");
     let said = node.kill_and_read();
-    assert_eq!(
-        said.matches("no answer from ZooKeeper").count(),
-        1,
-        "{said}"
-    );
-    assert!(
-        said.contains(&format!("ZooKeeper at {zookeeper} answers")),
-        "{said}"
-    );
+    assert_eq!(said.matches("no answer from ZooKeeper").count(), 1, "{said}");
+    assert!(said.contains(&format!("ZooKeeper at {zookeeper} answers")), "{said}");
 }
 
 #[test]
@@ -313,12 +278,7 @@ fn whoever_does_not_belong_is_turned_away_by_name() {
     let (mine, yours) = (at("mine"), at("yours"));
     std::fs::write(&mine, "kv:right\n").unwrap();
     std::fs::write(&yours, "kv:wrong\n").unwrap();
-    let auth = |file: &Path| {
-        [
-            "--zookeeper-auth-file".to_owned(),
-            file.display().to_string(),
-        ]
-    };
+    let auth = |file: &Path| ["--zookeeper-auth-file".to_owned(), file.display().to_string()];
     let [flag, mine] = auth(&mine);
     let owner = [&one[..], &["--zookeeper", &secret, &flag, &mine]].concat();
     let data = at("owner");
@@ -346,10 +306,7 @@ fn whoever_does_not_belong_is_turned_away_by_name() {
         session.close().await;
     });
     let unreadable = refusal(&at("odd"), &[&one[..], &["--zookeeper", &odd]].concat());
-    assert!(
-        unreadable.contains("this version cannot read"),
-        "{unreadable}"
-    );
+    assert!(unreadable.contains("this version cannot read"), "{unreadable}");
 }
 
 /// Waits until a node has recorded the cluster to which its directory belongs.
@@ -373,29 +330,13 @@ fn flags_that_make_no_sense_are_wrong_usage() {
     let empty = empty.display().to_string();
     for (code, flags, expected) in [
         (2, vec!["--zookeeper", "zk1"], "is not HOST:PORT"),
-        (
-            2,
-            vec!["--zookeeper", "zk1:2181/zookeeper"],
-            "is not a valid chroot",
-        ),
+        (2, vec!["--zookeeper", "zk1:2181/zookeeper"], "is not a valid chroot"),
         (2, vec!["--shards", "2"], "\"zookeeper\""),
         (2, vec!["--replication-factor", "3"], "\"zookeeper\""),
-        (
-            2,
-            vec!["--zookeeper", "a:1", "--write-quorum", "4"],
-            "write_quorum",
-        ),
+        (2, vec!["--zookeeper", "a:1", "--write-quorum", "4"], "write_quorum"),
         (2, vec!["--zookeeper-auth-file", &empty], "\"zookeeper\""),
-        (
-            1,
-            vec!["--zookeeper", "a:1", "--zookeeper-auth-file", &missing],
-            "cannot read",
-        ),
-        (
-            1,
-            vec!["--zookeeper", "a:1", "--zookeeper-auth-file", &empty],
-            "USER:PASSWORD",
-        ),
+        (1, vec!["--zookeeper", "a:1", "--zookeeper-auth-file", &missing], "cannot read"),
+        (1, vec!["--zookeeper", "a:1", "--zookeeper-auth-file", &empty], "USER:PASSWORD"),
     ] {
         let (ended, stderr) = serve(&data, &flags).stops();
         assert_eq!(ended, Some(code), "{flags:?}: {stderr}");

@@ -1,11 +1,13 @@
 //! Limits on requests: their number in flight, and the bytes that they and their replies take.
 //!
-//! Bytes count from their arrival until they have left: in an unfinished message, in the request, and in the reply until the
-//! connection has sent it. All of them share one budget. A request beyond the budget does not wait: it is refused with `Busy`.
+//! Bytes count from their arrival until they have left: in an unfinished message, in the request,
+//! and in the reply until the connection has sent it. All of them share one budget. A request
+//! beyond the budget does not wait: it is refused with `Busy`.
 //!
-//! A caller can hold bytes without making progress: it sends half a message, or does not read its reply. The limiter releases
-//! such bytes when other requests need them, those without progress for the longest time first. Small requests and replies need
-//! no bytes of the budget, so they are served even when it is used up. Their number is limited.
+//! A caller can hold bytes without making progress: it sends half a message, or does not read its
+//! reply. The limiter releases such bytes when other requests need them, those without progress for
+//! the longest time first. Small requests and replies need no bytes of the budget, so they are
+//! served even when it is used up. Their number is limited.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -65,11 +67,7 @@ impl RequestLimiter {
         Self {
             requests: Arc::new(Semaphore::new(requests_max.min(Semaphore::MAX_PERMITS))),
             requests_max,
-            budget: Arc::new(Budget {
-                max: bytes_max,
-                counters,
-                shares: Mutex::default(),
-            }),
+            budget: Arc::new(Budget { max: bytes_max, counters, shares: Mutex::default() }),
         }
     }
 
@@ -98,13 +96,11 @@ impl RequestLimiter {
             self.count(AdmissionResult::Busy);
             return None;
         };
-        Some(RequestPermit {
-            _request: request,
-            _bytes: self.reserve(bytes)?,
-        })
+        Some(RequestPermit { _request: request, _bytes: self.reserve(bytes)? })
     }
 
-    /// Adds the permit that a reply needs, if it needs one. If a limit is reached, the outcome is `Busy`.
+    /// Adds the permit that a reply needs, if it needs one. If a limit is reached, the outcome is
+    /// `Busy`.
     pub(crate) fn with_permit<F: From<Refusal>, I>(
         &self,
         outcome: Outcome<Reply, F, I>,
@@ -119,12 +115,11 @@ impl RequestLimiter {
         }
     }
 
-    /// Takes the permit that a reply needs, if it needs one. Returns nothing if the limit is reached.
+    /// Takes the permit that a reply needs, if it needs one. Returns nothing if the limit is
+    /// reached.
     fn reply(&self, value_bytes: usize) -> Option<Option<ReplyPermit>> {
         let bytes = self.reserve(value_bytes)?;
-        Some(bytes.map(|bytes| ReplyPermit {
-            _bytes: Arc::new(bytes),
-        }))
+        Some(bytes.map(|bytes| ReplyPermit { _bytes: Arc::new(bytes) }))
     }
 
     /// Takes a share for these bytes, if they need one. Returns nothing if the limit is reached.
@@ -145,17 +140,9 @@ impl RequestLimiter {
         let mut shares = self.budget.lock();
         shares.last += 1;
         let number = shares.last;
-        let share = Share {
-            bytes: 0,
-            noted: 0,
-            progress: Instant::now(),
-            stop,
-        };
+        let share = Share { bytes: 0, noted: 0, progress: Instant::now(), stop };
         shares.by_number.insert(number, share);
-        ByteShare {
-            budget: Arc::clone(&self.budget),
-            number,
-        }
+        ByteShare { budget: Arc::clone(&self.budget), number }
     }
 }
 
@@ -180,7 +167,8 @@ struct Share {
     /// Bytes at the last progress.
     noted: u64,
     progress: Instant,
-    /// Set when the limiter releases the share. `None` if it may not, because the progress does not depend on the caller.
+    /// Set when the limiter releases the share. `None` if it may not, because the progress does not
+    /// depend on the caller.
     stop: Option<Arc<StopSignal>>,
 }
 
@@ -194,8 +182,8 @@ impl Shares {
     /// Releases stalled shares until there is room for more bytes. Returns whether there is.
     fn make_room(&mut self, bytes: u64, budget: &Budget) -> bool {
         while self.used.saturating_add(bytes) > budget.max {
-            let shares = self.by_number.iter();
-            let stallable = shares.filter(|(_, share)| share.stop.is_some() && share.bytes > 0);
+            let stallable =
+                self.by_number.iter().filter(|(_, share)| share.stop.is_some() && share.bytes > 0);
             let stalled = stallable.min_by_key(|(_, share)| share.progress);
             let stalled = stalled.filter(|(_, share)| share.progress.elapsed() >= STALL_TIME);
             let Some((&number, _)) = stalled else {
@@ -273,10 +261,7 @@ mod tests {
     use super::*;
 
     fn set(bytes: usize) -> Request {
-        Request::Set {
-            key: Bytes::from_static(b"k"),
-            value: vec![0; bytes].into(),
-        }
+        Request::Set { key: Bytes::from_static(b"k"), value: vec![0; bytes].into() }
     }
 
     #[test]

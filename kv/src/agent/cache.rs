@@ -1,7 +1,8 @@
 //! Cache of the coordination service's tree, with the set of entries that have to be read again.
 //!
-//! Every read sets a watch, so an entry stays valid until its watch fires. In the order of [`CacheKey`], records are read before
-//! registrations, and the liveness of a writer right after the record that names it (R12).
+//! Every read sets a watch, so an entry stays valid until its watch fires. In the order of
+//! [`CacheKey`], records are read before registrations, and the liveness of a writer right after
+//! the record that names it (R12).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -68,11 +69,7 @@ impl Cache {
             shards_listed: None,
             is_new: true,
         };
-        Self {
-            content,
-            stale: BTreeSet::new(),
-            nodes_needed,
-        }
+        Self { content, stale: BTreeSet::new(), nodes_needed }
     }
 
     /// Invalidates everything for a new session, which has no watches yet.
@@ -85,12 +82,12 @@ impl Cache {
     pub(super) fn invalidate_all(&mut self) {
         let Content { shards, nodes, .. } = &self.content;
         self.stale.extend([CacheKey::Shards, CacheKey::Nodes]);
-        self.stale
-            .extend(shards.keys().copied().map(CacheKey::Shard));
+        self.stale.extend(shards.keys().copied().map(CacheKey::Shard));
         self.stale.extend(nodes.keys().copied().map(CacheKey::Node));
     }
 
-    /// Marks the most important entries as stale: the own shard or, without one, the lists that may name one.
+    /// Marks the most important entries as stale: the own shard or, without one, the lists that may
+    /// name one.
     pub(super) fn invalidate_own(&mut self) {
         match self.own_shard() {
             Some(shard) => self.stale.extend([CacheKey::Shard(shard)]),
@@ -115,8 +112,8 @@ impl Cache {
         }
     }
 
-    /// Whether no data has been read yet. A node that cannot read the cluster from the start has the wrong version. A node that
-    /// could read it before continues with its cached data.
+    /// Whether no data has been read yet. A node that cannot read the cluster from the start has
+    /// the wrong version. A node that could read it before continues with its cached data.
     pub(super) fn is_new(&self) -> bool {
         self.content.is_new
     }
@@ -153,7 +150,8 @@ impl Cache {
         missing.copied().collect()
     }
 
-    /// Reads the stale entries. At most one refresh runs at a time, so its result is never older than the cached data.
+    /// Reads the stale entries. At most one refresh runs at a time, so its result is never older
+    /// than the cached data.
     pub(super) fn refresh(
         &mut self,
         session: Arc<dyn Session>,
@@ -185,8 +183,7 @@ impl Cache {
             fencing: record.fencing,
         };
         let is_member = |node: &NodeId| shards.values().any(|s| s.has_member(*node));
-        let last_known = self.content.last_known.iter();
-        let members = last_known.filter(|(node, _)| is_member(node));
+        let members = self.content.last_known.iter().filter(|(node, _)| is_member(node));
         let registered = nodes.iter().map(|(node, r)| (node, &r.address));
         let addresses = members.chain(registered); // The later one of a node counts.
         let shards = shards.iter().map(|(shard, record)| (*shard, view(record)));
@@ -204,7 +201,8 @@ impl Refresh {
             let read = self.content.read(session.as_ref(), key, &mut self.left);
             match read.await {
                 Ok(()) => self.content.is_new = false,
-                // It stays unreadable until it changes, and then the watch fires. The rest is valid.
+                // It stays unreadable until it changes, and then the watch fires. The rest is
+                // valid.
                 Err(CoordinationError::Unreadable) => self.is_unreadable = true,
                 Err(error) => {
                     self.error = Some(error);
@@ -241,8 +239,7 @@ impl Content {
             CacheKey::Nodes => {
                 let ids = registry::nodes(session).await?;
                 let gone = self.nodes.extract_if(.., |node, _| !ids.contains(node));
-                self.last_known
-                    .extend(gone.map(|(node, r)| (node, r.address)));
+                self.last_known.extend(gone.map(|(node, r)| (node, r.address)));
                 let new = ids.into_iter().filter(|id| !self.nodes.contains_key(id));
                 left.extend(new.map(CacheKey::Node));
             }

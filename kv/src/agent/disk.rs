@@ -1,7 +1,9 @@
-//! Checks whether the disk that a node starts on holds all data that the node had synced (R18: a member is its disk).
+//! Checks whether the disk that a node starts on holds all data that the node had synced (R18: a
+//! member is its disk).
 //!
-//! A replaced disk and a directory restored from a backup look healthy. So the coordination service stores, in `disks/<node>`,
-//! the random id of the disk and the synced end of its log. Each lease write updates them. Before a node registers, it compares:
+//! A replaced disk and a directory restored from a backup look healthy. So the coordination service
+//! stores, in `disks/<node>`, the random id of the disk and the synced end of its log. Each lease
+//! write updates them. Before a node registers, it compares:
 //!
 //! | `disks/<node>` | meaning |
 //! |---|---|
@@ -11,15 +13,19 @@
 //! | is missing, and no shard record names the node | the first start |
 //! | is missing, and a shard record names the node | data may be lost, unless the directory predates disk ids |
 //!
-//! Data may also be lost if another process renews the lease of the node: then this disk is a copy, however new it is.
+//! Data may also be lost if another process renews the lease of the node: then this disk is a copy,
+//! however new it is.
 //!
-//! If data may be lost, the node marks the log first. Then the disk gets a new id: it may be a copy, and the original must not count as
-//! intact when it returns without the writes of the copy. Then one step registers the node and records the disk, also in the shard record.
-//! Only after that does the node get its session, so it takes part in nothing before it is known to need repair (`kv_core`,
-//! `replica/catch_up.rs`). After a crash at any point of this sequence, the next start finds the mark or the difference.
+//! If data may be lost, the node marks the log first. Then the disk gets a new id: it may be a
+//! copy, and the original must not count as intact when it returns without the writes of the copy.
+//! Then one step registers the node and records the disk, also in the shard record. Only after that
+//! does the node get its session, so it takes part in nothing before it is known to need repair
+//! (`kv_core`, `replica/catch_up.rs`). After a crash at any point of this sequence, the next start
+//! finds the mark or the difference.
 //!
-//! If an operator has accepted a loss of data since, the disk may hold writes that the shard has dropped. Unless the operator
-//! counted this disk in, the node abandons its data: it moves the data aside, and copies the present data from the other members.
+//! If an operator has accepted a loss of data since, the disk may hold writes that the shard has
+//! dropped. Unless the operator counted this disk in, the node abandons its data: it moves the data
+//! aside, and copies the present data from the other members.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +41,8 @@ use crate::wal::{DurableLog, LogPosition};
 pub struct Disk {
     /// End of the log when the node started, until the node has registered once.
     pub found_end: Option<LogPosition>,
-    /// Ends of the log in registrations without a reply. One of them may be recorded, and lie beyond `found_end`.
+    /// Ends of the log in registrations without a reply. One of them may be recorded, and lie
+    /// beyond `found_end`.
     pub sent_ends: BTreeSet<LogPosition>,
     /// Part of the log that is on the disk now.
     pub log: DurableLog,
@@ -86,10 +93,13 @@ pub(super) async fn compare(
     let is_ahead = |record: &DiskRecord| record.end > end && !disk.sent_ends.contains(&record.end);
     let finding = match &recorded {
         Some((_, record)) if is_own(record) && is_ahead(record) => Finding::DataLost,
-        Some((_, record)) if is_own(record) => match identity.losses < losses {
-            true => Finding::LossAccepted,
-            false => Finding::Intact,
-        },
+        Some((_, record)) if is_own(record) => {
+            if identity.losses < losses {
+                Finding::LossAccepted
+            } else {
+                Finding::Intact
+            }
+        }
         _ if identity.losses < losses && !disk.is_blank => Finding::Abandoned,
         Some(_) => Finding::DataLost,
         None if identity.predates_ids => Finding::Intact,
@@ -97,12 +107,7 @@ pub(super) async fn compare(
         None => Finding::Intact,
     };
     let version = recorded.map(|(version, _)| version);
-    Ok(Comparison {
-        finding,
-        shard,
-        version,
-        losses,
-    })
+    Ok(Comparison { finding, shard, version, losses })
 }
 
 /// Disk of a registered node, and its record.
@@ -129,7 +134,8 @@ impl RegisteredDisk {
         }
     }
 
-    /// Reads the record if it is not known. Returns the change that updates it, if it is out of date.
+    /// Reads the record if it is not known. Returns the change that updates it, if it is out of
+    /// date.
     ///
     /// # Errors
     /// Errors of the session. `Conflict` if another disk is recorded.

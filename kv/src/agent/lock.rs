@@ -1,9 +1,9 @@
-//! The agent's position in the queue of one lock, as a small state machine. It returns the next call, and the task makes it. One
-//! call is in progress at a time. A failed call is retried after a pause. This matters most for releases: an abandoned position
-//! would delay every node behind it.
+//! The agent's position in the queue of one lock, as a small state machine. It returns the next
+//! call, and the task makes it. One call is in progress at a time. A failed call is retried after a
+//! pause. This matters most for releases: an abandoned position would delay every node behind it.
 //!
-//! The lock only keeps nodes from disturbing each other. So a node does not wait forever for a holder that has failed: it goes on
-//! without the lock when everyone before it has had enough time.
+//! The lock only keeps nodes from disturbing each other. So a node does not wait forever for a
+//! holder that has failed: it goes on without the lock when everyone before it has had enough time.
 
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ pub(super) struct LockRequest {
     /// Time at which everyone ahead has had the lock for `hold_max`.
     due_at: Option<Instant>,
     under_way: bool,
-    /// Whether the queue has changed since the call in progress began. The change may be newer than the call's result.
+    /// Whether the queue has changed since the call in progress began. The change may be newer than
+    /// the call's result.
     has_changed: bool,
     retry_at: Option<Instant>,
 }
@@ -198,7 +199,8 @@ mod tests {
         assert_eq!(queue.next(now), None);
     }
 
-    /// Regression test: the holder lost its session, and the shard waited until the service had ended it.
+    /// Regression test: the holder lost its session, and the shard waited until the service had
+    /// ended it.
     #[test]
     fn a_node_goes_on_without_a_lock_whose_holder_has_failed() {
         let (mut queue, now) = queue();
@@ -224,7 +226,8 @@ mod tests {
         assert_eq!(queue.next(now), Some(Step::Enter));
     }
 
-    /// Regression test (`power-loss-in-truncation`, seed 80000054): the change was forgotten, so the free lock was noticed only at the next poll.
+    /// Regression test (`power-loss-in-truncation`, seed 80000054): the change was forgotten, so
+    /// the free lock was noticed only at the next poll.
     #[test]
     fn a_change_that_arrives_before_the_position_is_not_missed() {
         let (mut queue, now) = queue();

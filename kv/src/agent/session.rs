@@ -1,4 +1,5 @@
-//! The agent's loop during a session: commands, calls in progress, watches, and the timers that renew the lease.
+//! The agent's loop during a session: commands, calls in progress, watches, and the timers that
+//! renew the lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -243,7 +244,8 @@ impl<'a> SessionLoop<'a> {
         Ended::Expired
     }
 
-    /// Returns the queue of the own shard's lock. None without a shard, or while the node leaves the queue of another shard.
+    /// Returns the queue of the own shard's lock. None without a shard, or while the node leaves
+    /// the queue of another shard.
     fn election_queue(&mut self) -> Option<&mut LockRequest> {
         let path = registry::shard_lock(self.cache.own_shard()?);
         if let Some(other) = self.election.as_mut().filter(|queue| queue.path() != path) {
@@ -255,9 +257,7 @@ impl<'a> SessionLoop<'a> {
         }
         let pause = self.session.timeout() / RETRIES_PER_TIMEOUT;
         let hold_max = self.config.timing.election_timeout;
-        let queue = self
-            .election
-            .get_or_insert_with(|| LockRequest::new(path, pause, hold_max));
+        let queue = self.election.get_or_insert_with(|| LockRequest::new(path, pause, hold_max));
         Some(queue)
     }
 
@@ -273,11 +273,7 @@ impl<'a> SessionLoop<'a> {
                 }
             }
             Command::Read => self.read_asked = true,
-            Command::Set {
-                revision,
-                record,
-                ends,
-            } => {
+            Command::Set { revision, record, ends } => {
                 let session = self.session.clone();
                 self.sets_under_way += 1;
                 self.call(async move {
@@ -368,8 +364,9 @@ impl<'a> SessionLoop<'a> {
         }
     }
 
-    /// Stores the newest record of the own shard, in case the service loses its data. Stores the number of accepted data losses
-    /// that the disk has seen, too. One write is in progress at a time.
+    /// Stores the newest record of the own shard, in case the service loses its data. Stores the
+    /// number of accepted data losses that the disk has seen, too. One write is in progress at a
+    /// time.
     fn write_record(&mut self) {
         if self.writing {
             return;
@@ -396,22 +393,21 @@ impl<'a> SessionLoop<'a> {
         });
     }
 
-    /// Returns the time from which the service keeps the session for its timeout, given a write sent at `sent_at` and
-    /// acknowledged now.
+    /// Returns the time from which the service keeps the session for its timeout, given a write
+    /// sent at `sent_at` and acknowledged now.
     fn kept_from(&mut self, sent_at: Duration) -> Option<Duration> {
         if self.environment.coordination.lease_proof() == LeaseProof::Write {
             return Some(sent_at);
         }
         let answered_at = self.environment.clock.now();
-        let this = Touch {
-            sent_at,
-            answered_at,
-        };
+        let this = Touch { sent_at, answered_at };
         let drift = self.config.timing.clock_drift_ppm_max;
         let apart = lease_renewal_interval(self.session.timeout(), drift);
-        // Counted from the reply to the write before: that write may have arrived just before its reply.
+        // Counted from the reply to the write before: that write may have arrived just before its
+        // reply.
         match &self.touched {
-            Some(before) if sent_at < before.answered_at + apart => None, // Too early to prove that one.
+            // Too early to prove that one.
+            Some(before) if sent_at < before.answered_at + apart => None,
             _ => self.touched.replace(this).map(|before| before.sent_at),
         }
     }
@@ -452,22 +448,16 @@ impl<'a> SessionLoop<'a> {
 
     /// Requests the lock for the creation of the shards, if there are no shards and enough nodes.
     fn consider_placement(&mut self) {
-        let ClusterConfig {
-            shards,
-            replication_factor,
-            ..
-        } = self.config.cluster;
+        let ClusterConfig { shards, replication_factor, .. } = self.config.cluster;
         let needed = placement::nodes_needed(shards, replication_factor);
-        let is_due = self
-            .cache
-            .nodes_without_shards()
-            .is_some_and(|n| n >= needed);
+        let is_due = self.cache.nodes_without_shards().is_some_and(|n| n >= needed);
         if is_due && !self.coordinator.is_wanted() {
             self.coordinator.want();
         }
     }
 
-    /// Makes the next change of the placement. Only the first registered node does this, to save calls: two nodes would do no harm.
+    /// Makes the next change of the placement. Only the first registered node does this, to save
+    /// calls: two nodes would do no harm.
     fn advance_placement(&mut self, now: Instant) {
         let (is_automatic, replace_after) = match self.config.cluster.placement {
             PlacementMode::Fixed => return,
@@ -501,7 +491,8 @@ impl<'a> SessionLoop<'a> {
         let clock = self.environment.clock.clone();
         self.call(async move {
             let change = disk.change(session.as_ref()).await;
-            let sent_at = clock.now(); // Taken before the write is sent, so the service receives it later than this (R16).
+            // Taken before the write is sent, so the service receives it later than this (R16).
+            let sent_at = clock.now();
             let touched = match change {
                 Ok(change) => registry::renew_lease(session.as_ref(), disk.node, change).await,
                 Err(error) => Err(error),
@@ -557,10 +548,7 @@ impl<'a> SessionLoop<'a> {
                     Done::Entered(lock, lock::acquire(session.as_ref(), &path).await)
                 }),
                 (Step::Leave, _) => self.call(async move {
-                    Done::Left(
-                        lock,
-                        lock::release(session.as_ref(), &path, session.id()).await,
-                    )
+                    Done::Left(lock, lock::release(session.as_ref(), &path, session.id()).await)
                 }),
                 (Step::Granted, Lock::Election) => self.channels.notify(AgentEvent::Lock(true)),
                 (Step::Granted, Lock::Coordinator) => {
@@ -580,7 +568,8 @@ impl<'a> SessionLoop<'a> {
     }
 }
 
-/// Creates all shards of the first assignment at once, if there are none and there are enough nodes.
+/// Creates all shards of the first assignment at once, if there are none and there are enough
+/// nodes.
 async fn place(session: &dyn Session, config: &ClusterConfig) -> Result<(), CoordinationError> {
     if !registry::shards(session).await?.is_empty() {
         return Ok(());

@@ -20,10 +20,12 @@ use crate::data_dir::{self, DiskIdentity};
 use crate::environment::Environment;
 use crate::status::ClusterMap;
 
-/// Number of timeouts within which an earlier session of the node must end. After that, another process uses the id.
+/// Number of timeouts within which an earlier session of the node must end. After that, another
+/// process uses the id.
 const EARLIER_SESSION_TIMEOUTS_MAX: u32 = 3;
 
-/// Number of lease writes that show that the process of a session runs. A single one may have been in flight when its machine failed.
+/// Number of lease writes that show that the process of a session runs. A single one may have been
+/// in flight when its machine failed.
 const LEASE_WRITES_OF_LIVE_PROCESS: u64 = 2;
 
 /// Separates the random numbers for disk ids from the other ones of the same seed.
@@ -37,7 +39,8 @@ pub(super) struct AgentChannels {
     pub(super) joined: watch::Sender<Option<u64>>,
 }
 
-/// Result when the handle was dropped or closed. If it was closed, the sender reports the end of the session.
+/// Result when the handle was dropped or closed. If it was closed, the sender reports the end of
+/// the session.
 pub(super) type Closed = Option<oneshot::Sender<()>>;
 
 /// Runs the agent until its handle is dropped or closes it.
@@ -79,7 +82,8 @@ pub(super) async fn run(
         match serving.run(&mut requests).await {
             Ended::Expired => channels.notify(AgentEvent::Session(None)),
             Ended::DiskFailed => {
-                // The session ends by its timeout: until the node has stopped, it may rely on its lease (R16).
+                // The session ends by its timeout: until the node has stopped, it may rely on its
+                // lease (R16).
                 channels.set_state(AgentState::NoDir);
                 break None;
             }
@@ -106,7 +110,8 @@ impl AgentChannels {
     }
 }
 
-/// Waits for a future that runs without a session. Meanwhile, answers the commands that need a session.
+/// Waits for a future that runs without a session. Meanwhile, answers the commands that need a
+/// session.
 async fn answering<T>(
     requests: &mut mpsc::UnboundedReceiver<Request>,
     channels: &AgentChannels,
@@ -176,8 +181,9 @@ impl Opening<'_> {
         }
     }
 
-    /// Returns whether the data directory belongs to this cluster. A directory without a cluster joins this one. No node
-    /// registers with data of another cluster: its entries would have versions that other entries have here.
+    /// Returns whether the data directory belongs to this cluster. A directory without a cluster
+    /// joins this one. No node registers with data of another cluster: its entries would have
+    /// versions that other entries have here.
     async fn join(&self, session: &dyn Session, rng: &mut StdRng) -> bool {
         let service = match registry::cluster(session, rng.random()).await {
             Ok(service) => service,
@@ -193,8 +199,7 @@ impl Opening<'_> {
                 true
             }
             Ok(dir) => {
-                self.channels
-                    .set_state(AgentState::OtherCluster { dir, service });
+                self.channels.set_state(AgentState::OtherCluster { dir, service });
                 false
             }
             Err(_) => {
@@ -217,8 +222,8 @@ impl Opening<'_> {
         }
     }
 
-    /// Registers the node after its earlier session has ended. This ends only the session of a process that used the same
-    /// directory. Any other session may live and hold a lease.
+    /// Registers the node after its earlier session has ended. This ends only the session of a
+    /// process that used the same directory. Any other session may live and hold a lease.
     async fn register(
         &mut self,
         session: &dyn Session,
@@ -247,14 +252,16 @@ impl Opening<'_> {
                     | CoordinationError::Forbidden
                     | CoordinationError::Unreadable),
                 ) => return Err(error),
-                // An unreachable service ends no session. When it is back, it may restart the full timeout of each.
+                // An unreachable service ends no session. When it is back, it may restart the full
+                // timeout of each.
                 Err(_) => taken_since = None,
             }
             wait_for_change(session, retry_at).await?;
         }
     }
 
-    /// Compares the disk with its record, marks the log if data may be lost, and registers the node with its disk.
+    /// Compares the disk with its record, marks the log if data may be lost, and registers the node
+    /// with its disk.
     async fn try_to_register(
         &mut self,
         session: &dyn Session,
@@ -313,7 +320,8 @@ impl Opening<'_> {
         {
             let first = *attempts.lease_writes.entry(owner).or_insert(writes);
             if writes >= first + LEASE_WRITES_OF_LIVE_PROCESS {
-                // This disk is a copy. The other process may sync writes that it never records (R18).
+                // This disk is a copy. The other process may sync writes that it never records
+                // (R18).
                 self.mark_data_lost(session, attempts).await?;
             }
         }

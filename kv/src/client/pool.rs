@@ -1,15 +1,19 @@
 //! The connections of a client, and the result of one attempt over them.
 //!
-//! The outcome of a failed write depends on whether it was sent. So connecting and sending are two steps here. A failure to
-//! connect is definite. Once the request has been handed to a connection, a failure is indeterminate, whatever gRPC's status is
-//! (`Unavailable`, `Cancelled`, `DeadlineExceeded`): the request may still have been executed. The exceptions are:
+//! The outcome of a failed write depends on whether it was sent. So connecting and sending are two
+//! steps here. A failure to connect is definite. Once the request has been handed to a connection,
+//! a failure is indeterminate, whatever gRPC's status is (`Unavailable`, `Cancelled`,
+//! `DeadlineExceeded`): the request may still have been executed. The exceptions are:
 //!
 //! - the status codes with which a node refuses an invalid or unauthorized request;
-//! - connection errors of a kept connection that was found closed and could not be reopened: nothing was sent;
-//! - HTTP/2's report that a stopping node has not accepted the request, and will not (`was_turned_away`).
+//! - connection errors of a kept connection that was found closed and could not be reopened:
+//!   nothing was sent;
+//! - HTTP/2's report that a stopping node has not accepted the request, and will not
+//!   (`was_turned_away`).
 //!
-//! A connection that failed in any way is dropped, so that the next attempt starts with connecting. Clients that share
-//! connections share this, too: one of them connects while the others wait, and only the failed connection is dropped.
+//! A connection that failed in any way is dropped, so that the next attempt starts with connecting.
+//! Clients that share connections share this, too: one of them connects while the others wait, and
+//! only the failed connection is dropped.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -54,15 +58,11 @@ struct Connection {
 
 impl ConnectionPool {
     pub(super) fn new(connect_each_time: bool, streams: bool, access: Credentials) -> Self {
-        Self {
-            kept: Arc::default(),
-            connect_each_time,
-            streams,
-            access,
-        }
+        Self { kept: Arc::default(), connect_each_time, streams, access }
     }
 
-    /// Sends a request to an address and waits for the reply. A read without a reply has failed, because it has no effect.
+    /// Sends a request to an address and waits for the reply. A read without a reply has failed,
+    /// because it has no effect.
     pub(super) async fn attempt(
         &self,
         address: &str,
@@ -75,7 +75,8 @@ impl ConnectionPool {
         };
         let time = match request.is_read() {
             true => retry.attempt_time(),
-            false if !retry.has_time() => return Outcome::Fail(unreachable(address)), // Connecting has used up the time.
+            // Connecting has used up the time.
+            false if !retry.has_time() => return Outcome::Fail(unreachable(address)),
             false => retry.time(), // It is not repeated, so it may use all the remaining time.
         };
         let sent = async {
@@ -107,9 +108,7 @@ impl ConnectionPool {
         digest: bool,
     ) -> Result<Info, ClientError> {
         let mut connection = self.connect(address, timeout).await?;
-        let asked = connection
-            .client
-            .info(self.access.request(proto::InfoRequest { digest }));
+        let asked = connection.client.info(self.access.request(proto::InfoRequest { digest }));
         let info = match tokio::time::timeout(timeout, asked).await {
             Ok(Ok(reply)) => wire::info_from_proto(reply.into_inner()).map_err(ClientError::from),
             Ok(Err(status)) => Err(self.refused(address, status)),
@@ -127,9 +126,7 @@ impl ConnectionPool {
             Ok(connection) => connection,
             Err(fail) => return Outcome::Fail(fail),
         };
-        let asked = connection
-            .client
-            .kill(self.access.request(proto::KillRequest {}));
+        let asked = connection.client.kill(self.access.request(proto::KillRequest {}));
         match tokio::time::timeout(timeout, asked).await {
             Ok(Ok(reply)) => Outcome::Ok(wire::kill_from_proto(reply.get_ref())),
             Ok(Err(status)) => classify(address, status),
@@ -169,18 +166,13 @@ impl ConnectionPool {
             .keep_alive_timeout(KEEPALIVE);
         let channel = endpoint.connect().await.map_err(failed)?;
         let client = KvClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let stream = match self.streams {
-            true => {
-                let opened = RequestStream::open(client.clone(), &self.access).await;
-                Some(opened.map_err(|status| self.refused(address, status))?)
-            }
-            false => None,
+        let stream = if self.streams {
+            let opened = RequestStream::open(client.clone(), &self.access).await;
+            Some(opened.map_err(|status| self.refused(address, status))?)
+        } else {
+            None
         };
-        let connection = Connection {
-            client,
-            stream,
-            identity: Arc::default(),
-        };
+        let connection = Connection { client, stream, identity: Arc::default() };
         *pooled = Some(connection.clone());
         Ok(connection)
     }
@@ -199,10 +191,7 @@ impl ConnectionPool {
     /// Returns the error for a node that could not be reached: TLS failed, or the network did.
     fn unreachable(&self, address: &str, error: &(dyn std::error::Error + 'static)) -> ClientError {
         match self.access.tls_error(error) {
-            Some(why) => ClientError::TlsFailed {
-                address: address.to_owned(),
-                why,
-            },
+            Some(why) => ClientError::TlsFailed { address: address.to_owned(), why },
             None => unreachable(address),
         }
     }
@@ -225,15 +214,11 @@ impl ConnectionPool {
 }
 
 fn unreachable(address: &str) -> ClientError {
-    ClientError::Unreachable {
-        tried: vec![address.to_owned()],
-    }
+    ClientError::Unreachable { tried: vec![address.to_owned()] }
 }
 
 fn unanswered<T>(address: &str) -> Outcome<T> {
-    Outcome::Info(Indeterminate::Unanswered {
-        address: address.to_owned(),
-    })
+    Outcome::Info(Indeterminate::Unanswered { address: address.to_owned() })
 }
 
 /// Returns the node's part of an attempt's time limit. The rest is for the reply to arrive in.
@@ -254,12 +239,7 @@ async fn call(
 ) -> Replied {
     let deadline = deadline_in(time);
     let replied = match request.clone() {
-        Request::Get {
-            key,
-            level,
-            token,
-            since,
-        } => {
+        Request::Get { key, level, token, since } => {
             let request = wire::get_to_proto(key, level, token, since, deadline);
             let reply = client.get(access.request(request)).await;
             reply.map(|reply| wire::read_reply_from_proto(reply.into_inner()))
@@ -302,15 +282,16 @@ async fn send_over(
     })
 }
 
-/// Returns the outcome of a request that ended with a status after it had been handed to a connection.
+/// Returns the outcome of a request that ended with a status after it had been handed to a
+/// connection.
 fn classify<T>(address: &str, status: Status) -> Outcome<T> {
     match status.code() {
         Code::InvalidArgument
         | Code::PermissionDenied
         | Code::Unauthenticated
         | Code::Unimplemented => Outcome::Fail(ClientError::Rejected(status)),
-        // Only a status from the node itself counts. One that the connection reports has a source, and gives no information about
-        // the request.
+        // Only a status from the node itself counts. One that the connection reports has a source,
+        // and gives no information about the request.
         Code::ResourceExhausted if std::error::Error::source(&status).is_none() => {
             Outcome::Fail(Refusal::Busy.into())
         }
@@ -320,16 +301,14 @@ fn classify<T>(address: &str, status: Status) -> Outcome<T> {
 }
 
 fn broken<T>(address: &str, status: Status) -> Outcome<T> {
-    Outcome::Info(Indeterminate::Broken {
-        address: address.to_owned(),
-        status,
-    })
+    Outcome::Info(Indeterminate::Broken { address: address.to_owned(), status })
 }
 
 /// Errors of `hyper-util` for a connection that it could not make. Their type is private.
 const CONNECT_ERRORS: [&str; 2] = ["dns error", "tcp connect error"];
 
-/// Whether the request definitely reached no node: the operating system refused the connection, or the node refused the request.
+/// Whether the request definitely reached no node: the operating system refused the connection, or
+/// the node refused the request.
 fn was_never_taken(status: &Status) -> bool {
     let mut cause = std::error::Error::source(status);
     while let Some(error) = cause {
@@ -347,20 +326,20 @@ fn was_never_taken(status: &Status) -> bool {
     false
 }
 
-/// Whether HTTP/2 reports that the node has not accepted a request, and will not (RFC 9113, 6.8 and 8.7).
+/// Whether HTTP/2 reports that the node has not accepted a request, and will not (RFC 9113, 6.8 and
+/// 8.7).
 ///
 /// - The node reset its stream with `REFUSED_STREAM`.
-/// - The node sent `GOAWAY`. `h2` reports that error only for streams above the last one that the node accepts, and for requests
-///   whose body it has not begun to send. If the connection breaks later, the others end with an I/O error.
+/// - The node sent `GOAWAY`. `h2` reports that error only for streams above the last one that the
+///   node accepts, and for requests whose body it has not begun to send. If the connection breaks
+///   later, the others end with an I/O error.
 /// - The connection was closed while the request still waited for it: `hyper` cancels the request.
 fn was_turned_away(error: &(dyn std::error::Error + 'static)) -> bool {
     if let Some(error) = error.downcast_ref::<h2::Error>() {
         let was_refused = error.is_reset() && error.reason() == Some(h2::Reason::REFUSED_STREAM);
         return error.is_remote() && (error.is_go_away() || was_refused);
     }
-    error
-        .downcast_ref::<hyper::Error>()
-        .is_some_and(hyper::Error::is_canceled)
+    error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_canceled)
 }
 
 #[cfg(test)]
@@ -371,7 +350,8 @@ mod tests {
 
     use super::*;
 
-    /// A kept connection that was found closed reconnects by itself. Only the error shows that this failed.
+    /// A kept connection that was found closed reconnects by itself. Only the error shows that this
+    /// failed.
     #[tokio::test]
     async fn a_refused_connection_is_told_from_one_that_broke() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -382,7 +362,8 @@ mod tests {
         let request = wire::delete_to_proto(Bytes::from_static(b"k"), Duration::from_secs(1));
         let refused = client.delete(request).await.unwrap_err();
         assert!(classify::<()>(&address, refused).may_retry());
-        // Regression test: the host name of a killed node no longer resolved, and the write ended as `info`.
+        // Regression test: the host name of a killed node no longer resolved, and the write ended
+        // as `info`.
         let endpoint = Endpoint::from_static("http://no-such-host.invalid:7001");
         let mut client = KvClient::new(endpoint.connect_lazy());
         let request = wire::delete_to_proto(Bytes::from_static(b"k"), Duration::from_secs(1));
@@ -394,7 +375,8 @@ mod tests {
         assert!(!classify::<()>(&address, unavailable).may_retry());
     }
 
-    /// Returns the result of a request after which the server sends `frames`. `GOAWAY` names the last stream that it accepts.
+    /// Returns the result of a request after which the server sends `frames`. `GOAWAY` names the
+    /// last stream that it accepts.
     async fn after_frames(frames: &'static [&'static [u8]]) -> Outcome<()> {
         const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
         const KEY: &[u8] = b"read-by-the-server";
@@ -409,11 +391,7 @@ mod tests {
             }
             socket.write_all(&frames.concat()).await.unwrap();
             socket.shutdown().await.unwrap();
-            while socket
-                .read_buf(&mut read)
-                .await
-                .is_ok_and(|count| count > 0)
-            {}
+            while socket.read_buf(&mut read).await.is_ok_and(|count| count > 0) {}
         };
         let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
         let mut client = KvClient::new(endpoint.connect_lazy());

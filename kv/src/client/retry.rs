@@ -14,8 +14,8 @@ use crate::error::ClientError;
 #[derive(Debug)]
 pub(super) struct RetryState {
     deadline: Instant,
-    /// An attempt that begins with less time than this would probably end without a reply. A write that was definitely refused
-    /// until then would end as `info`.
+    /// An attempt that begins with less time than this would probably end without a reply. A write
+    /// that was definitely refused until then would end as `info`.
     reserve: Duration,
     attempt_timeout: Duration,
     backoff: Backoff,
@@ -87,11 +87,7 @@ impl RetryState {
 
     /// Returns the error that names every address that was tried. If there is none, it names `or`.
     pub(super) fn unreachable(&self, or: Vec<String>) -> ClientError {
-        let tried = if self.failed.is_empty() {
-            or
-        } else {
-            self.failed.iter().cloned().collect()
-        };
+        let tried = if self.failed.is_empty() { or } else { self.failed.iter().cloned().collect() };
         let answered = self.answered.clone();
         match answered.filter(|answered| !tried.contains(answered) && !tried.is_empty()) {
             Some(answered) => ClientError::Unresolved { answered, tried },

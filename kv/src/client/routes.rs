@@ -29,7 +29,8 @@ impl Routes {
         self.map.owner(slot)
     }
 
-    /// Returns the address of a slot's writer, for writes and for reads of every level but `replica`.
+    /// Returns the address of a slot's writer, for writes and for reads of every level but
+    /// `replica`.
     pub(super) fn writer(&self, slot: Slot) -> Option<String> {
         let redirected = self.moved.get(&slot);
         let redirected = redirected.or_else(|| self.writers.get(&self.map.owner(slot)?));
@@ -40,8 +41,8 @@ impl Routes {
         self.map.nodes.get(&writer).cloned()
     }
 
-    /// Returns the address of a replica of a slot, for reads of level `replica`. Failed replicas and the writer are chosen only
-    /// if there is no other member.
+    /// Returns the address of a replica of a slot, for reads of level `replica`. Failed replicas
+    /// and the writer are chosen only if there is no other member.
     pub(super) fn replica(
         &self,
         slot: Slot,
@@ -65,8 +66,9 @@ impl Routes {
         Some((*address).clone())
     }
 
-    /// Merges the cluster map of a node. For each shard, the higher epoch wins: a node that was disconnected has old data. The map replaces the
-    /// redirects, since it is fetched when they have failed.
+    /// Merges the cluster map of a node. For each shard, the higher epoch wins: a node that was
+    /// disconnected has old data. The map replaces the redirects, since it is fetched when they
+    /// have failed.
     pub(super) fn merge(&mut self, map: ClusterMap) {
         if !map.nodes.is_empty() {
             self.map.nodes = map.nodes;
@@ -101,8 +103,8 @@ impl Routes {
         true
     }
 
-    /// A node has served a request. If a redirect led there, and the slot has not moved, that node is the writer of the whole shard. Its members
-    /// have changed since the map was made.
+    /// A node has served a request. If a redirect led there, and the slot has not moved, that node
+    /// is the writer of the whole shard. Its members have changed since the map was made.
     pub(super) fn served(&mut self, slot: Slot, shard: ShardId, address: &str) {
         let is_redirect = self.moved.get(&slot).is_some_and(|to| to == address);
         if is_redirect && self.map.owner(slot) == Some(shard) {

@@ -1,8 +1,9 @@
 //! A stream to one node that many clients share. A number in each request identifies its reply.
 //!
-//! A request over a stream costs one message, and messages that are ready together are sent together. A separate call costs more
-//! than the request's way through the store. A stopping node answers the requests that it has accepted and then ends the stream
-//! without an error, so it has not accepted the others. If the stream breaks, the outcome of every unanswered request on it is
+//! A request over a stream costs one message, and messages that are ready together are sent
+//! together. A separate call costs more than the request's way through the store. A stopping node
+//! answers the requests that it has accepted and then ends the stream without an error, so it has
+//! not accepted the others. If the stream breaks, the outcome of every unanswered request on it is
 //! unknown.
 
 use std::collections::BTreeMap;
@@ -38,7 +39,8 @@ struct PendingRequests {
 /// Reason why there is no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StreamError {
-    /// The request was not sent, or the node ended the stream without an error and without having accepted it.
+    /// The request was not sent, or the node ended the stream without an error and without having
+    /// accepted it.
     NotTaken,
     /// The stream broke after the request had been handed to it.
     Broken,
@@ -55,10 +57,7 @@ impl RequestStream {
             let request = outgoing.recv().await?;
             Some((request, outgoing))
         });
-        let replies = client
-            .pipeline(access.request(outgoing))
-            .await?
-            .into_inner();
+        let replies = client.pipeline(access.request(outgoing)).await?.into_inner();
         let pending = Arc::new(Mutex::new(PendingRequests::default()));
         tokio::spawn(receive(replies, Arc::clone(&pending)));
         Ok(Self { requests, pending })
@@ -78,10 +77,7 @@ impl RequestStream {
             pending.last_number += 1;
             request.number = pending.last_number;
             pending.waiting.insert(request.number, reply);
-            PendingGuard {
-                number: request.number,
-                pending: &self.pending,
-            }
+            PendingGuard { number: request.number, pending: &self.pending }
         };
         // A request that the queue no longer accepts was not sent.
         let sent = self.requests.send(request).await;

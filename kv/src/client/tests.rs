@@ -1,4 +1,5 @@
-//! The client over real loopback sockets, against mock nodes. Checks that it retries only what R19 allows.
+//! The client over real loopback sockets, against mock nodes. Checks that it retries only what R19
+//! allows.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -47,11 +48,7 @@ async fn a_write_and_a_read_tell_what_they_found_and_who_answered() {
     };
     let _node = MockNode::start(1, &address, cluster, Box::new(handler)).await;
     let mut client = Client::connect(vec![address], config(2000)).await.unwrap();
-    let written = client
-        .set(key(), Bytes::from_static(b"v"))
-        .await
-        .ok()
-        .unwrap();
+    let written = client.set(key(), Bytes::from_static(b"v")).await.ok().unwrap();
     assert_eq!((written.token, written.node), (version(1, 5), NodeId(1)));
     let read = client.get(key(), Level::Lease).await.ok().unwrap();
     assert_eq!(read.value, Some(Bytes::from_static(b"v")));
@@ -70,11 +67,7 @@ async fn a_moved_write_follows_to_the_writer() {
     assert_eq!(outcome.ok().unwrap().node, NodeId(2));
     let other = Bytes::from_static(b"another key of the shard");
     client.delete(other).await.ok().unwrap();
-    assert_eq!(
-        first.arrived_count(),
-        1,
-        "the second write knew where to go"
-    );
+    assert_eq!(first.arrived_count(), 1, "the second write knew where to go");
     assert_eq!(second.arrived_count(), 2);
 }
 
@@ -96,8 +89,9 @@ async fn a_writer_that_has_joined_the_shard_serves_all_its_slots() {
     assert_eq!(first.arrived_count(), 1);
 }
 
-/// Regression test (`writer-isolated`, seed 90000255): the new writer did not know its role yet, and named the old one, which named itself. The
-/// client followed that redirect for as long as the old writer was disconnected.
+/// Regression test (`writer-isolated`, seed 90000255): the new writer did not know its role yet,
+/// and named the old one, which named itself. The client followed that redirect for as long as the
+/// old writer was disconnected.
 #[tokio::test]
 async fn a_redirect_that_leads_nowhere_does_not_hide_the_writer() {
     let (a, b) = (free_address(), free_address());
@@ -114,7 +108,8 @@ async fn a_redirect_that_leads_nowhere_does_not_hide_the_writer() {
     assert_eq!(outcome.ok().unwrap().node, NodeId(2));
 }
 
-/// As with a paused writer: only writes, which are never repeated, would otherwise go to it until it resumes.
+/// As with a paused writer: only writes, which are never repeated, would otherwise go to it until
+/// it resumes.
 #[tokio::test]
 async fn write_after_unanswered_write_finds_the_new_writer() {
     let (a, b) = (free_address(), free_address());
@@ -134,25 +129,13 @@ async fn write_after_unanswered_write_finds_the_new_writer() {
 async fn nodes_that_point_at_each_other_are_followed_a_bounded_number_of_times() {
     let (a, b) = (free_address(), free_address());
     let cluster = one_shard(&[&a, &b], Some(1), 1);
-    let at_a = MockNode::start(
-        1,
-        &a,
-        cluster.clone(),
-        Box::new(|_, _| Some(moved(Some(2)))),
-    )
-    .await;
+    let at_a = MockNode::start(1, &a, cluster.clone(), Box::new(|_, _| Some(moved(Some(2))))).await;
     let at_b = MockNode::start(2, &b, cluster, Box::new(|_, _| Some(moved(Some(1))))).await;
-    let patient = ClientConfig {
-        moved_max: 5,
-        backoff_max: Duration::from_millis(20),
-        ..config(60_000)
-    };
+    let patient =
+        ClientConfig { moved_max: 5, backoff_max: Duration::from_millis(20), ..config(60_000) };
     let mut client = Client::connect(vec![a], patient).await.unwrap();
     let outcome = client.delete(key()).await;
-    assert!(
-        matches!(outcome, Outcome::Fail(ClientError::RedirectLoop { .. })),
-        "{outcome:?}"
-    );
+    assert!(matches!(outcome, Outcome::Fail(ClientError::RedirectLoop { .. })), "{outcome:?}");
     assert_eq!(at_a.arrived_count() + at_b.arrived_count(), 6);
 }
 
@@ -166,10 +149,7 @@ async fn a_writer_that_is_not_ready_is_asked_again_until_the_deadline_and_no_lon
     let began = Instant::now();
     let outcome = client.delete(key()).await;
     assert!(
-        matches!(
-            outcome,
-            Outcome::Fail(ClientError::Refused(Refusal::NotReady))
-        ),
+        matches!(outcome, Outcome::Fail(ClientError::Refused(Refusal::NotReady))),
         "{outcome:?}"
     );
     assert!(node.arrived_count() > 1, "it was asked once only");
@@ -197,16 +177,13 @@ async fn a_write_waits_for_a_writer_to_be_elected() {
     let address = free_address();
     let no_writer = one_shard(&[&address], None, 1);
     let node = MockNode::start(1, &address, no_writer, Box::new(|_, _| Some(written(1)))).await;
-    let mut client = Client::connect(vec![address.clone()], config(5000))
-        .await
-        .unwrap();
+    let mut client = Client::connect(vec![address.clone()], config(5000)).await.unwrap();
     let statuses = node.status_count.clone();
     let elected = async {
         while statuses.load(Ordering::SeqCst) < 3 {
             tokio::task::yield_now().await;
         }
-        node.cluster
-            .send_replace(one_shard(&[&address], Some(1), 2));
+        node.cluster.send_replace(one_shard(&[&address], Some(1), 2));
     };
     let (outcome, ()) = tokio::join!(client.delete(key()), elected);
     outcome.ok().unwrap();
@@ -219,10 +196,7 @@ async fn without_a_writer_the_write_fails_and_was_never_sent() {
     let node = MockNode::start(1, &address, no_writer, Box::new(|_, _| Some(written(1)))).await;
     let mut client = Client::connect(vec![address], config(200)).await.unwrap();
     let outcome = client.delete(key()).await;
-    assert!(
-        matches!(outcome, Outcome::Fail(ClientError::NoWriter { .. })),
-        "{outcome:?}"
-    );
+    assert!(matches!(outcome, Outcome::Fail(ClientError::NoWriter { .. })), "{outcome:?}");
     assert_eq!(node.arrived_count(), 0);
 }
 
@@ -260,25 +234,23 @@ async fn no_node_at_all_is_a_failure_that_names_them() {
     );
 }
 
-/// Regression test: a node in a container answered, and sent the client to a host name that only the other containers can
-/// resolve.
+/// Regression test: a node in a container answered, and sent the client to a host name that only
+/// the other containers can resolve.
 #[tokio::test]
 async fn writer_with_an_unknown_name_is_told_from_a_node_that_is_down() {
     let address = free_address();
     let map = one_shard(&["no-such-host.invalid:7001"], Some(1), 1);
     let _node = MockNode::start(1, &address, map, Box::new(|_, _| None)).await;
     let mut client = Client::new(vec![address.clone()], config(500));
-    let Outcome::Fail(fail) = client.delete(key()).await else {
-        panic!("nothing was sent")
-    };
+    let Outcome::Fail(fail) = client.delete(key()).await else { panic!("nothing was sent") };
     let message = fail.to_string();
     for part in [address.as_str(), "no-such-host.invalid:7001", "--advertise"] {
         assert!(message.contains(part), "{message}");
     }
 }
 
-/// Starts a listener that does not speak gRPC. It reads until it has seen `until`, and closes the connection. Returns the number
-/// of such connections.
+/// Starts a listener that does not speak gRPC. It reads until it has seen `until`, and closes the
+/// connection. Returns the number of such connections.
 async fn hangs_up_after(until: &'static [u8]) -> (String, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -307,14 +279,9 @@ async fn a_write_over_a_connection_that_breaks_is_info_and_is_not_repeated() {
     let map_server = free_address();
     let cluster = one_shard(&[&broken, &map_server], Some(1), 1);
     let other = MockNode::start(2, &map_server, cluster, Box::new(|_, _| Some(written(1)))).await;
-    let mut client = Client::connect(vec![map_server], config(2000))
-        .await
-        .unwrap();
+    let mut client = Client::connect(vec![map_server], config(2000)).await.unwrap();
     let outcome = client.set(key(), Bytes::from_static(b"precious")).await;
-    assert!(
-        matches!(outcome, Outcome::Info(Indeterminate::Broken { .. })),
-        "{outcome:?}"
-    );
+    assert!(matches!(outcome, Outcome::Info(Indeterminate::Broken { .. })), "{outcome:?}");
     assert_eq!(sent_count.load(Ordering::SeqCst), 1);
     assert_eq!(other.arrived_count(), 0);
 }
@@ -326,9 +293,7 @@ async fn a_read_over_a_connection_that_breaks_is_asked_again() {
     let cluster = one_shard(&[&broken, &map_server], None, 1);
     let handler = Box::new(|_, _: &Request| Some(value(None, 4)));
     let _other = MockNode::start(2, &map_server, cluster, handler).await;
-    let mut client = Client::connect(vec![map_server], config(5000))
-        .await
-        .unwrap();
+    let mut client = Client::connect(vec![map_server], config(5000)).await.unwrap();
     for _ in 0..10 {
         let read = client.get(key(), Level::Replica).await.ok().unwrap();
         assert_eq!((read.value, read.node), (None, NodeId(2)));
@@ -354,12 +319,7 @@ async fn a_write_whose_server_stops_under_it_is_info_and_is_not_repeated() {
     let cluster = one_shard(&[&address], Some(1), 1);
     let node = MockNode::start(1, &address, cluster, Box::new(|_, _| None)).await;
     let mut client = Client::connect(vec![address], config(5000)).await.unwrap();
-    let MockNode {
-        server,
-        arrived,
-        cluster,
-        ..
-    } = node;
+    let MockNode { server, arrived, cluster, .. } = node;
     let stop = async {
         while arrived.lock().unwrap().is_empty() {
             tokio::task::yield_now().await;
@@ -383,16 +343,10 @@ async fn an_unknown_write_is_info_and_a_rolled_back_one_fails() {
     let node = MockNode::start(1, &address, cluster, Box::new(handler)).await;
     let mut client = Client::connect(vec![address], config(2000)).await.unwrap();
     let first = client.delete(key()).await;
-    assert!(
-        matches!(first, Outcome::Info(Indeterminate::Undecided)),
-        "{first:?}"
-    );
+    assert!(matches!(first, Outcome::Info(Indeterminate::Undecided)), "{first:?}");
     let second = client.delete(key()).await;
     assert!(
-        matches!(
-            second,
-            Outcome::Fail(ClientError::Refused(Refusal::RolledBack))
-        ),
+        matches!(second, Outcome::Fail(ClientError::Refused(Refusal::RolledBack))),
         "{second:?}"
     );
     assert_eq!(node.arrived_count(), 2);
@@ -404,7 +358,8 @@ async fn a_replica_read_carries_what_the_session_has_seen() {
     let cluster = one_shard(&[&a, &b], Some(1), 1);
     let writer = Box::new(|_, _: &Request| Some(written(8)));
     let _writer = MockNode::start(1, &a, cluster.clone(), writer).await;
-    // The first replica read is answered from a later state. The session must not go back from there.
+    // The first replica read is answered from a later state. The session must not go back from
+    // there.
     let handler = Box::new(|_, _: &Request| Some(value(None, 11)));
     let replica = MockNode::start(2, &b, cluster, handler).await;
     let mut client = Client::connect(vec![a], config(2000)).await.unwrap();
@@ -414,17 +369,10 @@ async fn a_replica_read_carries_what_the_session_has_seen() {
     }
     let tokens = replica.arrived.lock().unwrap().clone();
     let tokens = tokens.into_iter().map(|request| match request {
-        Request::Get {
-            token,
-            level: Level::Replica,
-            ..
-        } => token,
+        Request::Get { token, level: Level::Replica, .. } => token,
         other => panic!("{other:?}"),
     });
-    assert_eq!(
-        tokens.collect::<Vec<_>>(),
-        [Some(version(1, 8)), Some(version(1, 11))]
-    );
+    assert_eq!(tokens.collect::<Vec<_>>(), [Some(version(1, 8)), Some(version(1, 11))]);
 }
 
 #[tokio::test]
@@ -449,10 +397,7 @@ async fn a_chosen_replica_is_the_only_one_asked() {
     let _a = MockNode::start(1, &a, cluster.clone(), handler()).await;
     let _b = MockNode::start(2, &b, cluster.clone(), handler()).await;
     let _c = MockNode::start(3, &c, cluster, handler()).await;
-    let chosen = ClientConfig {
-        replica: ReplicaChoice::Node(NodeId(3)),
-        ..config(2000)
-    };
+    let chosen = ClientConfig { replica: ReplicaChoice::Node(NodeId(3)), ..config(2000) };
     let mut client = Client::connect(vec![a], chosen).await.unwrap();
     for _ in 0..5 {
         let read = client.get(key(), Level::Replica).await.ok().unwrap();
@@ -464,15 +409,9 @@ async fn a_chosen_replica_is_the_only_one_asked() {
 async fn a_request_beyond_the_limits_fails_before_it_is_sent() {
     let mut client = Client::new(vec![free_address()], config(10_000));
     let outcome = client.set(Bytes::new(), Bytes::new()).await;
-    assert!(
-        matches!(outcome, Outcome::Fail(ClientError::Limits(_))),
-        "{outcome:?}"
-    );
+    assert!(matches!(outcome, Outcome::Fail(ClientError::Limits(_))), "{outcome:?}");
     let outcome = client.get(Bytes::from(vec![0; 5000]), Level::Lease).await;
-    assert!(
-        matches!(outcome, Outcome::Fail(ClientError::Limits(_))),
-        "{outcome:?}"
-    );
+    assert!(matches!(outcome, Outcome::Fail(ClientError::Limits(_))), "{outcome:?}");
 }
 
 /// The node refuses a session token with an epoch beyond the limit.
@@ -484,10 +423,7 @@ async fn request_that_the_node_rejects_is_not_repeated() {
     let mut client = Client::connect(vec![address], config(5000)).await.unwrap();
     client.resume(ShardId(0), version(u64::MAX, 1));
     let outcome = client.get(key(), Level::Replica).await;
-    assert!(
-        matches!(outcome, Outcome::Fail(ClientError::Rejected(_))),
-        "{outcome:?}"
-    );
+    assert!(matches!(outcome, Outcome::Fail(ClientError::Rejected(_))), "{outcome:?}");
     let fetched = node.status_count.load(Ordering::SeqCst);
     assert_eq!(fetched, 1, "a retry would fetch the cluster map again");
 }

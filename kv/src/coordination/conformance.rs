@@ -1,7 +1,7 @@
 //! Conformance test of the [`Coordination`] contract, which runs with every implementation.
 //!
-//! It uses a path of its own, so it may share a service with other tests. It does not test that an unanswered call fails with `Unknown`.
-//! The tests that can inject such a fault do that.
+//! It uses a path of its own, so it may share a service with other tests. It does not test that an
+//! unanswered call fails with `Unknown`. The tests that can inject such a fault do that.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -74,19 +74,11 @@ impl Suite {
     }
 
     fn create(&self, rest: &str, data: &str, mode: CreateMode) -> Change {
-        Change::Create {
-            path: self.path(rest),
-            data: data.as_bytes().to_vec(),
-            mode,
-        }
+        Change::Create { path: self.path(rest), data: data.as_bytes().to_vec(), mode }
     }
 
     fn set(&self, rest: &str, data: &str, version: Option<u64>) -> Change {
-        Change::Set {
-            path: self.path(rest),
-            data: data.as_bytes().to_vec(),
-            version,
-        }
+        Change::Set { path: self.path(rest), data: data.as_bytes().to_vec(), version }
     }
 
     fn delete(&self, rest: &str, version: Option<u64>) -> Change {
@@ -114,9 +106,7 @@ impl Suite {
         loop {
             match self.next_event(session).await {
                 SessionEvent::Changed { path } => {
-                    let rest = path
-                        .strip_prefix(&self.root)
-                        .expect("a path that was watched");
+                    let rest = path.strip_prefix(&self.root).expect("a path that was watched");
                     return rest.trim_start_matches('/').to_string();
                 }
                 SessionEvent::Connected | SessionEvent::Disconnected => {}
@@ -138,11 +128,8 @@ impl Suite {
         assert_eq!(self.read(session.as_ref(), "plain/a").await, None);
         let made = multi(session.as_ref(), vec![self.create("plain/a", "1", mode)]).await;
         assert_eq!(made, [changed(&path, 0)], "a missing parent is made");
-        let version_at = |data: &str, version| Znode {
-            data: data.as_bytes().to_vec(),
-            version,
-            owner: None,
-        };
+        let version_at =
+            |data: &str, version| Znode { data: data.as_bytes().to_vec(), version, owner: None };
         let read = self.read(session.as_ref(), "plain/a").await;
         assert_eq!(read, Some(version_at("1", 0)));
         let set = multi(session.as_ref(), vec![self.set("plain/a", "2", Some(0))]).await;
@@ -150,17 +137,10 @@ impl Suite {
         multi(session.as_ref(), vec![self.set("plain/a", "3", None)]).await;
         let read = self.read(session.as_ref(), "plain/a").await;
         assert_eq!(read, Some(version_at("3", 2)));
-        let more = vec![
-            self.create("plain/c", "", mode),
-            self.create("plain/b/x", "", mode),
-        ];
+        let more = vec![self.create("plain/c", "", mode), self.create("plain/b/x", "", mode)];
         multi(session.as_ref(), more).await;
         let names = self.children(session.as_ref(), "plain").await;
-        assert_eq!(
-            names,
-            ["a", "b", "c"],
-            "children are sorted, and only the next level"
-        );
+        assert_eq!(names, ["a", "b", "c"], "children are sorted, and only the next level");
         multi(session.as_ref(), vec![self.delete("plain/a", Some(2))]).await;
         assert_eq!(self.read(session.as_ref(), "plain/a").await, None);
         let none = self.children(session.as_ref(), "nowhere").await;
@@ -179,11 +159,7 @@ impl Suite {
         let session = self.connect().await;
         let mode = CreateMode::Persistent;
         multi(session.as_ref(), vec![self.create("checks/a", "1", mode)]).await;
-        multi(
-            session.as_ref(),
-            vec![self.create("checks/e", "", CreateMode::Ephemeral)],
-        )
-        .await;
+        multi(session.as_ref(), vec![self.create("checks/e", "", CreateMode::Ephemeral)]).await;
         for refused in [
             self.create("checks/a", "2", mode),
             self.create("checks/e/child", "2", mode),
@@ -214,22 +190,15 @@ impl Suite {
         let refused = session.multi(half_wrong).await;
         assert_eq!(refused, Err(CoordinationError::Conflict));
         let a = self.read(session.as_ref(), "multi/a").await;
-        assert_eq!(
-            a.map(|znode| znode.version),
-            Some(0),
-            "nothing of it happened"
-        );
+        assert_eq!(a.map(|znode| znode.version), Some(0), "nothing of it happened");
         assert_eq!(self.read(session.as_ref(), "multi/b").await, None);
         let right = vec![
             self.set("multi/a", "2", Some(0)),
             self.create("multi/b", "", mode),
             self.set("multi/b", "3", Some(0)),
         ];
-        let versions: Vec<u64> = multi(session.as_ref(), right)
-            .await
-            .iter()
-            .map(|c| c.version)
-            .collect();
+        let versions: Vec<u64> =
+            multi(session.as_ref(), right).await.iter().map(|c| c.version).collect();
         assert_eq!(versions, [1, 0, 1], "a later change sees the earlier ones");
         session.close().await;
     }
@@ -245,10 +214,7 @@ impl Suite {
             assert_eq!(number.len(), 10, "the number has ten digits");
             numbers.push(number.parse::<u64>().expect("the number is a number"));
         }
-        assert!(
-            numbers.is_sorted_by(|a, b| a < b),
-            "each number is higher: {numbers:?}"
-        );
+        assert!(numbers.is_sorted_by(|a, b| a < b), "each number is higher: {numbers:?}");
         two.close().await;
         assert_eq!(self.children(one.as_ref(), "queue").await.len(), 2);
         one.close().await;
@@ -257,10 +223,7 @@ impl Suite {
     async fn a_watch_fires_once(&self) {
         let (watcher, other) = (self.connect().await, self.connect().await);
         let mode = CreateMode::Persistent;
-        let two = vec![
-            self.create("once/a", "", mode),
-            self.create("once/b", "", mode),
-        ];
+        let two = vec![self.create("once/a", "", mode), self.create("once/b", "", mode)];
         multi(other.as_ref(), two).await;
         self.read(watcher.as_ref(), "once/a").await;
         self.read(watcher.as_ref(), "once/a").await;
@@ -283,11 +246,7 @@ impl Suite {
         assert_eq!(self.next_change(watcher.as_ref()).await, "come/a");
         let read = self.read(watcher.as_ref(), "come/a").await;
         let owner = read.and_then(|znode| znode.owner);
-        assert_eq!(
-            owner,
-            Some(other.id()),
-            "an ephemeral znode names its session"
-        );
+        assert_eq!(owner, Some(other.id()), "an ephemeral znode names its session");
         multi(other.as_ref(), vec![self.delete("come/a", None)]).await;
         assert_eq!(self.next_change(watcher.as_ref()).await, "come/a");
         watcher.close().await;
@@ -308,19 +267,15 @@ impl Suite {
         self.read(watcher.as_ref(), "list/marker").await;
         let marker = self.create("list/marker", "", CreateMode::Persistent);
         multi(other.as_ref(), vec![marker]).await;
-        let both = [
-            self.next_change(watcher.as_ref()).await,
-            self.next_change(watcher.as_ref()).await,
-        ];
-        assert_eq!(
-            BTreeSet::from(both),
-            ["list", "list/marker"].map(str::to_string).into()
-        );
+        let both =
+            [self.next_change(watcher.as_ref()).await, self.next_change(watcher.as_ref()).await];
+        assert_eq!(BTreeSet::from(both), ["list", "list/marker"].map(str::to_string).into());
         watcher.close().await;
         other.close().await;
     }
 
-    /// Neither the watched znode nor its parents exist. A session also gets events for its own changes.
+    /// Neither the watched znode nor its parents exist. A session also gets events for its own
+    /// changes.
     async fn a_watch_reaches_below_what_does_not_exist(&self) {
         let watcher = self.connect().await;
         assert_eq!(self.read(watcher.as_ref(), "deep/a/b").await, None);
@@ -354,7 +309,8 @@ impl Suite {
         other.close().await;
     }
 
-    /// Reading and watching are one step. Otherwise the watcher could miss a change between the two, and would wait permanently.
+    /// Reading and watching are one step. Otherwise the watcher could miss a change between the
+    /// two, and would wait permanently.
     async fn a_follower_of_watches_misses_nothing(&self) {
         let (follower, writer) = (self.connect().await, self.connect().await);
         let made = self.create("follow/a", "", CreateMode::Persistent);
@@ -384,11 +340,7 @@ impl Suite {
 
     async fn later_answers_are_never_older(&self) {
         let (one, two) = (self.connect().await, self.connect().await);
-        multi(
-            one.as_ref(),
-            vec![self.create("order/a", "", CreateMode::Persistent)],
-        )
-        .await;
+        multi(one.as_ref(), vec![self.create("order/a", "", CreateMode::Persistent)]).await;
         let mut seen = 0;
         for turn in 0..CHANGE_COUNT {
             let session = if turn % 2 == 0 { &one } else { &two };
@@ -421,13 +373,9 @@ impl Suite {
         multi(other.as_ref(), vec![made]).await;
         assert!(self.read(watcher.as_ref(), "close/a").await.is_some());
         other.close().await;
-        let at_once = tokio::time::timeout(
-            watcher.timeout() / 2,
-            self.gone(watcher.as_ref(), "close/a"),
-        );
-        at_once
-            .await
-            .expect("closing does not wait for the timeout");
+        let at_once =
+            tokio::time::timeout(watcher.timeout() / 2, self.gone(watcher.as_ref(), "close/a"));
+        at_once.await.expect("closing does not wait for the timeout");
         let after = other.read(&self.path("close/a")).await;
         assert_eq!(after, Err(CoordinationError::Expired));
         watcher.close().await;
@@ -444,11 +392,9 @@ impl Suite {
         let timeout = other.timeout();
         drop(other);
         self.gone(watcher.as_ref(), "drop/a").await;
-        // The service may have heard from the session last some time before the drop, up to a part of the timeout.
-        assert!(
-            dropped_at.elapsed() >= timeout / 2,
-            "a session outlives its silence"
-        );
+        // The service may have heard from the session last some time before the drop, up to a part
+        // of the timeout.
+        assert!(dropped_at.elapsed() >= timeout / 2, "a session outlives its silence");
         assert!(self.read(watcher.as_ref(), "drop/b").await.is_some());
         watcher.close().await;
     }

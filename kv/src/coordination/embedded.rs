@@ -1,12 +1,14 @@
-//! A coordination service inside one process, so that a cluster on a single machine needs no server.
+//! A coordination service inside one process, so that a cluster on a single machine needs no
+//! server.
 //!
-//! Persistent znodes are kept in one file, `coordination.json`. It is replaced atomically and synced before any call is answered, so every
-//! visible change is durable. Its first eight characters are the CRC-32 of the rest. Sessions and their ephemeral znodes end with the
-//! process.
+//! Persistent znodes are kept in one file, `coordination.json`. It is replaced atomically and
+//! synced before any call is answered, so every visible change is durable. Its first eight
+//! characters are the CRC-32 of the rest. Sessions and their ephemeral znodes end with the process.
 //!
-//! A session exists as long as its handle. If the handle is dropped without `close`, the session ends after its timeout, like that of a
-//! killed process. This happens when a node inside `kv cluster` is killed. There is no background task: a session that waits for an event
-//! also waits for the next such deadline.
+//! A session exists as long as its handle. If the handle is dropped without `close`, the session
+//! ends after its timeout, like that of a killed process. This happens when a node inside
+//! `kv cluster` is killed. There is no background task: a session that waits for an event also
+//! waits for the next such deadline.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -38,11 +40,13 @@ struct Shared {
     started: Instant,
     state: tokio::sync::Mutex<State>,
     store: Option<Arc<dyn FileSystem>>,
-    /// Sessions whose handles were dropped, and their deadlines. They are not in `state`, because `drop` cannot wait for its lock.
+    /// Sessions whose handles were dropped, and their deadlines. They are not in `state`, because
+    /// `drop` cannot wait for its lock.
     dropped: Mutex<Vec<(SessionId, Duration)>>,
     /// Number of changes that may cause an event.
     changes: watch::Sender<u64>,
-    /// The error of a failed write. The state of the disk is unknown then, so the service answers no further calls.
+    /// The error of a failed write. The state of the disk is unknown then, so the service answers
+    /// no further calls.
     broken: watch::Sender<Option<String>>,
 }
 
@@ -102,12 +106,11 @@ impl Embedded {
             changes: watch::Sender::new(0),
             broken: watch::Sender::new(None),
         };
-        Self {
-            shared: Arc::new(shared),
-        }
+        Self { shared: Arc::new(shared) }
     }
 
-    /// Waits until the service's disk fails. The service answers no calls after that, so nodes without another service must stop.
+    /// Waits until the service's disk fails. The service answers no calls after that, so nodes
+    /// without another service must stop.
     pub async fn broken(&self) -> Broken {
         let mut broken = self.shared.broken.subscribe();
         match broken.wait_for(Option::is_some).await.as_deref() {
@@ -126,19 +129,16 @@ impl Embedded {
 #[async_trait]
 impl Coordination for Embedded {
     async fn connect(&self) -> Result<Box<dyn Session>, CoordinationError> {
-        // The handle exists before the save is awaited. So if the caller is cancelled there, the session ends like any other.
+        // The handle exists before the save is awaited. So if the caller is cancelled there, the
+        // session ends like any other.
         let open = |tree: &mut Tree| {
             let (id, shared) = (tree.open_session(None), self.shared.clone());
             Ok(EmbeddedSession { id, shared })
         };
-        let session = self
-            .shared
-            .perform(open)
-            .await
-            .map_err(|error| match error {
-                CoordinationError::Unknown => CoordinationError::Unreachable,
-                other => other,
-            })?;
+        let session = self.shared.perform(open).await.map_err(|error| match error {
+            CoordinationError::Unknown => CoordinationError::Unreachable,
+            other => other,
+        })?;
         Ok(Box::new(session))
     }
 }
@@ -232,7 +232,8 @@ impl Shared {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Locks the state, ends the expired sessions, and saves the state to the disk if that is possible.
+    /// Locks the state, ends the expired sessions, and saves the state to the disk if that is
+    /// possible.
     ///
     /// If a caller is cancelled while it waits for the disk, the next one saves the state.
     async fn settled(&self) -> tokio::sync::MutexGuard<'_, State> {

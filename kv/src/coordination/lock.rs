@@ -1,8 +1,10 @@
-//! A fair lock: the ephemeral-sequential recipe of the ZooKeeper paper (§2.4, "Simple Locks without Herd Effect").
+//! A fair lock: the ephemeral-sequential recipe of the ZooKeeper paper (§2.4, "Simple Locks without
+//! Herd Effect").
 //!
-//! Each session that requests the lock creates a child `x<session>-<number>` of the lock's znode. The lowest number holds the lock; every
-//! other session watches only the child before its own. The name contains the session, so that a session whose create call timed out
-//! recognizes its child and does not create a second one.
+//! Each session that requests the lock creates a child `x<session>-<number>` of the lock's znode.
+//! The lowest number holds the lock; every other session watches only the child before its own. The
+//! name contains the session, so that a session whose create call timed out recognizes its child
+//! and does not create a second one.
 
 use kv_core::SessionId;
 
@@ -20,7 +22,8 @@ pub enum LockPosition {
     Absent,
 }
 
-/// Returns the session's position in the queue, and adds the session if it is absent. `Behind` sets a watch on the child before it.
+/// Returns the session's position in the queue, and adds the session if it is absent. `Behind` sets
+/// a watch on the child before it.
 ///
 /// # Errors
 /// Those of the session. After `Unknown` it may be in the queue; the next call finds out.
@@ -39,8 +42,8 @@ pub async fn acquire(session: &dyn Session, lock: &str) -> Result<LockPosition, 
     }
 }
 
-/// Releases the lock of a session, or leaves its queue. Another session may do this after the owner's process has ended. The caller must
-/// retry after an error.
+/// Releases the lock of a session, or leaves its queue. Another session may do this after the
+/// owner's process has ended. The caller must retry after an error.
 pub async fn release(
     session: &dyn Session,
     lock: &str,
@@ -49,10 +52,7 @@ pub async fn release(
     for (_, name) in queue(session, lock).await? {
         if owner_of(&name) == Some(owner) {
             let path = format!("{lock}/{name}");
-            let delete = Change::Delete {
-                path,
-                version: None,
-            };
+            let delete = Change::Delete { path, version: None };
             match session.multi(vec![delete]).await {
                 Ok(_) | Err(CoordinationError::Conflict) => {}
                 Err(error) => return Err(error),
@@ -74,9 +74,7 @@ pub async fn holder(
 async fn look(session: &dyn Session, lock: &str) -> Result<LockPosition, CoordinationError> {
     loop {
         let queue = queue(session, lock).await?;
-        let own = queue
-            .iter()
-            .position(|(_, name)| owner_of(name) == Some(session.id()));
+        let own = queue.iter().position(|(_, name)| owner_of(name) == Some(session.id()));
         let Some(own) = own else {
             return Ok(LockPosition::Absent);
         };
@@ -94,9 +92,8 @@ async fn look(session: &dyn Session, lock: &str) -> Result<LockPosition, Coordin
 /// The children of the lock in the order of their numbers.
 async fn queue(session: &dyn Session, lock: &str) -> Result<Vec<(u64, String)>, CoordinationError> {
     let names = session.children(lock).await?.into_iter();
-    let mut queue: Vec<(u64, String)> = names
-        .filter_map(|name| Some((name.rsplit_once('-')?.1.parse().ok()?, name)))
-        .collect();
+    let mut queue: Vec<(u64, String)> =
+        names.filter_map(|name| Some((name.rsplit_once('-')?.1.parse().ok()?, name))).collect();
     queue.sort();
     Ok(queue)
 }

@@ -1,7 +1,7 @@
 //! Format of the znodes' data: JSON, so that an operator can read it with any ZooKeeper browser.
 //!
-//! The types here mirror those of `kv_core`, which does not support serialization. Decoding is strict: an unknown field is an error, since
-//! a conditional set by this version would drop it.
+//! The types here mirror those of `kv_core`, which does not support serialization. Decoding is
+//! strict: an unknown field is an error, since a conditional set by this version would drop it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,8 +63,8 @@ struct ShardJson {
     replaced_disks: BTreeMap<u64, u64>,
 }
 
-/// A half-open range of slots: the first one, and the one after the last. After a migration, the epoch since which the shard owns them
-/// follows.
+/// A half-open range of slots: the first one, and the one after the last. After a migration, the
+/// epoch since which the shard owns them follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 enum SlotsJson {
@@ -135,10 +135,9 @@ pub fn encode_shard(record: &ShardRecord) -> Vec<u8> {
     let json = ShardJson {
         shard: record.shard.0,
         epoch: record.epoch.0,
-        writer: record.writer.map(|writer| WriterJson {
-            node: writer.node.0,
-            session: writer.session.0,
-        }),
+        writer: record
+            .writer
+            .map(|writer| WriterJson { node: writer.node.0, session: writer.session.0 }),
         released_by: record.released_by.map(|node| node.0),
         last_writer: record.last_writer.map(|node| node.0),
         voters: record.voters.iter().map(|node| node.0).collect(),
@@ -168,10 +167,9 @@ pub fn decode_shard(data: &[u8]) -> Result<ShardRecord, CoordinationError> {
         election_quorum(requested.voters.len(), requested.write_quorum, None)
             .map_err(|_| CoordinationError::Unreadable)?;
     }
-    let slots = json.slots.into_iter();
-    let slots: Option<Vec<_>> = slots.map(SlotsJson::decode).collect();
-    let mut modes = [Fencing::Epoch, Fencing::None].into_iter();
-    let fencing = modes.find(|mode| mode.name() == json.fencing);
+    let slots: Option<Vec<_>> = json.slots.into_iter().map(SlotsJson::decode).collect();
+    let fencing =
+        [Fencing::Epoch, Fencing::None].into_iter().find(|mode| mode.name() == json.fencing);
     let disks = json.replaced_disks.into_iter();
     Ok(ShardRecord {
         shard: ShardId(json.shard),
@@ -206,10 +204,7 @@ mod tests {
         ShardRecord {
             shard: ShardId(1),
             epoch: Epoch(7),
-            writer: Some(WriterRecord {
-                node: NodeId(4),
-                session: SessionId(99),
-            }),
+            writer: Some(WriterRecord { node: NodeId(4), session: SessionId(99) }),
             released_by: None,
             last_writer: None,
             voters: [4, 5, 6].map(NodeId).into(),
@@ -234,10 +229,7 @@ mod tests {
             ..record()
         };
         let changing = ShardRecord {
-            requested: Some(Membership {
-                voters: [4, 5, 7].map(NodeId).into(),
-                write_quorum: 3,
-            }),
+            requested: Some(Membership { voters: [4, 5, 7].map(NodeId).into(), write_quorum: 3 }),
             ..record()
         };
         let range = SlotRange::new(0, 3).unwrap();
@@ -285,9 +277,6 @@ mod tests {
             let read = decode_shard(changed.as_bytes());
             assert_eq!(read, Err(CoordinationError::Unreadable), "{changed}");
         }
-        assert_eq!(
-            decode::<NodeJson>(b"{}"),
-            Err(CoordinationError::Unreadable)
-        );
+        assert_eq!(decode::<NodeJson>(b"{}"), Err(CoordinationError::Unreadable));
     }
 }

@@ -11,7 +11,8 @@
 //! locks/<name>/…    ephemeral    the queue of a lock: `shard-<id>` for elections, `coordinator` for placement
 //! ```
 //!
-//! The lease has a znode of its own because every node watches `nodes/<id>`: a write there would notify the whole cluster.
+//! The lease has a znode of its own because every node watches `nodes/<id>`: a write there would
+//! notify the whole cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -93,12 +94,13 @@ pub struct Registration {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Registered {
     Yes,
-    /// Another session is registered. It belongs to an earlier incarnation of the node and will end, or to another process with the same
-    /// id.
+    /// Another session is registered. It belongs to an earlier incarnation of the node and will
+    /// end, or to another process with the same id.
     TakenBy(SessionId),
 }
 
-/// Returns the cluster's id. If there is none yet, it becomes `fresh` permanently. After `Conflict` the caller can retry.
+/// Returns the cluster's id. If there is none yet, it becomes `fresh` permanently. After `Conflict`
+/// the caller can retry.
 pub async fn cluster(session: &dyn Session, fresh: u64) -> Result<u64, CoordinationError> {
     if let Some(znode) = session.read(CLUSTER).await? {
         return decode_cluster(&znode.data);
@@ -119,11 +121,12 @@ pub fn decode_cluster(data: &[u8]) -> Result<u64, CoordinationError> {
     id.ok_or(CoordinationError::Unreadable)
 }
 
-/// Registers the session as the node, in one step with other changes. If the id is taken, it sets a watch on `nodes/<id>`. `ended` are
-/// earlier sessions of the node whose processes have ended; they are replaced immediately.
+/// Registers the session as the node, in one step with other changes. If the id is taken, it sets a
+/// watch on `nodes/<id>`. `ended` are earlier sessions of the node whose processes have ended; they
+/// are replaced immediately.
 ///
-/// After `Unknown` it may be registered; the next call finds out. After `Conflict` the caller can retry: the id was taken and became free
-/// meanwhile, or another change was refused.
+/// After `Unknown` it may be registered; the next call finds out. After `Conflict` the caller can
+/// retry: the id was taken and became free meanwhile, or another change was refused.
 pub async fn register(
     session: &dyn Session,
     node: NodeId,
@@ -134,15 +137,9 @@ pub async fn register(
     let path = node_path(node);
     let address = address.to_owned();
     let data = encode(&NodeJson { address });
-    let ephemeral = |path: String, data: Vec<u8>| Change::Create {
-        path,
-        data,
-        mode: CreateMode::Ephemeral,
-    };
-    let mut changes = vec![
-        ephemeral(path.clone(), data),
-        ephemeral(lease_path(node), Vec::new()),
-    ];
+    let ephemeral =
+        |path: String, data: Vec<u8>| Change::Create { path, data, mode: CreateMode::Ephemeral };
+    let mut changes = vec![ephemeral(path.clone(), data), ephemeral(lease_path(node), Vec::new())];
     changes.extend(with);
     match session.multi(changes.clone()).await {
         Ok(_) => return Ok(Registered::Yes),
@@ -152,10 +149,7 @@ pub async fn register(
     match session.read(&path).await?.and_then(|znode| znode.owner) {
         Some(owner) if owner == session.id() => Ok(Registered::Yes),
         Some(owner) if ended.contains(&owner) => {
-            let delete = |path| Change::Delete {
-                path,
-                version: None,
-            };
+            let delete = |path| Change::Delete { path, version: None };
             let gone = [path, lease_path(node)].map(delete).into_iter();
             session.multi(gone.chain(changes).collect()).await?;
             release_locks(session, owner).await?;
@@ -174,18 +168,14 @@ async fn release_locks(session: &dyn Session, ended: SessionId) -> Result<(), Co
     Ok(())
 }
 
-/// Renews the node's lease, in one step with another change. The reply proves that the session existed when the write was sent (R16).
-/// Returns the new version of the other change's znode.
+/// Renews the node's lease, in one step with another change. The reply proves that the session
+/// existed when the write was sent (R16). Returns the new version of the other change's znode.
 pub async fn renew_lease(
     session: &dyn Session,
     node: NodeId,
     with: Option<Change>,
 ) -> Result<Option<u64>, CoordinationError> {
-    let mut changes = vec![Change::Set {
-        path: lease_path(node),
-        data: Vec::new(),
-        version: None,
-    }];
+    let mut changes = vec![Change::Set { path: lease_path(node), data: Vec::new(), version: None }];
     changes.extend(with);
     let changed = session.multi(changes).await?;
     Ok(changed.get(1).map(|changed| changed.version))
@@ -213,16 +203,8 @@ async fn read<T: DeserializeOwned>(
 /// Writes a persistent znode if it still has this version. `None` creates it.
 pub(crate) fn write(path: String, version: Option<u64>, data: Vec<u8>) -> Change {
     match version {
-        Some(_) => Change::Set {
-            path,
-            data,
-            version,
-        },
-        None => Change::Create {
-            path,
-            data,
-            mode: CreateMode::Persistent,
-        },
+        Some(_) => Change::Set { path, data, version },
+        None => Change::Create { path, data, mode: CreateMode::Persistent },
     }
 }
 
@@ -234,13 +216,15 @@ pub async fn disk(
     read(session, &disk_path(node)).await
 }
 
-/// The change that writes a node's disk record, if the record still has this version. With `None` there must be no record yet.
+/// The change that writes a node's disk record, if the record still has this version. With `None`
+/// there must be no record yet.
 #[must_use]
 pub fn set_disk(node: NodeId, version: Option<u64>, record: &DiskRecord) -> Change {
     write(disk_path(node), version, encode(record))
 }
 
-/// The change that names a member's new disk in the record of its shard (R18). `None` if the shard is gone or unfenced.
+/// The change that names a member's new disk in the record of its shard (R18). `None` if the shard
+/// is gone or unfenced.
 pub async fn replace_disk(
     session: &dyn Session,
     shard: ShardId,
@@ -266,7 +250,8 @@ pub async fn losses(
     Ok((version, losses.unwrap_or_default()))
 }
 
-/// The change that replaces the list of a shard's accepted data losses, under the same condition as [`set_disk`].
+/// The change that replaces the list of a shard's accepted data losses, under the same condition as
+/// [`set_disk`].
 #[must_use]
 pub fn set_losses(shard: ShardId, version: Option<u64>, losses: &[LossRecord]) -> Change {
     write(losses_path(shard), version, encode(losses))
@@ -332,8 +317,9 @@ pub async fn record(
     Ok(Some((znode.version, record)))
 }
 
-/// Adds the session of the record's writer to a shard record. The record must be read first, then the writer's liveness (R12). In the
-/// reverse order, an election could depose a writer that was published between the two reads. Sets a watch.
+/// Adds the session of the record's writer to a shard record. The record must be read first, then
+/// the writer's liveness (R12). In the reverse order, an election could depose a writer that was
+/// published between the two reads. Sets a watch.
 pub async fn observe(
     session: &dyn Session,
     revision: u64,
@@ -346,11 +332,7 @@ pub async fn observe(
         }
         None => None,
     };
-    Ok(ObservedRecord {
-        revision,
-        record,
-        writer_session,
-    })
+    Ok(ObservedRecord { revision, record, writer_session })
 }
 
 /// Reads a shard in the order that R12 requires: [`record`], then [`observe`].
@@ -372,7 +354,8 @@ pub async fn placement(
     Ok((version, requests.unwrap_or_default()))
 }
 
-/// The change that replaces the requests about the placement, under the same condition as [`set_disk`].
+/// The change that replaces the requests about the placement, under the same condition as
+/// [`set_disk`].
 #[must_use]
 pub fn set_placement(version: Option<u64>, requests: &Requests) -> Change {
     write(PLACEMENT.to_owned(), version, encode(requests))
@@ -387,23 +370,17 @@ pub fn create_shard(record: &ShardRecord) -> Change {
 /// The change that removes a shard, if its record still has that revision.
 #[must_use]
 pub fn remove_shard(shard: ShardId, revision: u64) -> Change {
-    Change::Delete {
-        path: shard_path(shard),
-        version: Some(revision),
-    }
+    Change::Delete { path: shard_path(shard), version: Some(revision) }
 }
 
 /// The change that replaces a shard's record, if it still has that revision.
 #[must_use]
 pub fn change_shard(revision: u64, record: &ShardRecord) -> Change {
-    write(
-        shard_path(record.shard),
-        Some(revision),
-        encode_shard(record),
-    )
+    write(shard_path(record.shard), Some(revision), encode_shard(record))
 }
 
-/// Replaces a shard's record, if it still has that revision. In the same step, a migration may end in the record of the other shard (R24).
+/// Replaces a shard's record, if it still has that revision. In the same step, a migration may end
+/// in the record of the other shard (R24).
 pub async fn set_shard(
     session: &dyn Session,
     revision: u64,
@@ -429,7 +406,8 @@ pub async fn set_shard(
     }
 }
 
-/// The change that ends a migration in the record of the shard that is not `shard`. `Conflict`, if that record does not name it.
+/// The change that ends a migration in the record of the shard that is not `shard`. `Conflict`, if
+/// that record does not name it.
 async fn end_in_other(
     session: &dyn Session,
     shard: ShardId,
@@ -443,7 +421,8 @@ async fn end_in_other(
     Ok(change_shard(revision, &record))
 }
 
-/// Creates the records of all shards of the first assignment atomically. `Conflict`, if one of the shards already exists.
+/// Creates the records of all shards of the first assignment atomically. `Conflict`, if one of the
+/// shards already exists.
 pub async fn create_shards(
     session: &dyn Session,
     plan: &[Assignment],
@@ -518,10 +497,7 @@ mod tests {
         ShardRecord {
             shard: ShardId(0),
             epoch: Epoch(3),
-            writer: Some(WriterRecord {
-                node: NodeId(7),
-                session: SessionId(5),
-            }),
+            writer: Some(WriterRecord { node: NodeId(7), session: SessionId(5) }),
             released_by: None,
             last_writer: None,
             voters: [NodeId(7)].into(),
@@ -536,19 +512,11 @@ mod tests {
     }
 
     fn script(multi: Result<Vec<Changed>, CoordinationError>) -> Script {
-        let znode = |data, owner| Znode {
-            data,
-            version: 9,
-            owner,
-        };
+        let znode = |data, owner| Znode { data, version: 9, owner };
         let record = znode(encode_shard(&shard_record()), None);
         let node = znode(Vec::new(), Some(SessionId(6)));
         Script {
-            znodes: [
-                ("shards/0".to_string(), record),
-                ("nodes/7".to_string(), node),
-            ]
-            .into(),
+            znodes: [("shards/0".to_string(), record), ("nodes/7".to_string(), node)].into(),
             read: Mutex::new(Vec::new()),
             multi,
         }
@@ -567,10 +535,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_what_certainly_did_not_happen_is_a_conflict() {
-        let done = Changed {
-            path: "shards/0".to_string(),
-            version: 10,
-        };
+        let done = Changed { path: "shards/0".to_string(), version: 10 };
         for (answer, result) in [
             (Ok(vec![done]), SetResult::Done(10)),
             (Err(CoordinationError::Conflict), SetResult::Conflict),

@@ -1,8 +1,10 @@
-//! The coordination service as a pure state machine: znodes, sessions, one-shot watches, and a queue of events for each session. It uses no
-//! clock (the caller passes the time), no network and no files.
+//! The coordination service as a pure state machine: znodes, sessions, one-shot watches, and a
+//! queue of events for each session. It uses no clock (the caller passes the time), no network and
+//! no files.
 //!
-//! The embedded and the simulated service share it, so that all calls have the same semantics. A `multi` changes a copy, which replaces the
-//! original if all changes succeed. That is cheap: a cluster has a few dozen small znodes.
+//! The embedded and the simulated service share it, so that all calls have the same semantics. A
+//! `multi` changes a copy, which replaces the original if all changes succeed. That is cheap: a
+//! cluster has a few dozen small znodes.
 //!
 //! The znodes that no session owns and the counter of session ids are durable.
 
@@ -14,7 +16,8 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::coordination::{Change, Changed, CoordinationError, CreateMode, Znode};
 
-/// State of the service. Its JSON form is the durable part: without sessions, and without their znodes.
+/// State of the service. Its JSON form is the durable part: without sessions, and without their
+/// znodes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tree {
@@ -53,7 +56,8 @@ fn serialize_persistent<S: Serializer>(
     serializer.collect_map(znodes.iter().filter(|(_, znode)| znode.owner.is_none()))
 }
 
-/// Serializes data as text, so that it is readable in the file. All data of the store is text. Other data becomes a list of numbers.
+/// Serializes data as text, so that it is readable in the file. All data of the store is text.
+/// Other data becomes a list of numbers.
 mod text {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -100,10 +104,7 @@ impl Tree {
         self.sessions_opened += 1;
         self.revision += 1;
         let session = SessionId(self.sessions_opened);
-        let state = SessionState {
-            deadline,
-            ..SessionState::default()
-        };
+        let state = SessionState { deadline, ..SessionState::default() };
         self.sessions.insert(session, state);
         session
     }
@@ -199,9 +200,7 @@ impl Tree {
         self.living(session)?;
         assert_valid(path);
         watch(&mut self.child_watches, path, session);
-        Ok(children_of(&self.znodes, path)
-            .map(str::to_string)
-            .collect())
+        Ok(children_of(&self.znodes, path).map(str::to_string).collect())
     }
 
     /// Applies all changes or none, and notifies the sessions that watch the changed znodes.
@@ -214,11 +213,8 @@ impl Tree {
         changes: Vec<Change>,
     ) -> Result<Vec<Changed>, CoordinationError> {
         self.living(session)?;
-        let mut draft = Draft {
-            znodes: self.znodes.clone(),
-            touched: Touched::default(),
-            durable: false,
-        };
+        let mut draft =
+            Draft { znodes: self.znodes.clone(), touched: Touched::default(), durable: false };
         let changed = changes
             .into_iter()
             .map(|change| draft.apply(session, change))
@@ -251,18 +247,15 @@ impl Tree {
     }
 
     fn living(&mut self, session: SessionId) -> Result<&mut SessionState, CoordinationError> {
-        self.sessions
-            .get_mut(&session)
-            .ok_or(CoordinationError::Expired)
+        self.sessions.get_mut(&session).ok_or(CoordinationError::Expired)
     }
 
     /// Fires and removes the watches on changed paths, with one event for each session and path.
     fn fire(&mut self, touched: &Touched) {
         let mut events: BTreeSet<(SessionId, &String)> = BTreeSet::new();
-        for (watches, paths) in [
-            (&mut self.data_watches, &touched.data),
-            (&mut self.child_watches, &touched.children),
-        ] {
+        for (watches, paths) in
+            [(&mut self.data_watches, &touched.data), (&mut self.child_watches, &touched.children)]
+        {
             for path in paths {
                 let watchers = watches.remove(path).unwrap_or_default();
                 events.extend(watchers.into_iter().map(|session| (session, path)));
@@ -288,11 +281,7 @@ impl Draft {
     fn apply(&mut self, session: SessionId, change: Change) -> Result<Changed, CoordinationError> {
         match change {
             Change::Create { path, data, mode } => self.create(session, path, data, mode),
-            Change::Set {
-                path,
-                data,
-                version,
-            } => {
+            Change::Set { path, data, version } => {
                 let stored = self.existing(&path, version)?;
                 stored.data = data;
                 stored.version += 1;
@@ -357,12 +346,7 @@ impl Draft {
 
     fn insert(&mut self, path: String, data: Vec<u8>, owner: Option<SessionId>) {
         self.touched.created_or_deleted(&path);
-        let stored = Stored {
-            data,
-            version: 0,
-            owner,
-            sequence: 0,
-        };
+        let stored = Stored { data, version: 0, owner, sequence: 0 };
         self.znodes.insert(path, stored);
     }
 
@@ -391,12 +375,12 @@ impl Touched {
         self.data.insert(path.to_string());
     }
 
-    /// Records a creation or deletion. It affects the znode, the (empty) list of its children, and its parent's list.
+    /// Records a creation or deletion. It affects the znode, the (empty) list of its children, and
+    /// its parent's list.
     fn created_or_deleted(&mut self, path: &str) {
         self.set(path);
         self.children.insert(path.to_string());
-        self.children
-            .extend(parent_of(path).map(ToString::to_string));
+        self.children.extend(parent_of(path).map(ToString::to_string));
     }
 }
 
@@ -421,10 +405,7 @@ fn children_of<'a>(
 }
 
 fn assert_valid(path: &str) {
-    assert!(
-        path.split('/').all(|name| !name.is_empty()),
-        "a path is names joined by slashes"
-    );
+    assert!(path.split('/').all(|name| !name.is_empty()), "a path is names joined by slashes");
 }
 
 #[cfg(test)]
@@ -432,31 +413,19 @@ mod tests {
     use super::*;
 
     fn create(path: &str, data: &str, mode: CreateMode) -> Change {
-        Change::Create {
-            path: path.to_string(),
-            data: data.as_bytes().to_vec(),
-            mode,
-        }
+        Change::Create { path: path.to_string(), data: data.as_bytes().to_vec(), mode }
     }
 
     fn set(path: &str, data: &str) -> Change {
-        Change::Set {
-            path: path.to_string(),
-            data: data.as_bytes().to_vec(),
-            version: None,
-        }
+        Change::Set { path: path.to_string(), data: data.as_bytes().to_vec(), version: None }
     }
 
     fn delete(path: &str) -> Change {
-        Change::Delete {
-            path: path.to_string(),
-            version: None,
-        }
+        Change::Delete { path: path.to_string(), version: None }
     }
 
     fn paths(tree: &Tree, session: SessionId) -> Vec<String> {
-        let events = tree.events(session).into_iter();
-        events.map(|(_, path)| path).collect()
+        tree.events(session).into_iter().map(|(_, path)| path).collect()
     }
 
     #[test]
@@ -487,11 +456,7 @@ mod tests {
         tree.multi(session, vec![first]).unwrap();
         let revision = tree.revision();
         let again = create("leases/2", "", CreateMode::Ephemeral);
-        tree.multi(
-            session,
-            vec![again, set("leases/1", "1"), delete("leases/2")],
-        )
-        .unwrap();
+        tree.multi(session, vec![again, set("leases/1", "1"), delete("leases/2")]).unwrap();
         assert_eq!(tree.revision(), revision);
         tree.multi(session, vec![set("leases", "")]).unwrap();
         assert!(tree.revision() > revision);
@@ -503,10 +468,7 @@ mod tests {
         let session = tree.open_session(None);
         tree.read(session, "a").unwrap();
         let changes = vec![create("a", "", CreateMode::Persistent), set("b", "")];
-        assert_eq!(
-            tree.multi(session, changes),
-            Err(CoordinationError::Conflict)
-        );
+        assert_eq!(tree.multi(session, changes), Err(CoordinationError::Conflict));
         assert_eq!(tree.peek("a"), None);
         assert!(tree.events(session).is_empty());
     }
@@ -554,12 +516,8 @@ mod tests {
         let refused = tree.multi(session, vec![delete("a")]);
         assert_eq!(refused, Err(CoordinationError::Conflict));
         let below = create("a/b/c", "", CreateMode::Persistent);
-        assert_eq!(
-            tree.multi(session, vec![below]),
-            Err(CoordinationError::Conflict)
-        );
-        tree.multi(session, vec![delete("a/b"), delete("a")])
-            .unwrap();
+        assert_eq!(tree.multi(session, vec![below]), Err(CoordinationError::Conflict));
+        tree.multi(session, vec![delete("a/b"), delete("a")]).unwrap();
         assert_eq!(tree.peek("a"), None);
     }
 }

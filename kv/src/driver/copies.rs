@@ -8,8 +8,8 @@
 //!     │◄─── CopyReply: the writes among them ───────────────────┤  ... up to the `Freeze`
 //! ```
 //!
-//! A snapshot needs no copy of the engine: its parts are read one after the other, and the entries since the first part repair what has
-//! changed meanwhile.
+//! A snapshot needs no copy of the engine: its parts are read one after the other, and the entries
+//! since the first part repair what has changed meanwhile.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,7 +32,8 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    /// The last entry that all targets have which sent a request within `timeout`. The log after it is kept for them.
+    /// The last entry that all targets have which sent a request within `timeout`. The log after it
+    /// is kept for them.
     pub(super) fn needed_from(&mut self, timeout: Duration) -> Option<Offset> {
         let now = Instant::now();
         self.known.retain(|_, (_, asked)| *asked + timeout > now);
@@ -66,11 +67,7 @@ impl Driver {
             CopyPosition::Rows { after } => Some(self.copy_rows(migration, after)?),
             CopyPosition::Entries { after } => self.copy_entries(migration, *after)?,
         };
-        let reply = CopyReply {
-            migration: migration.id,
-            from: request.from,
-            copied,
-        };
+        let reply = CopyReply { migration: migration.id, from: request.from, copied };
         let reply = PeerMessage::CopyReply { epoch, reply };
         self.transport.send(from, reply);
         Ok(())
@@ -98,15 +95,12 @@ impl Driver {
     fn copy_rows(&mut self, migration: &Migration, after: &Bytes) -> Result<Copied, NodeError> {
         let at = self.store.applied().version.offset;
         let part = self.store.copy(&migration.slots, after, migration.source)?;
-        let change = match after.is_empty() {
-            true => SlotChange::Begin { at },
-            false => SlotChange::Part {
-                at,
-                is_last: part.is_last,
-            },
+        let change = if after.is_empty() {
+            SlotChange::Begin { at }
+        } else {
+            SlotChange::Part { at, is_last: part.is_last }
         };
-        self.copies
-            .note(migration.id, after.is_empty().then_some(at));
+        self.copies.note(migration.id, after.is_empty().then_some(at));
         Ok(Copied {
             entry: entry_of(migration, change, part.rows),
             last: part.last,
@@ -126,9 +120,10 @@ impl Driver {
             return Ok(None);
         }
         let part_bytes = self.config.store.part_bytes;
-        let mut entries = match after < committed {
-            true => self.log.read(after.next(), committed, part_bytes)?,
-            false => Vec::new(),
+        let mut entries = if after < committed {
+            self.log.read(after.next(), committed, part_bytes)?
+        } else {
+            Vec::new()
         };
         let upto = entries.last().map_or(after, |entry| entry.version.offset);
         let is_freeze = |operation: &Operation| match operation {
@@ -160,10 +155,5 @@ impl Driver {
 }
 
 fn entry_of(migration: &Migration, change: SlotChange, rows: Bytes) -> SlotEntry {
-    SlotEntry {
-        migration: migration.id,
-        slots: migration.slots.clone(),
-        change,
-        rows,
-    }
+    SlotEntry { migration: migration.id, slots: migration.slots.clone(), change, rows }
 }

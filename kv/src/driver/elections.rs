@@ -1,5 +1,5 @@
-//! Rate limit for elections. Without it, a member that a faulty one disturbs would start hundreds per second, each with a write
-//! to the coordination service.
+//! Rate limit for elections. Without it, a member that a faulty one disturbs would start hundreds
+//! per second, each with a write to the coordination service.
 
 use std::collections::VecDeque;
 use std::time::Duration;

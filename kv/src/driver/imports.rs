@@ -1,4 +1,5 @@
-//! The target's side of a migration: the writer requests the data of the slots, and puts it through its own log (R25).
+//! The target's side of a migration: the writer requests the data of the slots, and puts it through
+//! its own log (R25).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +26,8 @@ pub(super) struct Imports {
     running: BTreeMap<MigrationId, Import>,
 }
 
-/// A migration that brings slots. This state is volatile: a new writer continues from its log, or starts over.
+/// A migration that brings slots. This state is volatile: a new writer continues from its log, or
+/// starts over.
 struct Import {
     begun: Instant,
     /// The last row of the snapshot that the log has. `None` if the snapshot has to start over.
@@ -63,18 +65,14 @@ impl Import {
 
     /// The data that the log needs next.
     fn next(&self, state: SlotState) -> CopyPosition {
-        let rows_after = |after: &Bytes| CopyPosition::Rows {
-            after: after.clone(),
-        };
+        let rows_after = |after: &Bytes| CopyPosition::Rows { after: after.clone() };
         match state {
-            SlotState::Importing {
-                is_complete: true,
-                copied,
-                ..
-            } if !self.must_start_over => CopyPosition::Entries { after: copied },
-            SlotState::Importing {
-                is_complete: false, ..
-            } => rows_after(self.last_row.as_ref().unwrap_or(&Bytes::new())),
+            SlotState::Importing { is_complete: true, copied, .. } if !self.must_start_over => {
+                CopyPosition::Entries { after: copied }
+            }
+            SlotState::Importing { is_complete: false, .. } => {
+                rows_after(self.last_row.as_ref().unwrap_or(&Bytes::new()))
+            }
             _ => rows_after(&Bytes::new()),
         }
     }
@@ -88,8 +86,7 @@ impl Imports {
 
     /// Time of the next request.
     pub(super) fn next_at(&self, committed: Offset) -> Option<Instant> {
-        let imports = self.running.values();
-        let ready = imports.filter(|import| import.appended <= committed);
+        let ready = self.running.values().filter(|import| import.appended <= committed);
         ready.map(|import| import.next_at).min()
     }
 }
@@ -115,23 +112,17 @@ impl Driver {
             import.next_at = now + COPY_TIMEOUT;
             let from = import.next(state);
             import.requested = Some(from.clone());
-            let request = CopyRequest {
-                from,
-                is_caught_up: import.is_caught_up,
-                migration,
-            };
+            let request = CopyRequest { from, is_caught_up: import.is_caught_up, migration };
             let cluster = self.cluster.borrow();
             let source = cluster.shards.get(&request.migration.source);
-            let members = source.into_iter().flat_map(|source| {
-                let writer = source.writer.into_iter();
-                writer.chain(source.voters.iter().copied())
-            });
+            let members = source
+                .into_iter()
+                .flat_map(|source| source.writer.into_iter().chain(source.voters.iter().copied()));
             let members: Vec<NodeId> = members.collect();
-            // Any member has the data, and only the writer, which comes first, can freeze the slots.
-            let place = match import.is_caught_up {
-                true => 0,
-                false => import.unanswered % members.len().max(1),
-            };
+            // Any member has the data, and only the writer, which comes first, can freeze the
+            // slots.
+            let place =
+                if import.is_caught_up { 0 } else { import.unanswered % members.len().max(1) };
             if let Some(&to) = members.get(place) {
                 let request = PeerMessage::CopyRequest { epoch, request };
                 self.transport.send(to, request);
@@ -184,8 +175,7 @@ impl Driver {
 
     fn slots_of(&self, id: MigrationId) -> Option<Vec<SlotRange>> {
         let record = &self.replica.observed()?.record;
-        let mut migrations = record.migrations.iter();
-        let migration = migrations.find(|migration| migration.id == id)?;
+        let migration = record.migrations.iter().find(|migration| migration.id == id)?;
         Some(migration.slots.clone())
     }
 

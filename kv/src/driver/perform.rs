@@ -17,8 +17,7 @@ impl Driver {
     pub(super) fn perform(&mut self, effect: Effect) -> Result<(), NodeError> {
         match effect {
             Effect::Append(entries) => {
-                self.unsynced
-                    .push_back(entries.last().map(|entry| entry.version));
+                self.unsynced.push_back(entries.last().map(|entry| entry.version));
                 let is_written_here = self.replica.role_of().is_some();
                 if let Some(last) = entries.last()
                     && is_written_here
@@ -39,14 +38,7 @@ impl Driver {
                 self.log.promise(epoch);
             }
             Effect::Send { to, message } => self.transport.send(to, message.into()),
-            Effect::SendEntries {
-                to,
-                epoch,
-                prev,
-                last,
-                is_probe,
-                committed,
-            } => {
+            Effect::SendEntries { to, epoch, prev, last, is_probe, committed } => {
                 self.perform_send_entries(to, epoch, prev, last, is_probe, committed)?;
             }
             Effect::Apply { upto } => {
@@ -61,10 +53,7 @@ impl Driver {
                 self.timers.remove(&timer);
             }
             Effect::Lock => {
-                if self
-                    .elections
-                    .begin(Instant::now(), self.config.timing.election_backoff)
-                {
+                if self.elections.begin(Instant::now(), self.config.timing.election_backoff) {
                     self.ask_agent(Command::Lock);
                 }
             }
@@ -73,15 +62,9 @@ impl Driver {
                 self.ask_agent(Command::Unlock);
             }
             Effect::ReadRecord => self.ask_agent(Command::Read),
-            Effect::SetRecord {
-                revision,
-                record,
-                ends,
-            } => self.ask_agent(Command::Set {
-                revision,
-                record,
-                ends,
-            }),
+            Effect::SetRecord { revision, record, ends } => {
+                self.ask_agent(Command::Set { revision, record, ends })
+            }
             Effect::Emit(event) => {
                 if matches!(event, Event::Demoted(_)) {
                     self.phases.forget();
@@ -93,18 +76,16 @@ impl Driver {
                 self.log.restart(names);
             }
             Effect::FinishRepair => self.log.finish_repair(),
-            Effect::Fetch {
-                from,
-                epoch,
-                at,
-                bytes,
-            } => self.perform_fetch(from, epoch, at, bytes)?,
+            Effect::Fetch { from, epoch, at, bytes } => {
+                self.perform_fetch(from, epoch, at, bytes)?
+            }
         }
         Ok(())
     }
 
-    /// Sends the entries after `prev` up to `last`, in as many `Prepare`s as their size requires; a probe is only one. Sends an empty one
-    /// if there are no entries. If the log no longer has the entries, offers a snapshot.
+    /// Sends the entries after `prev` up to `last`, in as many `Prepare`s as their size requires; a
+    /// probe is only one. Sends an empty one if there are no entries. If the log no longer has the
+    /// entries, offers a snapshot.
     fn perform_send_entries(
         &mut self,
         to: NodeId,
@@ -120,16 +101,13 @@ impl Driver {
         }
         let part_bytes = self.config.store.part_bytes;
         loop {
-            let entries = match prev.offset < last {
-                true => self.log.read(prev.offset.next(), last, part_bytes)?,
-                false => Vec::new(),
+            let entries = if prev.offset < last {
+                self.log.read(prev.offset.next(), last, part_bytes)?
+            } else {
+                Vec::new()
             };
             let next = entries.last().map(|entry| entry.version);
-            let body = Body::Prepare {
-                prev,
-                entries,
-                committed,
-            };
+            let body = Body::Prepare { prev, entries, committed };
             self.transport.send(to, Message { epoch, body }.into());
             match next {
                 Some(next) if next.offset < last && !is_probe => prev = next,
@@ -165,7 +143,8 @@ impl Driver {
     }
 }
 
-/// Returns the chained CRC-32 of a log after one more entry. Two logs with the same chain at an offset are equal up to it.
+/// Returns the chained CRC-32 of a log after one more entry. Two logs with the same chain at an
+/// offset are equal up to it.
 fn chain_after(chain: u32, entry: &Entry) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&chain.to_le_bytes());
@@ -192,7 +171,8 @@ fn chain_after(chain: u32, entry: &Entry) -> u32 {
     hasher.finalize()
 }
 
-/// The chain at every applied offset, for rewinds. Only the unfenced protocol rewinds, so it is kept only there.
+/// The chain at every applied offset, for rewinds. Only the unfenced protocol rewinds, so it is
+/// kept only there.
 #[derive(Debug)]
 pub(super) struct Chains {
     kept: Option<BTreeMap<Offset, Applied>>,
@@ -200,9 +180,7 @@ pub(super) struct Chains {
 
 impl Chains {
     pub(super) fn new(fencing: Fencing) -> Self {
-        Self {
-            kept: (fencing == Fencing::None).then(BTreeMap::new),
-        }
+        Self { kept: (fencing == Fencing::None).then(BTreeMap::new) }
     }
 
     fn note(&mut self, version: Version, chain: u32) {

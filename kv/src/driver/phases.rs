@@ -1,6 +1,7 @@
 //! Measures the phases of a write at the writer: appended, durable here, committed, acknowledged.
 //!
-//! Each batch is one measurement, whatever the number of its writes: they share their syncs and their messages.
+//! Each batch is one measurement, whatever the number of its writes: they share their syncs and
+//! their messages.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,8 +11,8 @@ use tokio::time::Instant;
 
 use crate::metrics::{Metrics, Phase};
 
-/// Maximum number of batches that are measured at a time. Further ones, which pile up at a writer without a quorum, are not
-/// measured.
+/// Maximum number of batches that are measured at a time. Further ones, which pile up at a writer
+/// without a quorum, are not measured.
 const BATCHES_MAX: usize = 4096;
 
 /// The batches in flight, in the order of the log.
@@ -29,10 +30,7 @@ struct Batch {
 
 impl Phases {
     pub(super) fn new(metrics: Arc<Metrics>) -> Self {
-        Self {
-            metrics,
-            batches: VecDeque::new(),
-        }
+        Self { metrics, batches: VecDeque::new() }
     }
 
     /// Records that the writer has appended a batch whose last entry is `last`.
@@ -48,22 +46,15 @@ impl Phases {
     }
 
     pub(super) fn on_durable(&mut self, upto: Offset) {
-        let reached = self
-            .batches
-            .iter_mut()
-            .take_while(|batch| batch.last <= upto);
+        let reached = self.batches.iter_mut().take_while(|batch| batch.last <= upto);
         for batch in reached.filter(|batch| !batch.is_durable) {
             batch.is_durable = true;
-            self.metrics
-                .observe_phase(Phase::Log, batch.appended_at.elapsed());
+            self.metrics.observe_phase(Phase::Log, batch.appended_at.elapsed());
         }
     }
 
     pub(super) fn on_committed(&mut self, upto: Offset) {
-        let reached = self
-            .batches
-            .iter_mut()
-            .take_while(|batch| batch.last <= upto);
+        let reached = self.batches.iter_mut().take_while(|batch| batch.last <= upto);
         for batch in reached.filter(|batch| batch.committed_at.is_none()) {
             let took = batch.appended_at.elapsed();
             batch.committed_at = Some(batch.appended_at + took);

@@ -25,8 +25,8 @@ pub(super) struct Waiting {
 }
 
 impl Driver {
-    /// Handles a batch of requests. Reads and status requests are handled one by one. Writes are held until the log is ready for
-    /// them.
+    /// Handles a batch of requests. Reads and status requests are handled one by one. Writes are
+    /// held until the log is ready for them.
     pub(super) fn on_requests(&mut self, requests: Vec<DriverRequest>) -> Result<(), NodeError> {
         let is_write = |request: &DriverRequest| matches!(request, DriverRequest::Request(request, ..) if !request.is_read());
         let has_space = !requests.iter().any(is_write) || self.check_space() >= Space::Low;
@@ -39,23 +39,14 @@ impl Driver {
                 DriverRequest::Status(reply) => drop(reply.send(self.status())),
                 DriverRequest::View(reply) => drop(reply.send((self.status(), self.store.view()?))),
                 DriverRequest::Request(
-                    Request::Get {
-                        key,
-                        level,
-                        token,
-                        since,
-                    },
+                    Request::Get { key, level, token, since },
                     deadline,
                     reply,
                 ) => {
                     if let Some(request) = self.wait(key, since, deadline, reply) {
                         let holds = self.lease_holds();
                         self.step(Input::Lease(holds))?;
-                        self.step(Input::Read {
-                            request,
-                            level,
-                            token,
-                        })?;
+                        self.step(Input::Read { request, level, token })?;
                     }
                 }
                 DriverRequest::Request(Request::Set { .. }, _, reply) if !has_space => {
@@ -63,21 +54,19 @@ impl Driver {
                 }
                 DriverRequest::Request(Request::Set { key, value }, deadline, reply) => {
                     let request = self.wait(key.clone(), Epoch(0), deadline, reply);
-                    self.held
-                        .extend(request.map(|each| (each, Operation::Set { key, value })));
+                    self.held.extend(request.map(|each| (each, Operation::Set { key, value })));
                 }
                 DriverRequest::Request(Request::Delete { key }, deadline, reply) => {
                     let request = self.wait(key.clone(), Epoch(0), deadline, reply);
-                    self.held
-                        .extend(request.map(|each| (each, Operation::Delete { key })));
+                    self.held.extend(request.map(|each| (each, Operation::Delete { key })));
                 }
             }
         }
         Ok(())
     }
 
-    /// Proposes the held writes as one batch, unless a writer's log is being synced. A node that is not the writer refuses them
-    /// at once.
+    /// Proposes the held writes as one batch, unless a writer's log is being synced. A node that is
+    /// not the writer refuses them at once.
     pub(super) fn put_held(&mut self) -> Result<(), NodeError> {
         let is_busy = self.replica.role_of().is_some() && !self.unsynced.is_empty();
         if self.held.is_empty() || is_busy {
@@ -87,7 +76,8 @@ impl Driver {
         self.step(Input::Write(writes))
     }
 
-    /// Refuses a held write whose deadline has passed. It was never proposed, so it has not happened and will not.
+    /// Refuses a held write whose deadline has passed. It was never proposed, so it has not
+    /// happened and will not.
     pub(super) fn refuse_held(&mut self, index: usize) {
         let (request, _) = self.held.remove(index);
         if let Some(waiting) = self.answered(request) {
@@ -95,8 +85,9 @@ impl Driver {
         }
     }
 
-    /// Registers a waiting client. If the shard does not have the key, refuses the request at once. Otherwise the request is admitted or
-    /// refused later: a write when it is appended, and a read when the value is read (R23).
+    /// Registers a waiting client. If the shard does not have the key, refuses the request at once.
+    /// Otherwise the request is admitted or refused later: a write when it is appended, and a read
+    /// when the value is read (R23).
     fn wait(
         &mut self,
         key: Bytes,
@@ -113,30 +104,21 @@ impl Driver {
         let request = self.last_request;
         let deadline = Instant::now() + deadline;
         self.deadlines.insert((deadline, request));
-        self.waiting.insert(
-            request,
-            Waiting {
-                key,
-                since,
-                deadline,
-                reply,
-            },
-        );
+        self.waiting.insert(request, Waiting { key, since, deadline, reply });
         Some(request)
     }
 
-    /// R31: the refusal of a request for a slot that this shard does not have. It names the writer of the shard that owns the slot, as far as
-    /// this node knows.
+    /// R31: the refusal of a request for a slot that this shard does not have. It names the writer
+    /// of the shard that owns the slot, as far as this node knows.
     fn redirect(&self, slot: Slot) -> Refusal {
         let cluster = self.cluster.borrow();
-        let owner = cluster
-            .owner(slot)
-            .filter(|owner| Some(*owner) != self.shard);
+        let owner = cluster.owner(slot).filter(|owner| Some(*owner) != self.shard);
         let owner = owner.and_then(|owner| cluster.shards.get(&owner));
         Refusal::NotWriter(owner.and_then(|owner| owner.writer))
     }
 
-    /// R23, R30: the refusal of a read, by the state of the slot at the moment at which the value is read.
+    /// R23, R30: the refusal of a read, by the state of the slot at the moment at which the value
+    /// is read.
     fn read_refusal(&self, waiting: &Waiting, level: Level) -> Option<Refusal> {
         let slot = slot_of(&waiting.key);
         let state = self.replica.slot_state(slot);
@@ -156,8 +138,9 @@ impl Driver {
         Some(waiting)
     }
 
-    /// Reads the engine and replies. After a lease read, the clock is checked again (R16). If the lease has expired in the
-    /// meantime, the result is discarded, and the read is repeated with level `quorum`.
+    /// Reads the engine and replies. After a lease read, the clock is checked again (R16). If the
+    /// lease has expired in the meantime, the result is discarded, and the read is repeated with
+    /// level `quorum`.
     pub(super) fn perform_read(
         &mut self,
         request: RequestId,
@@ -173,11 +156,7 @@ impl Driver {
         let found = self.store.get(&waiting.key)?;
         if level == Level::Lease && !self.lease_holds() {
             self.follow_ups.push_back(Input::Lease(false));
-            self.follow_ups.push_back(Input::Read {
-                request,
-                level: Level::Quorum,
-                token: None,
-            });
+            self.follow_ups.push_back(Input::Read { request, level: Level::Quorum, token: None });
             return Ok(());
         }
         let (Some(waiting), Some(shard)) = (self.answered(request), self.shard) else {
@@ -240,11 +219,7 @@ impl Driver {
     fn followers(&self) -> Vec<ReplicaProgress> {
         let known = self.replica.followers_known();
         known
-            .map(|(node, matched, committed)| ReplicaProgress {
-                node,
-                matched,
-                committed,
-            })
+            .map(|(node, matched, committed)| ReplicaProgress { node, matched, committed })
             .collect()
     }
 

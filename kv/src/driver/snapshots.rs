@@ -1,5 +1,5 @@
-//! Snapshots between members. The writer offers one to a follower that lacks entries which the log no longer has. The follower
-//! fetches it in chunks.
+//! Snapshots between members. The writer offers one to a follower that lacks entries which the log
+//! no longer has. The follower fetches it in chunks.
 //!
 //! ```text
 //!   writer                                             follower
@@ -12,9 +12,10 @@
 //!     ├──── SnapshotOffer, Prepare ... ──────────────────►│  installs it, and continues with the log
 //! ```
 //!
-//! After a lost message, the transfer continues with the writer's next heartbeat, which repeats the offer. A fetch continues
-//! where it stopped, also after a restart of either side, as long as the same member offers the same snapshot. The snapshots of
-//! two members may have different bytes, even if they cover the same entries.
+//! After a lost message, the transfer continues with the writer's next heartbeat, which repeats the
+//! offer. A fetch continues where it stopped, also after a restart of either side, as long as the
+//! same member offers the same snapshot. The snapshots of two members may have different bytes,
+//! even if they cover the same entries.
 
 use std::sync::Arc;
 
@@ -69,7 +70,8 @@ pub(crate) struct Loaded {
     pub(crate) position: Position,
 }
 
-/// Removes the snapshots that an earlier incarnation offered. A partly fetched one stays, so that the fetch can continue.
+/// Removes the snapshots that an earlier incarnation offered. A partly fetched one stays, so that
+/// the fetch can continue.
 ///
 /// # Errors
 /// If the file system fails.
@@ -160,11 +162,7 @@ impl Driver {
         let file = file_system.open(&snapshot.name);
         let file = file.map_err(io("open a snapshot"))?;
         self.snapshots.hand_out(snapshot.at, &file);
-        self.snapshots.offered = Some(Offered {
-            file,
-            snapshot,
-            last_asked: Instant::now(),
-        });
+        self.snapshots.offered = Some(Offered { file, snapshot, last_asked: Instant::now() });
         Ok(())
     }
 
@@ -194,8 +192,9 @@ impl Driver {
 
     // Follower's side.
 
-    /// Starts or continues to fetch an offered snapshot. While one is being loaded, offers are ignored: the writer repeats them,
-    /// and the same snapshot would be fetched into the file that the job reads and removes.
+    /// Starts or continues to fetch an offered snapshot. While one is being loaded, offers are
+    /// ignored: the writer repeats them, and the same snapshot would be fetched into the file that
+    /// the job reads and removes.
     pub(super) fn perform_fetch(
         &mut self,
         from: NodeId,
@@ -241,13 +240,7 @@ impl Driver {
             file.set_len(0).map_err(failed())?;
             received = 0;
         }
-        Ok(Fetching {
-            from,
-            epoch,
-            snapshot,
-            file,
-            received,
-        })
+        Ok(Fetching { from, epoch, snapshot, file, received })
     }
 
     fn ask_for_more(&self, fetching: &Fetching) {
@@ -266,12 +259,7 @@ impl Driver {
         let Some(mut fetching) = self.snapshots.fetching.take() else {
             return Ok(());
         };
-        let SnapshotChunk {
-            at,
-            position,
-            bytes,
-            crc,
-        } = chunk;
+        let SnapshotChunk { at, position, bytes, crc } = chunk;
         let end = position.saturating_add(bytes.len() as u64);
         let is_next = fetching.snapshot.at == *at && fetching.received == *position;
         let fits = !bytes.is_empty() && end <= fetching.snapshot.bytes;
@@ -298,15 +286,9 @@ impl Driver {
         let (file_system, config) = (Arc::clone(&self.jobs.file_system), self.config.store.engine);
         self.jobs.start(move || {
             match snapshot::load(&file_system, &snapshot, generation, config) {
-                Ok(position) => Ok(JobResult::Loaded(Loaded {
-                    snapshot,
-                    generation,
-                    position,
-                })),
+                Ok(position) => Ok(JobResult::Loaded(Loaded { snapshot, generation, position })),
                 Err(error @ StoreError::Snapshot { .. }) => {
-                    file_system
-                        .remove(&snapshot.name)
-                        .map_err(io("remove a snapshot"))?;
+                    file_system.remove(&snapshot.name).map_err(io("remove a snapshot"))?;
                     Ok(JobResult::Refused(error))
                 }
                 Err(error) => Err(error),
@@ -335,15 +317,11 @@ impl Driver {
         }
         let chain = loaded.position.chain;
         self.store.switch(&file_system, loaded.generation).await?;
-        self.events
-            .stored(self.store.applied(), &self.store.view()?);
+        self.events.stored(self.store.applied(), &self.store.view()?);
         self.engine_bytes = self.store.engine().bytes_on_disk().unwrap_or_default();
         let Position { names, slots, .. } = loaded.position;
         self.step(Input::Installed(names, slots))?;
-        assert!(
-            self.replica.log().holds(end),
-            "a member holds what is committed"
-        );
+        assert!(self.replica.log().holds(end), "a member holds what is committed");
         let version = end;
         self.record(Event::Synced(version));
         self.record(Event::Installed { version, chain });
@@ -358,8 +336,9 @@ mod tests {
 
     use super::*;
 
-    /// Regression test (`snapshots-over-a-bad-network`, seed 80000023): a member continued the fetch with the next writer, whose snapshot of the
-    /// same entries was shorter. It asked for bytes beyond the end, and never caught up.
+    /// Regression test (`snapshots-over-a-bad-network`, seed 80000023): a member continued the
+    /// fetch with the next writer, whose snapshot of the same entries was shorter. It asked for
+    /// bytes beyond the end, and never caught up.
     #[test]
     fn a_fetch_continues_only_with_the_same_snapshot() {
         let at = Version::new(Epoch(3), Offset(393));

@@ -1,9 +1,10 @@
 //! Free space on the node's disk.
 //!
-//! A client must not be able to fill the disk: the node could then neither restart nor delete anything. So the writer refuses
-//! further values while the free space, beyond what the next checkpoint needs, is less than the reserve. A replica accepts no
-//! further entries while less than half of the reserve is free: it falls behind instead of stopping. Both continue as soon as
-//! there is space again.
+//! A client must not be able to fill the disk: the node could then neither restart nor delete
+//! anything. So the writer refuses further values while the free space, beyond what the next
+//! checkpoint needs, is less than the reserve. A replica accepts no further entries while less than
+//! half of the reserve is free: it falls behind instead of stopping. Both continue as soon as there
+//! is space again.
 
 use kv_core::{Body, Message};
 
@@ -29,7 +30,8 @@ pub(super) enum Space {
 }
 
 impl Driver {
-    /// Checks the free space. Unless it is `Enough`, the next checkpoint is due at once, and no log is kept for other members.
+    /// Checks the free space. Unless it is `Enough`, the next checkpoint is due at once, and no log
+    /// is kept for other members.
     pub(super) fn check_space(&mut self) -> Space {
         self.space = match self.jobs.file_system.disk_space() {
             None => Space::Enough,
@@ -52,10 +54,9 @@ impl Driver {
     /// Whether a message carries data that the disk has no space for. The writer sends it again.
     pub(super) fn has_no_space_for(&mut self, message: &PeerMessage) -> bool {
         let brings_data = match message {
-            PeerMessage::Protocol(Message {
-                body: Body::Prepare { entries, .. },
-                ..
-            }) => !entries.is_empty(),
+            PeerMessage::Protocol(Message { body: Body::Prepare { entries, .. }, .. }) => {
+                !entries.is_empty()
+            }
             PeerMessage::SnapshotChunk { .. } => true,
             _ => false,
         };

@@ -1,8 +1,9 @@
 //! Checkpoints and log truncation.
 //!
-//! Writes to the engine's disk are slow, so each runs as a *job* on a separate thread, one at a time: a checkpoint, a snapshot to
-//! offer, or the loading of a fetched snapshot. The driver continues meanwhile, unless the applied data waiting for a checkpoint
-//! has reached its memory limit.
+//! Writes to the engine's disk are slow, so each runs as a *job* on a separate thread, one at a
+//! time: a checkpoint, a snapshot to offer, or the loading of a fetched snapshot. The driver
+//! continues meanwhile, unless the applied data waiting for a checkpoint has reached its memory
+//! limit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,12 +51,7 @@ impl Jobs {
         dir_lock: Arc<DirLock>,
         done: mpsc::UnboundedSender<Result<JobResult, StoreError>>,
     ) -> Self {
-        Self {
-            file_system,
-            dir_lock,
-            done,
-            is_busy: false,
-        }
+        Self { file_system, dir_lock, done, is_busy: false }
     }
 
     /// Starts a job. No other job may be running.
@@ -94,8 +90,7 @@ impl Driver {
             self.last_checkpoint = Some(Instant::now());
             let names = self.applied_names();
             if let Some(flush) = self.store.begin_checkpoint(names) {
-                self.events
-                    .stored(self.store.applied(), &self.store.view()?);
+                self.events.stored(self.store.applied(), &self.store.view()?);
                 let engine = Arc::clone(self.store.engine());
                 self.jobs.start(move || {
                     let position = flush.run()?;
@@ -106,8 +101,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Whether the disk needs the space that a checkpoint frees. Each checkpoint takes some space itself, so their rate is
-    /// limited.
+    /// Whether the disk needs the space that a checkpoint frees. Each checkpoint takes some space
+    /// itself, so their rate is limited.
     fn is_checkpoint_urgent(&self) -> bool {
         let last = self.last_checkpoint;
         let is_worth_it = self.store.unwritten_bytes() >= self.config.store.checkpoint_bytes / 4
@@ -142,8 +137,8 @@ impl Driver {
         }
     }
 
-    /// Removes the log that the engine has durably applied, unless another member needs it. The log kept for other members is
-    /// limited by the config.
+    /// Removes the log that the engine has durably applied, unless another member needs it. The log
+    /// kept for other members is limited by the config.
     fn trim_log(&mut self) {
         let durable = self.store.durable().applied().version.offset;
         let held = self.replica.min_matched().unwrap_or(Offset::ZERO);
@@ -155,16 +150,14 @@ impl Driver {
             // A follower that installs the snapshot continues with the log after it.
             upto = upto.min(offered.snapshot.at.offset);
         }
-        upto = self
-            .copies
-            .needed_from(transfer_timeout)
-            .map_or(upto, |copied| upto.min(copied));
+        upto = self.copies.needed_from(transfer_timeout).map_or(upto, |copied| upto.min(copied));
         if upto >= self.log.first() {
             self.log.trim(upto);
         }
     }
 
-    /// Returns the lowest offset after which the log fits into the size that is kept for other members. At most `durable`.
+    /// Returns the lowest offset after which the log fits into the size that is kept for other
+    /// members. At most `durable`.
     fn retained_after(&self, durable: Offset) -> Offset {
         let retained_max = match self.space {
             Space::Enough => self.config.log_retain_bytes,
@@ -174,10 +167,7 @@ impl Driver {
         while low < high {
             let middle = low + (high - low) / 2;
             let bytes = self.log.bytes_from(Offset(middle).next());
-            match bytes <= retained_max {
-                true => high = middle,
-                false => low = middle + 1,
-            }
+            if bytes <= retained_max { high = middle } else { low = middle + 1 }
         }
         Offset(high)
     }

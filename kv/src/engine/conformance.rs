@@ -34,10 +34,7 @@ pub fn check(kind: EngineKind, file_system: &Arc<dyn FileSystem>) {
     check_scans(reopen().as_ref());
     clear();
     check_against_a_map(&reopen);
-    assert!(
-        !contents(reopen().as_ref()).is_empty(),
-        "written data is there after reopening"
-    );
+    assert!(!contents(reopen().as_ref()).is_empty(), "written data is there after reopening");
     clear();
     assert_eq!(contents(reopen().as_ref()), [], "a removed engine is empty");
     clear();
@@ -64,10 +61,7 @@ pub fn check_readers(kind: EngineKind, file_system: &Arc<dyn FileSystem>) {
                     let pairs = contents(engine.as_ref());
                     assert_eq!(pairs.len(), 50, "no pair comes and goes");
                     let first = &pairs[0].1;
-                    assert!(
-                        pairs.iter().all(|(_, value)| value == first),
-                        "a batch is seen whole"
-                    );
+                    assert!(pairs.iter().all(|(_, value)| value == first), "a batch is seen whole");
                     assert!(*first >= seen, "what was seen stays");
                     seen = first.clone();
                     let one = engine.get(&[7]).expect("it can be read");
@@ -96,24 +90,18 @@ pub fn contents(engine: &dyn Engine) -> Vec<Pair> {
 }
 
 fn bytes<'a>(pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Vec<Pair> {
-    let pairs = pairs.into_iter();
     pairs
+        .into_iter()
         .map(|(key, value)| (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)))
         .collect()
 }
 
 fn set(key: &[u8], value: &[u8]) -> Change {
-    Change {
-        key: Bytes::copy_from_slice(key),
-        value: Some(Bytes::copy_from_slice(value)),
-    }
+    Change { key: Bytes::copy_from_slice(key), value: Some(Bytes::copy_from_slice(value)) }
 }
 
 fn unset(key: &[u8]) -> Change {
-    Change {
-        key: Bytes::copy_from_slice(key),
-        value: None,
-    }
+    Change { key: Bytes::copy_from_slice(key), value: None }
 }
 
 fn check_batches(engine: &dyn Engine) {
@@ -127,11 +115,7 @@ fn check_batches(engine: &dyn Engine) {
 
     write(vec![set(b"a", b"1"), set(b"b", b"1"), set(b"c", b"")]);
     assert_eq!(get(b"a").as_deref(), Some(&b"1"[..]));
-    assert_eq!(
-        get(b"c").as_deref(),
-        Some(&b""[..]),
-        "an empty value is one"
-    );
+    assert_eq!(get(b"c").as_deref(), Some(&b""[..]), "an empty value is one");
     assert_eq!(get(b""), None);
     assert_eq!(get(b"aa"), None);
 
@@ -157,9 +141,7 @@ fn check_sizes(reopen: &dyn Fn() -> Arc<dyn Engine>) {
     };
     let sizes = [0, 1, 4095, 4096, 4097, 65_536, 1024 * 1024 - 1, 1024 * 1024];
     let values: Vec<Vec<u8>> = sizes.into_iter().map(&mut value_of).collect();
-    let keys: Vec<Vec<u8>> = (1_usize..=8)
-        .map(|number| vec![number as u8; number * 4])
-        .collect();
+    let keys: Vec<Vec<u8>> = (1_usize..=8).map(|number| vec![number as u8; number * 4]).collect();
     let pairs = || keys.iter().zip(&values);
     let engine = reopen();
     let changes = pairs().map(|(key, value)| set(key, value)).collect();
@@ -185,16 +167,8 @@ fn check_scans(engine: &dyn Engine) {
         let pairs = engine.scan(keys, bytes_max);
         pairs.expect("it can be scanned")
     };
-    assert_eq!(
-        scan(b""..END, usize::MAX),
-        pairs,
-        "in the order of the keys"
-    );
-    assert_eq!(
-        scan(b"\0"..b"b", usize::MAX),
-        pairs[1..5],
-        "from the first, to before the last"
-    );
+    assert_eq!(scan(b""..END, usize::MAX), pairs, "in the order of the keys");
+    assert_eq!(scan(b"\0"..b"b", usize::MAX), pairs[1..5], "from the first, to before the last");
     assert_eq!(scan(b"a\x01"..b"az", usize::MAX), [], "nothing is there");
     assert_eq!(scan(b"a"..b"a", usize::MAX), [], "nor in an empty range");
     assert_eq!(scan(b"b"..b"a", usize::MAX), [], "nor in one upside down");
@@ -210,10 +184,7 @@ fn check_scans(engine: &dyn Engine) {
                 break;
             };
             from = [last, &b"\0"[..]].concat();
-            let bytes: usize = page
-                .iter()
-                .map(|(key, value)| key.len() + value.len())
-                .sum();
+            let bytes: usize = page.iter().map(|(key, value)| key.len() + value.len()).sum();
             assert!(page.len() == 1 || bytes <= bytes_max, "a page is bounded");
             walked.extend(page);
         }
@@ -237,10 +208,7 @@ fn check_against_a_map(reopen: &dyn Fn() -> Arc<dyn Engine>) {
             for _ in 0..rng.random_range(1..200) {
                 let key = rng.random_range(0_u32..600).to_be_bytes();
                 let value = vec![rng.random::<u8>(); rng.random_range(0..300)];
-                let change = match rng.random_bool(0.3) {
-                    true => unset(&key),
-                    false => set(&key, &value),
-                };
+                let change = if rng.random_bool(0.3) { unset(&key) } else { set(&key, &value) };
                 match &change.value {
                     Some(value) => map.insert(change.key.clone(), value.clone()),
                     None => map.remove(&change.key),

@@ -24,21 +24,14 @@ pub enum EngineError {
     #[error(
         "the engine's file {file} has format {format}, but this program reads formats up to {known}; run the version that wrote it"
     )]
-    Newer {
-        file: String,
-        format: u64,
-        known: u64,
-    },
+    Newer { file: String, format: u64, known: u64 },
     #[error("this program was built without the engine {engine}; build with --features {engine}")]
     NotBuilt { engine: EngineKind },
     /// The engine does its own I/O, and the file system is not a directory of the operating system.
     #[error("the engine {engine} needs a real directory on disk; choose another engine")]
     NeedsDir { engine: EngineKind },
     #[error("redb failed with the file {file}: {source}")]
-    Redb {
-        file: String,
-        source: Box<redb::Error>,
-    },
+    Redb { file: String, source: Box<redb::Error> },
     #[cfg(feature = "sled")]
     #[error("sled failed: {0}")]
     Sled(#[from] sled::Error),

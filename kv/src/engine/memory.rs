@@ -1,10 +1,12 @@
 //! A sorted map in memory, and one file from which it is restored.
 //!
-//! Each batch is appended to the file and synced; only then do readers see it. Much of the file becomes stale over time. When the file has
-//! grown well beyond the live data, it is rewritten beside the old one and replaces it. So the live data bounds the memory, and slightly
-//! more than twice its size bounds the file.
+//! Each batch is appended to the file and synced; only then do readers see it. Much of the file
+//! becomes stale over time. When the file has grown well beyond the live data, it is rewritten
+//! beside the old one and replaces it. So the live data bounds the memory, and slightly more than
+//! twice its size bounds the file.
 //!
-//! Keys and values are copied: a small value that shared the buffer of a large message would keep the whole buffer in memory.
+//! Keys and values are copied: a small value that shared the buffer of a large message would keep
+//! the whole buffer in memory.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -63,7 +65,8 @@ impl MemoryEngine {
         })
     }
 
-    /// Locks the disk state, even if the lock is poisoned: no code panics between two related changes.
+    /// Locks the disk state, even if the lock is poisoned: no code panics between two related
+    /// changes.
     fn disk(&self) -> MutexGuard<'_, Disk> {
         self.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -116,10 +119,7 @@ fn batches(map: &Map) -> impl Iterator<Item = Vec<Change>> {
             && let Some((key, value)) = pairs.next()
         {
             bytes += encoded_len(key, Some(value)) as u64;
-            batch.push(Change {
-                key: key.clone(),
-                value: Some(value.clone()),
-            });
+            batch.push(Change { key: key.clone(), value: Some(value.clone()) });
         }
         (!batch.is_empty()).then_some(batch)
     })
@@ -140,10 +140,7 @@ impl Engine for MemoryEngine {
                 let bounds = (Bound::Included(keys.start), Bound::Excluded(keys.end));
                 let map = self.map.read().unwrap_or_else(PoisonError::into_inner);
                 let mut pairs = map.range::<[u8], _>(bounds);
-                while pairs
-                    .next()
-                    .is_some_and(|(key, value)| page.take(key, value))
-                {}
+                while pairs.next().is_some_and(|(key, value)| page.take(key, value)) {}
             }
             Ok(page.pairs)
         })

@@ -1,20 +1,25 @@
-//! redb: a copy-on-write B-tree in one file. It uses our own file system, so that it also runs on the simulated disk.
+//! redb: a copy-on-write B-tree in one file. It uses our own file system, so that it also runs on
+//! the simulated disk.
 //!
-//! **Crashes.** A commit writes its pages to free space and syncs them; then it updates the header to point to them, and syncs again. With
-//! `set_quick_repair` it also records the free pages, so that opening after a crash does not scan the whole tree. A new file gets its final
-//! name only when redb has initialized it, since redb rejects an incomplete file.
+//! **Crashes.** A commit writes its pages to free space and syncs them; then it updates the header
+//! to point to them, and syncs again. With `set_quick_repair` it also records the free pages, so
+//! that opening after a crash does not scan the whole tree. A new file gets its final name only
+//! when redb has initialized it, since redb rejects an incomplete file.
 //!
-//! **Failed syncs and writes.** The engine is poisoned, and nothing is written to the file any more, not even when it is closed. When the
-//! file is reopened, redb first rewrites the whole header. So a header whose sync had failed reaches the disk, although the page cache
-//! treats it as clean.
+//! **Failed syncs and writes.** The engine is poisoned, and nothing is written to the file any
+//! more, not even when it is closed. When the file is reopened, redb first rewrites the whole
+//! header. So a header whose sync had failed reaches the disk, although the page cache treats it as
+//! clean.
 //!
-//! **Damage.** redb verifies its checksums only after an unclean shutdown. Otherwise a flipped bit yields a wrong value or a panic. So each
-//! read checks the blocks under redb ([`blocks`]), and a panic of redb becomes an error.
+//! **Damage.** redb verifies its checksums only after an unclean shutdown. Otherwise a flipped bit
+//! yields a wrong value or a panic. So each read checks the blocks under redb ([`blocks`]), and a
+//! panic of redb becomes an error.
 //!
-//! **Space.** The file does not shrink when keys are deleted: later values use the space. If the disk is nearly full, opening the file
-//! compacts it.
+//! **Space.** The file does not shrink when keys are deleted: later values use the space. If the
+//! disk is nearly full, opening the file compacts it.
 //!
-//! Readers share one snapshot, which is taken after each commit, so a read begins no transaction of its own.
+//! Readers share one snapshot, which is taken after each commit, so a read begins no transaction of
+//! its own.
 
 use std::io::ErrorKind;
 use std::ops::Range;
@@ -57,14 +62,10 @@ impl RedbEngine {
         name: &str,
     ) -> Result<Self, EngineError> {
         let is_new = !exists(file_system.as_ref(), name).context("find the engine's file")?;
-        let begun = match is_new {
-            true => &format!("{name}{UNFINISHED}"),
-            false => name,
-        };
+        let begun = if is_new { &format!("{name}{UNFINISHED}") } else { name };
         let file = file_system.open(begun).context("open the engine's file")?;
         if is_new {
-            file.set_len(0)
-                .context("empty an unfinished file of the engine")?;
+            file.set_len(0).context("empty an unfinished file of the engine")?;
         }
         let blocks = attempt(name, || open_blocks(&file, is_new))?;
         let failure = blocks.failure();
@@ -84,7 +85,8 @@ impl RedbEngine {
             let renamed = file_system.rename(begun, name);
             renamed.context("rename the engine's file")?;
         }
-        // An existing file may also have a name that is not durable, if a process was killed after the rename.
+        // An existing file may also have a name that is not durable, if a process was killed after
+        // the rename.
         let synced = file_system.sync_names_now();
         synced.context("sync the name of the engine's file")?;
         Ok(Self {
@@ -99,24 +101,25 @@ impl RedbEngine {
 
     /// Runs `work` with redb, unless an earlier call failed.
     fn attempt<T>(&self, work: impl FnOnce() -> Result<T, redb::Error>) -> Result<T, EngineError> {
-        self.poison
-            .guard(|| match (attempt(&self.name, work), self.failure.get()) {
-                // redb reported the first error to another thread, whose result may arrive later.
-                (Err(error), Some(first)) if is_after_another(&error) => {
-                    let first = first.clone();
-                    Err(EngineError::Poisoned { first })
-                }
-                (result, _) => result,
-            })
+        self.poison.guard(|| match (attempt(&self.name, work), self.failure.get()) {
+            // redb reported the first error to another thread, whose result may arrive later.
+            (Err(error), Some(first)) if is_after_another(&error) => {
+                let first = first.clone();
+                Err(EngineError::Poisoned { first })
+            }
+            (result, _) => result,
+        })
     }
 
-    /// The snapshot that readers use. A reader holds the lock while it reads, so that no reader is the last to drop the snapshot.
+    /// The snapshot that readers use. A reader holds the lock while it reads, so that no reader is
+    /// the last to drop the snapshot.
     fn held(&self) -> RwLockReadGuard<'_, Option<Snapshot>> {
         self.snapshot.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Replaces the snapshot that readers use. The old one must be dropped while no commit runs. It ends its transaction before it releases
-    /// its pages, and a commit in between would treat one of them as free.
+    /// Replaces the snapshot that readers use. The old one must be dropped while no commit runs. It
+    /// ends its transaction before it releases its pages, and a commit in between would treat one
+    /// of them as free.
     fn show(&self, next: Snapshot) {
         let snapshot = self.snapshot.write();
         *snapshot.unwrap_or_else(PoisonError::into_inner) = Some(next);
@@ -136,15 +139,17 @@ impl RedbEngine {
         drop(table);
         transaction.commit()?;
         self.show(database.begin_read()?.open_table(TABLE)?);
-        // The pages of the previous snapshot become free only after another commit. Without it, the next batch could not reuse the replaced
-        // pages, and the file would have to hold three copies of all data.
+        // The pages of the previous snapshot become free only after another commit. Without it, the
+        // next batch could not reuse the replaced pages, and the file would have to hold three
+        // copies of all data.
         let mut transaction = database.begin_write()?;
         transaction.set_quick_repair(true);
         Ok(transaction.commit()?)
     }
 }
 
-/// Whether the disk needs the space that deletes have freed in the file. Compacting a large file would take too long.
+/// Whether the disk needs the space that deletes have freed in the file. Compacting a large file
+/// would take too long.
 fn is_worth_compacting(file_system: &dyn FileSystem, file: &dyn File) -> bool {
     let is_full = file_system.disk_space().is_some_and(DiskSpace::is_low);
     is_full && file.len().is_ok_and(|bytes| bytes <= COMPACT_BYTES_MAX)
@@ -199,18 +204,12 @@ fn translate(name: &str, error: redb::Error) -> EngineError {
             }
         },
         redb::Error::Corrupted(found) => damaged(name, found),
-        error => EngineError::Redb {
-            file: name.to_owned(),
-            source: Box::new(error),
-        },
+        error => EngineError::Redb { file: name.to_owned(), source: Box::new(error) },
     }
 }
 
 fn damaged(name: &str, found: impl ToString) -> EngineError {
-    EngineError::Damaged {
-        file: name.to_owned(),
-        found: found.to_string(),
-    }
+    EngineError::Damaged { file: name.to_owned(), found: found.to_string() }
 }
 
 impl Engine for RedbEngine {
@@ -241,10 +240,7 @@ impl Engine for RedbEngine {
     }
 
     fn write(&self, changes: Vec<Change>) -> Result<(), EngineError> {
-        self.attempt(|| match changes.is_empty() {
-            true => Ok(()),
-            false => self.commit(&changes),
-        })
+        self.attempt(|| if changes.is_empty() { Ok(()) } else { self.commit(&changes) })
     }
 
     fn bytes_on_disk(&self) -> Result<u64, EngineError> {

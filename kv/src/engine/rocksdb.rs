@@ -1,8 +1,9 @@
 //! RocksDB: a log-structured merge tree in its own directory.
 //!
-//! Its write-ahead log is off, since ours comes first. A write is one batch in one column family, so it goes completely into one memtable.
-//! A flush writes a whole memtable: it syncs the file first, and then the manifest that names it. So a batch is completely on disk or not
-//! at all, and the flush that ends a write makes it durable.
+//! Its write-ahead log is off, since ours comes first. A write is one batch in one column family,
+//! so it goes completely into one memtable. A flush writes a whole memtable: it syncs the file
+//! first, and then the manifest that names it. So a batch is completely on disk or not at all, and
+//! the flush that ends a write makes it durable.
 
 use std::ops::Range;
 use std::path::Path;
@@ -16,11 +17,12 @@ use rocksdb::{
 use super::poison::Poison;
 use super::{Change, Engine, EngineConfig, EngineError, Page, Pair};
 
-/// Size in bytes at which a memtable is flushed, if the end of a write does not flush it earlier. There may be two: one is flushed while
-/// the other is filled.
+/// Size in bytes at which a memtable is flushed, if the end of a write does not flush it earlier.
+/// There may be two: one is flushed while the other is filled.
 const MEMTABLE_BYTES: usize = 16 * 1024 * 1024;
 const MEMTABLES_MAX: i32 = 2;
-/// Size of RocksDB's Bloom filter: one lookup in a hundred of a missing key reads a block unnecessarily.
+/// Size of RocksDB's Bloom filter: one lookup in a hundred of a missing key reads a block
+/// unnecessarily.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 /// Number of threads: one flushes while the other compacts.
 const BACKGROUND_JOBS: i32 = 2;
@@ -37,7 +39,8 @@ impl RocksdbEngine {
         let cache_bytes = usize::try_from(config.cache_bytes).unwrap_or(usize::MAX);
         let mut blocks = BlockBasedOptions::default();
         blocks.set_block_cache(&Cache::new_lru_cache(cache_bytes)?);
-        // Indexes and filters stay in memory outside of the cache, about 2 bytes for each key, so a read needs no cache lookup for them.
+        // Indexes and filters stay in memory outside of the cache, about 2 bytes for each key, so a
+        // read needs no cache lookup for them.
         blocks.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
         blocks.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
         let mut tuning = rocksdb::Options::default();
@@ -51,10 +54,7 @@ impl RocksdbEngine {
         tuning.set_max_open_files(OPEN_FILES_MAX);
         tuning.set_level_compaction_dynamic_level_bytes(true);
         tuning.set_keep_log_file_num(2);
-        Ok(Self {
-            poison: Poison::default(),
-            database: DB::open(&tuning, dir)?,
-        })
+        Ok(Self { poison: Poison::default(), database: DB::open(&tuning, dir)? })
     }
 }
 
@@ -74,10 +74,7 @@ impl Engine for RocksdbEngine {
                 options.set_iterate_range(keys);
                 let mut pairs = self.database.raw_iterator_opt(options);
                 pairs.seek_to_first();
-                while pairs
-                    .item()
-                    .is_some_and(|(key, value)| page.take(key, value))
-                {
+                while pairs.item().is_some_and(|(key, value)| page.take(key, value)) {
                     pairs.next();
                 }
                 pairs.status()?;

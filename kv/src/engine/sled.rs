@@ -1,9 +1,11 @@
 //! sled: a log-structured tree with its own threads, in its own directory.
 //!
-//! A batch of sled is atomic on disk, and durable once flushed. It is not atomic for readers: a scan reads pair by pair, and may see only
-//! the later part of a batch. So our own lock covers both operations. The flush runs outside of the lock.
+//! A batch of sled is atomic on disk, and durable once flushed. It is not atomic for readers: a
+//! scan reads pair by pair, and may see only the later part of a batch. So our own lock covers both
+//! operations. The flush runs outside of the lock.
 //!
-//! After a disk error, closing sled may block permanently on data that it could not write. So a separate thread closes a poisoned engine.
+//! After a disk error, closing sled may block permanently on data that it could not write. So a
+//! separate thread closes a poisoned engine.
 
 use std::ops::Range;
 use std::path::Path;
@@ -19,9 +21,10 @@ use super::{Change, Engine, EngineConfig, EngineError, Page, Pair};
 
 /// Timeout for the end of an earlier instance's threads.
 const CLOSING_MAX: Duration = Duration::from_secs(5);
-/// Size in bytes of the segments that sled writes and frees. A segment is freed at the earliest when half of it is stale, so small segments
-/// waste less space. With sled's default of 512 KiB, half a million random overwrites took 1.5 to 1.9 times as much disk space (values of
-/// 1000 to 100 bytes).
+/// Size in bytes of the segments that sled writes and frees. A segment is freed at the earliest
+/// when half of it is stale, so small segments waste less space. With sled's default of 512 KiB,
+/// half a million random overwrites took 1.5 to 1.9 times as much disk space (values of 1000 to 100
+/// bytes).
 const SEGMENT_BYTES: usize = 64 * 1024;
 
 pub(super) struct SledEngine {
@@ -48,9 +51,7 @@ impl SledEngine {
     }
 
     fn database(&self) -> &Db {
-        self.database
-            .as_ref()
-            .expect("the database is open until the drop")
+        self.database.as_ref().expect("the database is open until the drop")
     }
 }
 
@@ -63,8 +64,9 @@ impl Drop for SledEngine {
     }
 }
 
-/// Opens the database. If this process has just closed it, sled's threads may still hold the file's lock; then this function retries. No
-/// other process can hold it, since the data directory is locked.
+/// Opens the database. If this process has just closed it, sled's threads may still hold the file's
+/// lock; then this function retries. No other process can hold it, since the data directory is
+/// locked.
 #[allow(
     clippy::disallowed_methods,
     reason = "sled has threads of its own: it is not for the simulator"

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
-/// Clock that continues while the machine is suspended. Outside of Linux, the monotonic clock is the best available.
+/// Clock that continues while the machine is suspended. Outside of Linux, the monotonic clock is
+/// the best available.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const SINCE_BOOT: ClockId = ClockId::Boottime;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const SINCE_BOOT: ClockId = ClockId::Monotonic;
 
-/// Returns nanoseconds since an arbitrary moment before the processes of the machine began. Orders the events of all of them.
+/// Returns nanoseconds since an arbitrary moment before the processes of the machine began. Orders
+/// the events of all of them.
 #[must_use]
 pub fn monotonic() -> u64 {
     let now = duration(clock_gettime(ClockId::Monotonic));
@@ -33,7 +35,8 @@ fn duration(time: Timespec) -> Duration {
 mod tests {
     use super::*;
 
-    /// The kernel's uptime counts suspended time, too. In a time namespace both have the same offset.
+    /// The kernel's uptime counts suspended time, too. In a time namespace both have the same
+    /// offset.
     #[test]
     #[allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     fn since_boot_is_the_uptime_with_suspended_time() {

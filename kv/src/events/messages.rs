@@ -27,10 +27,7 @@ pub struct RecordingTransport<M> {
 impl<M> RecordingTransport<M> {
     #[must_use]
     pub fn new(messages: Arc<M>, transport: Arc<dyn Transport>) -> Arc<Self> {
-        Arc::new(Self {
-            messages,
-            transport,
-        })
+        Arc::new(Self { messages, transport })
     }
 }
 

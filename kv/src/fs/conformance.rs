@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use super::{File, FileSystem};
 
-/// Checks an implementation. Each call of `open` must open the same directory, which is empty at first, as another holder.
+/// Checks an implementation. Each call of `open` must open the same directory, which is empty at
+/// first, as another holder.
 ///
 /// # Panics
 /// If the implementation breaks the contract of [`FileSystem`] or [`File`].
@@ -25,24 +26,16 @@ async fn check_names(dir: &dyn FileSystem) {
     for name in ["b", "a", "c"] {
         let file = dir.open(name).expect("a missing file is created");
         assert!(file.is_empty().expect("it has a length"), "and is empty");
-        file.write_at(0, name.as_bytes())
-            .expect("it can be written");
+        file.write_at(0, name.as_bytes()).expect("it can be written");
     }
     assert_eq!(names(), ["a", "b", "c"], "every file is listed, sorted");
-    assert_eq!(
-        content(dir, "b"),
-        b"b",
-        "opening an existing file keeps what is in it"
-    );
+    assert_eq!(content(dir, "b"), b"b", "opening an existing file keeps what is in it");
     dir.rename("a", "c").expect("a target may exist");
     assert_eq!(names(), ["b", "c"], "the target was replaced");
     assert_eq!(content(dir, "c"), b"a", "by the renamed file");
     dir.remove("b").expect("a file can be removed");
-    dir.sync_names()
-        .await
-        .expect("the names can be made durable");
-    dir.sync_names_now()
-        .expect("the names can be made durable at once");
+    dir.sync_names().await.expect("the names can be made durable");
+    dir.sync_names_now().expect("the names can be made durable at once");
     assert_eq!(names(), ["c"], "a removed file is gone");
     for result in [dir.remove("b"), dir.rename("b", "d")] {
         let error = result.expect_err("there is no such file any more");
@@ -57,21 +50,12 @@ fn check_dirs(dir: &dyn FileSystem) {
     assert_eq!(list("x"), [""; 0], "a missing directory has nothing in it");
     for name in ["x/b", "x/a", "y/c", "d"] {
         let file = dir.open(name).expect("a missing file is created");
-        file.write_at(0, name.as_bytes())
-            .expect("it can be written");
+        file.write_at(0, name.as_bytes()).expect("it can be written");
     }
-    assert_eq!(
-        list(""),
-        ["d", "x", "y"],
-        "files and directories are listed"
-    );
+    assert_eq!(list(""), ["d", "x", "y"], "files and directories are listed");
     assert_eq!(list("x"), ["a", "b"]);
-    dir.rename("x/a", "y/a")
-        .expect("a file can change directories");
-    assert_eq!(
-        (list("x"), list("y")),
-        (vec!["b".into()], vec!["a".into(), "c".into()])
-    );
+    dir.rename("x/a", "y/a").expect("a file can change directories");
+    assert_eq!((list("x"), list("y")), (vec!["b".into()], vec!["a".into(), "c".into()]));
     assert_eq!(content(dir, "y/a"), b"x/a");
     dir.remove("x/b").expect("a file can be removed");
     assert_eq!(list("x"), [""; 0]);
@@ -88,16 +72,8 @@ async fn check_bytes(dir: &dyn FileSystem) {
     file.write_at(0, b"hello world").expect("it can be written");
     file.write_at(6, b"there").expect("it can be overwritten");
     assert_eq!(read(file.as_ref(), 0, 100), b"hello there");
-    assert_eq!(
-        read(file.as_ref(), 6, 3),
-        b"the",
-        "a read stops where asked"
-    );
-    assert_eq!(
-        read(file.as_ref(), 11, 3),
-        b"",
-        "there is nothing at the end"
-    );
+    assert_eq!(read(file.as_ref(), 6, 3), b"the", "a read stops where asked");
+    assert_eq!(read(file.as_ref(), 11, 3), b"", "there is nothing at the end");
     assert_eq!(read(file.as_ref(), 500, 3), b"", "nor behind it");
     file.sync().await.expect("it can be synced");
 
@@ -109,18 +85,13 @@ async fn check_bytes(dir: &dyn FileSystem) {
         b"hello\0\0\0",
         "with zeros, not with what stood there before"
     );
-    file.write_at(10, b"x")
-        .expect("it can be written past its end");
+    file.write_at(10, b"x").expect("it can be written past its end");
     assert_eq!(read(file.as_ref(), 5, 100), b"\0\0\0\0\0x");
     assert_eq!(file.len().expect("it has a length"), 11);
 
     let other = dir.open("bytes").expect("it can be opened twice");
     other.write_at(0, b"J").expect("it can be written");
-    assert_eq!(
-        read(file.as_ref(), 0, 5),
-        b"Jello",
-        "both handles see one file"
-    );
+    assert_eq!(read(file.as_ref(), 0, 5), b"Jello", "both handles see one file");
     file.sync().await.expect("it can be synced");
     file.sync_now().expect("it can be synced at once");
     dir.remove("bytes").expect("it can be removed");

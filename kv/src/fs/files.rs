@@ -11,7 +11,8 @@ pub(crate) const UNFINISHED: &str = ".new";
 /// Maximum size in bytes of one read or write of a copy.
 const COPY_BYTES: usize = 1024 * 1024;
 
-/// Whether there is a file or directory with this name. [`FileSystem::open`] would create a missing file.
+/// Whether there is a file or directory with this name. [`FileSystem::open`] would create a missing
+/// file.
 pub(crate) fn exists(file_system: &dyn FileSystem, name: &str) -> io::Result<bool> {
     let (dir, name) = name.rsplit_once('/').unwrap_or(("", name));
     Ok(file_system.list(dir)?.iter().any(|listed| listed == name))
@@ -28,7 +29,8 @@ pub(crate) fn read(file_system: &dyn FileSystem, name: &str) -> io::Result<Optio
     Ok(Some(bytes))
 }
 
-/// Replaces a file atomically: writes a new one, syncs it, and renames it. The name is durable after the next sync of the names.
+/// Replaces a file atomically: writes a new one, syncs it, and renames it. The name is durable
+/// after the next sync of the names.
 pub(crate) async fn replace(
     file_system: &dyn FileSystem,
     name: &str,
@@ -42,8 +44,8 @@ pub(crate) async fn replace(
     file_system.rename(&unfinished, name)
 }
 
-/// Copies a range of bytes to `position` of another file. With the same file and position it rewrites the bytes, so that the next sync
-/// covers them.
+/// Copies a range of bytes to `position` of another file. With the same file and position it
+/// rewrites the bytes, so that the next sync covers them.
 pub(crate) fn copy(
     source: &dyn File,
     range: Range<u64>,

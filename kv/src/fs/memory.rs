@@ -1,6 +1,7 @@
 //! A directory in memory, for tests and for trying out a cluster.
 //!
-//! It never fails, and its content is lost with the last handle. The simulator has a disk with faults.
+//! It never fails, and its content is lost with the last handle. The simulator has a disk with
+//! faults.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -36,7 +37,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The sorted names in a directory, given the sorted names of all files. For `""`: the files and directories at the top level.
+/// The sorted names in a directory, given the sorted names of all files. For `""`: the files and
+/// directories at the top level.
 pub fn names_in<'a>(dir: &str, files: impl Iterator<Item = &'a String>) -> Vec<String> {
     let mut names: Vec<String> = files
         .filter_map(|file| match (dir, file.split_once('/')) {
@@ -84,10 +86,7 @@ impl FileSystem for MemoryFileSystem {
         let files = &mut lock(&self.state).files;
         let before = files.len();
         files.retain(|file, _| !is_at(file, name));
-        match files.len() < before {
-            true => Ok(()),
-            false => Err(absent(name)),
-        }
+        if files.len() < before { Ok(()) } else { Err(absent(name)) }
     }
 
     async fn sync_names(&self) -> io::Result<()> {

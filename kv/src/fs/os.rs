@@ -1,7 +1,7 @@
 //! The operating system's file system: a directory that this process locks.
 //!
-//! Reads and writes use the page cache, which is fast, so they block the caller. A sync waits for the device and runs on a blocking thread.
-//! No other module of this crate uses `std::fs`.
+//! Reads and writes use the page cache, which is fast, so they block the caller. A sync waits for
+//! the device and runs on a blocking thread. No other module of this crate uses `std::fs`.
 
 use std::fs;
 use std::io;
@@ -34,7 +34,8 @@ impl OsFileSystem {
     /// Opens a directory, and creates it if it is missing.
     ///
     /// # Errors
-    /// If the directory can neither be found nor created, or belongs to another user, who could redirect this process's writes.
+    /// If the directory can neither be found nor created, or belongs to another user, who could
+    /// redirect this process's writes.
     pub fn open(dir: &Path) -> io::Result<Self> {
         if dir.is_dir() {
             let owner = fs::metadata(dir).map_err(|error| at(dir, &error))?;
@@ -53,22 +54,18 @@ impl OsFileSystem {
                 sync_dir(parent)?;
             }
         }
-        Ok(Self {
-            dir: dir.to_path_buf(),
-        })
+        Ok(Self { dir: dir.to_path_buf() })
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        assert!(
-            name.split('/').count() <= 2,
-            "there is one level of directories"
-        );
+        assert!(name.split('/').count() <= 2, "there is one level of directories");
         assert!(name != LOCK_NAME, "the lock is not a file of the directory");
         self.dir.join(name)
     }
 }
 
-/// Opens a file for reading and writing, and creates it if it is missing. Rejects symbolic links, which could point to any file.
+/// Opens a file for reading and writing, and creates it if it is missing. Rejects symbolic links,
+/// which could point to any file.
 fn open_file(path: &Path) -> io::Result<fs::File> {
     fs::File::options()
         .read(true)
@@ -114,9 +111,7 @@ fn at(path: &Path, error: &io::Error) -> io::Error {
 }
 
 fn sync_dir(dir: &Path) -> io::Result<()> {
-    fs::File::open(dir)
-        .and_then(|handle| handle.sync_all())
-        .map_err(|error| at(dir, &error))
+    fs::File::open(dir).and_then(|handle| handle.sync_all()).map_err(|error| at(dir, &error))
 }
 
 /// Syncs a directory and its subdirectories.
@@ -170,10 +165,8 @@ impl FileSystem for OsFileSystem {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let path = self.path(name);
-        let removed = match path.is_dir() {
-            true => fs::remove_dir_all(&path),
-            false => fs::remove_file(&path),
-        };
+        let removed =
+            if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
         removed.map_err(|error| at(&path, &error))
     }
 
@@ -189,15 +182,14 @@ impl FileSystem for OsFileSystem {
     fn lock(&self) -> io::Result<Box<dyn Send + Sync>> {
         let path = self.dir.join(LOCK_NAME);
         let handle = open_file(&path)?;
-        // The kernel releases the lock when the handle is closed: when the guard is dropped or the process ends.
-        handle
-            .try_lock()
-            .map_err(|error| at(&path, &error.into()))?;
+        // The kernel releases the lock when the handle is closed: when the guard is dropped or the
+        // process ends.
+        handle.try_lock().map_err(|error| at(&path, &error.into()))?;
         Ok(Box::new(handle))
     }
 
-    /// The id of the machine's last boot, and the device and inode of the lock file. A copy of the directory has another inode, and a clone
-    /// of the machine has another boot id.
+    /// The id of the machine's last boot, and the device and inode of the lock file. A copy of the
+    /// directory has another inode, and a clone of the machine has another boot id.
     fn instance(&self) -> Option<String> {
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
         let lock = fs::metadata(self.dir.join(LOCK_NAME)).ok()?;
@@ -242,8 +234,7 @@ impl OsFile {
 #[async_trait]
 impl File for OsFile {
     fn len(&self) -> io::Result<u64> {
-        self.named(self.handle.metadata())
-            .map(|metadata| metadata.len())
+        self.named(self.handle.metadata()).map(|metadata| metadata.len())
     }
 
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {

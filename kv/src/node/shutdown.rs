@@ -1,8 +1,10 @@
-//! Graceful shutdown: the writer steps down, clients learn the address of the new writer, and then the session ends.
+//! Graceful shutdown: the writer steps down, clients learn the address of the new writer, and then
+//! the session ends.
 //!
-//! No request is finally refused meanwhile. The writer acknowledges the writes that it has accepted. Clients may retry later
-//! requests, and the new writer answers them. Replicas have no role to transfer. At the end, the server closes its connections
-//! only after all replies have been sent. Clients can tell which requests it no longer accepted (`client/pool.rs`).
+//! No request is finally refused meanwhile. The writer acknowledges the writes that it has
+//! accepted. Clients may retry later requests, and the new writer answers them. Replicas have no
+//! role to transfer. At the end, the server closes its connections only after all replies have been
+//! sent. Clients can tell which requests it no longer accepted (`client/pool.rs`).
 
 use std::time::Duration;
 
@@ -14,14 +16,15 @@ use crate::error::NodeError;
 use crate::handle::{DriverRequest, NodeHandle};
 use crate::status::Status;
 
-/// Interval at which the writer is requested to step down. A rollback makes it a writer again, so one request is not enough.
+/// Interval at which the writer is requested to step down. A rollback makes it a writer again, so
+/// one request is not enough.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 /// Poll interval for the new writer.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time for which clients are redirected to the new writer before the session ends.
 const DRAIN: Duration = Duration::from_millis(500);
-/// Time limit for sending the last replies and closing the connections, so that an unresponsive client does not delay the
-/// shutdown.
+/// Time limit for sending the last replies and closing the connections, so that an unresponsive
+/// client does not delay the shutdown.
 const CLOSE: Duration = Duration::from_millis(250);
 
 /// Result of a shutdown for the writer role.
@@ -31,7 +34,8 @@ pub enum ShutdownResult {
     NoOtherMember,
     /// The given node is the writer now, and its first commit has reached the stopped node.
     SteppedDown(NodeId),
-    /// No other member became the writer in time. The others hold an election as soon as the session has ended, which is at once.
+    /// No other member became the writer in time. The others hold an election as soon as the
+    /// session has ended, which is at once.
     NoSuccessor,
 }
 
@@ -104,7 +108,6 @@ async fn step_down(node: &NodeHandle, timeout: Duration) -> ShutdownResult {
 }
 
 fn epoch_of(status: &Status, offset: Offset) -> Option<Epoch> {
-    let mut runs = status.runs.iter();
-    let run = runs.find(|(_, first, last)| (*first..=*last).contains(&offset));
+    let run = status.runs.iter().find(|(_, first, last)| (*first..=*last).contains(&offset));
     run.map(|(epoch, _, _)| *epoch)
 }

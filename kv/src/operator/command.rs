@@ -1,4 +1,5 @@
-//! Changes that an operator requests at a node, over gRPC or HTTP. `kv admin` makes the same ones through the coordination service.
+//! Changes that an operator requests at a node, over gRPC or HTTP. `kv admin` makes the same ones
+//! through the coordination service.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,31 +20,15 @@ use crate::coordination::{Coordination, CoordinationError};
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Command {
     Rebalance,
-    Move {
-        slots: Vec<SlotRange>,
-        to: ShardId,
-    },
+    Move { slots: Vec<SlotRange>, to: ShardId },
     RemoveShard(ShardId),
     Drain(NodeId),
     Undrain(NodeId),
     Abort(MigrationId),
-    AddReplica {
-        shard: ShardId,
-        node: NodeId,
-    },
-    RemoveReplica {
-        shard: ShardId,
-        node: NodeId,
-    },
-    Replace {
-        shard: ShardId,
-        node: NodeId,
-        with: NodeId,
-    },
-    SetQuorum {
-        shard: ShardId,
-        quorum: usize,
-    },
+    AddReplica { shard: ShardId, node: NodeId },
+    RemoveReplica { shard: ShardId, node: NodeId },
+    Replace { shard: ShardId, node: NodeId, with: NodeId },
+    SetQuorum { shard: ShardId, quorum: usize },
 }
 
 /// Reason that a command has no effect.
@@ -99,8 +84,8 @@ impl Commands {
         Ok(placement_as_json(&placement?))
     }
 
-    /// Requests a change, and returns what follows from it, one text for each step. The nodes carry it out afterwards. With `is_dry_run`,
-    /// nothing changes.
+    /// Requests a change, and returns what follows from it, one text for each step. The nodes carry
+    /// it out afterwards. With `is_dry_run`, nothing changes.
     ///
     /// # Errors
     /// If the change is not possible. Nothing has changed then, unless the service did not answer.
@@ -151,11 +136,7 @@ impl fmt::Display for PlannedMembers {
             let quorum = members.write_quorum;
             format!("{} (write quorum {quorum})", names(&members.voters))
         };
-        let Self {
-            shard,
-            before,
-            after,
-        } = self;
+        let Self { shard, before, after } = self;
         write!(f, "shard {shard}: from {} to {}", of(before), of(after))
     }
 }
@@ -183,10 +164,7 @@ pub fn describe(change: &Change) -> String {
 #[must_use]
 pub fn slot_list(slots: &[SlotRange]) -> String {
     let slots: Vec<String> = slots.iter().map(SlotRange::to_string).collect();
-    match slots.is_empty() {
-        true => "none".to_owned(),
-        false => slots.join(", "),
-    }
+    if slots.is_empty() { "none".to_owned() } else { slots.join(", ") }
 }
 
 /// The placement as JSON.

@@ -1,7 +1,8 @@
 //! Changes the voters of a shard, or its write quorum, while the shard serves (R18).
 //!
-//! The operator's request is a part of the shard record. The writer brings it into effect: it sends its log to the joining nodes, and
-//! publishes the new voters once they have caught up. So a request survives the operator's command, the writer and the coordination service.
+//! The operator's request is a part of the shard record. The writer brings it into effect: it sends
+//! its log to the joining nodes, and publishes the new voters once they have caught up. So a
+//! request survives the operator's command, the writer and the coordination service.
 
 use std::collections::BTreeSet;
 
@@ -37,15 +38,8 @@ pub enum MembersError {
     Unfenced(ShardId),
     #[error("{node} is already a replica of shard {shard}")]
     AlreadyMember { node: NodeId, shard: ShardId },
-    #[error(
-        "{node} is not a replica of shard {shard}, which has {}",
-        names(members)
-    )]
-    NotMember {
-        node: NodeId,
-        shard: ShardId,
-        members: BTreeSet<NodeId>,
-    },
+    #[error("{node} is not a replica of shard {shard}, which has {}", names(members))]
+    NotMember { node: NodeId, shard: ShardId, members: BTreeSet<NodeId> },
     #[error("{node} is a replica of shard {shard}; remove it there first")]
     InUse { node: NodeId, shard: ShardId },
     #[error("{0} is not running; start it first")]
@@ -60,11 +54,7 @@ pub enum MembersError {
         "a write quorum of {write_quorum} is not possible with {count} replicas; allowed: 1 to {count}{}",
         if *is_removal { "; change it first with `kv admin set-quorum`" } else { "" }
     )]
-    Quorum {
-        write_quorum: usize,
-        count: usize,
-        is_removal: bool,
-    },
+    Quorum { write_quorum: usize, count: usize, is_removal: bool },
     #[error("the shard has had this write quorum already: {0}")]
     SameQuorum(usize),
     #[error(transparent)]
@@ -79,9 +69,11 @@ pub struct PlannedMembers {
     pub after: Membership,
 }
 
-/// Requests a change of a shard's members. With `is_dry_run`, only finds out whether that is possible.
+/// Requests a change of a shard's members. With `is_dry_run`, only finds out whether that is
+/// possible.
 ///
-/// A change that was requested before and is not in effect yet is not an error: the command may have been interrupted.
+/// A change that was requested before and is not in effect yet is not an error: the command may
+/// have been interrupted.
 ///
 /// # Errors
 /// If the change is not possible. Nothing has changed then, unless the service did not answer.
@@ -107,16 +99,15 @@ pub async fn change_members(
 /// Requests that an idle node replaces a member of a shard.
 ///
 /// # Errors
-/// If the node is no member, or no node is idle. Nothing has changed then, unless the service did not answer.
+/// If the node is no member, or no node is idle. Nothing has changed then, unless the service did
+/// not answer.
 pub async fn replace_by_idle(session: &dyn Session, node: NodeId) -> Result<(), MembersError> {
     let shard = registry::shard_with(session, node).await?;
     let shard = shard.ok_or(MembersError::NoMember(node))?;
     for with in registry::nodes(session).await? {
         if registry::shard_with(session, with).await?.is_none() {
             let change = MemberChange::Replace { node, with };
-            return change_members(session, shard, change, false)
-                .await
-                .map(drop);
+            return change_members(session, shard, change, false).await.map(drop);
         }
     }
     Err(MembersError::NoIdleNode)
@@ -133,10 +124,7 @@ async fn try_to_change(
     if record.fencing != Fencing::Epoch {
         return Err(MembersError::Unfenced(shard));
     }
-    let before = Membership {
-        voters: record.voters.clone(),
-        write_quorum: record.write_quorum,
-    };
+    let before = Membership { voters: record.voters.clone(), write_quorum: record.write_quorum };
     let requested = record.requested.as_ref();
     let is_repeated =
         requested.is_some() && apply(&before, shard, change).ok().as_ref() == requested;
@@ -145,11 +133,7 @@ async fn try_to_change(
         Some(requested) => apply(requested, shard, change)?,
         None => apply(&before, shard, change)?,
     };
-    let planned = PlannedMembers {
-        shard,
-        before,
-        after,
-    };
+    let planned = PlannedMembers { shard, before, after };
     if is_repeated {
         return Ok(planned);
     }
@@ -165,10 +149,7 @@ async fn try_to_change(
         }
     }
     let is_current = planned.after == planned.before;
-    let record = ShardRecord {
-        requested: (!is_current).then(|| planned.after.clone()),
-        ..record
-    };
+    let record = ShardRecord { requested: (!is_current).then(|| planned.after.clone()), ..record };
     changes.push(registry::change_shard(revision, &record));
     if !is_dry_run {
         session.multi(changes).await?;
@@ -182,10 +163,7 @@ fn apply(
     shard: ShardId,
     change: MemberChange,
 ) -> Result<Membership, MembersError> {
-    let Membership {
-        mut voters,
-        mut write_quorum,
-    } = members.clone();
+    let Membership { mut voters, mut write_quorum } = members.clone();
     let (removed, added) = match change {
         MemberChange::Add(node) => (None, Some(node)),
         MemberChange::Remove(node) => (Some(node), None),
@@ -200,11 +178,7 @@ fn apply(
     };
     if let Some(node) = removed.filter(|node| !voters.contains(node)) {
         let members = voters;
-        return Err(MembersError::NotMember {
-            node,
-            shard,
-            members,
-        });
+        return Err(MembersError::NotMember { node, shard, members });
     }
     if let Some(node) = added.filter(|node| voters.contains(node)) {
         return Err(MembersError::AlreadyMember { node, shard });
@@ -215,15 +189,10 @@ fn apply(
     match removed {
         Some(node) if count == 0 => Err(MembersError::LastMember { node, shard }),
         _ if count > REPLICATION_FACTOR_MAX => Err(MembersError::TooMany),
-        _ if !(1..=count).contains(&write_quorum) => Err(MembersError::Quorum {
-            write_quorum,
-            count,
-            is_removal: removed.is_some(),
-        }),
-        _ => Ok(Membership {
-            voters,
-            write_quorum,
-        }),
+        _ if !(1..=count).contains(&write_quorum) => {
+            Err(MembersError::Quorum { write_quorum, count, is_removal: removed.is_some() })
+        }
+        _ => Ok(Membership { voters, write_quorum }),
     }
 }
 
@@ -238,9 +207,7 @@ async fn idle_disk(
     }
     let is_running = registry::registration(session, node).await?.is_some();
     let disk = registry::disk(session, node).await?;
-    let (version, disk) = disk
-        .filter(|_| is_running)
-        .ok_or(MembersError::NotRunning(node))?;
+    let (version, disk) = disk.filter(|_| is_running).ok_or(MembersError::NotRunning(node))?;
     match disk.shard {
         Some(other) if other != shard.0 => Err(MembersError::HasData { node, shard: other }),
         _ => Ok((version, disk)),

@@ -4,8 +4,9 @@
 //! operator ── Request ──▶ `placement` in the coordination service ──▶ a node: `advance` ──▶ records of the shards ──▶ writers
 //! ```
 //!
-//! The plan (`kv_core::placement`) is computed again before each change. So it does not matter which node makes the next change, or whether
-//! two nodes try: every change is conditional on the data from which it was computed.
+//! The plan (`kv_core::placement`) is computed again before each change. So it does not matter
+//! which node makes the next change, or whether two nodes try: every change is conditional on the
+//! data from which it was computed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -103,11 +104,7 @@ impl Placement {
         let (version, requests) = registry::placement(session).await?;
         let mut shards = BTreeMap::new();
         for shard in registry::shards(session).await? {
-            shards.extend(
-                registry::record(session, shard)
-                    .await?
-                    .map(|it| (shard, it)),
-            );
+            shards.extend(registry::record(session, shard).await?.map(|it| (shard, it)));
         }
         let mut idle = registry::nodes(session).await?;
         idle.retain(|node| !shards.values().any(|(_, record)| record.has_member(*node)));
@@ -123,13 +120,7 @@ impl Placement {
                 retired.insert(node);
             }
         }
-        Ok(Self {
-            version,
-            requests,
-            shards,
-            idle,
-            retired,
-        })
+        Ok(Self { version, requests, shards, idle, retired })
     }
 
     /// The records of all shards.
@@ -141,16 +132,13 @@ impl Placement {
     #[must_use]
     pub fn migrations(&self) -> BTreeMap<MigrationId, &Migration> {
         let migrations = self.records().flat_map(|record| &record.migrations);
-        migrations
-            .map(|migration| (migration.id, migration))
-            .collect()
+        migrations.map(|migration| (migration.id, migration)).collect()
     }
 
     /// Whether a change of members or slots is not in effect yet.
     #[must_use]
     pub fn is_changing(&self) -> bool {
-        self.records()
-            .any(|record| record.requested.is_some() || !record.migrations.is_empty())
+        self.records().any(|record| record.requested.is_some() || !record.migrations.is_empty())
     }
 
     /// Whether all requests are carried out. Drained nodes stay excluded afterwards.
@@ -160,29 +148,20 @@ impl Placement {
         let is_requested =
             requests.is_balancing || !requests.moves.is_empty() || !requests.removed.is_empty();
         let members = self.records().flat_map(|record| &record.voters);
-        let is_draining = members
-            .filter(|node| requests.drained.contains(node))
-            .count()
-            > 0;
+        let is_draining = members.filter(|node| requests.drained.contains(node)).count() > 0;
         !is_requested && !is_draining && !self.is_changing()
     }
 
-    /// The changes that follow from the requests. `lost` are members that have been missing for too long. With `is_automatic`, idle nodes
-    /// get roles without a request.
+    /// The changes that follow from the requests. `lost` are members that have been missing for too
+    /// long. With `is_automatic`, idle nodes get roles without a request.
     #[must_use]
     pub fn plan(&self, lost: &BTreeSet<NodeId>, is_automatic: bool) -> Vec<Planned> {
-        if self
-            .records()
-            .any(|record| record.fencing != Fencing::Epoch)
-        {
+        if self.records().any(|record| record.fencing != Fencing::Epoch) {
             return Vec::new();
         }
         let requests = &self.requests;
-        let moves: Vec<Planned> = requests
-            .moves
-            .iter()
-            .flat_map(|(slots, to)| self.moves(slots, *to))
-            .collect();
+        let moves: Vec<Planned> =
+            requests.moves.iter().flat_map(|(slots, to)| self.moves(slots, *to)).collect();
         if !moves.is_empty() {
             return moves;
         }
@@ -205,9 +184,7 @@ impl Placement {
         let spreads = requests.is_balancing || (is_automatic && !requests.is_paused);
         if !spreads {
             let members = cluster.shards.values().flat_map(|shard| &shard.voters);
-            let leaving = members
-                .filter(|node| cluster.excluded.contains(node))
-                .count();
+            let leaving = members.filter(|node| cluster.excluded.contains(node)).count();
             cluster.idle = cluster.idle.into_iter().take(leaving).collect();
         }
         let mut changes = plan(&cluster);
@@ -290,10 +267,7 @@ impl Placement {
         let record = ShardRecord {
             shard,
             epoch: Epoch(1),
-            writer: Some(WriterRecord {
-                node,
-                session: session_id,
-            }),
+            writer: Some(WriterRecord { node, session: session_id }),
             released_by: None,
             last_writer: Some(node),
             voters: voters.clone(),
@@ -315,10 +289,7 @@ impl Placement {
         change: &Planned,
     ) -> Result<bool, CoordinationError> {
         let members = |shard: ShardId, change| async move {
-            let is_free = self
-                .shards
-                .get(&shard)
-                .is_some_and(|(_, it)| it.requested.is_none());
+            let is_free = self.shards.get(&shard).is_some_and(|(_, it)| it.requested.is_none());
             is_free && change_members(session, shard, change, false).await.is_ok()
         };
         match change {
@@ -335,10 +306,7 @@ impl Placement {
             }
             Planned::MoveSlots { from, to, slots } => {
                 let can_begin = self.migrations().len() < MIGRATIONS_MAX
-                    && self
-                        .shards
-                        .get(to)
-                        .is_some_and(|(_, it)| it.writer.is_some());
+                    && self.shards.get(to).is_some_and(|(_, it)| it.writer.is_some());
                 if can_begin {
                     self.begin(session, (*from, *to), slots).await?;
                 }
@@ -353,10 +321,7 @@ impl Placement {
                 }
                 let mut requests = self.requests.clone();
                 requests.removed.remove(shard);
-                let changes = vec![
-                    self.set_requests(&requests),
-                    remove_shard(*shard, *revision),
-                ];
+                let changes = vec![self.set_requests(&requests), remove_shard(*shard, *revision)];
                 session.multi(changes).await?;
                 Ok(true)
             }
@@ -368,9 +333,10 @@ impl Placement {
 fn planned_slots(record: &ShardRecord) -> Vec<SlotRange> {
     let mut slots = OwnedSlots::ranges(&record.slots);
     for migration in &record.migrations {
-        match migration.target == record.shard {
-            true => slots.extend(&migration.slots),
-            false => slots = SlotRange::without(&slots, &migration.slots),
+        if migration.target == record.shard {
+            slots.extend(&migration.slots)
+        } else {
+            slots = SlotRange::without(&slots, &migration.slots)
         }
     }
     SlotRange::joined(slots)
@@ -398,19 +364,16 @@ pub async fn advance(
         }
     }
     let mut requests = placement.requests.clone();
-    requests
-        .moves
-        .retain(|(slots, to)| !placement.owns(*to, slots));
+    requests.moves.retain(|(slots, to)| !placement.owns(*to, slots));
     requests.is_balancing &= !plan.is_empty() || placement.is_changing();
     if requests != placement.requests {
-        session
-            .multi(vec![placement.set_requests(&requests)])
-            .await?;
+        session.multi(vec![placement.set_requests(&requests)]).await?;
     }
     Ok(false)
 }
 
-/// Records a request, and returns the plan that follows from it. With `is_dry_run`, nothing changes.
+/// Records a request, and returns the plan that follows from it. With `is_dry_run`, nothing
+/// changes.
 ///
 /// # Errors
 /// If the request is not possible. Nothing has changed then, unless the service did not answer.
@@ -441,9 +404,12 @@ async fn try_to_request(
     if let Some(record) = placement.records().find(|it| it.fencing != Fencing::Epoch) {
         return Err(RequestError::Unfenced(record.shard));
     }
-    let exists = |shard: &ShardId| match placement.shards.contains_key(shard) {
-        true => Ok(()),
-        false => Err(RequestError::NoShard(*shard)),
+    let exists = |shard: &ShardId| {
+        if placement.shards.contains_key(shard) {
+            Ok(())
+        } else {
+            Err(RequestError::NoShard(*shard))
+        }
     };
     let mut requests = placement.requests.clone();
     let mut changes = Vec::new();
@@ -454,7 +420,8 @@ async fn try_to_request(
         }
         Request::Move { slots, to } => {
             exists(to)?;
-            // Only the latest request for a slot counts. With two, the slot would move back and forth without end.
+            // Only the latest request for a slot counts. With two, the slot would move back and
+            // forth without end.
             let earlier = requests.moves.clone();
             for (moved, _) in &mut requests.moves {
                 *moved = SlotRange::without(moved, slots);
@@ -470,11 +437,7 @@ async fn try_to_request(
         Request::RemoveShard(shard) => {
             exists(shard)?;
             requests.removed.insert(*shard);
-            if placement
-                .shards
-                .keys()
-                .all(|it| requests.removed.contains(it))
-            {
+            if placement.shards.keys().all(|it| requests.removed.contains(it)) {
                 return Err(RequestError::LastShard(*shard));
             }
         }
@@ -482,11 +445,7 @@ async fn try_to_request(
             if !placement.records().any(|record| record.has_member(*node)) {
                 return Err(RequestError::NotMember(*node));
             }
-            if placement
-                .idle
-                .iter()
-                .all(|idle| requests.drained.contains(idle))
-            {
+            if placement.idle.iter().all(|idle| requests.drained.contains(idle)) {
                 return Err(RequestError::NoIdleNode(*node));
             }
             requests.drained.insert(*node);

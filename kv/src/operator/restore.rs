@@ -1,14 +1,16 @@
 //! Restores the shard records after the coordination service has lost its data.
 //!
-//! Each node stores the last record of its shard that it saw, the id of its cluster, and the id of its disk. From the directories of
-//! stopped nodes, this module restores the id of the cluster, the shard records, the disk records, and the number of accepted losses.
-//! A restored record has no writer, and an epoch far above every promise, also above those of nodes whose directories are missing. So
-//! no earlier writer and no earlier election is valid any more (R3).
+//! Each node stores the last record of its shard that it saw, the id of its cluster, and the id of
+//! its disk. From the directories of stopped nodes, this module restores the id of the cluster, the
+//! shard records, the disk records, and the number of accepted losses. A restored record has no
+//! writer, and an epoch far above every promise, also above those of nodes whose directories are
+//! missing. So no earlier writer and no earlier election is valid any more (R3).
 //!
-//! Slots may have moved since a node saw its record. So their owners follow from the logs (R32), and the records are restored only when
-//! E members of each shard are known. Until then the reports of the nodes are kept in the service, so that the command can run on several
-//! machines. Later runs add the disks of further nodes. A voter whose directory is never given counts as one that may have lost data
-//! (`agent/disk.rs`), and is repaired by the others.
+//! Slots may have moved since a node saw its record. So their owners follow from the logs (R32),
+//! and the records are restored only when E members of each shard are known. Until then the reports
+//! of the nodes are kept in the service, so that the command can run on several machines. Later
+//! runs add the disks of further nodes. A voter whose directory is never given counts as one that
+//! may have lost data (`agent/disk.rs`), and is repaired by the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,11 +47,7 @@ pub enum RestoreError {
         cluster_name(*cluster),
         cluster_name(*others)
     )]
-    OtherDirectory {
-        directory: String,
-        cluster: u64,
-        others: u64,
-    },
+    OtherDirectory { directory: String, cluster: u64, others: u64 },
     #[error(
         "the coordination service has the shards of cluster {}, but the directories belong to {}; use another chroot",
         cluster_name(*service),
@@ -66,8 +64,8 @@ pub enum RestoreError {
     Reports,
 }
 
-/// Distance of a restored number above every known one: of epochs, since each promise comes from a record and an unknown one is at most a few
-/// epochs higher, and of migrations.
+/// Distance of a restored number above every known one: of epochs, since each promise comes from a
+/// record and an unknown one is at most a few epochs higher, and of migrations.
 const NUMBERS_AHEAD: u64 = 1_000_000;
 
 /// Znode with the reports of stopped nodes, while those of others are missing.
@@ -81,7 +79,8 @@ pub struct Restored {
     pub shards: BTreeMap<ShardId, (Epoch, BTreeSet<NodeId>)>,
     /// The nodes whose disks the service knows now.
     pub nodes: BTreeSet<NodeId>,
-    /// The shards of which too few members are known for an election, with the others. Nothing is restored then.
+    /// The shards of which too few members are known for an election, with the others. Nothing is
+    /// restored then.
     pub incomplete: BTreeMap<ShardId, BTreeSet<NodeId>>,
     /// The slots of which no known node has all data. Nothing is restored then.
     pub missing: Vec<SlotRange>,
@@ -99,12 +98,15 @@ struct Report {
     slots: SlotTable,
 }
 
-/// Restores the records that the coordination service held of the cluster of these directories. Their nodes must be down.
+/// Restores the records that the coordination service held of the cluster of these directories.
+/// Their nodes must be down.
 ///
-/// With `are_others_lost`, the shards continue without the members that are unknown, and may need `accept_loss`.
+/// With `are_others_lost`, the shards continue without the members that are unknown, and may need
+/// `accept_loss`.
 ///
 /// # Errors
-/// If a directory or the service cannot be used. Nothing has changed then, unless the service did not answer.
+/// If a directory or the service cannot be used. Nothing has changed then, unless the service did
+/// not answer.
 pub async fn restore_records(
     session: &dyn Session,
     directories: &[Arc<dyn FileSystem>],
@@ -116,10 +118,7 @@ pub async fn restore_records(
     let (version, mut reports) = read_reports(session).await?;
     for directory in directories {
         let (lock, node, report) = read(directory, rng.random()).await?;
-        let others = reports
-            .values()
-            .next()
-            .map_or(report.cluster, |it| it.cluster);
+        let others = reports.values().next().map_or(report.cluster, |it| it.cluster);
         if report.cluster != others {
             return Err(RestoreError::OtherDirectory {
                 directory: directory.describe(),
@@ -130,16 +129,9 @@ pub async fn restore_records(
         locks.push(lock);
         reports.insert(node, report);
     }
-    let cluster = reports
-        .values()
-        .next()
-        .ok_or(RestoreError::NoRecord)?
-        .cluster;
-    let mut restored = Restored {
-        cluster,
-        nodes: reports.keys().copied().collect(),
-        ..Restored::default()
-    };
+    let cluster = reports.values().next().ok_or(RestoreError::NoRecord)?.cluster;
+    let mut restored =
+        Restored { cluster, nodes: reports.keys().copied().collect(), ..Restored::default() };
     let mut changes: Vec<Change> = name_cluster(session, cluster).await?.into_iter().collect();
     let existing = registry::shards(session).await?;
     if existing.is_empty() {
@@ -163,10 +155,9 @@ pub async fn restore_records(
             changes.push(registry::set_disk(*node, None, &report.disk));
         }
     }
-    changes.extend(version.map(|version| Change::Delete {
-        path: REPORTS.to_owned(),
-        version: Some(version),
-    }));
+    changes.extend(
+        version.map(|version| Change::Delete { path: REPORTS.to_owned(), version: Some(version) }),
+    );
     if !changes.is_empty() {
         session.multi(changes).await?;
     }
@@ -189,14 +180,11 @@ async fn read(
     directory: &Arc<dyn FileSystem>,
     fresh: u64,
 ) -> Result<(DirLock, NodeId, Report), RestoreError> {
-    let (lock, node) = data_dir::claim_as_owner(directory.as_ref())
-        .await
-        .map_err(NodeError::from)?;
+    let (lock, node) =
+        data_dir::claim_as_owner(directory.as_ref()).await.map_err(NodeError::from)?;
     let cluster = data_dir::cluster(directory.as_ref()).map_err(NodeError::from)?;
     let cluster = cluster.ok_or_else(|| RestoreError::NoCluster(directory.describe()))?;
-    let identity = data_dir::disk(directory.as_ref(), fresh)
-        .await
-        .map_err(NodeError::from)?;
+    let identity = data_dir::disk(directory.as_ref(), fresh).await.map_err(NodeError::from)?;
     let log = inspect(directory.as_ref(), &mut |_, _, _| {}).map_err(NodeError::from)?;
     let record = data_dir::last_shard(directory.as_ref());
     let shard = record.as_deref().map(decode_shard).transpose()?;
@@ -225,17 +213,14 @@ fn slots(directory: &Arc<dyn FileSystem>, log: &Inspection) -> Result<SlotTable,
     let (position, _) =
         store::inspect(directory, generation, EngineConfig::default()).map_err(NodeError::from)?;
     let (applied, mut slots) = (position.names.end().offset, position.slots);
-    for (version, entry) in log
-        .slots
-        .iter()
-        .filter(|(version, _)| version.offset > applied)
-    {
+    for (version, entry) in log.slots.iter().filter(|(version, _)| version.offset > applied) {
         slots.apply(version.epoch, entry);
     }
     Ok(slots)
 }
 
-/// Change that gives the service the id of the cluster, if it has none, or that of a cluster without shards.
+/// Change that gives the service the id of the cluster, if it has none, or that of a cluster
+/// without shards.
 async fn name_cluster(session: &dyn Session, cluster: u64) -> Result<Option<Change>, RestoreError> {
     let name = |version| {
         let data = registry::encode_cluster(cluster);
@@ -250,10 +235,7 @@ async fn name_cluster(session: &dyn Session, cluster: u64) -> Result<Option<Chan
     }
     // The first node that started after the loss has created an id for a cluster without shards.
     if !registry::shards(session).await?.is_empty() {
-        return Err(RestoreError::OtherService {
-            service,
-            directories: cluster,
-        });
+        return Err(RestoreError::OtherService { service, directories: cluster });
     }
     Ok(Some(name(Some(znode.version))))
 }
@@ -288,11 +270,7 @@ impl Restored {
         let mut changes = Vec::new();
         for newest in newest_records(reports)? {
             let voters = newest.voters.iter().filter_map(|node| reports.get(node));
-            let highest = voters
-                .clone()
-                .map(|it| it.promised)
-                .max()
-                .unwrap_or_default();
+            let highest = voters.clone().map(|it| it.promised).max().unwrap_or_default();
             let record = ShardRecord {
                 epoch: Epoch(highest.max(newest.epoch).0 + NUMBERS_AHEAD),
                 writer: None,
@@ -317,22 +295,15 @@ impl Restored {
             }
             let best = intact.max_by_key(|report| report.end);
             let slots = best.map_or_else(SlotTable::default, |report| report.slots.clone());
-            self.shards
-                .insert(record.shard, (record.epoch, record.voters.clone()));
+            self.shards.insert(record.shard, (record.epoch, record.voters.clone()));
             shards.push((record, slots));
         }
         let last = last_migration(&shards);
         self.missing = restore_slots(&mut shards);
-        let requests = Requests {
-            last_migration: MigrationId(last.0 + NUMBERS_AHEAD),
-            ..Requests::default()
-        };
+        let requests =
+            Requests { last_migration: MigrationId(last.0 + NUMBERS_AHEAD), ..Requests::default() };
         changes.push(registry::set_placement(None, &requests));
-        changes.extend(
-            shards
-                .iter()
-                .map(|(record, _)| registry::create_shard(record)),
-        );
+        changes.extend(shards.iter().map(|(record, _)| registry::create_shard(record)));
         Ok(changes)
     }
 }

@@ -36,12 +36,7 @@ impl KvService {
         ended: mpsc::Sender<ServerEnd>,
         stop: Shutdown,
     ) -> Self {
-        Self {
-            handle,
-            allow_kill,
-            ended,
-            stop,
-        }
+        Self { handle, allow_kill, ended, stop }
     }
 
     /// Passes a valid request to the node and waits for the outcome, unless the server stops first.
@@ -58,8 +53,8 @@ impl KvService {
         }
     }
 
-    /// Passes a request to the node and waits for the outcome. Also returns the slot of the key, and the permit of a large reply, which
-    /// must be held until the reply has been sent.
+    /// Passes a request to the node and waits for the outcome. Also returns the slot of the key,
+    /// and the permit of a large reply, which must be held until the reply has been sent.
     pub(super) async fn request(
         &self,
         request: request::Request,
@@ -102,13 +97,13 @@ impl Kv for KvService {
         &self,
         request: Request<proto::GetRequest>,
     ) -> Result<Response<proto::ReadReply>, Status> {
-        let (slot, outcome, permit) = self
-            .perform(wire::get_from_proto(request.into_inner()))
-            .await?;
+        let (slot, outcome, permit) =
+            self.perform(wire::get_from_proto(request.into_inner())).await?;
         let reply = wire::read_reply_to_proto(&self.handle, slot, outcome);
         let mut response = Response::new(reply);
         if let Some(permit) = permit {
-            response.extensions_mut().insert(permit); // `net/auth.rs` holds it until the reply has been sent.
+            // `net/auth.rs` holds it until the reply has been sent.
+            response.extensions_mut().insert(permit);
         }
         Ok(response)
     }
@@ -124,8 +119,7 @@ impl Kv for KvService {
         &self,
         request: Request<proto::DeleteRequest>,
     ) -> Result<Response<proto::WriteReply>, Status> {
-        self.write(wire::delete_from_proto(request.into_inner()))
-            .await
+        self.write(wire::delete_from_proto(request.into_inner())).await
     }
 
     async fn change(
@@ -141,9 +135,7 @@ impl Kv for KvService {
         match done.await {
             Ok(Ok(plan)) => Ok(Response::new(proto::ChangeReply { plan })),
             Ok(Err(error)) => Err(Status::failed_precondition(error.to_string())),
-            Err(_) => Err(Status::deadline_exceeded(
-                "the coordination service does not answer",
-            )),
+            Err(_) => Err(Status::deadline_exceeded("the coordination service does not answer")),
         }
     }
 
@@ -158,9 +150,10 @@ impl Kv for KvService {
             ));
         }
         let status = async {
-            match digest {
-                true => tokio::time::timeout(DEADLINE_MAX, self.handle.status_with_digest()).await,
-                false => tokio::time::timeout(STATUS_DEADLINE, self.handle.status()).await,
+            if digest {
+                tokio::time::timeout(DEADLINE_MAX, self.handle.status_with_digest()).await
+            } else {
+                tokio::time::timeout(STATUS_DEADLINE, self.handle.status()).await
             }
         };
         let status = tokio::select! {
@@ -169,10 +162,7 @@ impl Kv for KvService {
             () = self.stop.clone().wait() => return Err(stopping()),
         };
         let cluster = self.handle.cluster();
-        Ok(Response::new(wire::info_to_proto(&Info {
-            cluster,
-            status,
-        })))
+        Ok(Response::new(wire::info_to_proto(&Info { cluster, status })))
     }
 
     async fn kill(
@@ -187,7 +177,8 @@ impl Kv for KvService {
         let ended = self.ended.clone();
         tokio::spawn(async move {
             tokio::time::sleep(KILL_DELAY).await;
-            let _ = ended.try_send(ServerEnd::Killed); // If it is full or closed, the server is already stopping.
+            // If it is full or closed, the server is already stopping.
+            let _ = ended.try_send(ServerEnd::Killed);
         });
         Ok(Response::new(wire::kill_to_proto(self.handle.node)))
     }

@@ -79,21 +79,9 @@ impl MockNode {
             }
         });
         let handle = NodeHandle::new(NodeId(node), sender, known);
-        let server = serve(
-            address,
-            handle,
-            Arc::new(|_, _| {}),
-            allow_kill,
-            &PlainServer,
-        )
-        .await
-        .unwrap();
-        Self {
-            server,
-            cluster,
-            arrived,
-            status_count,
-        }
+        let server =
+            serve(address, handle, Arc::new(|_, _| {}), allow_kill, &PlainServer).await.unwrap();
+        Self { server, cluster, arrived, status_count }
     }
 
     pub(crate) fn arrived_count(&self) -> usize {
@@ -101,12 +89,11 @@ impl MockNode {
     }
 }
 
-/// Returns a cluster map with one shard that owns every slot. The nodes are numbered from 1, in the order of their addresses.
+/// Returns a cluster map with one shard that owns every slot. The nodes are numbered from 1, in the
+/// order of their addresses.
 pub(crate) fn one_shard(addresses: &[&str], writer: Option<u64>, epoch: u64) -> ClusterMap {
-    let nodes: BTreeMap<_, _> = (1..)
-        .map(NodeId)
-        .zip(addresses.iter().map(|address| (*address).to_owned()))
-        .collect();
+    let nodes: BTreeMap<_, _> =
+        (1..).map(NodeId).zip(addresses.iter().map(|address| (*address).to_owned())).collect();
     let voters: BTreeSet<_> = nodes.keys().copied().collect();
     let view = ShardView {
         epoch: Epoch(epoch),
@@ -130,19 +117,12 @@ pub(crate) fn version(epoch: u64, offset: u64) -> Version {
 }
 
 pub(crate) fn written(offset: u64) -> Outcome<Reply> {
-    Outcome::Ok(Reply::written(
-        version(1, offset),
-        ShardId(0),
-        OwnedSlots::FIRST,
-        NodeId(1),
-    ))
+    Outcome::Ok(Reply::written(version(1, offset), ShardId(0), OwnedSlots::FIRST, NodeId(1)))
 }
 
 pub(crate) fn value(value: Option<&str>, offset: u64) -> Outcome<Reply> {
-    written(offset).map(|reply| Reply {
-        value: value.map(|value| value.to_owned().into()),
-        ..reply
-    })
+    written(offset)
+        .map(|reply| Reply { value: value.map(|value| value.to_owned().into()), ..reply })
 }
 
 fn status(node: u64) -> Status {

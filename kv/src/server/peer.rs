@@ -1,4 +1,5 @@
-//! The gRPC service for other members: a stream of messages. Each is delivered to the node or dropped.
+//! The gRPC service for other members: a stream of messages. Each is delivered to the node or
+//! dropped.
 
 use futures::stream::{self, BoxStream, Stream};
 use tonic::{Request, Response, Status, Streaming};
@@ -22,19 +23,15 @@ pub struct PeerService {
 
 impl PeerService {
     pub(super) fn new(handle: NodeHandle, deliver: MessageHandler, stop: Shutdown) -> Self {
-        Self {
-            handle,
-            deliver,
-            stop,
-        }
+        Self { handle, deliver, stop }
     }
 
-    /// Refuses a node of another cluster. Its epochs and offsets refer to other logs, and nodes may reuse an address.
+    /// Refuses a node of another cluster. Its epochs and offsets refer to other logs, and nodes may
+    /// reuse an address.
     fn check_cluster<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        let (Some(own), Some(other)) = (
-            self.handle.cluster_id(),
-            request.metadata().get(CLUSTER_HEADER),
-        ) else {
+        let (Some(own), Some(other)) =
+            (self.handle.cluster_id(), request.metadata().get(CLUSTER_HEADER))
+        else {
             return Ok(()); // One of the nodes has not joined a cluster yet.
         };
         let own = cluster_name(own);
@@ -51,7 +48,8 @@ impl PeerService {
 
     /// Delivers a message, if it is for this node.
     fn open(&self, caller: Caller, envelope: proto::Envelope) -> Result<(), Status> {
-        // The connection of a peer that sends invalid messages is closed with the reason, which its operator sees, too.
+        // The connection of a peer that sends invalid messages is closed with the reason, which its
+        // operator sees, too.
         let (from, to, message) = wire::envelope_from_proto(envelope)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         if let Caller::Peer(Some(node)) = caller

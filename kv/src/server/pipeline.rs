@@ -1,11 +1,13 @@
-//! Many requests on one stream. Each is answered as soon as its result is known, independent of the order of the requests.
+//! Many requests on one stream. Each is answered as soon as its result is known, independent of the
+//! order of the requests.
 //!
-//! A separate call costs more than the request's way through the store: headers, a task, and frames for each. On a stream, a
-//! request is one message, and messages that are ready together are sent together.
+//! A separate call costs more than the request's way through the store: headers, a task, and frames
+//! for each. On a stream, a request is one message, and messages that are ready together are sent
+//! together.
 //!
-//! If a stream ends without an error, all requests that were accepted from it have been answered. The client may repeat the
-//! others. So a stopping server accepts no more requests. It ends the stream when all accepted ones are answered, or with an
-//! error if that takes too long.
+//! If a stream ends without an error, all requests that were accepted from it have been answered.
+//! The client may repeat the others. So a stopping server accepts no more requests. It ends the
+//! stream when all accepted ones are answered, or with an error if that takes too long.
 
 use std::time::Duration;
 
@@ -21,14 +23,16 @@ use crate::wire::{self, proto};
 /// Maximum number of requests in flight on one stream. Further ones wait in the connection.
 const UNDER_WAY_MAX: usize = 1024;
 
-/// Time that a stopping server waits for the last replies. If the node has stopped before, all requests are already answered.
+/// Time that a stopping server waits for the last replies. If the node has stopped before, all
+/// requests are already answered.
 const LAST_REPLIES: Duration = Duration::from_millis(500);
 
 /// Server side of one stream.
 struct Requests {
     service: KvService,
     incoming: Streaming<proto::PipelineRequest>,
-    /// The requests in flight. Each reply holds its permit until it is part of the stream, which counts its bytes from then on.
+    /// The requests in flight. Each reply holds its permit until it is part of the stream, which
+    /// counts its bytes from then on.
     under_way: FuturesUnordered<BoxFuture<'static, (proto::PipelineReply, Option<ReplyPermit>)>>,
     /// No more requests are accepted.
     is_over: bool,
@@ -37,7 +41,8 @@ struct Requests {
     is_stopping: bool,
 }
 
-/// Returns the replies to a stream of requests. The stream ends when the requests have ended and all are answered.
+/// Returns the replies to a stream of requests. The stream ends when the requests have ended and
+/// all are answered.
 pub(super) fn replies(
     service: KvService,
     incoming: Streaming<proto::PipelineRequest>,
@@ -79,7 +84,8 @@ impl Requests {
                     Ok(Some(request)) => self.begin(request),
                     Ok(None) => self.is_over = true,
                     Err(status) => {
-                        self.is_over = true; // The client has ended the stream and reads no more replies.
+                        // The client has ended the stream and reads no more replies.
+                        self.is_over = true;
                         self.under_way.clear();
                         return Some((Err(status), self));
                     }

@@ -1,4 +1,5 @@
-//! Server for any caller, without TLS and without limits on connections. For the simulator and for tests.
+//! Server for any caller, without TLS and without limits on connections. For the simulator and for
+//! tests.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -32,7 +33,8 @@ impl GrpcServer for PlainServer {
             .add_service(peer)
             .serve_with_shutdown(address, services.shutdown.wait());
         let mut serving: Pin<Box<_>> = Box::pin(serving);
-        // The first poll binds a real socket, so that an address in use is reported before the node starts.
+        // The first poll binds a real socket, so that an address in use is reported before the node
+        // starts.
         if let Some(Err(error)) = (&mut serving).now_or_never() {
             return Err(broken(listen, error));
         }

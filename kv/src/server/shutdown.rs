@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::Notify;
 
-/// Signal that many tasks wait for. It wakes them in the order in which they began to wait. A `watch` channel wakes them in a
-/// random order, which would make simulated runs irreproducible. A clone is the same signal.
+/// Signal that many tasks wait for. It wakes them in the order in which they began to wait. A
+/// `watch` channel wakes them in a random order, which would make simulated runs irreproducible. A
+/// clone is the same signal.
 #[derive(Clone, Debug, Default)]
 pub struct Shutdown(Arc<State>);
 

@@ -26,21 +26,12 @@ use crate::wire::proto::{self, write_reply};
 const SECOND: Duration = Duration::from_secs(1);
 
 async fn client(address: &str) -> KvClient<Channel> {
-    KvClient::connect(format!("http://{address}"))
-        .await
-        .unwrap()
+    KvClient::connect(format!("http://{address}")).await.unwrap()
 }
 
 async fn always_written(address: &str, allow_kill: bool) -> MockNode {
     let handler = Box::new(|_, _: &Request| Some(written(1)));
-    MockNode::start_with(
-        1,
-        address,
-        one_shard(&[address], Some(1), 1),
-        handler,
-        allow_kill,
-    )
-    .await
+    MockNode::start_with(1, address, one_shard(&[address], Some(1), 1), handler, allow_kill).await
 }
 
 fn set(key: usize, value: usize) -> proto::SetRequest {
@@ -55,26 +46,15 @@ async fn a_request_beyond_the_limits_never_reaches_the_node() {
     let mut client = client(&address).await;
     for (key, value, says) in [
         (0, 1, "the key has 0 bytes; allowed: 1 to 4096"),
-        (
-            KEY_BYTES_MAX + 1,
-            1,
-            "the key has 4097 bytes; allowed: 1 to 4096",
-        ),
-        (
-            1,
-            VALUE_BYTES_MAX + 1,
-            "the value has 1048577 bytes; allowed: up to 1048576",
-        ),
+        (KEY_BYTES_MAX + 1, 1, "the key has 4097 bytes; allowed: 1 to 4096"),
+        (1, VALUE_BYTES_MAX + 1, "the value has 1048577 bytes; allowed: up to 1048576"),
     ] {
         let refused = client.set(set(key, value)).await.unwrap_err();
         assert_eq!(refused.code(), Code::InvalidArgument);
         assert_eq!(refused.message(), says);
     }
     assert_eq!(node.arrived_count(), 0);
-    client
-        .set(set(KEY_BYTES_MAX, VALUE_BYTES_MAX))
-        .await
-        .unwrap();
+    client.set(set(KEY_BYTES_MAX, VALUE_BYTES_MAX)).await.unwrap();
     assert_eq!(node.arrived_count(), 1);
 }
 
@@ -111,12 +91,7 @@ async fn a_write_that_the_node_leaves_unanswered_is_unknown_when_its_deadline_ha
     let node = MockNode::start(1, &address, cluster, Box::new(|_, _| None)).await;
     let mut request = set(1, 1);
     request.deadline_ms = 50;
-    let reply = client(&address)
-        .await
-        .set(request)
-        .await
-        .unwrap()
-        .into_inner();
+    let reply = client(&address).await.set(request).await.unwrap().into_inner();
     let unknown = write_reply::Result::Unknown(proto::Unknown {});
     assert_eq!(reply.result, Some(unknown));
     assert_eq!(node.arrived_count(), 1);
@@ -134,10 +109,7 @@ async fn a_write_that_finds_no_place_is_refused_at_once() {
     let (second, _) = handle.request(delete(), Duration::MAX / 2).await;
     assert_eq!(first, Outcome::Info(()));
     assert_eq!(second, Outcome::Fail(Refusal::Busy));
-    assert!(matches!(
-        asked.recv().await,
-        Some(DriverRequest::Request(..))
-    ));
+    assert!(matches!(asked.recv().await, Some(DriverRequest::Request(..))));
     assert!(asked.try_recv().is_err(), "the refused write was queued");
 }
 
@@ -188,7 +160,8 @@ async fn a_dropped_server_gives_its_port_back() {
     kept.set(set(1, 1)).await.unwrap();
     drop(node);
     while std::net::TcpListener::bind(&address).is_err() {
-        tokio::task::yield_now().await; // Succeeds as soon as the old server is gone. A bug would hang the test.
+        // Succeeds as soon as the old server is gone. A bug would hang the test.
+        tokio::task::yield_now().await;
     }
 }
 
@@ -205,12 +178,11 @@ async fn members_hear_each_other_and_nobody_else() {
         told.send(()).unwrap();
     });
     let handle = NodeHandle::new(NodeId(2), asks, known);
-    let _server = serve(&address, handle, deliver, false, &PlainServer)
-        .await
-        .unwrap();
+    let _server = serve(&address, handle, deliver, false, &PlainServer).await.unwrap();
 
     let transport = GrpcTransport::new(NodeId(1), 7);
-    // The map has the address of node 2 for node 3. Node 2 must not accept messages for another node.
+    // The map has the address of node 2 for node 3. Node 2 must not accept messages for another
+    // node.
     transport.set_addresses(&[(NodeId(2), address.clone()), (NodeId(3), address)].into());
     let commit = |upto| {
         let (epoch, upto) = (Epoch(1), Offset(upto));
@@ -221,11 +193,7 @@ async fn members_hear_each_other_and_nobody_else() {
     transport.send(NodeId(9), commit(98)); // Its address is unknown, so the message is dropped.
     let prepare = PeerMessage::Protocol(Message {
         epoch: Epoch(1),
-        body: Body::Prepare {
-            prev: version(1, 1),
-            entries: Vec::new(),
-            committed: Offset(1),
-        },
+        body: Body::Prepare { prev: version(1, 1), entries: Vec::new(), committed: Offset(1) },
     });
     transport.send(NodeId(2), prepare.clone());
     transport.send(NodeId(2), commit(2));
@@ -257,13 +225,12 @@ async fn a_link_comes_back_when_its_peer_does() {
         let (asks, _asked) = mpsc::channel(1);
         let (_cluster, known) = watch::channel(ClusterMap::default());
         let handle = NodeHandle::new(NodeId(2), asks, known);
-        let server = serve(&address, handle, deliver, false, &PlainServer)
-            .await
-            .unwrap();
+        let server = serve(&address, handle, deliver, false, &PlainServer).await.unwrap();
         let body = Body::Commit { upto: Offset(life) };
         let epoch = Epoch(1);
         let message = PeerMessage::Protocol(Message { epoch, body });
-        // Messages are dropped while the link is down, so the test repeats them, as the protocol does.
+        // Messages are dropped while the link is down, so the test repeats them, as the protocol
+        // does.
         let mut ticks = tokio::time::interval(Duration::from_millis(20));
         let heard = loop {
             tokio::select! {

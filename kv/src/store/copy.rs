@@ -17,8 +17,9 @@ pub struct CopiedRows {
 }
 
 impl Store {
-    /// Reads the rows of some slots, tombstones included, in the order of slots and keys. It begins after the row `after`, which is empty
-    /// for the first rows. `shard` is this store's shard, to whose log the versions belong.
+    /// Reads the rows of some slots, tombstones included, in the order of slots and keys. It begins
+    /// after the row `after`, which is empty for the first rows. `shard` is this store's shard, to
+    /// whose log the versions belong.
     pub fn copy(
         &self,
         slots: &[SlotRange],
@@ -42,20 +43,12 @@ impl Store {
                     rows::encode_copied(&row, &StoredValue { shard, ..found }, &mut copied);
                     last = row;
                     if copied.len() >= self.config.part_bytes {
-                        return Ok(CopiedRows {
-                            rows: copied.freeze(),
-                            last,
-                            is_last: false,
-                        });
+                        return Ok(CopiedRows { rows: copied.freeze(), last, is_last: false });
                     }
                 }
             }
         }
-        Ok(CopiedRows {
-            rows: copied.freeze(),
-            last,
-            is_last: true,
-        })
+        Ok(CopiedRows { rows: copied.freeze(), last, is_last: true })
     }
 
     /// Some rows from `from` on, and the key up to which there are no others.
@@ -65,9 +58,7 @@ impl Store {
         end: &Bytes,
     ) -> Result<(Vec<(Bytes, StoredValue)>, Bytes), StoreError> {
         let stored = self.engine.scan(from..end, self.config.part_bytes)?;
-        let upto = stored
-            .last()
-            .map_or_else(|| end.clone(), |(row, _)| rows::after(row));
+        let upto = stored.last().map_or_else(|| end.clone(), |(row, _)| rows::after(row));
         let mut found = std::collections::BTreeMap::new();
         for (row, value) in stored {
             let value = rows::decode_row(&row, value)?;
@@ -82,7 +73,8 @@ impl Store {
     }
 }
 
-/// The writes to some slots among the entries of a shard's log, as a log entry of another shard has them.
+/// The writes to some slots among the entries of a shard's log, as a log entry of another shard has
+/// them.
 #[must_use]
 pub fn copied_entries(entries: &[Entry], slots: &[SlotRange], shard: ShardId) -> Bytes {
     let mut copied = BytesMut::new();
@@ -93,11 +85,7 @@ pub fn copied_entries(entries: &[Entry], slots: &[SlotRange], shard: ShardId) ->
             Operation::EpochStart | Operation::Slots(_) => continue,
         };
         if slots.iter().any(|range| range.contains(slot_of(key))) {
-            let found = StoredValue {
-                version: entry.version,
-                shard: Some(shard),
-                value,
-            };
+            let found = StoredValue { version: entry.version, shard: Some(shard), value };
             rows::encode_copied(&rows::row_key(key), &found, &mut copied);
         }
     }

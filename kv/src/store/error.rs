@@ -26,11 +26,7 @@ pub enum StoreError {
         "{dir} holds engine {held}, and not {wanted}; start the node with `--engine {held}`, or change the directory: \
          `kv data migrate --to {wanted} {dir}`"
     )]
-    OtherEngine {
-        dir: String,
-        held: EngineKind,
-        wanted: EngineKind,
-    },
+    OtherEngine { dir: String, held: EngineKind, wanted: EngineKind },
     /// A file that the directory must have is missing.
     #[error(
         "{dir} lacks `{file}`: it was removed, or the directory was copied in part; restore the whole directory from a copy, or take \
@@ -42,11 +38,7 @@ pub enum StoreError {
         "the file `{file}` in {dir} is unreadable: {why}; restore the directory from a copy, or take the data from another member: \
          `kv repair --from PEER {dir}`"
     )]
-    Pointer {
-        dir: String,
-        file: &'static str,
-        why: serde_json::Error,
-    },
+    Pointer { dir: String, file: &'static str, why: serde_json::Error },
     #[error(
         "{dir} has a store of format {format}, which is newer than this program; run the version that wrote it"
     )]

@@ -1,7 +1,7 @@
 //! The write of one checkpoint: rows, tombstones and the position, in one batch.
 //!
-//! The number of tombstones is limited. Which ones are kept depends only on the log. A tombstone is removed together with its row, unless
-//! the row was written again since.
+//! The number of tombstones is limited. Which ones are kept depends only on the log. A tombstone is
+//! removed together with its row, unless the row was written again since.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,10 +40,10 @@ impl Flush {
         }
         let mut changes = Vec::with_capacity(rows.len() + tombstones.len() + 1);
         self.remove_cleared(&mut changes, &mut tombstones, &mut position)?;
-        changes.extend(rows.iter().map(|(row, found)| Change {
-            key: row.clone(),
-            value: Some(encode_row(found)),
-        }));
+        changes.extend(
+            rows.iter()
+                .map(|(row, found)| Change { key: row.clone(), value: Some(encode_row(found)) }),
+        );
         while position.tombstones > self.tombstones_max {
             let forgotten = self.oldest(&tombstones, position.tombstones - self.tombstones_max)?;
             if forgotten.is_empty() {
@@ -70,8 +70,8 @@ impl Flush {
         Ok(position)
     }
 
-    /// Removes the rows of the cleared slots from the engine, and their tombstones from the index. The engine applies the later of two
-    /// changes of a key, so new rows are not affected.
+    /// Removes the rows of the cleared slots from the engine, and their tombstones from the index.
+    /// The engine applies the later of two changes of a key, so new rows are not affected.
     fn remove_cleared(
         &self,
         changes: &mut Vec<Change>,
@@ -94,17 +94,15 @@ impl Flush {
                         tombstones.entry(key).or_insert(None);
                         position.tombstones = position.tombstones.saturating_sub(1);
                     }
-                    changes.push(Change {
-                        key: row,
-                        value: None,
-                    });
+                    changes.push(Change { key: row, value: None });
                 }
             }
         }
         Ok(())
     }
 
-    /// The oldest `count` tombstones: first those in the engine that are not removed yet, then the new ones.
+    /// The oldest `count` tombstones: first those in the engine that are not removed yet, then the
+    /// new ones.
     fn oldest(
         &self,
         tombstones: &BTreeMap<Bytes, Option<Bytes>>,

@@ -1,8 +1,10 @@
 //! Generations of engine files, and the choice of the current one.
 //!
-//! The engine of a store has a name of its own for its files, such as `engine-0000000001`. The file `engine` names the current one and its
-//! kind. A replacement, such as a snapshot or another kind of engine, is built beside it under the next number. It becomes current when
-//! `engine` is replaced. If a crash interrupts this, the old one stays current, and the unfinished files are removed.
+//! The engine of a store has a name of its own for its files, such as `engine-0000000001`. The file
+//! `engine` names the current one and its kind. A replacement, such as a snapshot or another kind
+//! of engine, is built beside it under the next number. It becomes current when `engine` is
+//! replaced. If a crash interrupts this, the old one stays current, and the unfinished files are
+//! removed.
 
 use std::sync::Arc;
 
@@ -85,11 +87,7 @@ pub fn current(file_system: &dyn FileSystem) -> Result<Option<Generation>, Store
         return Ok(None);
     };
     let dir = || file_system.describe();
-    let unreadable = |why| StoreError::Pointer {
-        dir: dir(),
-        file: POINTER,
-        why,
-    };
+    let unreadable = |why| StoreError::Pointer { dir: dir(), file: POINTER, why };
     let pointer: Pointer = serde_json::from_slice(&bytes).map_err(unreadable)?;
     if pointer.format > FORMAT {
         let format = pointer.format;
@@ -102,7 +100,8 @@ pub fn current(file_system: &dyn FileSystem) -> Result<Option<Generation>, Store
     }))
 }
 
-/// The position of a generation's engine, and its size on disk in bytes. The engine must not be open.
+/// The position of a generation's engine, and its size on disk in bytes. The engine must not be
+/// open.
 pub fn inspect(
     file_system: &Arc<dyn FileSystem>,
     generation: Generation,
@@ -112,8 +111,9 @@ pub fn inspect(
     Ok((rows::position(engine.as_ref())?, engine.bytes_on_disk()?))
 }
 
-/// Opens the current generation, or creates the first one, and removes the files of unfinished changes. Without `is_kept` existing data is
-/// ignored, and a new generation begins. A generation becomes current only once its engine exists.
+/// Opens the current generation, or creates the first one, and removes the files of unfinished
+/// changes. Without `is_kept` existing data is ignored, and a new generation begins. A generation
+/// becomes current only once its engine exists.
 pub(super) async fn open_or_begin(
     file_system: &Arc<dyn FileSystem>,
     kind: EngineKind,
@@ -133,15 +133,14 @@ pub(super) async fn open_or_begin(
         Some(held) => held.next(kind),
         None => Generation { kind, number: 1 },
     };
-    let engine = match found == Some(generation) {
-        true => generation.engine(file_system, config)?,
-        false => {
-            let engine = generation.begin(file_system, config)?;
-            let synced = file_system.sync_names().await;
-            synced.context("sync the names of the new engine")?;
-            make_current(file_system, generation).await?;
-            engine
-        }
+    let engine = if found == Some(generation) {
+        generation.engine(file_system, config)?
+    } else {
+        let engine = generation.begin(file_system, config)?;
+        let synced = file_system.sync_names().await;
+        synced.context("sync the names of the new engine")?;
+        make_current(file_system, generation).await?;
+        engine
     };
     discard_others(file_system, generation)?;
     Ok((generation, engine))
@@ -205,9 +204,7 @@ fn discard_if(
 ) -> Result<(), StoreError> {
     for name in engine_files(file_system.as_ref())? {
         if is_discarded(&name) {
-            file_system
-                .remove(&name)
-                .context("remove old engine files")?;
+            file_system.remove(&name).context("remove old engine files")?;
         }
     }
     Ok(())
@@ -221,8 +218,8 @@ pub struct Migration {
     pub pairs: u64,
 }
 
-/// Changes the engine of a directory that no node uses. Returns `None` if there is no store. After a crash the directory has either the old
-/// engine or the new one, complete in both cases.
+/// Changes the engine of a directory that no node uses. Returns `None` if there is no store. After
+/// a crash the directory has either the old engine or the new one, complete in both cases.
 pub async fn migrate(
     file_system: &Arc<dyn FileSystem>,
     kind: EngineKind,

@@ -7,8 +7,8 @@ use kv_core::SlotRange;
 
 use super::{StoredValue, rows};
 
-/// Overhead in bytes of a row in memory, without its key and value. It is an estimate: a part of a tree node, two allocations with their
-/// counts, and the encoded row during a checkpoint.
+/// Overhead in bytes of a row in memory, without its key and value. It is an estimate: a part of a
+/// tree node, two allocations with their counts, and the encoded row during a checkpoint.
 const ROW_OVERHEAD_BYTES: u64 = 400;
 const RECORD_OVERHEAD_BYTES: u64 = 32;
 
@@ -47,8 +47,7 @@ impl MemTable {
     /// Whether a row of an older table or of the engine does not exist any more.
     pub(super) fn hides(&self, row: &[u8]) -> bool {
         let slot = rows::slot(row);
-        let mut cleared = self.cleared.iter();
-        cleared.any(|range| (range.start()..range.end()).contains(&slot))
+        self.cleared.iter().any(|range| (range.start()..range.end()).contains(&slot))
     }
 
     pub(super) fn set(&mut self, row: Bytes, found: StoredValue) {

@@ -67,10 +67,7 @@ impl Position {
     /// The end of what was applied.
     #[must_use]
     pub fn applied(&self) -> Applied {
-        Applied {
-            version: self.names.end(),
-            chain: self.chain,
-        }
+        Applied { version: self.names.end(), chain: self.chain }
     }
 
     pub(super) fn encode(&self) -> Bytes {
@@ -91,7 +88,8 @@ impl Position {
         bytes.freeze()
     }
 
-    /// Decodes a position; `None` if it is malformed. Never panics, and the size of `bytes` bounds the allocation.
+    /// Decodes a position; `None` if it is malformed. Never panics, and the size of `bytes` bounds
+    /// the allocation.
     pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let mut slots = SlotTable::default();
         if bytes.first() == Some(&FORMAT_WITH_SLOTS) {
@@ -110,12 +108,7 @@ impl Position {
         if format != FORMAT || !is_whole || last == u64::MAX {
             return None;
         }
-        Some(Self {
-            names: wal::decode_runs(runs, Offset(last))?,
-            chain,
-            tombstones,
-            slots,
-        })
+        Some(Self { names: wal::decode_runs(runs, Offset(last))?, chain, tombstones, slots })
     }
 }
 
@@ -210,7 +203,8 @@ pub(super) fn encode_copied(row: &[u8], found: &StoredValue, out: &mut BytesMut)
     out.put_slice(&found);
 }
 
-/// Decodes rows that were copied from another shard, as pairs of the engine. Never panics, and the size of `rows` bounds the allocation.
+/// Decodes rows that were copied from another shard, as pairs of the engine. Never panics, and the
+/// size of `rows` bounds the allocation.
 pub fn decode_copied(mut rows: Bytes) -> Result<Vec<(Bytes, StoredValue)>, StoreError> {
     let take = |rows: &mut Bytes| {
         let length = usize::try_from(rows.try_get_u32_le().ok()?).ok()?;

@@ -1,4 +1,5 @@
-//! A snapshot: the content of a store as one file. A member sends it to another one that is too far behind for the log.
+//! A snapshot: the content of a store as one file. A member sends it to another one that is too far
+//! behind for the log.
 //!
 //! ```text
 //!  | magic   | version | epoch, offset | frame ... | frame of no pairs | pairs u64 | crc32 of 0..here |
@@ -7,9 +8,10 @@
 //!  frame:  | length u32 | crc32 of the rest | pairs, as changes: `engine/changes.rs` |
 //! ```
 //!
-//! The pairs are all pairs of the engine in order: rows, tombstone index and position. An engine changes only at a checkpoint, so a file
-//! that is written between two of them has the state at one position. Each frame has a checksum, and so has the whole file, so a reader
-//! detects parts of another file. Reading never panics, and the size of the file bounds its allocations.
+//! The pairs are all pairs of the engine in order: rows, tombstone index and position. An engine
+//! changes only at a checkpoint, so a file that is written between two of them has the state at one
+//! position. Each frame has a checksum, and so has the whole file, so a reader detects parts of
+//! another file. Reading never panics, and the size of the file bounds its allocations.
 
 use std::io;
 use std::sync::Arc;
@@ -40,7 +42,8 @@ pub struct Snapshot {
     pub bytes: u64,
 }
 
-/// The part of a snapshot for one message: up to `bytes_max` bytes of its file from `position` on. It is empty at the end of the file.
+/// The part of a snapshot for one message: up to `bytes_max` bytes of its file from `position` on.
+/// It is empty at the end of the file.
 pub fn chunk(file: &dyn File, position: u64, bytes_max: usize) -> io::Result<Bytes> {
     let mut bytes = vec![0; bytes_max];
     let count = file.read_at(position, &mut bytes)?;
@@ -48,8 +51,8 @@ pub fn chunk(file: &dyn File, position: u64, bytes_max: usize) -> io::Result<Byt
     Ok(bytes.into())
 }
 
-/// Writes the content of an engine to a file. The file is durable afterwards, but its name is not. No thread may write to the engine
-/// meanwhile.
+/// Writes the content of an engine to a file. The file is durable afterwards, but its name is not.
+/// No thread may write to the engine meanwhile.
 pub fn write(
     engine: &dyn Engine,
     file_system: &dyn FileSystem,
@@ -60,11 +63,7 @@ pub fn write(
     let name = name_of(at);
     let file = file_system.open(&name).context(doing)?;
     file.set_len(0).context(doing)?;
-    let mut out = Writer {
-        file,
-        end: 0,
-        crc: crc32fast::Hasher::new(),
-    };
+    let mut out = Writer { file, end: 0, crc: crc32fast::Hasher::new() };
     let mut header = BytesMut::with_capacity(HEADER_BYTES);
     header.put_slice(MAGIC);
     header.put_u8(VERSION);
@@ -82,11 +81,7 @@ pub fn write(
     let crc = out.crc.clone().finalize();
     out.put(&crc.to_le_bytes())?;
     out.file.sync_now().context(doing)?;
-    Ok(Snapshot {
-        at,
-        name,
-        bytes: out.end,
-    })
+    Ok(Snapshot { at, name, bytes: out.end })
 }
 
 struct Writer {
@@ -156,7 +151,8 @@ impl Reader {
         self.at
     }
 
-    /// The next pairs. After the last ones it verifies the checksum of the whole file, and returns `None`.
+    /// The next pairs. After the last ones it verifies the checksum of the whole file, and returns
+    /// `None`.
     pub fn next_frame(&mut self) -> Result<Option<Vec<Change>>, StoreError> {
         let mut head = self.take(FRAME_HEAD_BYTES)?;
         let (length, crc) = (head.get_u32_le() as usize, head.get_u32_le());
@@ -182,10 +178,7 @@ impl Reader {
         let expected = self.crc.clone().finalize();
         let crc = self.take(4)?.get_u32_le();
         let is_right = pairs == self.pairs && crc == expected;
-        match is_right && self.position == self.length {
-            true => Ok(()),
-            false => Err(self.damaged()),
-        }
+        if is_right && self.position == self.length { Ok(()) } else { Err(self.damaged()) }
     }
 
     /// Reads the next `count` bytes of the file. Fails if there are fewer.
@@ -204,14 +197,12 @@ impl Reader {
     }
 
     fn damaged(&self) -> StoreError {
-        StoreError::Snapshot {
-            file: self.name.clone(),
-            byte: self.position,
-        }
+        StoreError::Snapshot { file: self.name.clone(), byte: self.position }
     }
 }
 
-/// Loads a snapshot into a new engine, which is not the current one yet. The engine is durable when the function returns.
+/// Loads a snapshot into a new engine, which is not the current one yet. The engine is durable when
+/// the function returns.
 pub fn load(
     file_system: &Arc<dyn FileSystem>,
     snapshot: &Snapshot,
@@ -230,20 +221,14 @@ pub fn load(
     }
     changes.finish()?;
     let position = rows::position(engine.as_ref())?;
-    match position.names.end() == snapshot.at {
-        true => Ok(position),
-        false => Err(reader.damaged()),
-    }
+    if position.names.end() == snapshot.at { Ok(position) } else { Err(reader.damaged()) }
 }
 
 /// Copies the content of one engine to another, empty one. Returns the number of pairs.
 pub(super) fn copy(from: &dyn Engine, to: &dyn Engine) -> Result<u64, StoreError> {
     let mut changes = Loading::new(to);
     for found in rows::scan(from, rows::ALL) {
-        let pairs = found?.into_iter().map(|(key, value)| Change {
-            key,
-            value: Some(value),
-        });
+        let pairs = found?.into_iter().map(|(key, value)| Change { key, value: Some(value) });
         changes.add(pairs.collect())?;
     }
     changes.finish()
@@ -259,12 +244,7 @@ struct Loading<'a> {
 
 impl<'a> Loading<'a> {
     fn new(engine: &'a dyn Engine) -> Self {
-        Self {
-            engine,
-            changes: Vec::new(),
-            bytes: 0,
-            pairs: 0,
-        }
+        Self { engine, changes: Vec::new(), bytes: 0, pairs: 0 }
     }
 
     fn add(&mut self, pairs: Vec<Change>) -> Result<(), StoreError> {
@@ -272,10 +252,7 @@ impl<'a> Loading<'a> {
         self.bytes += pairs.iter().map(bytes).sum::<usize>();
         self.pairs += pairs.len() as u64;
         self.changes.extend(pairs);
-        match self.bytes > LOAD_BYTES {
-            true => self.write(),
-            false => Ok(()),
-        }
+        if self.bytes > LOAD_BYTES { self.write() } else { Ok(()) }
     }
 
     fn write(&mut self) -> Result<(), StoreError> {

@@ -20,10 +20,9 @@ struct Dir {
 
 fn dir(kind: EngineKind) -> Dir {
     match kind {
-        EngineKind::Memory | EngineKind::Redb => Dir {
-            files: Arc::new(MemoryFileSystem::default()),
-            _on_disk: None,
-        },
+        EngineKind::Memory | EngineKind::Redb => {
+            Dir { files: Arc::new(MemoryFileSystem::default()), _on_disk: None }
+        }
         EngineKind::Sled | EngineKind::Rocksdb => {
             let on_disk = tempfile::tempdir().unwrap();
             Dir {
@@ -63,10 +62,7 @@ fn delete(epoch: u64, offset: u64, key: &str) -> Entry {
 }
 
 fn entry(epoch: u64, offset: u64, operation: Operation) -> Entry {
-    Entry {
-        version: Version::new(Epoch(epoch), Offset(offset)),
-        operation,
-    }
+    Entry { version: Version::new(Epoch(epoch), Offset(offset)), operation }
 }
 
 fn apply(store: &mut Store, entries: Vec<Entry>, chain: u32) {
@@ -90,9 +86,7 @@ fn checkpoint(store: &mut Store) {
 
 fn found(store: &Store, key: &str) -> Option<(u64, u64, Option<String>)> {
     let found = store.get(key.as_bytes()).unwrap()?;
-    let value = found
-        .value
-        .map(|value| String::from_utf8(value.to_vec()).unwrap());
+    let value = found.value.map(|value| String::from_utf8(value.to_vec()).unwrap());
     Some((found.version.epoch.0, found.version.offset.0, value))
 }
 
@@ -140,11 +134,7 @@ async fn a_crash_leaves_the_last_checkpoint_and_a_replay_goes_on_from_there() {
         let mut store = open(&dir, kind).await;
         apply(&mut store, vec![set(1, 1, "a", "one")], 1);
         checkpoint(&mut store);
-        apply(
-            &mut store,
-            vec![set(1, 2, "a", "two"), delete(1, 3, "b")],
-            3,
-        );
+        apply(&mut store, vec![set(1, 2, "a", "two"), delete(1, 3, "b")], 3);
         let digest = digest_of(&store);
         drop(store);
         let mut store = open(&dir, kind).await;
@@ -152,15 +142,8 @@ async fn a_crash_leaves_the_last_checkpoint_and_a_replay_goes_on_from_there() {
         assert_eq!(store.applied(), Applied { version, chain }, "{kind}");
         assert_eq!(store.durable().names, names(1));
         assert_eq!(found(&store, "a"), Some((1, 1, is("one"))));
-        let again = Batch {
-            entries: vec![set(1, 1, "a", "one")],
-            chain: 1,
-        };
-        apply(
-            &mut store,
-            vec![set(1, 2, "a", "two"), delete(1, 3, "b")],
-            3,
-        );
+        let again = Batch { entries: vec![set(1, 1, "a", "one")], chain: 1 };
+        apply(&mut store, vec![set(1, 2, "a", "two"), delete(1, 3, "b")], 3);
         assert_eq!(digest_of(&store), digest);
         assert!(store.apply(&again).is_err(), "nothing is applied twice");
         assert!(store.get(b"a").is_err(), "an error poisons");
@@ -248,16 +231,9 @@ async fn view_keeps_its_moment_until_the_next_checkpoint() {
 async fn the_oldest_deletes_are_forgotten_first() {
     for kind in kinds() {
         let dir = dir(kind);
-        let config = StoreConfig {
-            tombstones_max: 3,
-            ..StoreConfig::default()
-        };
+        let config = StoreConfig { tombstones_max: 3, ..StoreConfig::default() };
         let mut store = open_with(&dir, kind, config).await;
-        apply(
-            &mut store,
-            (1..=5).map(|n| delete(1, n, &format!("k{n}"))).collect(),
-            0,
-        );
+        apply(&mut store, (1..=5).map(|n| delete(1, n, &format!("k{n}"))).collect(), 0);
         checkpoint(&mut store);
         let remembered = |store: &Store, count: u64| -> Vec<u64> {
             let is_there = |n: &u64| found(store, &format!("k{n}")).is_some();
@@ -265,11 +241,7 @@ async fn the_oldest_deletes_are_forgotten_first() {
         };
         assert_eq!(remembered(&store, 5), [3, 4, 5], "{kind}");
         // The third is written again, so that removing its tombstone does not remove its row.
-        apply(
-            &mut store,
-            vec![set(1, 6, "k3", "back"), delete(1, 7, "k7")],
-            0,
-        );
+        apply(&mut store, vec![set(1, 6, "k3", "back"), delete(1, 7, "k7")], 0);
         checkpoint(&mut store);
         drop(store);
         let mut store = open_with(&dir, kind, config).await;
@@ -286,9 +258,7 @@ async fn under_the_plain_protocol_nothing_is_kept_and_a_store_can_go_back() {
     let dir = dir(EngineKind::Redb);
     let open = async || {
         let config = StoreConfig::default();
-        Store::open(&dir.files, EngineKind::Redb, config, false)
-            .await
-            .unwrap()
+        Store::open(&dir.files, EngineKind::Redb, config, false).await.unwrap()
     };
     let mut store = open().await;
     apply(&mut store, vec![set(1, 1, "a", "one")], 1);
@@ -297,11 +267,7 @@ async fn under_the_plain_protocol_nothing_is_kept_and_a_store_can_go_back() {
     assert!(store.begin_checkpoint(names(2)).is_none());
     store.rewind(early);
     assert_eq!(store.applied(), early);
-    assert_eq!(
-        found(&store, "a"),
-        Some((1, 2, is("two"))),
-        "nothing is undone"
-    );
+    assert_eq!(found(&store, "a"), Some((1, 2, is("two"))), "nothing is undone");
     apply(&mut store, vec![set(2, 2, "a", "other")], 5);
     drop(store);
     assert_eq!(open().await.applied(), Applied::default());
@@ -311,11 +277,7 @@ async fn under_the_plain_protocol_nothing_is_kept_and_a_store_can_go_back() {
 async fn a_dir_keeps_its_engine_until_it_is_migrated() {
     let dir = dir(EngineKind::Sled);
     let mut store = open(&dir, EngineKind::Redb).await;
-    apply(
-        &mut store,
-        vec![set(1, 1, "a", "one"), delete(1, 2, "b")],
-        9,
-    );
+    apply(&mut store, vec![set(1, 1, "a", "one"), delete(1, 2, "b")], 9);
     checkpoint(&mut store);
     let (digest, applied) = (digest_of(&store), store.applied());
     drop(store);
@@ -325,11 +287,7 @@ async fn a_dir_keeps_its_engine_until_it_is_migrated() {
     assert!(refused.contains("kv data migrate --to sled"), "{refused}");
     for kind in [EngineKind::Sled, EngineKind::Memory, EngineKind::Redb] {
         let done = migrate(&dir.files, kind, engine::EngineConfig::default()).await;
-        assert_eq!(
-            done.unwrap().unwrap().pairs,
-            4,
-            "two rows, a delete, a position"
-        );
+        assert_eq!(done.unwrap().unwrap().pairs, 4, "two rows, a delete, a position");
         let store = open(&dir, kind).await;
         assert_eq!((digest_of(&store), store.applied()), (digest, applied));
         let files = dir.files.list("").unwrap();
@@ -343,10 +301,7 @@ async fn a_pointer_that_makes_no_sense_or_is_newer_is_refused() {
     for (content, expected) in [
         ("", "unreadable"),
         ("{", "unreadable"),
-        (
-            r#"{"format": 1, "engine": "rocks", "generation": 1}"#,
-            "rocks",
-        ),
+        (r#"{"format": 1, "engine": "rocks", "generation": 1}"#, "rocks"),
         (r#"{"format": 2, "what": 7}"#, "format 2"),
     ] {
         let dir = dir(EngineKind::Memory);
@@ -364,12 +319,7 @@ async fn snapshotted(kind: EngineKind) -> (Dir, Store, snapshot::Snapshot) {
     let mut store = open(&dir, kind).await;
     let entries = (1..=200).map(|number| match number % 5 {
         0 => delete(1, number, &format!("k{}", number - 1)),
-        _ => set(
-            1,
-            number,
-            &format!("k{number}"),
-            &"v".repeat(number as usize),
-        ),
+        _ => set(1, number, &format!("k{number}"), &"v".repeat(number as usize)),
     });
     apply(&mut store, entries.collect(), 77);
     checkpoint(&mut store);
@@ -394,9 +344,7 @@ async fn a_snapshot_is_the_store_at_its_last_checkpoint_whatever_engine_takes_it
             let loaded = snapshot::load(&dir.files, &snapshot, generation, config).unwrap();
             assert_eq!(loaded, *store.durable());
             drop(store);
-            make_current_generation(&dir.files, generation)
-                .await
-                .unwrap();
+            make_current_generation(&dir.files, generation).await.unwrap();
             let taken = open(&dir, into).await;
             assert_eq!((digest_of(&taken), taken.applied()), (digest, applied));
         }
@@ -409,10 +357,8 @@ async fn a_store_switches_over_to_a_snapshot_and_goes_on() {
     let behind = dir(EngineKind::Redb);
     let mut store = open(&behind, EngineKind::Redb).await;
     apply(&mut store, vec![set(1, 1, "stale", "x")], 1);
-    let (from, to) = (
-        ahead.files.open(&snapshot.name).unwrap(),
-        behind.files.open(&snapshot.name).unwrap(),
-    );
+    let (from, to) =
+        (ahead.files.open(&snapshot.name).unwrap(), behind.files.open(&snapshot.name).unwrap());
     let mut bytes = vec![0; snapshot.bytes as usize];
     from.read_at(0, &mut bytes).unwrap();
     to.write_at(0, &bytes).unwrap();
@@ -425,11 +371,7 @@ async fn a_store_switches_over_to_a_snapshot_and_goes_on() {
     apply(&mut store, vec![set(1, 201, "on", "x")], 2);
     drop(store);
     let store = open(&behind, EngineKind::Redb).await;
-    assert_eq!(
-        store.applied().version.offset,
-        Offset(200),
-        "durable at once"
-    );
+    assert_eq!(store.applied().version.offset, Offset(200), "durable at once");
     let files = behind.files.list("").unwrap();
     let engines = files.iter().filter(|name| name.starts_with("engine-"));
     assert_eq!(engines.count(), 1, "the old one is gone: {files:?}");

@@ -1,4 +1,5 @@
-//! A consistent view of a store's content, for a thread that reads all of it while the store continues.
+//! A consistent view of a store's content, for a thread that reads all of it while the store
+//! continues.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,10 +11,12 @@ use super::memtable::MemTable;
 use super::{StoreError, StoredValue, rows};
 use crate::engine::Engine;
 
-/// The content of a store at one moment. The next checkpoint invalidates it, since it changes the engine's content.
+/// The content of a store at one moment. The next checkpoint invalidates it, since it changes the
+/// engine's content.
 pub struct View {
     pub(super) engine: Arc<dyn Engine>,
-    /// Rows of the running checkpoint. Its write does not change the view, since these rows already hide those in the engine.
+    /// Rows of the running checkpoint. Its write does not change the view, since these rows already
+    /// hide those in the engine.
     pub(super) frozen: Option<Arc<MemTable>>,
     pub(super) active: Arc<MemTable>,
     pub(super) changes: Arc<AtomicU64>,
@@ -27,8 +30,9 @@ impl std::fmt::Debug for View {
 }
 
 impl View {
-    /// The CRC-32 of all live keys, values and versions in the order of slots and keys. Stores with equal content have equal digests.
-    /// Returns `None` if the engine's content has changed meanwhile.
+    /// The CRC-32 of all live keys, values and versions in the order of slots and keys. Stores with
+    /// equal content have equal digests. Returns `None` if the engine's content has changed
+    /// meanwhile.
     pub fn digest(&self) -> Result<Option<u32>, StoreError> {
         let mut hasher = crc32fast::Hasher::new();
         let is_complete = self.for_each_row(&mut |key, found| {
@@ -48,8 +52,8 @@ impl View {
         self.changes.load(Ordering::Acquire) == self.at_change
     }
 
-    /// Reads every row, including tombstones, in the order of slots and keys. Returns `false` if the engine's content has changed
-    /// meanwhile.
+    /// Reads every row, including tombstones, in the order of slots and keys. Returns `false` if
+    /// the engine's content has changed meanwhile.
     pub(super) fn for_each_row(
         &self,
         read: &mut dyn FnMut(&[u8], &StoredValue),

@@ -1,7 +1,9 @@
-//! Sparse index of the entries' positions in the files: one entry for each 64 KiB is indexed, and the others follow it.
+//! Sparse index of the entries' positions in the files: one entry for each 64 KiB is indexed, and
+//! the others follow it.
 //!
-//! Invariant: if the entry at `o + 1` is not indexed, it follows the entry at `o` in the same file, with no other entry in between. So the
-//! first entry after a truncation and the first one of a file are always indexed.
+//! Invariant: if the entry at `o + 1` is not indexed, it follows the entry at `o` in the same file,
+//! with no other entry in between. So the first entry after a truncation and the first one of a
+//! file are always indexed.
 
 use std::collections::BTreeMap;
 
@@ -68,10 +70,7 @@ impl OffsetIndex {
         let start = self.positions.range(..=wanted).next_back();
         let (&offset, &position) = start.expect("the first entry of a log is indexed");
         let next = self.positions.range(wanted.next()..).next();
-        IndexRange {
-            start: (offset, position),
-            next: next.map(|(&offset, _)| offset),
-        }
+        IndexRange { start: (offset, position), next: next.map(|(&offset, _)| offset) }
     }
 }
 
@@ -122,10 +121,7 @@ mod tests {
         for offset in 1..=10 {
             index.on_entry(Offset(offset), offset * 100);
         }
-        let whole = IndexRange {
-            start: (Offset(1), at(0, 100)),
-            next: None,
-        };
+        let whole = IndexRange { start: (Offset(1), at(0, 100)), next: None };
         assert_eq!(index.range(Offset(7)), whole);
         index.on_truncate(Offset(4));
         for offset in 5..=8 {

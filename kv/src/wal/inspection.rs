@@ -1,4 +1,5 @@
-//! Read-only inspection of a log: the content of its files, and whether a node could start with them.
+//! Read-only inspection of a log: the content of its files, and whether a node could start with
+//! them.
 
 use kv_core::migration::SlotEntry;
 use kv_core::{Epoch, Offset, Version};
@@ -26,18 +27,20 @@ pub struct Inspection {
     pub torn: Option<(String, u64)>,
     /// Start of a damaged tail that may have been synced: file and byte. Recovery would back it up.
     pub damaged: Option<(String, u64)>,
-    /// Start of a tail that was found damaged before: file and byte. `None` once its repair has finished.
+    /// Start of a tail that was found damaged before: file and byte. `None` once its repair has
+    /// finished.
     pub suspect: Option<(String, u64)>,
     /// The entries that change slots, without their rows.
     pub slots: Vec<(Version, SlotEntry)>,
 }
 
-/// Reads a whole log as recovery does. Calls `visit` for the start of each file and for each record, with the file, the first byte and the
-/// content. If a node is running on the log, a record that is being written may look torn.
+/// Reads a whole log as recovery does. Calls `visit` for the start of each file and for each
+/// record, with the file, the first byte and the content. If a node is running on the log, a record
+/// that is being written may look torn.
 ///
 /// # Errors
-/// If there is no log, the file system fails, or the log is damaged before its tail. `visit` has been called for all records before the
-/// damage.
+/// If there is no log, the file system fails, or the log is damaged before its tail. `visit` has
+/// been called for all records before the damage.
 pub fn inspect(
     file_system: &dyn FileSystem,
     visit: &mut Visit<'_>,

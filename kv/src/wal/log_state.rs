@@ -1,6 +1,7 @@
 //! State of a log: everything that is needed to continue it, except for the bytes of its entries.
 //!
-//! It is written at the start of every file, so that a file can be read without its predecessors, which may have been dropped.
+//! It is written at the start of every file, so that a file can be read without its predecessors,
+//! which may have been dropped.
 
 use kv_core::{Epoch, LogEpochs, Offset, follows};
 
@@ -21,7 +22,8 @@ pub(super) struct LogState {
 }
 
 impl LogState {
-    /// Applies the record at this position, if it follows the records before it (R21). Returns whether it did.
+    /// Applies the record at this position, if it follows the records before it (R21). Returns
+    /// whether it did.
     pub(super) fn apply(&mut self, record: &Record<'_>, position: LogPosition) -> bool {
         match *record {
             Record::Truncate(end) if self.names.holds(end) => self.names.truncate(end.offset),
@@ -55,7 +57,8 @@ pub(crate) fn encode_runs(names: &LogEpochs) -> Vec<u8> {
     bytes
 }
 
-/// Decodes the log with these runs that ends at `end`; `None` if there is no such log. Never panics, whatever the bytes are.
+/// Decodes the log with these runs that ends at `end`; `None` if there is no such log. Never
+/// panics, whatever the bytes are.
 pub(crate) fn decode_runs(bytes: &[u8], end: Offset) -> Option<LogEpochs> {
     let (words, rest) = bytes.as_chunks::<8>();
     let (pairs, odd) = words.as_chunks::<2>();
@@ -123,13 +126,8 @@ mod tests {
 
     #[test]
     fn a_million_epochs_are_no_trouble() {
-        let runs: Vec<_> = (1..=1_000_000)
-            .map(|n| (Epoch(n), Offset(n), Offset(n)))
-            .collect();
+        let runs: Vec<_> = (1..=1_000_000).map(|n| (Epoch(n), Offset(n), Offset(n))).collect();
         let names = LogEpochs::from_runs(&runs);
-        assert_eq!(
-            decode_runs(&encode_runs(&names), Offset(1_000_000)),
-            Some(names)
-        );
+        assert_eq!(decode_runs(&encode_runs(&names), Offset(1_000_000)), Some(names));
     }
 }

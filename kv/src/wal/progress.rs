@@ -1,4 +1,5 @@
-//! The writer's progress, shared by both halves of the log: up to where the files are written, though not necessarily synced.
+//! The writer's progress, shared by both halves of the log: up to where the files are written,
+//! though not necessarily synced.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -13,7 +14,8 @@ use super::segment::Segment;
 pub struct DurableLog(Arc<Mutex<Progress>>);
 
 impl DurableLog {
-    /// Locks the progress, even if the lock is poisoned: progress changes only after a completed write, in one step.
+    /// Locks the progress, even if the lock is poisoned: progress changes only after a completed
+    /// write, in one step.
     pub(super) fn progress(&self) -> MutexGuard<'_, Progress> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -53,8 +55,7 @@ impl Progress {
     pub(super) fn range(&self, wanted: Offset) -> (IndexRange, Segment) {
         let range = self.index.range(wanted);
         let file = range.start.1.file;
-        let mut segments = self.segments.iter();
-        let segment = segments.find(|segment| segment.header.sequence == file);
+        let segment = self.segments.iter().find(|segment| segment.header.sequence == file);
         let segment = segment.expect("an indexed entry is in a file of the log");
         (range, segment.clone())
     }
@@ -73,11 +74,11 @@ impl Progress {
         self.segments.push(segment);
     }
 
-    /// Drops the leading files that have no entry above `upto`. Returns their names, and the first entry that remains.
+    /// Drops the leading files that have no entry above `upto`. Returns their names, and the first
+    /// entry that remains.
     pub(super) fn drop_upto(&mut self, upto: Offset) -> Option<(Vec<String>, Offset)> {
         // Entries above `upto` in an earlier file had been truncated by then.
-        let mut segments = self.segments.iter();
-        let kept = segments.rposition(|segment| segment.header.end <= upto)?;
+        let kept = self.segments.iter().rposition(|segment| segment.header.end <= upto)?;
         let names = self.segments.drain(..kept).map(|segment| segment.name);
         let names: Vec<_> = names.collect();
         let sequence = self.segments[0].header.sequence;
@@ -85,7 +86,8 @@ impl Progress {
         Some((names, first.unwrap_or(self.last.next()))).filter(|(names, _)| !names.is_empty())
     }
 
-    /// Size in bytes of the files from an entry on. Slightly too large, since not every entry is indexed.
+    /// Size in bytes of the files from an entry on. Slightly too large, since not every entry is
+    /// indexed.
     pub(super) fn bytes_from(&self, offset: Offset) -> u64 {
         if offset > self.last {
             return 0;

@@ -20,11 +20,7 @@ pub(super) struct Picked {
 
 impl Picked {
     pub(super) fn new(bytes_max: usize) -> Self {
-        Self {
-            entries: Vec::new(),
-            is_full: false,
-            bytes_left: bytes_max,
-        }
+        Self { entries: Vec::new(), is_full: false, bytes_left: bytes_max }
     }
 
     pub(super) fn push(&mut self, entry: Entry) {
@@ -49,8 +45,8 @@ pub(super) fn entry_bytes(entry: &Entry) -> usize {
         }
 }
 
-/// Reads written entries by index ranges: an indexed entry and those that follow it in its file, up to the next indexed one. Truncated
-/// entries may follow a range in the file; they are not read.
+/// Reads written entries by index ranges: an indexed entry and those that follow it in its file, up
+/// to the next indexed one. Truncated entries may follow a range in the file; they are not read.
 pub(super) fn read_files(
     log: &DurableLog,
     first: Offset,

@@ -7,13 +7,17 @@
 //!  |------------ head ---------|-------------- body: `length` bytes ------------|-- padding ---|
 //! ```
 //!
-//! Integers are little-endian, and checksums are CRC-32. On the disk the whole record is XORed with noise (`whitening.rs`); this module
-//! handles the plain bytes. Four properties let recovery distinguish a torn write from damage (see `torn_tail.rs`):
-//! 1. the length has its own checksum, so that a flipped length is not taken for a record that ends too late;
-//! 2. on the disk a record ends in a byte that is never zero, so a record whose end is missing or zero was never written completely;
-//! 3. the second checksum covers the record's position in the file and all bytes behind the head, so a record is invalid at any other
-//!    position;
-//! 4. a record begins and ends at a multiple of 16, so each sector that it touches has at least 16 bytes of it.
+//! Integers are little-endian, and checksums are CRC-32. On the disk the whole record is XORed with
+//! noise (`whitening.rs`); this module handles the plain bytes. Four properties let recovery
+//! distinguish a torn write from damage (see `torn_tail.rs`):
+//! 1. the length has its own checksum, so that a flipped length is not taken for a record that ends
+//!    too late;
+//! 2. on the disk a record ends in a byte that is never zero, so a record whose end is missing or
+//!    zero was never written completely;
+//! 3. the second checksum covers the record's position in the file and all bytes behind the head,
+//!    so a record is invalid at any other position;
+//! 4. a record begins and ends at a multiple of 16, so each sector that it touches has at least 16
+//!    bytes of it.
 //!
 //! Ops 1 to 3 and 9 are log entries. The others are the WAL's own:
 //!
@@ -48,7 +52,8 @@ pub const RECORD_BYTES_MIN: usize = record_bytes(BODY_BYTES_MIN);
 const BODY_BYTES_MIN: usize = 8 + 8 + 1 + 2;
 /// Size of the largest body in bytes.
 const BODY_BYTES_MAX: usize = BODY_BYTES_MIN + CHANGE_BYTES_MAX + ROWS_BYTES_MAX;
-/// Size in bytes of the largest change of slots, without its rows. Each range takes less than 16 bytes.
+/// Size in bytes of the largest change of slots, without its rows. Each range takes less than 16
+/// bytes.
 const CHANGE_BYTES_MAX: usize = 16 * 1024;
 /// The last byte of every record.
 const END: u8 = 0x5A;
@@ -64,11 +69,7 @@ pub enum Record<'a> {
     /// The entry [`Operation::EpochStart`].
     EpochStart(Version),
     /// The entry [`Operation::Set`].
-    Set {
-        version: Version,
-        key: &'a [u8],
-        value: &'a [u8],
-    },
+    Set { version: Version, key: &'a [u8], value: &'a [u8] },
     /// The entry [`Operation::Delete`].
     Delete { version: Version, key: &'a [u8] },
     /// The entry [`Operation::Slots`].
@@ -84,7 +85,8 @@ pub enum Record<'a> {
     Promise(Epoch),
     /// Written at the start of each batch. Every byte before this one was durable then.
     SyncMark(u64),
-    /// The repair has finished: the node has restored from its peers all that it may have lost in a damaged tail.
+    /// The repair has finished: the node has restored from its peers all that it may have lost in a
+    /// damaged tail.
     Whole,
     /// The disk was replaced, or is an older copy. It may lack data that the node had synced (R18).
     DataLost,
@@ -117,17 +119,11 @@ impl<'a> Record<'a> {
         let version = entry.version;
         match &entry.operation {
             Operation::EpochStart => Self::EpochStart(version),
-            Operation::Set { key, value } => Self::Set {
-                version,
-                key,
-                value,
-            },
+            Operation::Set { key, value } => Self::Set { version, key, value },
             Operation::Delete { key } => Self::Delete { version, key },
-            Operation::Slots(entry) => Self::Slots {
-                version,
-                change: Cow::Owned(encode_change(entry)),
-                rows: &entry.rows,
-            },
+            Operation::Slots(entry) => {
+                Self::Slots { version, change: Cow::Owned(encode_change(entry)), rows: &entry.rows }
+            }
         }
     }
 
@@ -140,9 +136,7 @@ impl<'a> Record<'a> {
                 key: Bytes::copy_from_slice(key),
                 value: Bytes::copy_from_slice(value),
             },
-            Self::Delete { key, .. } => Operation::Delete {
-                key: Bytes::copy_from_slice(key),
-            },
+            Self::Delete { key, .. } => Operation::Delete { key: Bytes::copy_from_slice(key) },
             Self::Slots { .. } => Operation::Slots(Box::new(self.slot_entry()?)),
             _ => Operation::EpochStart,
         };
@@ -177,23 +171,16 @@ impl<'a> Record<'a> {
     /// Appends the bytes of the record that begins at `position` of the file.
     ///
     /// # Panics
-    /// If a key or value exceeds the limits. Nodes check them when they receive a request or message.
+    /// If a key or value exceeds the limits. Nodes check them when they receive a request or
+    /// message.
     pub fn encode(&self, position: u64, out: &mut Vec<u8>) {
         let mark;
         let nothing: &[u8] = &[];
         let (op, version, key, value) = match *self {
             Self::EpochStart(version) => (1, version, nothing, nothing),
-            Self::Set {
-                version,
-                key,
-                value,
-            } => (2, version, key, value),
+            Self::Set { version, key, value } => (2, version, key, value),
             Self::Delete { version, key } => (3, version, key, nothing),
-            Self::Slots {
-                version,
-                ref change,
-                rows,
-            } => (9, version, &change[..], rows),
+            Self::Slots { version, ref change, rows } => (9, version, &change[..], rows),
             Self::Truncate(version) => (4, version, nothing, nothing),
             Self::Promise(epoch) => (5, Version::new(epoch, Offset::ZERO), nothing, nothing),
             Self::SyncMark(synced) => {
@@ -230,8 +217,8 @@ impl<'a> Record<'a> {
         out[start + 8..start + HEAD_BYTES].copy_from_slice(&crc.to_le_bytes());
     }
 
-    /// Reads the record at the start of `bytes`, which begin at `position` of the file. Returns it with its size in bytes. Never panics,
-    /// whatever the bytes are.
+    /// Reads the record at the start of `bytes`, which begin at `position` of the file. Returns it
+    /// with its size in bytes. Never panics, whatever the bytes are.
     pub fn decode(position: u64, bytes: &'a [u8]) -> Result<(Self, usize), Refusal> {
         let taken = length_of(bytes)?;
         let behind_head = bytes.get(HEAD_BYTES..taken).ok_or(Refusal::Short)?;
@@ -258,11 +245,9 @@ impl<'a> Record<'a> {
         let is_key = (1..=KEY_BYTES_MAX).contains(&key.len());
         match (op, key, value) {
             (1, [], []) => Ok(Self::EpochStart(version)),
-            (2, _, _) if is_key && value.len() <= VALUE_BYTES_MAX => Ok(Self::Set {
-                version,
-                key,
-                value,
-            }),
+            (2, _, _) if is_key && value.len() <= VALUE_BYTES_MAX => {
+                Ok(Self::Set { version, key, value })
+            }
             (3, _, []) if is_key => Ok(Self::Delete { version, key }),
             (4, [], []) => Ok(Self::Truncate(version)),
             (5, [], []) if version.offset == Offset::ZERO => Ok(Self::Promise(version.epoch)),
@@ -271,11 +256,9 @@ impl<'a> Record<'a> {
             }
             (7, [], []) if version == Version::ZERO => Ok(Self::Whole),
             (8, [], []) if version == Version::ZERO => Ok(Self::DataLost),
-            (9, _, _) if decode_change(key, Bytes::new()).is_some() => Ok(Self::Slots {
-                version,
-                change: Cow::Borrowed(key),
-                rows: value,
-            }),
+            (9, _, _) if decode_change(key, Bytes::new()).is_some() => {
+                Ok(Self::Slots { version, change: Cow::Borrowed(key), rows: value })
+            }
             _ => Err(Refusal::Malformed),
         }
     }
@@ -310,7 +293,8 @@ pub fn length_of(bytes: &[u8]) -> Result<usize, Refusal> {
     Ok(record_bytes(length))
 }
 
-/// Size in bytes of a record with a body of this size: the head, the body, and at least the end byte.
+/// Size in bytes of a record with a body of this size: the head, the body, and at least the end
+/// byte.
 const fn record_bytes(body_bytes: usize) -> usize {
     (HEAD_BYTES + body_bytes + 1).next_multiple_of(ALIGN_BYTES)
 }
@@ -344,17 +328,9 @@ mod tests {
     fn every_kind<'a>(version: Version, key: &'a [u8], value: &'a [u8]) -> [Record<'a>; 9] {
         let change = br#"{"migration":7,"slots":[[0,512]],"change":"freeze"}"#;
         [
-            Record::Slots {
-                version,
-                change: Cow::Borrowed(change),
-                rows: value,
-            },
+            Record::Slots { version, change: Cow::Borrowed(change), rows: value },
             Record::EpochStart(version),
-            Record::Set {
-                version,
-                key,
-                value,
-            },
+            Record::Set { version, key, value },
             Record::Delete { version, key },
             Record::Truncate(version),
             Record::Promise(version.epoch),
@@ -367,16 +343,9 @@ mod tests {
     #[test]
     fn the_largest_entry_fits() {
         let (key, value) = (vec![1; KEY_BYTES_MAX], vec![2; VALUE_BYTES_MAX]);
-        for record in every_kind(
-            Version::new(Epoch(u64::MAX), Offset(u64::MAX)),
-            &key,
-            &value,
-        ) {
+        for record in every_kind(Version::new(Epoch(u64::MAX), Offset(u64::MAX)), &key, &value) {
             let bytes = encoded(&record);
-            assert_eq!(
-                Record::decode(POSITION, &bytes),
-                Ok((record.clone(), bytes.len()))
-            );
+            assert_eq!(Record::decode(POSITION, &bytes), Ok((record.clone(), bytes.len())));
         }
     }
 
@@ -387,12 +356,7 @@ mod tests {
 
     #[test]
     fn a_length_beyond_the_limit_is_refused_before_anything_is_read() {
-        for length in [
-            0,
-            BODY_BYTES_MIN as u32 - 1,
-            BODY_BYTES_MAX as u32 + 1,
-            u32::MAX,
-        ] {
+        for length in [0, BODY_BYTES_MIN as u32 - 1, BODY_BYTES_MAX as u32 + 1, u32::MAX] {
             let mut bytes = length.to_le_bytes().to_vec();
             bytes.extend(crc32fast::hash(&length.to_le_bytes()).to_le_bytes());
             bytes.extend([0; 40]);

@@ -1,7 +1,9 @@
-//! Opens a log after a crash or disk fault: accepts intact records, cuts a torn tail, and rejects damage.
+//! Opens a log after a crash or disk fault: accepts intact records, cuts a torn tail, and rejects
+//! damage.
 //!
-//! Records are replayed in order, each at the position for which it was written. An entry is accepted only if it follows the one before it
-//! (R21). `torn_tail.rs` classifies the bytes from the first record on that is not accepted:
+//! Records are replayed in order, each at the position for which it was written. An entry is
+//! accepted only if it follows the one before it (R21). `torn_tail.rs` classifies the bytes from
+//! the first record on that is not accepted:
 //!
 //! | The bytes there | Action |
 //! |---|---|
@@ -10,19 +12,24 @@
 //! | had been synced | an **error** that names file and byte ([`WalError::Damaged`]); nothing is changed |
 //! | may have been synced | they are **backed up** in `damaged/`; the log continues before them in another file, whose header marks it for **repair** until [`Wal::finish_repair`](super::Wal::finish_repair) |
 //!
-//! **A file that has a successor** was durable to its end before that one was created, so any error in it is damage. The successor's header
-//! has the end of the file and the state of the log there. It shows that nothing is missing at the end.
+//! **A file that has a successor** was durable to its end before that one was created, so any error
+//! in it is damage. The successor's header has the end of the file and the state of the log there.
+//! It shows that nothing is missing at the end.
 //!
-//! **Leading files may have been dropped**; after a restart of the log, all earlier files. The header of the first remaining file has the
-//! state of the log before it. The engine must hold all dropped entries. If the first entry in the files does not follow the checkpoint,
-//! that is an error ([`WalError::MissingEntries`]).
+//! **Leading files may have been dropped**; after a restart of the log, all earlier files. The
+//! header of the first remaining file has the state of the log before it. The engine must hold all
+//! dropped entries. If the first entry in the files does not follow the checkpoint, that is an
+//! error ([`WalError::MissingEntries`]).
 //!
-//! **A checkpoint that the log does not contain** is a snapshot that was installed just before a crash, or has entries that a damaged tail
-//! has lost. All entries that the engine applied are committed, so the log is restarted at the checkpoint. The promise stays.
+//! **A checkpoint that the log does not contain** is a snapshot that was installed just before a
+//! crash, or has entries that a damaged tail has lost. All entries that the engine applied are
+//! committed, so the log is restarted at the checkpoint. The promise stays.
 //!
-//! **Before the log is used**, bytes that are not known to be durable are written again and synced. A killed process may leave bytes that
-//! are only in the page cache. After a failed sync the kernel may treat unwritten pages as clean (Rebello et al., "Can Applications Recover
-//! from fsync Failures?", ATC 2020). If recovery is interrupted after any step, the next one has the same result.
+//! **Before the log is used**, bytes that are not known to be durable are written again and synced.
+//! A killed process may leave bytes that are only in the page cache. After a failed sync the kernel
+//! may treat unwritten pages as clean (Rebello et al., "Can Applications Recover from fsync
+//! Failures?", ATC 2020). If recovery is interrupted after any step, the next one has the same
+//! result.
 
 use std::io;
 
@@ -111,14 +118,16 @@ async fn tidy(file_system: &dyn FileSystem, found: &Found) -> Result<(), WalErro
         let removed = file_system.remove(file);
         removed.context("remove unfinished files of the log")?;
     }
-    // If a process was killed between a rename and the sync of the names, the new name is not durable yet.
+    // If a process was killed between a rename and the sync of the names, the new name is not
+    // durable yet.
     let synced = file_system.sync_names().await;
     synced.context("sync the names of the log's files")?;
     let removed = segment::remove(file_system, &found.outdated).await;
     Ok(removed.context("remove old files of the log")?)
 }
 
-/// Callback for the start of each file and for each accepted record: the file, the first byte and the content.
+/// Callback for the start of each file and for each accepted record: the file, the first byte and
+/// the content.
 pub type Visit<'a> = dyn FnMut(&str, u64, Part<'_>) + 'a;
 
 #[derive(Clone, Debug)]
@@ -155,10 +164,7 @@ pub(super) fn replay(found: &Found, visit: &mut Visit<'_>) -> Result<State, WalE
     }
     if let Some(last) = segments.last() {
         state.replay_last(last, visit)?;
-        state.found_end = LogPosition {
-            file: last.header.sequence,
-            byte: state.end,
-        };
+        state.found_end = LogPosition { file: last.header.sequence, byte: state.end };
     }
     Ok(state)
 }
@@ -245,10 +251,7 @@ impl State {
 
     /// Applies the next record if it follows the records before it. Returns whether it did.
     fn accept(&mut self, segment: &Segment, record: &Record<'_>) -> bool {
-        let position = LogPosition {
-            file: segment.header.sequence,
-            byte: self.end,
-        };
+        let position = LogPosition { file: segment.header.sequence, byte: self.end };
         if let Record::SyncMark(synced) = *record {
             let is_valid = (self.synced..=self.end).contains(&synced);
             self.synced = if is_valid { synced } else { self.synced };
@@ -266,8 +269,7 @@ impl State {
         }
         if let Record::Truncate(end) = *record {
             self.index.on_truncate(end.offset);
-            self.slots
-                .retain(|(version, _)| version.offset <= end.offset);
+            self.slots.retain(|(version, _)| version.offset <= end.offset);
             self.first = self.first.min(end.offset.next());
         }
         true

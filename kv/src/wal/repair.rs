@@ -1,4 +1,5 @@
-//! Restart of a damaged log: its files are backed up, and the log continues from what the engine holds.
+//! Restart of a damaged log: its files are backed up, and the log continues from what the engine
+//! holds.
 
 use std::io;
 
@@ -10,9 +11,10 @@ use super::{LogPosition, WalError};
 use crate::fs::files::{UNFINISHED, copy};
 use crate::fs::{Context as _, FileSystem};
 
-/// Restarts the log of a directory at these versions, which the engine holds durably, and marks it for repair: later entries and all
-/// promises are lost. Before that, it copies all files of the log into the directory `aside`. Returns the names of the copies. A crash
-/// before the restart leaves the log unchanged.
+/// Restarts the log of a directory at these versions, which the engine holds durably, and marks it
+/// for repair: later entries and all promises are lost. Before that, it copies all files of the log
+/// into the directory `aside`. Returns the names of the copies. A crash before the restart leaves
+/// the log unchanged.
 pub async fn start_over(
     file_system: &dyn FileSystem,
     names: &LogEpochs,
@@ -33,10 +35,7 @@ pub async fn start_over(
     let sequence = sequences.max().unwrap_or(0) + 1;
     let log_state = LogState {
         names: names.clone(),
-        suspect: Some(LogPosition {
-            file: sequence,
-            byte: 0,
-        }),
+        suspect: Some(LogPosition { file: sequence, byte: 0 }),
         ..LogState::default()
     };
     let begun = segment::begin(file_system, sequence, Kind::Restart, &log_state).await;

@@ -1,4 +1,5 @@
-//! Reads the records of a log file in order from a position, through a bounded buffer, and removes the noise.
+//! Reads the records of a log file in order from a position, through a bounded buffer, and removes
+//! the noise.
 
 use std::io;
 
@@ -27,20 +28,14 @@ pub(super) enum Scanned<'buffer> {
 }
 
 impl<'file> Scanner<'file> {
-    /// Creates a scanner from `position` to the current end of the file that reads `chunk_bytes` at once.
+    /// Creates a scanner from `position` to the current end of the file that reads `chunk_bytes` at
+    /// once.
     pub(super) fn new(
         file: &'file dyn File,
         position: u64,
         chunk_bytes: usize,
     ) -> io::Result<Self> {
-        Ok(Self {
-            file,
-            chunk_bytes,
-            position,
-            at: 0,
-            buffer: Vec::new(),
-            file_end: file.len()?,
-        })
+        Ok(Self { file, chunk_bytes, position, at: 0, buffer: Vec::new(), file_end: file.len()? })
     }
 
     pub(super) fn next(&mut self) -> io::Result<Scanned<'_>> {
@@ -48,20 +43,19 @@ impl<'file> Scanner<'file> {
         if self.at == self.buffer.len() {
             return Ok(Scanned::End);
         }
-        // The length is already checked, so the limits and the size of the file bound the allocation.
+        // The length is already checked, so the limits and the size of the file bound the
+        // allocation.
         if let Ok(needed) = length_of(&self.buffer[self.at..]) {
             self.fill(needed)?;
         }
-        Ok(
-            match Record::decode(self.position, &self.buffer[self.at..]) {
-                Ok((record, taken)) => {
-                    self.at += taken;
-                    self.position += taken as u64;
-                    Scanned::Record(record, self.position)
-                }
-                Err(refusal) => Scanned::Refused(refusal),
-            },
-        )
+        Ok(match Record::decode(self.position, &self.buffer[self.at..]) {
+            Ok((record, taken)) => {
+                self.at += taken;
+                self.position += taken as u64;
+                Scanned::Record(record, self.position)
+            }
+            Err(refusal) => Scanned::Refused(refusal),
+        })
     }
 
     /// Fills the buffer with at least `needed` bytes, or with all that the file has.

@@ -10,13 +10,15 @@
 //!  | file    | byte    | n, u64 | runs   | all before| epoch u64, first offset u64       |
 //! ```
 //!
-//! The header has the state of the log before the file, and the versions of all earlier entries. So a file can be read without its
-//! predecessors. The header also has the byte at which the records of the previous file end. There are two kinds:
+//! The header has the state of the log before the file, and the versions of all earlier entries. So
+//! a file can be read without its predecessors. The header also has the byte at which the records
+//! of the previous file end. There are two kinds:
 //! 0. the file continues the previous one, which must agree with its header;
-//! 1. the log is **restarted**: its state is the one in the header, whatever earlier files contain. They are to be removed.
+//! 1. the log is **restarted**: its state is the one in the header, whatever earlier files contain.
+//!    They are to be removed.
 //!
-//! A file is written under a temporary name, synced and then renamed, so a file with a final name has a complete header. The next one is
-//! created only when all of the previous one is durable.
+//! A file is written under a temporary name, synced and then renamed, so a file with a final name
+//! has a complete header. The next one is created only when all of the previous one is durable.
 
 use std::io;
 use std::sync::Arc;
@@ -87,15 +89,9 @@ impl Header {
 
     /// Whether the header describes a log in this state.
     pub(super) fn agrees(&self, log_state: &LogState) -> bool {
-        let kind = Kind::Next {
-            previous_end: self.previous_end,
-        };
-        let mut expected = Self::new(
-            self.sequence,
-            kind,
-            log_state,
-            &encode_runs(&log_state.names),
-        );
+        let kind = Kind::Next { previous_end: self.previous_end };
+        let mut expected =
+            Self::new(self.sequence, kind, log_state, &encode_runs(&log_state.names));
         if self.follows_damage() {
             expected.suspect = self.suspect;
         }
@@ -104,10 +100,7 @@ impl Header {
 
     /// Whether the previous file ends where its tail was found damaged.
     pub(super) fn follows_damage(&self) -> bool {
-        let end = LogPosition {
-            file: self.sequence - 1,
-            byte: self.previous_end,
-        };
+        let end = LogPosition { file: self.sequence - 1, byte: self.previous_end };
         self.suspect == Some(end)
     }
 
@@ -143,11 +136,8 @@ impl Header {
             previous_end: numbers.get_u64_le(),
             promised: Epoch(numbers.get_u64_le()),
             end: Offset(numbers.get_u64_le()),
-            suspect: Some(LogPosition {
-                file: numbers.get_u64_le(),
-                byte: numbers.get_u64_le(),
-            })
-            .filter(|position| position.file > 0),
+            suspect: Some(LogPosition { file: numbers.get_u64_le(), byte: numbers.get_u64_le() })
+                .filter(|position| position.file > 0),
             runs: numbers.get_u64_le(),
             runs_crc: numbers.get_u32_le(),
         };
@@ -173,9 +163,7 @@ pub(super) struct Segment {
 
 /// Reads a file's header, and the state of the log before the file.
 fn read_header(name: &str, sequence: u64, file: &dyn File) -> Result<(Header, LogState), WalError> {
-    let damaged = || WalError::Header {
-        file: name.to_owned(),
-    };
+    let damaged = || WalError::Header { file: name.to_owned() };
     let mut bytes = [0; HEADER_BYTES];
     let count = file.read_at(0, &mut bytes).context("read the log")?;
     if let Some(version) = other_version(&bytes) {
@@ -183,9 +171,7 @@ fn read_header(name: &str, sequence: u64, file: &dyn File) -> Result<(Header, Lo
         return Err(WalError::Version { file, version });
     }
     let header = Header::decode(&bytes).filter(|header| header.sequence == sequence);
-    let header = header
-        .filter(|_| count == HEADER_BYTES)
-        .ok_or_else(damaged)?;
+    let header = header.filter(|_| count == HEADER_BYTES).ok_or_else(damaged)?;
     let len = file.len().context("read the log")?;
     // The size of the file bounds the allocation.
     if header.runs > (len - HEADER_BYTES as u64) / RUN_BYTES as u64 {
@@ -299,7 +285,8 @@ pub(super) async fn write_whole(
     file_system.sync_names().await
 }
 
-/// Removes files in order, and makes each removal durable before the next one, so that a crash leaves no gap.
+/// Removes files in order, and makes each removal durable before the next one, so that a crash
+/// leaves no gap.
 pub(super) async fn remove(file_system: &dyn FileSystem, names: &[String]) -> io::Result<()> {
     for name in names {
         file_system.remove(name)?;
@@ -370,23 +357,11 @@ mod tests {
         let header = found.segments[0].header;
         assert!(header.agrees(&log_state()));
         assert_eq!((header.sequence, header.previous_end), (7, 80));
-        assert_eq!(
-            header.records_from(),
-            content(&dir, "wal/0000000007").len() as u64
-        );
+        assert_eq!(header.records_from(), content(&dir, "wal/0000000007").len() as u64);
         for other in [
-            LogState {
-                promised: Epoch(5),
-                ..log_state()
-            },
-            LogState {
-                names: LogEpochs::default(),
-                ..log_state()
-            },
-            LogState {
-                suspect: None,
-                ..log_state()
-            },
+            LogState { promised: Epoch(5), ..log_state() },
+            LogState { names: LogEpochs::default(), ..log_state() },
+            LogState { suspect: None, ..log_state() },
         ] {
             assert!(!header.agrees(&other));
         }
@@ -465,13 +440,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_log_file_that_is_not_known_is_named() {
-        for name in [
-            "wal/2",
-            "wal/0000000002.bak",
-            "wal/x",
-            "wal/0000000000",
-            "wal-0000000001",
-        ] {
+        for name in ["wal/2", "wal/0000000002.bak", "wal/x", "wal/0000000000", "wal-0000000001"] {
             let dir = dir(&[1]).await;
             dir.open(name).unwrap();
             let error = refusal(&dir);
@@ -484,10 +453,7 @@ mod tests {
         let runs = (1..=1_000_000).map(|number| (Epoch(number), Offset(number), Offset(number)));
         let names = LogEpochs::from_runs(&runs.collect::<Vec<_>>());
         let dir = MemoryFileSystem::default();
-        let log_state = LogState {
-            names,
-            ..LogState::default()
-        };
+        let log_state = LogState { names, ..LogState::default() };
         begin(&dir, 1, Kind::Restart, &log_state).await.unwrap();
         assert!(find(&dir).unwrap().log_state == log_state);
         // A header with more runs than the file has causes no allocation.

@@ -1,18 +1,20 @@
 //! Classification of an unreadable end of a log: a torn write, or damage.
 //!
-//! At byte *P* the first record was not accepted. Either a crash has torn a write that was never synced, or synced bytes are lost that
-//! other members count on. The first case is common, and the tail is cut. The second must be detected: a node that forgets its promises and
-//! acknowledgements breaks the guarantee of a quorum (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018).
-//! Checksums alone cannot distinguish the two.
+//! At byte *P* the first record was not accepted. Either a crash has torn a write that was never
+//! synced, or synced bytes are lost that other members count on. The first case is common, and the
+//! tail is cut. The second must be detected: a node that forgets its promises and acknowledgements
+//! breaks the guarantee of a quorum (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based
+//! Storage", FAST 2018). Checksums alone cannot distinguish the two.
 //!
-//! **It had certainly been synced** if a sync mark behind *P* proves it. A mark records up to which byte the file was durable when the mark
-//! was written.
+//! **It had certainly been synced** if a sync mark behind *P* proves it. A mark records up to which
+//! byte the file was durable when the mark was written.
 //!
 //! **Nothing was written** if the file has only zeros from *P* on. Small batches preallocate them.
 //!
-//! **It is torn** if a part of the record at *P* was never written. A batch is always written behind the end of the file, or over zeros. So
-//! sectors that a crash kept from the disk, in whatever order the disk writes them, leave a file that ends early, or zeros. Written bytes
-//! are not zeros, since they are XORed with noise (`whitening.rs`):
+//! **It is torn** if a part of the record at *P* was never written. A batch is always written
+//! behind the end of the file, or over zeros. So sectors that a crash kept from the disk, in
+//! whatever order the disk writes them, leave a file that ends early, or zeros. Written bytes are
+//! not zeros, since they are XORed with noise (`whitening.rs`):
 //!
 //! ```text
 //!              sector              sector              sector
@@ -21,27 +23,31 @@
 //!  ┊ ▓▓▓▓▓▓▓▓ P───record at P───────────── 0000000000000000000000000000 ┊      the tail was never written
 //! ```
 //!
-//! So the record at *P* has a **hole** if zeros begin in it and reach the end of the file. At least 16 bytes of zeros that reach the end of
-//! a sector are also a hole. Then the record's sync never returned, and the node acknowledged nothing in it. It is torn, with all that
-//! follows.
+//! So the record at *P* has a **hole** if zeros begin in it and reach the end of the file. At least
+//! 16 bytes of zeros that reach the end of a sector are also a hole. Then the record's sync never
+//! returned, and the node acknowledged nothing in it. It is torn, with all that follows.
 //!
-//! The probability of an error is small. A record begins and ends at a multiple of 16, so a lost sector of it leaves at least 16 bytes of
-//! zeros. 16 bytes that *were* written are all zero on the disk with a probability of at most 2^-80: each of them must have had the three
-//! bits set that noise always sets. Zeros at the end of the record contain its last byte. That byte is written with three bits set, so
-//! fewer than three flipped bits do not make it zero. If the head is unreadable, the shortest possible record is assumed, so that zeros of
-//! a later record prove nothing about this one.
+//! The probability of an error is small. A record begins and ends at a multiple of 16, so a lost
+//! sector of it leaves at least 16 bytes of zeros. 16 bytes that *were* written are all zero on the
+//! disk with a probability of at most 2^-80: each of them must have had the three bits set that
+//! noise always sets. Zeros at the end of the record contain its last byte. That byte is written
+//! with three bits set, so fewer than three flipped bits do not make it zero. If the head is
+//! unreadable, the shortest possible record is assumed, so that zeros of a later record prove
+//! nothing about this one.
 //!
-//! **Anything else may have been synced**: all of the record was written, and some of it has changed. A bit flip in the last batch looks
-//! the same before and after the batch's sync.
+//! **Anything else may have been synced**: all of the record was written, and some of it has
+//! changed. A bit flip in the last batch looks the same before and after the batch's sync.
 //!
 //! **Limits.**
-//! 1. A disk may lose whole sectors, or the end of the file, after it reported them durable. That looks like a torn write, and they are
-//!    cut.
-//! 2. A disk may tear a sector less than 16 bytes before its end, and write the next one. That hole is too small to be certain, so it
-//!    counts as damage. All disks that we know of write sectors atomically.
-//! 3. A client that knows the position at which its value will be written can choose the value so that it is zero on the disk. If that
-//!    record is then damaged in the last batch, it is cut. In the same way a value could look like a sync mark, which turns "may have been
-//!    synced" into "had been synced".
+//! 1. A disk may lose whole sectors, or the end of the file, after it reported them durable. That
+//!    looks like a torn write, and they are cut.
+//! 2. A disk may tear a sector less than 16 bytes before its end, and write the next one. That hole
+//!    is too small to be certain, so it counts as damage. All disks that we know of write sectors
+//!    atomically.
+//! 3. A client that knows the position at which its value will be written can choose the value so
+//!    that it is zero on the disk. If that record is then damaged in the last batch, it is cut. In
+//!    the same way a value could look like a sync mark, which turns "may have been synced" into
+//!    "had been synced".
 
 use std::io;
 
@@ -70,7 +76,8 @@ pub(super) enum Tail {
     MaybeSynced,
 }
 
-/// Classifies the bytes of a file from `from` on, where no record was accepted. `None` if they had certainly been synced.
+/// Classifies the bytes of a file from `from` on, where no record was accepted. `None` if they had
+/// certainly been synced.
 pub(super) fn classify_tail(file: &dyn File, from: u64) -> io::Result<Option<Tail>> {
     if is_zero_from(file, from)? {
         return Ok(Some(Tail::Unwritten));
@@ -92,10 +99,7 @@ pub(super) fn classify_tail(file: &dyn File, from: u64) -> io::Result<Option<Tai
     bytes.truncate(count);
     let is_torn =
         file_end < record_end || has_hole(&bytes, from, record_bytes, search_end == file_end);
-    Ok(Some(match is_torn {
-        true => Tail::Torn,
-        false => Tail::MaybeSynced,
-    }))
+    Ok(Some(if is_torn { Tail::Torn } else { Tail::MaybeSynced }))
 }
 
 /// Whether a file has only zeros from `from` on.
@@ -113,7 +117,8 @@ fn is_zero_from(file: &dyn File, from: u64) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Whether a record that begins at `from` has a hole. `bytes` are the record and a few bytes behind it.
+/// Whether a record that begins at `from` has a hole. `bytes` are the record and a few bytes behind
+/// it.
 fn has_hole(bytes: &[u8], from: u64, record_bytes: usize, is_file_end: bool) -> bool {
     let mut zeros_from = None;
     for (at, byte) in bytes.iter().enumerate() {
@@ -130,8 +135,9 @@ fn has_hole(bytes: &[u8], from: u64, record_bytes: usize, is_file_end: bool) -> 
     is_file_end && zeros_from.is_some_and(|start| start < record_bytes)
 }
 
-/// Whether a mark behind `from` proves that the file had been synced beyond `from`. The records in between may be unreadable, so the search
-/// tries every position at which a record may begin. Two checksums rule out accidental matches.
+/// Whether a mark behind `from` proves that the file had been synced beyond `from`. The records in
+/// between may be unreadable, so the search tries every position at which a record may begin. Two
+/// checksums rule out accidental matches.
 fn sync_mark_beyond(file: &dyn File, from: u64) -> io::Result<bool> {
     let file_end = file.len()?;
     let mut window = Vec::new();
@@ -168,16 +174,13 @@ mod tests {
     use crate::fs::FileSystem;
     use crate::fs::memory::MemoryFileSystem;
 
-    /// A file whose first record begins at byte `from` and has `record_bytes` bytes, followed by two sectors of other records.
+    /// A file whose first record begins at byte `from` and has `record_bytes` bytes, followed by
+    /// two sectors of other records.
     fn written(from: u64, record_bytes: usize) -> Vec<u8> {
         let mut bytes = vec![0; from as usize];
         let value = vec![0x85; record_bytes - RECORD_BYTES_MIN - 1];
         let version = kv_core::Version::new(kv_core::Epoch(1), kv_core::Offset(1));
-        let set = Record::Set {
-            version,
-            key: b"k",
-            value: &value,
-        };
+        let set = Record::Set { version, key: b"k", value: &value };
         set.encode(from, &mut bytes);
         assert_eq!(bytes.len(), from as usize + record_bytes);
         while bytes.len() < from as usize + record_bytes + 1024 {
@@ -213,10 +216,7 @@ mod tests {
             assert_eq!(classify(&bytes, from), Tail::MaybeSynced, "{from}");
             // The file ends early, or in zeros, anywhere in the record.
             for kept in from as usize..record_end {
-                let expected = match kept == from as usize {
-                    true => Tail::Unwritten,
-                    false => Tail::Torn,
-                };
+                let expected = if kept == from as usize { Tail::Unwritten } else { Tail::Torn };
                 let mut bytes = whole[..kept].to_vec();
                 assert_eq!(classify(&bytes, from), expected, "{from} {kept}");
                 bytes.resize(record_end + 100, 0);

@@ -1,13 +1,17 @@
-//! Whitening of records: on the disk, every byte of a record is XORed with noise that depends only on its position.
+//! Whitening of records: on the disk, every byte of a record is XORed with noise that depends only
+//! on its position.
 //!
-//! Without it a record may contain long runs of zeros, like a page that was never written. With it, written bytes almost never form a run
-//! of zeros. So a run of zeros shows that nothing was written there (see `torn_tail.rs`).
+//! Without it a record may contain long runs of zeros, like a page that was never written. With it,
+//! written bytes almost never form a run of zeros. So a run of zeros shows that nothing was written
+//! there (see `torn_tail.rs`).
 //!
-//! Three bits of each byte of noise are always set. A byte that has one of them clear (a zero, most text) never becomes zero, and any other
-//! does with a probability of 1/32. The last byte of a record has all three clear, so that on the disk it has all three set. It is zero
-//! only if it was never written, or if three of its bits have flipped.
+//! Three bits of each byte of noise are always set. A byte that has one of them clear (a zero, most
+//! text) never becomes zero, and any other does with a probability of 1/32. The last byte of a
+//! record has all three clear, so that on the disk it has all three set. It is zero only if it was
+//! never written, or if three of its bits have flipped.
 //!
-//! This is not encryption: a client that knows the position of a byte can choose it so that it becomes zero.
+//! This is not encryption: a client that knows the position of a byte can choose it so that it
+//! becomes zero.
 
 /// Bits that are set in each byte of noise.
 pub const ALWAYS_SET: u8 = 0x85;
@@ -32,8 +36,8 @@ pub fn apply(position: u64, bytes: &mut [u8]) {
     xor(last, &word(number).to_le_bytes());
 }
 
-/// The noise of a word: its number, mixed (as in Steele, Lea and Flood, "Fast Splittable Pseudorandom Number Generators", OOPSLA 2014, with
-/// one round less).
+/// The noise of a word: its number, mixed (as in Steele, Lea and Flood, "Fast Splittable
+/// Pseudorandom Number Generators", OOPSLA 2014, with one round less).
 fn word(number: u64) -> u64 {
     let mut mixed = number.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     mixed = (mixed ^ (mixed >> 32)).wrapping_mul(0xD6E8_FEB8_6659_FD93);

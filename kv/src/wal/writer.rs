@@ -1,10 +1,12 @@
-//! The half of the log that waits for the disk: it drains the queue, writes all commands at once, and syncs once.
+//! The half of the log that waits for the disk: it drains the queue, writes all commands at once,
+//! and syncs once.
 //!
-//! Each batch begins with a mark that has the end of the synced bytes before it; recovery needs it. A batch is never split: the next file
-//! is created once this one is full and durable.
+//! Each batch begins with a mark that has the end of the synced bytes before it; recovery needs it.
+//! A batch is never split: the next file is created once this one is full and durable.
 //!
-//! A sync that makes a new file length durable waits for the file system's journal. That costs more than a small batch itself, and much
-//! more if other processes use the disk. So a small batch that extends the file appends zeros, and later batches overwrite them.
+//! A sync that makes a new file length durable waits for the file system's journal. That costs more
+//! than a small batch itself, and much more if other processes use the disk. So a small batch that
+//! extends the file appends zeros, and later batches overwrite them.
 
 use std::io;
 use std::sync::Arc;
@@ -22,8 +24,8 @@ use crate::fs::{Context as _, FileSystem};
 
 /// Batch size in bytes at which the writer takes no further commands from the queue.
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// A batch is small if it is at least this many times smaller than the preallocated zeros. For a large one, writing the zeros would cost
-/// more than they save.
+/// A batch is small if it is at least this many times smaller than the preallocated zeros. For a
+/// large one, writing the zeros would cost more than they save.
 const SMALL: u64 = 8;
 
 /// Number of further commands that are durable now, in the order in which they were issued.
@@ -88,8 +90,9 @@ impl WalWriter {
         })
     }
 
-    /// Writes and syncs until the [`Wal`](super::Wal) is dropped, and reports each sync. It also reports the first failure, and then ends.
-    /// A failed sync is never retried, since it may have lost the bytes.
+    /// Writes and syncs until the [`Wal`](super::Wal) is dropped, and reports each sync. It also
+    /// reports the first failure, and then ends. A failed sync is never retried, since it may have
+    /// lost the bytes.
     pub async fn run(mut self, reports: mpsc::UnboundedSender<Result<Synced, WalError>>) {
         loop {
             let command = match self.next.take() {
@@ -219,10 +222,7 @@ impl WalWriter {
     fn publish_synced(&self) {
         let mut progress = self.shared.progress();
         progress.is_suspect = self.written.suspect.is_some();
-        progress.synced = LogPosition {
-            file: self.segment.header.sequence,
-            byte: self.end,
-        };
+        progress.synced = LogPosition { file: self.segment.header.sequence, byte: self.end };
     }
 
     fn add(&mut self, command: Command) {

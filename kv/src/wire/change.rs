@@ -35,23 +35,12 @@ pub fn change_from_proto(request: proto::ChangeRequest) -> Result<(Command, bool
 fn replicas(change: &proto::ChangeReplicas) -> Result<Command, WireError> {
     let shard = ShardId(change.shard);
     match (change.add, change.remove, change.write_quorum) {
-        (Some(node), None, None) => Ok(Command::AddReplica {
-            shard,
-            node: NodeId(node),
-        }),
-        (None, Some(node), None) => Ok(Command::RemoveReplica {
-            shard,
-            node: NodeId(node),
-        }),
-        (Some(with), Some(node), None) => Ok(Command::Replace {
-            shard,
-            node: NodeId(node),
-            with: NodeId(with),
-        }),
-        (None, None, Some(quorum)) => Ok(Command::SetQuorum {
-            shard,
-            quorum: quorum as usize,
-        }),
+        (Some(node), None, None) => Ok(Command::AddReplica { shard, node: NodeId(node) }),
+        (None, Some(node), None) => Ok(Command::RemoveReplica { shard, node: NodeId(node) }),
+        (Some(with), Some(node), None) => {
+            Ok(Command::Replace { shard, node: NodeId(node), with: NodeId(with) })
+        }
+        (None, None, Some(quorum)) => Ok(Command::SetQuorum { shard, quorum: quorum as usize }),
         _ => Err(WireError::Missing("add, remove or write_quorum")),
     }
 }

@@ -18,10 +18,11 @@ pub struct Info {
 /// Encodes an [`Info`].
 #[must_use]
 pub fn info_to_proto(info: &Info) -> proto::InfoReply {
-    let nodes = info.cluster.nodes.iter().map(|(id, address)| proto::Node {
-        id: id.0,
-        address: address.clone(),
-    });
+    let nodes = info
+        .cluster
+        .nodes
+        .iter()
+        .map(|(id, address)| proto::Node { id: id.0, address: address.clone() });
     let shards = info.cluster.shards.iter();
     proto::InfoReply {
         cluster: Some(proto::ClusterMap {
@@ -56,10 +57,7 @@ fn shard_to_proto(id: ShardId, view: &ShardView) -> proto::Shard {
         Fencing::Epoch => proto::Fencing::Epoch,
         Fencing::None => proto::Fencing::None,
     };
-    let slots = view
-        .slots
-        .iter()
-        .map(|owned| range_to_proto(owned.range, owned.since));
+    let slots = view.slots.iter().map(|owned| range_to_proto(owned.range, owned.since));
     proto::Shard {
         id: id.0,
         epoch: view.epoch.0,
@@ -121,9 +119,7 @@ pub(super) fn migration_to_proto(migration: &Migration) -> proto::Migration {
         id: migration.id.0,
         source: migration.source.0,
         target: migration.target.0,
-        slots: slots
-            .map(|range| range_to_proto(*range, Epoch(0)))
-            .collect(),
+        slots: slots.map(|range| range_to_proto(*range, Epoch(0))).collect(),
         since: migration.since.0,
     }
 }
@@ -133,11 +129,7 @@ pub(super) fn migration_from_proto(migration: proto::Migration) -> Result<Migrat
         id: MigrationId(migration.id),
         source: ShardId(migration.source),
         target: ShardId(migration.target),
-        slots: migration
-            .slots
-            .iter()
-            .map(slot_range)
-            .collect::<Result<_, _>>()?,
+        slots: migration.slots.iter().map(slot_range).collect::<Result<_, _>>()?,
         since: epoch("since", migration.since)?,
     })
 }
@@ -220,14 +212,11 @@ fn status_from_proto(status: proto::Status) -> Result<Status, WireError> {
 }
 
 fn gauges_to_proto(gauges: &NodeStats) -> proto::NodeStats {
-    let followers = gauges
-        .followers
-        .iter()
-        .map(|follower| proto::ReplicaProgress {
-            node: follower.node.0,
-            matched: follower.matched.0,
-            committed: follower.committed.0,
-        });
+    let followers = gauges.followers.iter().map(|follower| proto::ReplicaProgress {
+        node: follower.node.0,
+        matched: follower.matched.0,
+        committed: follower.committed.0,
+    });
     proto::NodeStats {
         applied: gauges.applied.0,
         checkpoint: gauges.checkpoint.0,
@@ -251,11 +240,7 @@ fn gauges_from_proto(gauges: proto::NodeStats) -> Result<NodeStats, WireError> {
     Ok(NodeStats {
         applied: offset("applied", gauges.applied)?,
         checkpoint: offset("checkpoint", gauges.checkpoint)?,
-        followers: gauges
-            .followers
-            .iter()
-            .map(follower)
-            .collect::<Result<_, _>>()?,
+        followers: gauges.followers.iter().map(follower).collect::<Result<_, _>>()?,
         log_bytes: gauges.log_bytes,
         engine_bytes: gauges.engine_bytes,
         requests_queued: gauges.requests_queued,

@@ -12,10 +12,7 @@ use crate::wal::record::{decode_change, encode_change};
 type ProtoPosition = proto::copy_position::After;
 
 pub(super) fn change_to_proto(entry: &SlotEntry) -> proto::SlotsOperation {
-    proto::SlotsOperation {
-        change: encode_change(entry).into(),
-        rows: entry.rows.clone(),
-    }
+    proto::SlotsOperation { change: encode_change(entry).into(), rows: entry.rows.clone() }
 }
 
 pub(super) fn change_from_proto(change: proto::SlotsOperation) -> Result<SlotEntry, WireError> {
@@ -81,11 +78,7 @@ fn position_to_proto(position: &CopyPosition) -> proto::CopyPosition {
 fn position_from_proto(position: Option<proto::CopyPosition>) -> Result<CopyPosition, WireError> {
     let after = position.and_then(|position| position.after);
     Ok(match after.ok_or(WireError::Missing("from"))? {
-        ProtoPosition::Row(after) => CopyPosition::Rows {
-            after: Bytes::copy_from_slice(&after),
-        },
-        ProtoPosition::Entry(after) => CopyPosition::Entries {
-            after: offset("from", after)?,
-        },
+        ProtoPosition::Row(after) => CopyPosition::Rows { after: Bytes::copy_from_slice(&after) },
+        ProtoPosition::Entry(after) => CopyPosition::Entries { after: offset("from", after)? },
     })
 }

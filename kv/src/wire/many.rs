@@ -20,19 +20,13 @@ type ProtoReply = proto::pipeline_reply::Reply;
 #[must_use]
 pub fn pipeline_request_to_proto(request: Request, deadline: Duration) -> proto::PipelineRequest {
     let request = match request {
-        Request::Get {
-            key,
-            level,
-            token,
-            since,
-        } => ProtoRequest::Get(get_to_proto(key, level, token, since, deadline)),
+        Request::Get { key, level, token, since } => {
+            ProtoRequest::Get(get_to_proto(key, level, token, since, deadline))
+        }
         Request::Set { key, value } => ProtoRequest::Set(set_to_proto(key, value, deadline)),
         Request::Delete { key } => ProtoRequest::Delete(delete_to_proto(key, deadline)),
     };
-    proto::PipelineRequest {
-        number: 0,
-        request: Some(request),
-    }
+    proto::PipelineRequest { number: 0, request: Some(request) }
 }
 
 /// Decodes a request from a stream, and its time limit.
@@ -58,30 +52,27 @@ pub fn pipeline_reply_to_proto(
     slot: Slot,
     outcome: Outcome<Reply>,
 ) -> proto::PipelineReply {
-    let reply = match is_read {
-        true => ProtoReply::Read(read_reply_to_proto(node, slot, outcome)),
-        false => ProtoReply::Write(write_reply_to_proto(node, slot, outcome)),
+    let reply = if is_read {
+        ProtoReply::Read(read_reply_to_proto(node, slot, outcome))
+    } else {
+        ProtoReply::Write(write_reply_to_proto(node, slot, outcome))
     };
-    proto::PipelineReply {
-        number,
-        reply: Some(reply),
-    }
+    proto::PipelineReply { number, reply: Some(reply) }
 }
 
 /// Encodes the reply to an invalid request of a stream.
 #[must_use]
 pub fn pipeline_rejected_to_proto(number: u64, error: &WireError) -> proto::PipelineReply {
     let reply = ProtoReply::Rejected(error.to_string());
-    proto::PipelineReply {
-        number,
-        reply: Some(reply),
-    }
+    proto::PipelineReply { number, reply: Some(reply) }
 }
 
-/// Decodes the reply to a request of a stream. The inner error is the reason why the request was invalid.
+/// Decodes the reply to a request of a stream. The inner error is the reason why the request was
+/// invalid.
 ///
 /// # Errors
-/// Names the field that is missing or exceeds the limits. `Mismatch` if the reply does not match the request.
+/// Names the field that is missing or exceeds the limits. `Mismatch` if the reply does not match
+/// the request.
 pub fn pipeline_reply_from_proto(
     is_read: bool,
     reply: proto::PipelineReply,

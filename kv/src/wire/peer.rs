@@ -14,11 +14,7 @@ type ProtoOperation = proto::entry::Operation;
 /// Encodes a message in an envelope.
 #[must_use]
 pub fn envelope_to_proto(from: NodeId, to: NodeId, message: &PeerMessage) -> proto::Envelope {
-    proto::Envelope {
-        from: from.0,
-        to: to.0,
-        message: Some(message_to_proto(message)),
-    }
+    proto::Envelope { from: from.0, to: to.0, message: Some(message_to_proto(message)) }
 }
 
 /// Decodes an envelope: the sender, the receiver, and the message.
@@ -29,11 +25,7 @@ pub fn envelope_from_proto(
     envelope: proto::Envelope,
 ) -> Result<(NodeId, NodeId, PeerMessage), WireError> {
     let message = envelope.message.ok_or(WireError::Missing("message"))?;
-    Ok((
-        NodeId(envelope.from),
-        NodeId(envelope.to),
-        message_from_proto(message)?,
-    ))
+    Ok((NodeId(envelope.from), NodeId(envelope.to), message_from_proto(message)?))
 }
 
 /// Encodes a chunk of a snapshot.
@@ -63,22 +55,15 @@ pub fn chunk_from_proto(chunk: proto::SnapshotChunk) -> Result<SnapshotChunk, Wi
 pub(super) fn message_to_proto(message: &PeerMessage) -> proto::PeerMessage {
     let (epoch, body) = match message {
         PeerMessage::Protocol(message) => (message.epoch, body_to_proto(&message.body)),
-        PeerMessage::CopyRequest { epoch, request } => (
-            *epoch,
-            ProtoBody::CopyRequest(copy::request_to_proto(request)),
-        ),
+        PeerMessage::CopyRequest { epoch, request } => {
+            (*epoch, ProtoBody::CopyRequest(copy::request_to_proto(request)))
+        }
         PeerMessage::CopyReply { epoch, reply } => {
             (*epoch, ProtoBody::CopyReply(copy::reply_to_proto(reply)))
         }
-        PeerMessage::SnapshotRequest {
-            epoch,
-            at,
-            position,
-        } => {
-            let request = proto::SnapshotRequest {
-                at: Some(version_to_proto(*at)),
-                position: *position,
-            };
+        PeerMessage::SnapshotRequest { epoch, at, position } => {
+            let request =
+                proto::SnapshotRequest { at: Some(version_to_proto(*at)), position: *position };
             (*epoch, ProtoBody::SnapshotRequest(request))
         }
         PeerMessage::SnapshotChunk { epoch, chunk } => {
@@ -86,36 +71,26 @@ pub(super) fn message_to_proto(message: &PeerMessage) -> proto::PeerMessage {
             (*epoch, ProtoBody::SnapshotChunk(chunk))
         }
     };
-    proto::PeerMessage {
-        epoch: epoch.0,
-        body: Some(body),
-    }
+    proto::PeerMessage { epoch: epoch.0, body: Some(body) }
 }
 
 fn body_to_proto(body: &Body) -> ProtoBody {
     match body {
-        Body::Prepare {
-            prev,
-            entries,
-            committed,
-        } => ProtoBody::Prepare(proto::Prepare {
+        Body::Prepare { prev, entries, committed } => ProtoBody::Prepare(proto::Prepare {
             prev: Some(version_to_proto(*prev)),
             entries: entries.iter().map(entry_to_proto).collect(),
             committed: committed.0,
         }),
-        Body::Prepared { upto, committed } => ProtoBody::Prepared(proto::Prepared {
-            upto: upto.0,
-            committed: committed.0,
-        }),
+        Body::Prepared { upto, committed } => {
+            ProtoBody::Prepared(proto::Prepared { upto: upto.0, committed: committed.0 })
+        }
         Body::PrepareRejected { prev, hint } => {
             ProtoBody::PrepareRejected(proto::PrepareRejected {
                 prev: Some(version_to_proto(*prev)),
                 hint: Some(version_to_proto(*hint)),
             })
         }
-        Body::Stale { promised } => ProtoBody::Stale(proto::Stale {
-            promised: promised.0,
-        }),
+        Body::Stale { promised } => ProtoBody::Stale(proto::Stale { promised: promised.0 }),
         Body::Commit { upto } => ProtoBody::Commit(proto::Commit { upto: upto.0 }),
         Body::Committed { upto } => ProtoBody::Committed(proto::Committed { upto: upto.0 }),
         Body::Seal => ProtoBody::Seal(proto::Seal {}),
@@ -129,10 +104,9 @@ fn body_to_proto(body: &Body) -> ProtoBody {
         Body::RepairRequest { session } => {
             ProtoBody::RepairRequest(proto::RepairRequest { session: session.0 })
         }
-        Body::RepairTarget { session, end } => ProtoBody::RepairTarget(proto::RepairTarget {
-            session: session.0,
-            end: end.0,
-        }),
+        Body::RepairTarget { session, end } => {
+            ProtoBody::RepairTarget(proto::RepairTarget { session: session.0, end: end.0 })
+        }
         Body::SnapshotOffer { at, bytes } => ProtoBody::SnapshotOffer(proto::SnapshotOffer {
             at: Some(version_to_proto(*at)),
             bytes: *bytes,
@@ -152,36 +126,23 @@ pub(super) fn message_from_proto(message: proto::PeerMessage) -> Result<PeerMess
             prev: version("prev", body.prev)?,
             hint: version("hint", body.hint)?,
         },
-        ProtoBody::Stale(body) => Body::Stale {
-            promised: epoch("promised", body.promised)?,
-        },
-        ProtoBody::Commit(body) => Body::Commit {
-            upto: offset("upto", body.upto)?,
-        },
-        ProtoBody::Committed(body) => Body::Committed {
-            upto: offset("upto", body.upto)?,
-        },
+        ProtoBody::Stale(body) => Body::Stale { promised: epoch("promised", body.promised)? },
+        ProtoBody::Commit(body) => Body::Commit { upto: offset("upto", body.upto)? },
+        ProtoBody::Committed(body) => Body::Committed { upto: offset("upto", body.upto)? },
         ProtoBody::Seal(proto::Seal {}) => Body::Seal,
-        ProtoBody::Sealed(body) => Body::Sealed {
-            end: version("end", body.end)?,
-            session: SessionId(body.session),
-        },
+        ProtoBody::Sealed(body) => {
+            Body::Sealed { end: version("end", body.end)?, session: SessionId(body.session) }
+        }
         ProtoBody::Confirm(body) => Body::Confirm { round: body.round },
         ProtoBody::Confirmed(body) => Body::Confirmed { round: body.round },
-        ProtoBody::Rollback(body) => Body::Rollback {
-            after: offset("after", body.after)?,
-        },
-        ProtoBody::RepairRequest(body) => Body::RepairRequest {
-            session: SessionId(body.session),
-        },
-        ProtoBody::RepairTarget(body) => Body::RepairTarget {
-            session: SessionId(body.session),
-            end: offset("end", body.end)?,
-        },
-        ProtoBody::SnapshotOffer(body) => Body::SnapshotOffer {
-            at: version("at", body.at)?,
-            bytes: body.bytes,
-        },
+        ProtoBody::Rollback(body) => Body::Rollback { after: offset("after", body.after)? },
+        ProtoBody::RepairRequest(body) => Body::RepairRequest { session: SessionId(body.session) },
+        ProtoBody::RepairTarget(body) => {
+            Body::RepairTarget { session: SessionId(body.session), end: offset("end", body.end)? }
+        }
+        ProtoBody::SnapshotOffer(body) => {
+            Body::SnapshotOffer { at: version("at", body.at)?, bytes: body.bytes }
+        }
         ProtoBody::SnapshotRequest(body) => {
             return Ok(PeerMessage::SnapshotRequest {
                 epoch: message_epoch,
@@ -217,11 +178,7 @@ fn prepare_from_proto(body: proto::Prepare) -> Result<Body, WireError> {
     in_range("entries", count, 0, BATCH_ENTRIES_MAX)?;
     Ok(Body::Prepare {
         prev: version("prev", body.prev)?,
-        entries: body
-            .entries
-            .into_iter()
-            .map(entry_from_proto)
-            .collect::<Result<_, _>>()?,
+        entries: body.entries.into_iter().map(entry_from_proto).collect::<Result<_, _>>()?,
         committed: offset("committed", body.committed)?,
     })
 }
@@ -229,19 +186,15 @@ fn prepare_from_proto(body: proto::Prepare) -> Result<Body, WireError> {
 fn entry_to_proto(entry: &Entry) -> proto::Entry {
     let operation = match &entry.operation {
         Operation::EpochStart => ProtoOperation::EpochStart(proto::EpochStart {}),
-        Operation::Set { key, value } => ProtoOperation::Set(proto::SetOperation {
-            key: key.clone(),
-            value: value.clone(),
-        }),
+        Operation::Set { key, value } => {
+            ProtoOperation::Set(proto::SetOperation { key: key.clone(), value: value.clone() })
+        }
         Operation::Delete { key } => {
             ProtoOperation::Delete(proto::DeleteOperation { key: key.clone() })
         }
         Operation::Slots(change) => ProtoOperation::Slots(change_to_proto(change)),
     };
-    proto::Entry {
-        version: Some(version_to_proto(entry.version)),
-        operation: Some(operation),
-    }
+    proto::Entry { version: Some(version_to_proto(entry.version)), operation: Some(operation) }
 }
 
 fn entry_from_proto(entry: proto::Entry) -> Result<Entry, WireError> {
@@ -260,8 +213,5 @@ fn entry_from_proto(entry: proto::Entry) -> Result<Entry, WireError> {
         }
         ProtoOperation::Slots(change) => Operation::Slots(Box::new(change_from_proto(change)?)),
     };
-    Ok(Entry {
-        version: version("version", entry.version)?,
-        operation,
-    })
+    Ok(Entry { version: version("version", entry.version)?, operation })
 }

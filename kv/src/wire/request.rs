@@ -57,23 +57,15 @@ pub fn get_from_proto(
         None => None,
     };
     let request_deadline = deadline_from_proto(request.deadline_ms);
-    let get = Request::Get {
-        key: request.key,
-        level,
-        token,
-        since: epoch("since", request.since)?,
-    };
+    let get =
+        Request::Get { key: request.key, level, token, since: epoch("since", request.since)? };
     Ok((get, request_deadline))
 }
 
 /// Encodes a set.
 #[must_use]
 pub fn set_to_proto(key: Bytes, value: Bytes, deadline: Duration) -> proto::SetRequest {
-    proto::SetRequest {
-        key,
-        value,
-        deadline_ms: deadline_to_proto(deadline),
-    }
+    proto::SetRequest { key, value, deadline_ms: deadline_to_proto(deadline) }
 }
 
 /// Decodes a set and its time limit.
@@ -93,10 +85,7 @@ pub fn set_from_proto(
 /// Encodes a delete.
 #[must_use]
 pub fn delete_to_proto(key: Bytes, deadline: Duration) -> proto::DeleteRequest {
-    proto::DeleteRequest {
-        key,
-        deadline_ms: deadline_to_proto(deadline),
-    }
+    proto::DeleteRequest { key, deadline_ms: deadline_to_proto(deadline) }
 }
 
 /// Decodes a delete and its time limit.
@@ -132,10 +121,7 @@ pub fn read_reply_to_proto(
         Outcome::Fail(refusal) => refused(refusal),
         Outcome::Info(()) => refused(Refusal::NotReady), // A read has no effect.
     };
-    proto::ReadReply {
-        node: node.node.0,
-        result: Some(result),
-    }
+    proto::ReadReply { node: node.node.0, result: Some(result) }
 }
 
 /// Decodes the reply to a read.
@@ -179,10 +165,7 @@ pub fn write_reply_to_proto(
         Outcome::Fail(refusal) => WriteResult::Refusal(refusal_to_proto(node, slot, refusal)),
         Outcome::Info(()) => WriteResult::Unknown(proto::Unknown {}),
     };
-    proto::WriteReply {
-        node: node.node.0,
-        result: Some(result),
-    }
+    proto::WriteReply { node: node.node.0, result: Some(result) }
 }
 
 /// Decodes the reply to a write.
@@ -202,7 +185,8 @@ pub fn write_reply_from_proto(reply: proto::WriteReply) -> Result<Outcome<Reply>
     }
 }
 
-/// Encodes a refusal. A redirect also contains what the node knows about the slot, so that a client need not look it up.
+/// Encodes a refusal. A redirect also contains what the node knows about the slot, so that a client
+/// need not look it up.
 fn refusal_to_proto(node: &NodeHandle, slot: Slot, refusal: Refusal) -> proto::Refusal {
     let reason = match refusal {
         Refusal::NotWriter(writer) => {
@@ -223,9 +207,7 @@ fn refusal_to_proto(node: &NodeHandle, slot: Slot, refusal: Refusal) -> proto::R
         Refusal::Busy => proto::Reason::Busy,
         Refusal::DiskFull => proto::Reason::DiskFull,
     };
-    proto::Refusal {
-        kind: Some(RefusalKind::Reason(reason.into())),
-    }
+    proto::Refusal { kind: Some(RefusalKind::Reason(reason.into())) }
 }
 
 fn refusal_from_proto(refusal: &proto::Refusal) -> Result<Refusal, WireError> {
@@ -246,9 +228,7 @@ fn refusal_from_proto(refusal: &proto::Refusal) -> Result<Refusal, WireError> {
 
 /// Returns whole milliseconds, at least one: with 0, the node would choose the limit.
 fn deadline_to_proto(deadline: Duration) -> u64 {
-    u64::try_from(deadline.as_millis())
-        .unwrap_or(u64::MAX)
-        .max(1)
+    u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX).max(1)
 }
 
 fn deadline_from_proto(deadline_ms: u64) -> Option<Duration> {

@@ -94,31 +94,20 @@ fn any_copy() -> impl Strategy<Value = PeerMessage> {
         ]
     };
     let copied = (any_change(), any_value(), any::<bool>());
-    let copied = copied.prop_map(|(entry, last, is_caught_up)| Copied {
-        entry,
-        last,
-        is_caught_up,
-    });
+    let copied =
+        copied.prop_map(|(entry, last, is_caught_up)| Copied { entry, last, is_caught_up });
     let epoch = || (0..=NUMBER_MAX).prop_map(Epoch);
     prop_oneof![
         (epoch(), any_migration(), position(), any::<bool>()).prop_map(
             |(epoch, migration, from, is_caught_up)| PeerMessage::CopyRequest {
                 epoch,
-                request: CopyRequest {
-                    migration,
-                    from,
-                    is_caught_up
-                },
+                request: CopyRequest { migration, from, is_caught_up },
             }
         ),
         (epoch(), any::<u64>(), position(), option::of(copied)).prop_map(
             |(epoch, migration, from, copied)| PeerMessage::CopyReply {
                 epoch,
-                reply: CopyReply {
-                    migration: MigrationId(migration),
-                    from,
-                    copied
-                },
+                reply: CopyReply { migration: MigrationId(migration), from, copied },
             }
         ),
     ]
@@ -126,37 +115,24 @@ fn any_copy() -> impl Strategy<Value = PeerMessage> {
 
 fn any_message() -> impl Strategy<Value = PeerMessage> {
     let body = prop_oneof![
-        (any_version(), vec(any_entry(), 0..5), any_offset()).prop_map(
-            |(prev, entries, committed)| Body::Prepare {
-                prev,
-                entries,
-                committed
-            }
-        ),
+        (any_version(), vec(any_entry(), 0..5), any_offset())
+            .prop_map(|(prev, entries, committed)| Body::Prepare { prev, entries, committed }),
         (any_offset(), any_offset())
             .prop_map(|(upto, committed)| Body::Prepared { upto, committed }),
         (any_version(), any_version())
             .prop_map(|(prev, hint)| Body::PrepareRejected { prev, hint }),
-        (0..=NUMBER_MAX).prop_map(|promised| Body::Stale {
-            promised: Epoch(promised)
-        }),
+        (0..=NUMBER_MAX).prop_map(|promised| Body::Stale { promised: Epoch(promised) }),
         any_offset().prop_map(|upto| Body::Commit { upto }),
         any_offset().prop_map(|upto| Body::Committed { upto }),
         Just(Body::Seal),
-        (any_version(), any::<u64>()).prop_map(|(end, session)| Body::Sealed {
-            end,
-            session: SessionId(session)
-        }),
+        (any_version(), any::<u64>())
+            .prop_map(|(end, session)| Body::Sealed { end, session: SessionId(session) }),
         any::<u64>().prop_map(|round| Body::Confirm { round }),
         any::<u64>().prop_map(|round| Body::Confirmed { round }),
         any_offset().prop_map(|after| Body::Rollback { after }),
-        any::<u64>().prop_map(|session| Body::RepairRequest {
-            session: SessionId(session)
-        }),
-        (any::<u64>(), any_offset()).prop_map(|(session, end)| Body::RepairTarget {
-            session: SessionId(session),
-            end
-        }),
+        any::<u64>().prop_map(|session| Body::RepairRequest { session: SessionId(session) }),
+        (any::<u64>(), any_offset())
+            .prop_map(|(session, end)| Body::RepairTarget { session: SessionId(session), end }),
         (any_version(), any::<u64>()).prop_map(|(at, bytes)| Body::SnapshotOffer { at, bytes }),
     ];
     let body = (0..=NUMBER_MAX, body).prop_map(|(epoch, body)| {
@@ -173,12 +149,7 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
     let chunk = (0..=NUMBER_MAX, chunk).prop_map(|(epoch, (at, position, bytes, crc))| {
         PeerMessage::SnapshotChunk {
             epoch: Epoch(epoch),
-            chunk: SnapshotChunk {
-                at,
-                position,
-                bytes,
-                crc,
-            },
+            chunk: SnapshotChunk { at, position, bytes, crc },
         }
     });
     prop_oneof![14 => body, 1 => request, 1 => chunk]
@@ -198,12 +169,7 @@ fn any_refusal() -> impl Strategy<Value = Outcome<Reply>> {
 }
 
 fn any_read_outcome() -> impl Strategy<Value = Outcome<Reply>> {
-    let value = (
-        option::of(any_value()),
-        option::of(any_version()),
-        any_version(),
-        any::<u64>(),
-    );
+    let value = (option::of(any_value()), option::of(any_version()), any_version(), any::<u64>());
     let value = value.prop_map(|(value, version, token, shard)| {
         Outcome::Ok(Reply {
             value,
@@ -227,12 +193,7 @@ fn any_write_outcome() -> impl Strategy<Value = Outcome<Reply>> {
 }
 
 fn any_level() -> impl Strategy<Value = Level> {
-    prop_oneof![
-        Just(Level::Local),
-        Just(Level::Lease),
-        Just(Level::Quorum),
-        Just(Level::Replica),
-    ]
+    prop_oneof![Just(Level::Local), Just(Level::Lease), Just(Level::Quorum), Just(Level::Replica),]
 }
 
 fn any_range() -> impl Strategy<Value = SlotRange> {
@@ -271,26 +232,12 @@ fn any_shard() -> impl Strategy<Value = ShardView> {
 fn any_gauges() -> impl Strategy<Value = NodeStats> {
     let follower =
         (any::<u64>(), any_offset(), any_offset()).prop_map(|(node, matched, committed)| {
-            ReplicaProgress {
-                node: NodeId(node),
-                matched,
-                committed,
-            }
+            ReplicaProgress { node: NodeId(node), matched, committed }
         });
-    (
-        any_offset(),
-        any_offset(),
-        vec(follower, 0..4),
-        any::<[u64; 5]>(),
-    )
-        .prop_map(|(applied, checkpoint, followers, numbers)| {
-            let [
-                log_bytes,
-                engine_bytes,
-                requests_queued,
-                requests_in_flight,
-                messages_queued,
-            ] = numbers;
+    (any_offset(), any_offset(), vec(follower, 0..4), any::<[u64; 5]>()).prop_map(
+        |(applied, checkpoint, followers, numbers)| {
+            let [log_bytes, engine_bytes, requests_queued, requests_in_flight, messages_queued] =
+                numbers;
             NodeStats {
                 applied,
                 checkpoint,
@@ -301,19 +248,15 @@ fn any_gauges() -> impl Strategy<Value = NodeStats> {
                 requests_in_flight,
                 messages_queued,
             }
-        })
+        },
+    )
 }
 
 fn any_status() -> impl Strategy<Value = Status> {
     let number = || 0..=NUMBER_MAX;
     let run = (number(), any_offset(), any_offset()).prop_map(|(e, f, l)| (Epoch(e), f, l));
     (
-        (
-            any::<u64>(),
-            option::of(any::<u64>()),
-            option::of(any::<u32>()),
-            any::<bool>(),
-        ),
+        (any::<u64>(), option::of(any::<u64>()), option::of(any::<u32>()), any::<bool>()),
         option::of(number()),
         number(),
         any_version(),
@@ -359,11 +302,7 @@ fn any_info() -> impl Strategy<Value = Info> {
         option::of(any_status()),
     )
         .prop_map(|(nodes, shards, nodes_needed, status)| Info {
-            cluster: ClusterMap {
-                nodes,
-                shards,
-                nodes_needed,
-            },
+            cluster: ClusterMap { nodes, shards, nodes_needed },
             status,
         })
 }
@@ -478,9 +417,7 @@ fn a_prepare_beyond_the_limits_is_refused() {
     let prepare = |count: u64, key_bytes: usize| {
         let entry = Entry {
             version: Version::new(Epoch(1), Offset(1)),
-            operation: Operation::Delete {
-                key: vec![0; key_bytes].into(),
-            },
+            operation: Operation::Delete { key: vec![0; key_bytes].into() },
         };
         let message = Message {
             epoch: Epoch(1),
@@ -501,10 +438,7 @@ fn a_prepare_beyond_the_limits_is_refused() {
 #[test]
 fn numbers_near_overflow_are_refused() {
     let commit = |epoch: u64, upto: u64| {
-        let message = Message {
-            epoch: Epoch(epoch),
-            body: Body::Commit { upto: Offset(upto) },
-        };
+        let message = Message { epoch: Epoch(epoch), body: Body::Commit { upto: Offset(upto) } };
         decode(encode(&message.into()))
     };
     assert!(commit(NUMBER_MAX, NUMBER_MAX).is_ok());
@@ -517,15 +451,9 @@ fn redirect_contains_the_address_of_the_writer() {
     let map = one_shard(&["a:1", "b:2"], Some(2), 1);
     let slot = Slot::new(7).unwrap();
     let outcome = Outcome::Fail(Refusal::NotWriter(Some(NodeId(2))));
-    let moved = proto::Moved {
-        slot: 7,
-        shard: Some(0),
-        writer: Some(2),
-        address: Some("b:2".to_owned()),
-    };
-    let refusal = proto::Refusal {
-        kind: Some(proto::refusal::Kind::Moved(moved)),
-    };
+    let moved =
+        proto::Moved { slot: 7, shard: Some(0), writer: Some(2), address: Some("b:2".to_owned()) };
+    let refusal = proto::Refusal { kind: Some(proto::refusal::Kind::Moved(moved)) };
     let reply = write_reply_to_proto(&node(map), slot, outcome);
     let expected = proto::write_reply::Result::Refusal(refusal);
     assert_eq!(reply.result, Some(expected));
@@ -537,8 +465,5 @@ fn reply_of_another_kind_than_the_request_is_refused() {
     let slot = Slot::new(0).unwrap();
     let reply = pipeline_reply_to_proto(1, false, &node(ClusterMap::default()), slot, outcome);
     assert!(pipeline_reply_from_proto(false, reply.clone()).is_ok());
-    assert_eq!(
-        pipeline_reply_from_proto(true, reply),
-        Err(WireError::Mismatch)
-    );
+    assert_eq!(pipeline_reply_from_proto(true, reply), Err(WireError::Mismatch));
 }

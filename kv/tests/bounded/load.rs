@@ -1,4 +1,5 @@
-//! Load that overwrites keys repeatedly, through a log and a store as a node's driver uses them, on a real disk.
+//! Load that overwrites keys repeatedly, through a log and a store as a node's driver uses them, on
+//! a real disk.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -36,9 +37,7 @@ pub(crate) struct Plan {
 impl Plan {
     /// Size of the live data in bytes: all keys and their values.
     pub(crate) fn live_bytes(self) -> u64 {
-        (0..self.keys)
-            .map(|key| name(key).len() as u64)
-            .sum::<u64>()
+        (0..self.keys).map(|key| name(key).len() as u64).sum::<u64>()
             + self.keys * self.value_bytes as u64
     }
 }
@@ -71,9 +70,7 @@ fn bytes_in(dir: &Path) -> u64 {
         // The file may have been removed in the meantime.
         match entry.file_type() {
             Ok(kind) if kind.is_dir() => bytes_in(&entry.path()),
-            _ => entry
-                .metadata()
-                .map_or(0, |metadata| metadata.blocks() * 512),
+            _ => entry.metadata().map_or(0, |metadata| metadata.blocks() * 512),
         }
     });
     sizes.sum()
@@ -96,21 +93,16 @@ async fn open(
     kind: EngineKind,
     plan: Plan,
 ) -> (Store, Wal, wal::WalWriter, wal::Recovered) {
-    let options = StoreConfig {
-        checkpoint_bytes: plan.checkpoint_bytes,
-        ..StoreConfig::default()
-    };
+    let options = StoreConfig { checkpoint_bytes: plan.checkpoint_bytes, ..StoreConfig::default() };
     let store = Store::open(files, kind, options, true).await.unwrap();
-    let options = wal::WalConfig {
-        segment_bytes: plan.segment_bytes,
-        ..wal::WalConfig::default()
-    };
+    let options = wal::WalConfig { segment_bytes: plan.segment_bytes, ..wal::WalConfig::default() };
     let opened = wal::open(files, options, &store.durable().names).await;
     let (log, writer, recovered) = opened.unwrap();
     (store, log, writer, recovered)
 }
 
-/// Writes all keys, overwrites them, stops without a shutdown between two checkpoints, and restarts.
+/// Writes all keys, overwrites them, stops without a shutdown between two checkpoints, and
+/// restarts.
 pub(crate) async fn overwrite(kind: EngineKind, plan: Plan) -> Measured {
     let dir = tempfile::tempdir().unwrap();
     let os = OsFileSystem::open(dir.path()).unwrap();
@@ -132,10 +124,8 @@ pub(crate) async fn overwrite(kind: EngineKind, plan: Plan) -> Measured {
     let mut number = 0;
     while number < plan.keys + plan.overwrites {
         node.is_measured = number >= plan.keys;
-        let keys = (number..number + BATCH).map(|number| match number < plan.keys {
-            true => number,
-            false => rng.random_range(0..plan.keys),
-        });
+        let keys = (number..number + BATCH)
+            .map(|number| if number < plan.keys { number } else { rng.random_range(0..plan.keys) });
         let keys: Vec<u64> = keys.collect();
         node.write(&keys, plan, &mut rng).await;
         number += BATCH;
@@ -144,7 +134,8 @@ pub(crate) async fn overwrite(kind: EngineKind, plan: Plan) -> Measured {
     loop {
         node.finish_job().await;
         node.write(&last, plan, &mut rng).await;
-        // During a slow checkpoint, enough for another one may have been written. Without one, the restart has something to replay.
+        // During a slow checkpoint, enough for another one may have been written. Without one, the
+        // restart has something to replay.
         if node.job.is_none() {
             break;
         }
@@ -212,10 +203,7 @@ impl Node<'_> {
     }
 }
 
-#[allow(
-    deprecated,
-    reason = "only the simulator's build marks it so, and does not run this"
-)]
+#[allow(deprecated, reason = "only the simulator's build marks it so, and does not run this")]
 fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     tokio::task::spawn_blocking(work)
 }

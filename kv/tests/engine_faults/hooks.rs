@@ -1,4 +1,5 @@
-//! A file system with a hook before every operation. Tests use it to count operations, to make one fail, or to crash between two of them.
+//! A file system with a hook before every operation. Tests use it to count operations, to make one
+//! fail, or to crash between two of them.
 
 use std::io;
 use std::path::PathBuf;
@@ -44,10 +45,7 @@ impl HookedFileSystem {
 impl FileSystem for HookedFileSystem {
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
         (self.hook)(Step::Open)?;
-        Ok(Arc::new(HookedFile {
-            inner: self.inner.open(name)?,
-            hook: Arc::clone(&self.hook),
-        }))
+        Ok(Arc::new(HookedFile { inner: self.inner.open(name)?, hook: Arc::clone(&self.hook) }))
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {

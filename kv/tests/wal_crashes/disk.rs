@@ -1,7 +1,9 @@
-//! In-memory disk that enumerates the possible results of a power loss, and a file system over it that records each operation.
+//! In-memory disk that enumerates the possible results of a power loss, and a file system over it
+//! that records each operation.
 //!
-//! Changes that were not synced are kept or lost **sector by sector**, in any combination. The length of a file is kept or lost
-//! separately. Changes of names are kept or lost one by one, in any combination. The last write may also be torn at any byte.
+//! Changes that were not synced are kept or lost **sector by sector**, in any combination. The
+//! length of a file is kept or lost separately. Changes of names are kept or lost one by one, in
+//! any combination. The last write may also be torn at any byte.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -166,9 +168,9 @@ impl Disk {
         }
     }
 
-    /// Passes every disk that a power loss may leave to `tell`. With at most `exhaustive` units, these are all combinations.
-    /// Otherwise, they are a prefix, a suffix, a single unit, or all units but one, at each position, and 2^`exhaustive` mixed
-    /// selections.
+    /// Passes every disk that a power loss may leave to `tell`. With at most `exhaustive` units,
+    /// these are all combinations. Otherwise, they are a prefix, a suffix, a single unit, or all
+    /// units but one, at each position, and 2^`exhaustive` mixed selections.
     pub(crate) fn after_power_loss(
         &self,
         exhaustive: usize,
@@ -177,10 +179,7 @@ impl Disk {
     ) {
         let units = self.units();
         let mut keep = |is_kept: &dyn Fn(usize) -> bool| {
-            let kept = units
-                .iter()
-                .enumerate()
-                .filter(|(index, _)| is_kept(*index));
+            let kept = units.iter().enumerate().filter(|(index, _)| is_kept(*index));
             tell(self.keeping(kept.map(|(_, unit)| unit)));
         };
         if units.len() <= exhaustive {
@@ -196,9 +195,8 @@ impl Disk {
             }
             let mut mixed = 1_u64;
             for _ in 0..1 << exhaustive {
-                mixed = mixed
-                    .wrapping_mul(0x5851_F42D_4C95_7F2D)
-                    .wrapping_add(0x1405_7B7E_F767_814F);
+                mixed =
+                    mixed.wrapping_mul(0x5851_F42D_4C95_7F2D).wrapping_add(0x1405_7B7E_F767_814F);
                 keep(&|index| mixed >> (20 + index % 40) & 1 == 1);
             }
         }
@@ -212,7 +210,8 @@ impl Disk {
         self.keeping(units.iter().filter(|_| keeps()))
     }
 
-    /// Keeps everything before the last write, and a part of that write, up to every `step`-th byte.
+    /// Keeps everything before the last write, and a part of that write, up to every `step`-th
+    /// byte.
     fn torn(&self, step: usize, tell: &mut dyn FnMut(Self)) {
         let Some((Operation::Write(file, position, bytes), before)) = self.pending.split_last()
         else {
@@ -272,7 +271,8 @@ pub(crate) enum LeftOut {
     SyncOfNewNames,
     /// Sync of the names after a file was removed, before the next one is.
     SyncOfRemovals,
-    /// Rewrite of the tail during recovery. Recovery does it since the tail may be in the page cache only.
+    /// Rewrite of the tail during recovery. Recovery does it since the tail may be in the page
+    /// cache only.
     Rewrite,
     /// Truncation of a torn tail.
     Cut,
@@ -290,11 +290,7 @@ struct Recording {
 
 impl Recorder {
     pub(crate) fn new(disk: Disk, left_out: Option<LeftOut>) -> Self {
-        Self(Arc::new(Mutex::new(Recording {
-            disk,
-            operations: Vec::new(),
-            left_out,
-        })))
+        Self(Arc::new(Mutex::new(Recording { disk, operations: Vec::new(), left_out })))
     }
 
     pub(crate) fn operations(&self) -> Vec<Operation> {
@@ -356,8 +352,7 @@ async fn give_way() {
 impl FileSystem for Recorder {
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
         let mut recording = self.lock();
-        let known = recording.disk.names.get(name).copied();
-        let file = known.unwrap_or_else(|| {
+        let file = recording.disk.names.get(name).copied().unwrap_or_else(|| {
             let file = recording.disk.cached.len();
             recording.perform(Operation::Create(name.to_owned(), file));
             file
@@ -371,8 +366,7 @@ impl FileSystem for Recorder {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut recording = self.lock();
-        let file = recording.disk.names.get(from).copied();
-        let file = file.ok_or(io::ErrorKind::NotFound)?;
+        let file = recording.disk.names.get(from).copied().ok_or(io::ErrorKind::NotFound)?;
         recording.perform(Operation::Rename(from.to_owned(), to.to_owned(), file));
         Ok(())
     }
@@ -435,9 +429,7 @@ impl File for Handle {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0
-            .lock()
-            .perform(Operation::SetLen(self.1, len as usize));
+        self.0.lock().perform(Operation::SetLen(self.1, len as usize));
         Ok(())
     }
 

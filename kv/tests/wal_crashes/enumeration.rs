@@ -1,5 +1,6 @@
-//! Enumeration of the crashes of a fixed workload, within bounds: after each operation, with each combination of the changes
-//! that were not synced. It includes the recovery after each crash, and every crash of that recovery.
+//! Enumeration of the crashes of a fixed workload, within bounds: after each operation, with each
+//! combination of the changes that were not synced. It includes the recovery after each crash, and
+//! every crash of that recovery.
 //!
 //! | crash | remaining data |
 //! |---|---|
@@ -7,8 +8,9 @@
 //! | kill of the process | everything, in the page cache; then the result of a later power loss |
 //! | failed sync, then a kill | the same, but the kernel treats the pages as written |
 //!
-//! **Bounds.** With more units than `exhaustive`, only some combinations are tried (see `Disk::after_power_loss`). Recovery is
-//! interrupted once, then repeated to its end. Two crashes that leave the same directory count as one.
+//! **Bounds.** With more units than `exhaustive`, only some combinations are tried (see
+//! `Disk::after_power_loss`). Recovery is interrupted once, then repeated to its end. Two crashes
+//! that leave the same directory count as one.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -104,18 +106,13 @@ struct Enumeration {
     failure: Option<Failure>,
 }
 
-/// Tries every crash of the workload and of its recoveries. Stops at the first one after which the log does not recover
-/// correctly.
+/// Tries every crash of the workload and of its recoveries. Stops at the first one after which the
+/// log does not recover correctly.
 pub(crate) fn enumerate(bounds: Bounds, left_out: Option<LeftOut>) -> Result<Counts, Failure> {
     let mut counts = Counts::default();
     for round in 0..bounds.rounds {
-        let mut enumeration = Enumeration {
-            bounds,
-            left_out,
-            counts,
-            seen: BTreeSet::new(),
-            failure: None,
-        };
+        let mut enumeration =
+            Enumeration { bounds, left_out, counts, seen: BTreeSet::new(), failure: None };
         let life = workload(left_out, round);
         enumeration.crash_everywhere(&life);
         enumeration.damage_the_tail(life);
@@ -134,10 +131,7 @@ impl Enumeration {
         for done in 0..=operations.len() {
             let next = operations.get(done);
             for (number, (from, limits)) in life.limits.iter().enumerate() {
-                let until = life
-                    .limits
-                    .get(number + 1)
-                    .map_or(usize::MAX, |next| next.0);
+                let until = life.limits.get(number + 1).map_or(usize::MAX, |next| next.0);
                 if (*from..=until).contains(&done) && self.failure.is_none() {
                     let after = || format!("{done} operations, before {next:?}");
                     self.crash(&disk, next, number, limits, &after);
@@ -157,25 +151,15 @@ impl Enumeration {
         limits: &Limits,
         after: &dyn Fn() -> String,
     ) {
-        let Bounds {
-            exhaustive,
-            tear_step,
-            ..
-        } = self.bounds;
+        let Bounds { exhaustive, tear_step, .. } = self.bounds;
         disk.after_power_loss(exhaustive, tear_step, &mut |left| {
-            self.recover(left, number, limits, &|| {
-                format!("a power loss after {}", after())
-            });
+            self.recover(left, number, limits, &|| format!("a power loss after {}", after()));
         });
-        self.recover(disk.clone(), number, limits, &|| {
-            format!("a kill after {}", after())
-        });
+        self.recover(disk.clone(), number, limits, &|| format!("a kill after {}", after()));
         if let Some(Operation::Sync(file)) = next {
             let mut disk = disk.clone();
             disk.drop_pages(*file);
-            self.recover(disk, number, limits, &|| {
-                format!("a failed sync after {}", after())
-            });
+            self.recover(disk, number, limits, &|| format!("a failed sync after {}", after()));
         }
     }
 
@@ -201,9 +185,7 @@ impl Enumeration {
         match go_on(disk, self.left_out, &exactly) {
             Ok((disk, limits)) => {
                 let again = find(disk, self.left_out, &limits.checkpoint);
-                self.check(again, &limits, &|| {
-                    format!("{}, and another entry", after())
-                });
+                self.check(again, &limits, &|| format!("{}, and another entry", after()));
             }
             Err(error) => self.fail(after(), error.to_string()),
         }
@@ -220,11 +202,7 @@ impl Enumeration {
         limits: &Limits,
         after: &dyn Fn() -> String,
     ) {
-        let Bounds {
-            exhaustive_in_recovery,
-            tear_step,
-            ..
-        } = self.bounds;
+        let Bounds { exhaustive_in_recovery, tear_step, .. } = self.bounds;
         let exactly = limits.exactly(found);
         let mut seen = BTreeSet::new();
         for done in 0..=found.operations.len() {
@@ -240,10 +218,7 @@ impl Enumeration {
                 self.counts.dirs_in_recovery += 1;
                 let again = find(left, self.left_out, &limits.checkpoint);
                 self.check(again, limits, &|| {
-                    format!(
-                        "{}, and a power loss in the recovery before {next:?}",
-                        after()
-                    )
+                    format!("{}, and a power loss in the recovery before {next:?}", after())
                 });
             });
             if let Some(operation) = next {
@@ -261,21 +236,15 @@ impl Enumeration {
         let checked = found
             .map_err(|error| error.to_string())
             .and_then(|found| limits.check(&found).map(|()| found));
-        checked
-            .map_err(|why| {
-                self.failure = Some(Failure {
-                    after: after(),
-                    why,
-                })
-            })
-            .ok()
+        checked.map_err(|why| self.failure = Some(Failure { after: after(), why })).ok()
     }
 
     /// Flips a bit in the last entry after its sync, and tries the recovery and all of its crashes.
     fn damage_the_tail(&mut self, life: Life) {
         let number = life.limits.len();
         let whole = life.recorder.disk();
-        // State when the last batch was requested. That batch has two entries, of which the second is damaged.
+        // State when the last batch was requested. That batch has two entries, of which the second
+        // is damaged.
         let limits = &life.limits[number - 2].1;
         let limits = limits.clone().suspect_before_last();
         let name = whole.last_name("wal/");

@@ -1,4 +1,5 @@
-//! One incarnation of a log, command by command: its commands, its reports, and the contents that a crash may therefore leave.
+//! One incarnation of a log, command by command: its commands, its reports, and the contents that a
+//! crash may therefore leave.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -15,10 +16,7 @@ use tokio::sync::mpsc;
 use crate::disk::{Disk, LeftOut, Operation, Recorder};
 
 /// One or two batches fill a file. A small batch preallocates zeros, a large one does not.
-const OPTIONS: WalConfig = WalConfig {
-    segment_bytes: 800,
-    preallocate_bytes: 3000,
-};
+const OPTIONS: WalConfig = WalConfig { segment_bytes: 800, preallocate_bytes: 3000 };
 
 /// Content of a log. The entries are those that it has stored since it was last restarted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -109,19 +107,13 @@ impl Life {
         let mut entries = Vec::new();
         for (index, &bytes) in value_bytes.iter().enumerate() {
             let offset = content.names.end().offset.next();
-            let epoch = content
-                .promised
-                .max(content.names.end().epoch)
-                .max(Epoch(1));
+            let epoch = content.promised.max(content.names.end().epoch).max(Epoch(1));
             let version = Version::new(epoch, offset);
             // Values differ, and contain bytes that are zero on the disk as well as zeros.
             let value = vec![(offset.0 as u8).wrapping_mul(67); bytes];
             let operation = match bytes {
                 0 => Does::EpochStart,
-                _ => Does::Set {
-                    key: Bytes::from_static(b"key"),
-                    value: value.into(),
-                },
+                _ => Does::Set { key: Bytes::from_static(b"key"), value: value.into() },
             };
             let entry = Entry { version, operation };
             content.names.append(version);
@@ -136,9 +128,7 @@ impl Life {
         let mut content = self.now();
         let after = Offset(content.names.end().offset.0 - removed);
         content.names.truncate(after);
-        content
-            .entries
-            .retain(|entry| entry.version.offset <= after);
+        content.entries.retain(|entry| entry.version.offset <= after);
         self.push(content, true);
         self.log.truncate(after);
     }
@@ -172,10 +162,7 @@ impl Life {
         content.promised = content.promised.max(end.epoch.next());
         // The protocol promises the epoch before it accepts entries of that epoch.
         self.log.promise(content.promised);
-        let promised = Content {
-            promised: content.promised,
-            ..self.now()
-        };
+        let promised = Content { promised: content.promised, ..self.now() };
         self.push(promised, true);
         self.settle();
         self.checkpoint = content.names.clone();
@@ -225,7 +212,8 @@ pub(crate) fn find(
     })
 }
 
-/// Appends one more entry to a recovered log, and closes it. Returns the disk and its expected content.
+/// Appends one more entry to a recovered log, and closes it. Returns the disk and its expected
+/// content.
 pub(crate) fn go_on(
     disk: Disk,
     left_out: Option<LeftOut>,
@@ -239,10 +227,7 @@ pub(crate) fn go_on(
     let end = log.end();
     let epoch = end.epoch.max(recovered.promised).max(Epoch(1));
     let version = Version::new(epoch, end.offset.next());
-    let entry = Entry {
-        version,
-        operation: Does::EpochStart,
-    };
+    let entry = Entry { version, operation: Does::EpochStart };
     content.names.append(version);
     content.entries.push(entry.clone());
     log.append(vec![entry]);
@@ -264,32 +249,22 @@ impl Limits {
 
     /// Checks whether a crash may leave this content. The error states the reason.
     pub(crate) fn check(&self, found: &Found) -> Result<(), String> {
-        let Found {
-            recovered, entries, ..
-        } = found;
+        let Found { recovered, entries, .. } = found;
         let first = recovered.first.0;
         let end = recovered.log.end().offset.0;
-        if !entries
-            .iter()
-            .map(|entry| entry.version.offset.0)
-            .eq(first..=end)
-        {
-            return Err(format!(
-                "the entries from {first} to {end} are not all there"
-            ));
+        if !entries.iter().map(|entry| entry.version.offset.0).eq(first..=end) {
+            return Err(format!("the entries from {first} to {end} are not all there"));
         }
         if recovered.first > self.trimmed.next() {
-            return Err(format!(
-                "{first} is the first entry, and only {} may go",
-                self.trimmed.0
-            ));
+            return Err(format!("{first} is the first entry, and only {} may go", self.trimmed.0));
         }
         let is_possible = |content: &Content| {
             // A log that does not contain the checkpoint is restarted there.
             let is_restarted = !content.names.holds(self.checkpoint.end());
-            let (names, had) = match is_restarted {
-                true => (&self.checkpoint, &[][..]),
-                false => (&content.names, &content.entries[..]),
+            let (names, had) = if is_restarted {
+                (&self.checkpoint, &[][..])
+            } else {
+                (&content.names, &content.entries[..])
             };
             let is_there = |entry: &&Entry| entry.version.offset >= recovered.first;
             recovered.promised == content.promised
@@ -297,12 +272,13 @@ impl Limits {
                 && recovered.suspect.is_some() == content.is_suspect
                 && entries.iter().eq(had.iter().filter(is_there))
         };
-        match self.contents.iter().any(is_possible) {
-            true => Ok(()),
-            false => Err(format!(
+        if self.contents.iter().any(is_possible) {
+            Ok(())
+        } else {
+            Err(format!(
                 "recovered {:?}, promised {:?}, suspect {:?}, which the log never held since the last report",
                 recovered.log, recovered.promised, recovered.suspect
-            )),
+            ))
         }
     }
 

@@ -1,12 +1,12 @@
-//! Goal: everything reported as synced is recovered after any crash, in order, and nothing that was never written.
-//! Method: a fixed workload runs over a file system that records each operation. Then every crash of it is tried, within the
-//! bounds of `enumeration.rs`. Each recovery is crashed after every operation, too.
+//! Goal: everything reported as synced is recovered after any crash, in order, and nothing that was
+//! never written.
+//! Method: a fixed workload runs over a file system that records each operation. Then every crash
+//! of it is tried, within the bounds of `enumeration.rs`. Each recovery is crashed after every
+//! operation, too.
 //!
-//! These are the quick bounds; `cargo run --release -p kv --example wal_crashes -- 40` tries millions.
-#![allow(
-    clippy::unwrap_used,
-    reason = "the whole crate is tests, helpers included"
-)]
+//! These are the quick bounds; `cargo run --release -p kv --example wal_crashes -- 40` tries
+//! millions.
+#![allow(clippy::unwrap_used, reason = "the whole crate is tests, helpers included")]
 
 mod disk;
 mod enumeration;
@@ -16,12 +16,7 @@ use disk::LeftOut;
 use enumeration::{Bounds, enumerate};
 
 /// Bounds for a run of a few seconds.
-const QUICK: Bounds = Bounds {
-    exhaustive: 6,
-    exhaustive_in_recovery: 3,
-    tear_step: 3,
-    rounds: 1,
-};
+const QUICK: Bounds = Bounds { exhaustive: 6, exhaustive_in_recovery: 3, tear_step: 3, rounds: 1 };
 
 #[test]
 fn the_log_recovers_from_every_crash() {
@@ -34,7 +29,8 @@ fn the_log_recovers_from_every_crash() {
     assert!(counts.suspects >= 15, "vacuous: {counts:?}");
 }
 
-/// The enumeration is effective: each of these planted bugs omits one operation of the log, and is found.
+/// The enumeration is effective: each of these planted bugs omits one operation of the log, and is
+/// found.
 #[test]
 fn whatever_the_log_leaves_out_is_found() {
     let bugs = [
@@ -46,9 +42,7 @@ fn whatever_the_log_leaves_out_is_found() {
     ];
     for bug in bugs {
         let failure = enumerate(QUICK, Some(bug));
-        let failure = failure
-            .err()
-            .unwrap_or_else(|| panic!("{bug:?} is not found"));
+        let failure = failure.err().unwrap_or_else(|| panic!("{bug:?} is not found"));
         println!("{bug:?}: {failure}");
     }
 }

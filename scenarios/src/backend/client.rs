@@ -1,5 +1,5 @@
-//! Client of a session for every backend: calls the store's client, and converts its results for the history. Also
-//! converts the status of a node.
+//! Client of a session for every backend: calls the store's client, and converts its results for
+//! the history. Also converts the status of a node.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,8 @@ pub struct StoreClient {
 }
 
 impl StoreClient {
-    /// Creates the client of a session. It shares the config and the connections of `base`. Its jitter comes from the run's seed.
+    /// Creates the client of a session. It shares the config and the connections of `base`. Its
+    /// jitter comes from the run's seed.
     #[must_use]
     pub fn new(
         base: &kv::client::Client,
@@ -44,7 +45,8 @@ impl StoreClient {
         }
     }
 
-    /// Checks that the client has not replaced its cluster map by an older one. It would heal that by another request, so no history shows it.
+    /// Checks that the client has not replaced its cluster map by an older one. It would heal that
+    /// by another request, so no history shows it.
     fn check_map(&mut self) -> Result<(), String> {
         for (shard, view) in &self.client.cluster().shards {
             let newest = self.epochs.entry(*shard).or_default();
@@ -56,8 +58,9 @@ impl StoreClient {
         Ok(())
     }
 
-    /// Checks that the session token of a reply is not older than the one that the client had, and that the client keeps it. A history shows
-    /// that only if a read goes to a replica that is behind.
+    /// Checks that the session token of a reply is not older than the one that the client had, and
+    /// that the client keeps it. A history shows that only if a read goes to a replica that is
+    /// behind.
     fn check_token(
         &self,
         key: &[u8],
@@ -71,9 +74,10 @@ impl StoreClient {
             ));
         }
         let is_known = self.client.cluster().owner(slot_of(key)) == Some(reply.shard);
-        match is_known && self.client.token(key) < Some(token) {
-            true => Err(format!("does not keep the session token {token} of {node}")),
-            false => Ok(()),
+        if is_known && self.client.token(key) < Some(token) {
+            Err(format!("does not keep the session token {token} of {node}"))
+        } else {
+            Ok(())
         }
     }
 }
@@ -82,22 +86,15 @@ impl StoreClient {
 impl Client for StoreClient {
     async fn perform(&mut self, invocation: &Invocation) -> Completion {
         let key = self.keys.entry(invocation.key.clone());
-        let key = key
-            .or_insert_with_key(|name| key_bytes(name).into())
-            .clone();
+        let key = key.or_insert_with_key(|name| key_bytes(name).into()).clone();
         let client = &mut self.client;
         let before = client.attempt_count();
         let owner = client.cluster().owner(slot_of(&key));
-        let had = client
-            .token(&key)
-            .filter(|_| invocation.level == Some(checker::Level::Replica));
+        let had = client.token(&key).filter(|_| invocation.level == Some(checker::Level::Replica));
         let outcome = match invocation.function {
             Function::Read => client.get(key.clone(), level(invocation.level)).await,
             Function::Write => {
-                let value = text(
-                    invocation.value.expect("a write has a value"),
-                    self.value_bytes,
-                );
+                let value = text(invocation.value.expect("a write has a value"), self.value_bytes);
                 client.set(key.clone(), value.into()).await
             }
             Function::Delete => client.delete(key.clone()).await,
@@ -108,11 +105,7 @@ impl Client for StoreClient {
             Outcome::Ok(reply) => self.check_token(&key, reply, had(reply)),
             Outcome::Fail(_) | Outcome::Info(_) => Ok(()),
         });
-        Completion {
-            attempts,
-            violation: checked.err(),
-            ..completion(outcome)
-        }
+        Completion { attempts, violation: checked.err(), ..completion(outcome) }
     }
 }
 
@@ -138,14 +131,12 @@ pub(super) fn completion(outcome: Outcome<Reply>) -> Completion {
             node: Some(reply.node.0),
             ..Completion::of(EventKind::Ok)
         },
-        Outcome::Fail(why) => Completion {
-            error: Some(why.to_string()),
-            ..Completion::of(EventKind::Fail)
-        },
-        Outcome::Info(why) => Completion {
-            error: Some(why.to_string()),
-            ..Completion::of(EventKind::Info)
-        },
+        Outcome::Fail(why) => {
+            Completion { error: Some(why.to_string()), ..Completion::of(EventKind::Fail) }
+        }
+        Outcome::Info(why) => {
+            Completion { error: Some(why.to_string()), ..Completion::of(EventKind::Info) }
+        }
     }
 }
 
@@ -170,10 +161,7 @@ fn integer(value: &[u8]) -> i64 {
 }
 
 fn version(version: kv_core::Version) -> checker::Version {
-    checker::Version {
-        epoch: version.epoch.0,
-        offset: version.offset.0,
-    }
+    checker::Version { epoch: version.epoch.0, offset: version.offset.0 }
 }
 
 /// Number of a shard in a history.
@@ -188,9 +176,7 @@ pub(super) fn status(status: Status) -> NodeStatus {
         shard: status.shard.map(number),
         writer_of: status.writer_of.map(|epoch| epoch.0),
         committed: status.committed.0,
-        runs: runs
-            .map(|(epoch, first, last)| (epoch.0, first.0, last.0))
-            .collect(),
+        runs: runs.map(|(epoch, first, last)| (epoch.0, first.0, last.0)).collect(),
         digest: status.digest,
     }
 }

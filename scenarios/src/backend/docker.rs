@@ -1,5 +1,5 @@
-//! Backend of containers: the images of the compose cluster, in a network of their own. Faults are injected through
-//! Docker.
+//! Backend of containers: the images of the compose cluster, in a network of their own. Faults are
+//! injected through Docker.
 //!
 //! ```text
 //! 10.77.S.1          the host: clients and observers
@@ -7,12 +7,12 @@
 //! 10.77.S.(10+i)     node i, gRPC at 7001, HTTP at 8001
 //! ```
 //!
-//! S is the number of the sandbox. To cut one direction of a link, packet filters are set in the network namespaces of
-//! both containers: the sender drops outgoing packets, and the receiver incoming ones. So a restart of either does not
-//! open the link.
+//! S is the number of the sandbox. To cut one direction of a link, packet filters are set in the
+//! network namespaces of both containers: the sender drops outgoing packets, and the receiver
+//! incoming ones. So a restart of either does not open the link.
 //!
-//! A node writes its data and its event file to a directory of the host, in the sandbox. Event times come from the
-//! kernel's clock, which all processes of the host share.
+//! A node writes its data and its event file to a directory of the host, in the sandbox. Event
+//! times come from the kernel's clock, which all processes of the host share.
 
 mod compose;
 mod engine;
@@ -126,23 +126,19 @@ impl Backend for DockerBackend {
         let projects: BTreeSet<String> = compose::sites(&self.sites).collect();
         let strangers = docker.projects()?;
         match strangers.difference(&projects).next() {
-            Some(project) => Err(BackendError::Leftover {
-                what: format!("the containers of {project}"),
-            }),
+            Some(project) => {
+                Err(BackendError::Leftover { what: format!("the containers of {project}") })
+            }
             None => Ok(()),
         }
     }
 
     fn run(&self, scenario: &Scenario, seed: u64, script: RunFn) -> RunResult {
-        run(script, async || {
-            DockerCluster::start(self, scenario, seed, Purpose::Run).await
-        })
+        run(script, async || DockerCluster::start(self, scenario, seed, Purpose::Run).await)
     }
 
     fn keep(&self, scenario: &Scenario, tell: &dyn Fn(&[String])) -> Result<(), BackendError> {
-        keep(tell, async || {
-            DockerCluster::start(self, scenario, 0, Purpose::Play).await
-        })
+        keep(tell, async || DockerCluster::start(self, scenario, 0, Purpose::Play).await)
     }
 }
 
@@ -196,25 +192,17 @@ impl DockerCluster {
     ) -> Result<RealCluster<Self>, BackendError> {
         let docker = Docker::find()?;
         let taken = docker.projects()?;
-        let sandbox = Sandbox::claim(
-            &backend.sites,
-            backend.name(),
-            purpose,
-            |number| match taken.contains(&compose::project(number)) {
-                true => Err(BackendError::Leftover {
-                    what: compose::project(number),
-                }),
-                false => Ok(()),
-            },
-        )?;
+        let sandbox = Sandbox::claim(&backend.sites, backend.name(), purpose, |number| {
+            if taken.contains(&compose::project(number)) {
+                Err(BackendError::Leftover { what: compose::project(number) })
+            } else {
+                Ok(())
+            }
+        })?;
         let project = compose::project(sandbox.number());
         let subnet = Subnet(sandbox.number());
         sandbox.set_project(&project)?;
-        let cluster = Cluster {
-            docker,
-            project,
-            sandbox,
-        };
+        let cluster = Cluster { docker, project, sandbox };
         let dir = cluster.sandbox.dir();
         let nodes: Vec<u64> = (1..=u64::from(scenario.cluster.nodes)).collect();
         let mut addresses = BTreeMap::new();
@@ -245,12 +233,7 @@ impl DockerCluster {
         let containers: Vec<_> = containers.collect();
         let firewall = Firewall::new(cluster.docker, &containers, subnet);
         let observer = Observer::new(scenario, seed, addresses, service, Credentials::default());
-        let cluster = Self {
-            firewall,
-            nodes,
-            down: Mutex::default(),
-            cluster,
-        };
+        let cluster = Self { firewall, nodes, down: Mutex::default(), cluster };
         Ok(RealCluster::new(scenario, observer, address, cluster))
     }
 }
@@ -278,9 +261,7 @@ impl ClusterControl for DockerCluster {
                     return Ok(());
                 }
                 self.firewall.forget(process).await;
-                docker
-                    .signal("KILL", &self.cluster.container_of(process))
-                    .await
+                docker.signal("KILL", &self.cluster.container_of(process)).await
             }
             Fault::Stop(process) => {
                 let container = self.cluster.container_of(process);
@@ -364,12 +345,7 @@ fn make_node_dir(
         advertise: &front,
         source_address: None,
         http: &format!("0.0.0.0:{}", compose::HTTP_PORT),
-        zookeeper: &format!(
-            "{}:{}/{}",
-            subnet.zookeeper(),
-            compose::CLIENT_PORT,
-            compose::CHROOT
-        ),
+        zookeeper: &format!("{}:{}/{}", subnet.zookeeper(), compose::CLIENT_PORT, compose::CHROOT),
     };
     write(&dir.join("kv.toml"), &kv_toml(scenario, node, &at))?;
     Ok(NodeAddresses {
@@ -381,15 +357,10 @@ fn make_node_dir(
 }
 
 fn make(dir: &Path) -> Result<(), BackendError> {
-    fs::create_dir_all(dir).map_err(|source| BackendError::Unusable {
-        path: dir.to_owned(),
-        source,
-    })
+    fs::create_dir_all(dir)
+        .map_err(|source| BackendError::Unusable { path: dir.to_owned(), source })
 }
 
 fn write(path: &Path, text: &str) -> Result<(), BackendError> {
-    fs::write(path, text).map_err(|source| BackendError::Unusable {
-        path: path.to_owned(),
-        source,
-    })
+    fs::write(path, text).map_err(|source| BackendError::Unusable { path: path.to_owned(), source })
 }

@@ -1,5 +1,5 @@
-//! Errors that prevent the start of a cluster. Each message is one line that says what is missing or in the way, and
-//! what to do.
+//! Errors that prevent the start of a cluster. Each message is one line that says what is missing
+//! or in the way, and what to do.
 
 use std::io;
 use std::path::PathBuf;
@@ -29,7 +29,8 @@ pub enum BackendError {
         /// Directory or containers of the cluster.
         what: String,
     },
-    /// An earlier version has started the cluster. This version cannot read the list of its processes.
+    /// An earlier version has started the cluster. This version cannot read the list of its
+    /// processes.
     #[error("an earlier version wrote {}, which is now called sandbox.json; run `cargo scenarios down` of that version", path.display())]
     OldSandbox {
         /// List of the cluster's processes, under its old name.

@@ -1,4 +1,5 @@
-//! Backend of real processes on this machine: the store's own program, a ZooKeeper, and a TCP proxy on every link.
+//! Backend of real processes on this machine: the store's own program, a ZooKeeper, and a TCP proxy
+//! on every link.
 //!
 //! Each endpoint has its own loopback address, so that both ends of every link are known:
 //!
@@ -11,12 +12,13 @@
 //! 127.77.S.200             source address of the clients
 //! ```
 //!
-//! S is the number of the sandbox, so that several clusters can run side by side. Nothing else listens on these ports,
-//! at any address. A cut link hangs, as a real one does: sent data waits in buffers, and neither end gets an error.
+//! S is the number of the sandbox, so that several clusters can run side by side. Nothing else
+//! listens on these ports, at any address. A cut link hangs, as a real one does: sent data waits in
+//! buffers, and neither end gets an error.
 //!
-//! Some faults are not possible, because the operating system does not allow them. Unsynced data cannot be taken from a
-//! running process, and a killed one leaves it to the kernel. Clocks cannot drift or jump. A TCP stream neither
-//! duplicates nor reorders data.
+//! Some faults are not possible, because the operating system does not allow them. Unsynced data
+//! cannot be taken from a running process, and a killed one leaves it to the kernel. Clocks cannot
+//! drift or jump. A TCP stream neither duplicates nor reorders data.
 
 mod disk;
 mod links;
@@ -120,10 +122,7 @@ impl Backend for LocalBackend {
                 let why = "`duplicate` and `reorder` have no effect on a TCP stream; use `loss` and `delay`, or the backend sim";
                 Some(why.to_owned())
             }
-            Fault::Disk {
-                fault: DiskFault::Full,
-                ..
-            } => disk::missing(&self.sites),
+            Fault::Disk { fault: DiskFault::Full, .. } => disk::missing(&self.sites),
             Fault::Disk { fault, .. } if !fault.replaces_data() => Some(format!(
                 "a real disk cannot be made to fail with `{}`; use `full`, `replaced` or `old-copy`, or the backend sim",
                 fault.name()
@@ -143,23 +142,17 @@ impl Backend for LocalBackend {
         }
         Jars::find(self.zookeeper.as_deref())?;
         match leftover(&self.sites, self.name()) {
-            Some(dir) => Err(BackendError::Leftover {
-                what: dir.display().to_string(),
-            }),
+            Some(dir) => Err(BackendError::Leftover { what: dir.display().to_string() }),
             None => Ok(()),
         }
     }
 
     fn run(&self, scenario: &Scenario, seed: u64, script: RunFn) -> RunResult {
-        run(script, async || {
-            LocalCluster::start(self, scenario, seed, Purpose::Run).await
-        })
+        run(script, async || LocalCluster::start(self, scenario, seed, Purpose::Run).await)
     }
 
     fn keep(&self, scenario: &Scenario, tell: &dyn Fn(&[String])) -> Result<(), BackendError> {
-        keep(tell, async || {
-            LocalCluster::start(self, scenario, 0, Purpose::Play).await
-        })
+        keep(tell, async || LocalCluster::start(self, scenario, 0, Purpose::Play).await)
     }
 }
 
@@ -216,13 +209,7 @@ impl LocalCluster {
         let clients = subnet.clients();
         let mut addresses = BTreeMap::new();
         let mut nodes = BTreeMap::new();
-        let starter = NodeStarter {
-            backend,
-            scenario,
-            sandbox: &sandbox,
-            subnet,
-            links: &links,
-        };
+        let starter = NodeStarter { backend, scenario, sandbox: &sandbox, subnet, links: &links };
         for node in 1..=u64::from(scenario.cluster.nodes) {
             let (started, its_addresses) = starter.start(node, &address).await?;
             addresses.insert(node, its_addresses);
@@ -293,15 +280,13 @@ impl LocalCluster {
     async fn fill_disk(&self, node: u64) -> String {
         loop {
             let nodes = self.nodes.lock().await;
-            let has_failed = nodes
-                .get(&node)
-                .is_none_or(|it| match (&it.disk, &it.process) {
-                    (Some(disk), Some(process)) => {
-                        disk.fill();
-                        process.has_ended() || process.has_said("No space left")
-                    }
-                    _ => false, // It is down: nothing needs space.
-                });
+            let has_failed = nodes.get(&node).is_none_or(|it| match (&it.disk, &it.process) {
+                (Some(disk), Some(process)) => {
+                    disk.fill();
+                    process.has_ended() || process.has_said("No space left")
+                }
+                _ => false, // It is down: nothing needs space.
+            });
             drop(nodes);
             if has_failed {
                 return format!("the disk of n{node} is full, and a write found no space");
@@ -330,11 +315,9 @@ impl ClusterControl for LocalCluster {
 
     async fn inject(&self, fault: &Fault<Endpoint>) -> Result<(), BackendError> {
         match *fault {
-            Fault::Network {
-                conditions,
-                from: Some(from),
-                to: Some(to),
-            } => self.links.set_conditions(from, to, conditions),
+            Fault::Network { conditions, from: Some(from), to: Some(to) } => {
+                self.links.set_conditions(from, to, conditions)
+            }
             Fault::Kill(Endpoint::Coordination) => self.zookeeper.lock().await.kill(),
             Fault::Kill(Endpoint::Node(node)) => {
                 if let Some(node) = self.nodes.lock().await.get_mut(&node) {
@@ -342,8 +325,7 @@ impl ClusterControl for LocalCluster {
                 }
             }
             Fault::Stop(Endpoint::Node(node)) => {
-                self.with_process(node, |process| process.signal(Signal::TERM))
-                    .await;
+                self.with_process(node, |process| process.signal(Signal::TERM)).await;
                 let has_ended = || self.with_process(node, Process::has_ended);
                 wait_for_stop(|| async { has_ended().await == Some(false) }).await;
             }
@@ -358,11 +340,7 @@ impl ClusterControl for LocalCluster {
 
     async fn heal(&self, fault: &Fault<Endpoint>) -> Result<(), BackendError> {
         match *fault {
-            Fault::Network {
-                from: Some(from),
-                to: Some(to),
-                ..
-            } => {
+            Fault::Network { from: Some(from), to: Some(to), .. } => {
                 let healthy = LinkConditions::default();
                 self.links.set_conditions(from, to, healthy);
             }
@@ -381,10 +359,7 @@ impl ClusterControl for LocalCluster {
                 self.zookeeper.lock().await.signal(Signal::CONT);
             }
             Fault::Pause(Endpoint::Node(node)) => self.pause(node, false).await,
-            Fault::Disk {
-                node: Endpoint::Node(node),
-                fault: DiskFault::Full,
-            } => {
+            Fault::Disk { node: Endpoint::Node(node), fault: DiskFault::Full } => {
                 let nodes = self.nodes.lock().await;
                 if let Some(disk) = nodes.get(&node).and_then(|node| node.disk.as_ref()) {
                     disk.free_space()?;
@@ -401,9 +376,7 @@ impl ClusterControl for LocalCluster {
             DiskFault::Full => Ok(self.fill_disk(node).await),
             DiskFault::Replaced => {
                 self.replace_data(node, None).await?;
-                Ok(format!(
-                    "the data of n{node} is replaced by an empty directory"
-                ))
+                Ok(format!("the data of n{node} is replaced by an empty directory"))
             }
             DiskFault::OldCopy(age) => {
                 let copy = self.sandbox.dir().join(format!("copy-of-n{node}"));
@@ -411,9 +384,7 @@ impl ClusterControl for LocalCluster {
                 sleep(age).await;
                 self.replace_data(node, Some(&copy)).await?;
                 let age = HumanDuration(age);
-                Ok(format!(
-                    "the data of n{node} is replaced by a copy that is {age} old"
-                ))
+                Ok(format!("the data of n{node} is replaced by a copy that is {age} old"))
             }
             _ => unreachable!("refused before the start: {fault:?}"),
         }
@@ -430,12 +401,10 @@ impl ClusterControl for LocalCluster {
 
     async fn logs(&self) -> Vec<(String, Vec<u8>)> {
         let nodes = self.nodes.lock().await;
-        let nodes = nodes.iter();
-        let nodes = nodes.map(|(id, node)| (format!("n{id}"), node.dir.join(LOG)));
+        let nodes = nodes.iter().map(|(id, node)| (format!("n{id}"), node.dir.join(LOG)));
         let zookeeper = self.sandbox.dir().join(zookeeper::LOG);
         let all = nodes.chain([("zookeeper".to_owned(), zookeeper)]);
-        all.map(|(name, path)| (name, std::fs::read(path).unwrap_or_default()))
-            .collect()
+        all.map(|(name, path)| (name, std::fs::read(path).unwrap_or_default())).collect()
     }
 
     fn dir(&self) -> &Path {
@@ -453,7 +422,8 @@ struct NodeStarter<'a> {
 }
 
 impl NodeStarter<'_> {
-    /// Starts a node, and the proxies to it and from it to ZooKeeper. Returns the node and its addresses.
+    /// Starts a node, and the proxies to it and from it to ZooKeeper. Returns the node and its
+    /// addresses.
     async fn start(
         &self,
         node: u64,
@@ -461,19 +431,10 @@ impl NodeStarter<'_> {
     ) -> Result<(LocalNode, NodeAddresses), BackendError> {
         let subnet = self.subnet;
         let own = subnet.node(node);
-        let (direct_address, front) = (
-            format!("{own}:{DIRECT_PORT}"),
-            format!("{own}:{FRONT_PORT}"),
-        );
+        let (direct_address, front) =
+            (format!("{own}:{DIRECT_PORT}"), format!("{own}:{FRONT_PORT}"));
         let who = Box::new(move |source| subnet.caller(source));
-        proxy::start(
-            &front,
-            &direct_address,
-            who,
-            Endpoint::Node(node),
-            self.links,
-        )
-        .await?;
+        proxy::start(&front, &direct_address, who, Endpoint::Node(node), self.links).await?;
         let service = format!("{}:{CLIENT_PORT}", subnet.zookeeper_of(node));
         let who = Box::new(move |_| Endpoint::Node(node));
         proxy::start(&service, zookeeper, who, Endpoint::Coordination, self.links).await?;
@@ -483,9 +444,10 @@ impl NodeStarter<'_> {
             move |source| BackendError::Unusable { path, source }
         };
         std::fs::create_dir(&dir).map_err(unusable(&dir))?;
-        let disk = match fills_disks(self.scenario) {
-            true => Some(SmallDisk::mount(self.sandbox, &dir.join("disk"))?),
-            false => None,
+        let disk = if fills_disks(self.scenario) {
+            Some(SmallDisk::mount(self.sandbox, &dir.join("disk"))?)
+        } else {
+            None
         };
         let http = format!("{own}:{HTTP_PORT}");
         let at = NodePaths {
@@ -500,18 +462,9 @@ impl NodeStarter<'_> {
         let written = std::fs::write(&file, kv_toml(self.scenario, node, &at));
         written.map_err(unusable(&file))?;
         let process = start_node(&self.backend.kv, self.sandbox, node, &dir)?;
-        let started = LocalNode {
-            dir: dir.clone(),
-            disk,
-            process: Some(process),
-            is_paused: false,
-        };
-        let addresses = NodeAddresses {
-            direct_address,
-            front,
-            http,
-            dir,
-        };
+        let started =
+            LocalNode { dir: dir.clone(), disk, process: Some(process), is_paused: false };
+        let addresses = NodeAddresses { direct_address, front, http, dir };
         Ok((started, addresses))
     }
 }
@@ -526,10 +479,7 @@ fn start_node(
     dir: &Path,
 ) -> Result<Process, BackendError> {
     let mut command = Command::new(kv);
-    command
-        .arg("serve")
-        .arg("--config")
-        .arg(dir.join("kv.toml"));
+    command.arg("serve").arg("--config").arg(dir.join("kv.toml"));
     Process::start(&format!("n{node}"), command, &dir.join(LOG), sandbox)
 }
 

@@ -6,9 +6,9 @@
 //!   ZooKeeper ──► lock holders ───────────┘
 //! ```
 //!
-//! All processes run on one machine and read its monotonic clock. Its nanoseconds are the total order of a run, by
-//! which the files of the nodes are merged. A run of real processes cannot be repeated, so everything that was observed
-//! is kept.
+//! All processes run on one machine and read its monotonic clock. Its nanoseconds are the total
+//! order of a run, by which the files of the nodes are merged. A run of real processes cannot be
+//! repeated, so everything that was observed is kept.
 //!
 //! | file | content |
 //! |---|---|
@@ -51,14 +51,12 @@ pub mod zookeeper;
 const THREADS: usize = 2;
 
 fn runtime() -> Runtime {
-    let runtime = Builder::new_multi_thread()
-        .worker_threads(THREADS)
-        .enable_all()
-        .build();
+    let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
     runtime.expect("the machine has room for two more threads")
 }
 
-/// Starts a test cluster, runs a function on it, and removes everything again, also after Ctrl-C or SIGTERM.
+/// Starts a test cluster, runs a function on it, and removes everything again, also after Ctrl-C or
+/// SIGTERM.
 pub(super) fn run<H: ClusterControl>(
     script: RunFn,
     start: impl AsyncFnOnce() -> Result<RealCluster<H>, BackendError>,
@@ -68,9 +66,7 @@ pub(super) fn run<H: ClusterControl>(
         let play = async {
             match start().await {
                 Ok(cluster) => script(Arc::new(cluster)).await,
-                Err(error) => RunResult::failed(Failure::NotReady {
-                    why: error.to_string(),
-                }),
+                Err(error) => RunResult::failed(Failure::NotReady { why: error.to_string() }),
             }
         };
         tokio::select! {
@@ -88,8 +84,8 @@ pub(super) fn run<H: ClusterControl>(
 const ANSWERS_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Starts a cluster, passes its addresses to `tell` once every node answers, and keeps it running until Ctrl-C or
-/// SIGTERM.
+/// Starts a cluster, passes its addresses to `tell` once every node answers, and keeps it running
+/// until Ctrl-C or SIGTERM.
 pub(super) fn keep<H: ClusterControl>(
     tell: &dyn Fn(&[String]),
     start: impl AsyncFnOnce() -> Result<RealCluster<H>, BackendError>,
@@ -134,12 +130,12 @@ pub(super) fn keep<H: ClusterControl>(
     })
 }
 
-/// Replaces the indexes by numbers from 1. Nanoseconds make long numbers, and only their order counts.
+/// Replaces the indexes by numbers from 1. Nanoseconds make long numbers, and only their order
+/// counts.
 fn number_from_one(played: &mut RunResult) {
-    let operations = played.history.iter_mut();
-    let operations = operations.filter_map(|event| Some((0, event.index.as_mut()?)));
-    let events = played.events.iter_mut();
-    let events = events.map(|event| (event.node.unwrap_or_default().0, &mut event.index));
+    let operations = played.history.iter_mut().filter_map(|event| Some((0, event.index.as_mut()?)));
+    let events =
+        played.events.iter_mut().map(|event| (event.node.unwrap_or_default().0, &mut event.index));
     let mut places: Vec<(u64, &mut u64)> = operations.chain(events).collect();
     places.sort_by_key(|(node, index)| (**index, *node));
     for (place, (_, index)) in (1..).zip(places) {

@@ -1,7 +1,7 @@
 //! Simulator backend: real nodes inside madsim, with any fault in their environment, from one seed.
 //!
-//! This is a thin adapter for `sim::cluster::Cluster`, which does the work. Every run has its own runtime, and every
-//! session its own machine.
+//! This is a thin adapter for `sim::cluster::Cluster`, which does the work. Every run has its own
+//! runtime, and every session its own machine.
 
 mod direct_client;
 mod direction;
@@ -48,7 +48,8 @@ use crate::seed::stream;
 /// Timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Time for which members keep their logs for a node that fetches data. With the default, a run would have a single snapshot.
+/// Time for which members keep their logs for a node that fetches data. With the default, a run
+/// would have a single snapshot.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Poll interval of the watchdog, in real time.
@@ -109,14 +110,15 @@ fn simulate(
         nodes: u64::from(scenario.cluster.nodes),
         clients: u64::from(scenario.workload.clients) + 1, // One for the final checks.
         cluster: scenario.cluster.config.clone(),
-        timing: match is_directed {
-            true => direction::timing(scenario),
-            false => Timing {
+        timing: if is_directed {
+            direction::timing(scenario)
+        } else {
+            Timing {
                 session_timeout: scenario.cluster.session_timeout,
                 lease_reads: scenario.cluster.lease_reads,
                 transfer_timeout: TRANSFER_TIMEOUT,
                 ..Timing::default()
-            },
+            }
         },
         storage: storage(scenario, seed),
         holds_messages: is_directed,
@@ -153,11 +155,9 @@ fn simulate(
             recorder.violation().filter(|_| is_fenced),
             recorder.long_lease().filter(|_| lease_holds),
         ];
-        let violated = violated.into_iter().flatten();
-        let causes = violated.map(|what| Failure::Invariant { what });
+        let causes = violated.into_iter().flatten().map(|what| Failure::Invariant { what });
         played.failures.splice(..0, causes); // A cause comes before its consequences.
-        let failovers = recorder.failovers().into_iter();
-        let failovers = failovers.map(|it| Failover {
+        let failovers = recorder.failovers().into_iter().map(|it| Failover {
             shard: it.shard,
             old: it.old,
             epoch: it.epoch,
@@ -173,7 +173,8 @@ fn simulate(
             played.failures.extend(cluster.restart_all().await);
         }
         drop(cluster);
-        // The cluster is gone, and its machines are dead. The runtime needs a moment to drop their tasks.
+        // The cluster is gone, and its machines are dead. The runtime needs a moment to drop their
+        // tasks.
         tokio::time::sleep(Duration::from_millis(1)).await;
         played
     })
@@ -253,8 +254,9 @@ impl TestCluster for SimCluster {
 
     async fn failures(&self) -> BTreeMap<u64, String> {
         let cluster = self.cluster.lock().await;
-        let nodes = cluster.nodes().into_iter();
-        nodes
+        cluster
+            .nodes()
+            .into_iter()
             .filter_map(|node| Some((node.0, cluster.failure(node)?)))
             .collect()
     }
@@ -264,8 +266,8 @@ impl TestCluster for SimCluster {
             return Vec::new();
         }
         let cluster = self.cluster.lock().await;
-        let handles = cluster.nodes().into_iter();
-        let handles: Vec<_> = handles.filter_map(|node| cluster.handle(node)).collect();
+        let handles: Vec<_> =
+            cluster.nodes().into_iter().filter_map(|node| cluster.handle(node)).collect();
         let mut unfinished = cluster.unanswered();
         drop(cluster);
         for handle in &handles {
@@ -288,7 +290,8 @@ impl TestCluster for SimCluster {
             unfinished.extend(old.map(|it| format!("{} has an old record of {shard}", it.node)));
         }
         if self.settings.timing.lease_reads {
-            let timeout = self.settings.timing.session_timeout; // A late reply of the coordination service may delay one renewal.
+            // A late reply of the coordination service may delay one renewal.
+            let timeout = self.settings.timing.session_timeout;
             let without = self.recorder.without_lease(timeout).into_iter();
             unfinished.extend(
                 without.map(|(shard, node)| format!("{node}, the writer of {shard}, has no lease")),
@@ -298,9 +301,10 @@ impl TestCluster for SimCluster {
     }
 
     fn client(&self, session: u64) -> Box<dyn Client> {
-        let base = match self.settings.grpc_links {
-            true => &self.shared[usize::from(session % 2 == 1)],
-            false => &new_client(&self.addresses, session, false),
+        let base = if self.settings.grpc_links {
+            &self.shared[usize::from(session % 2 == 1)]
+        } else {
+            &new_client(&self.addresses, session, false)
         };
         let run = (self.settings.seed, session);
         Box::new(StoreClient::new(base, &self.workload, run))
@@ -360,11 +364,7 @@ impl TestCluster for SimCluster {
                 let operator = cluster.coordination().operator();
                 let _ = replace_by_idle(&operator, NodeId(node)).await; // No node may be idle.
             }
-            Fault::Clock {
-                node: Endpoint::Node(node),
-                offset,
-                drift_ppm,
-            } => {
+            Fault::Clock { node: Endpoint::Node(node), offset, drift_ppm } => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
                     clock.jump(offset);
                     clock.set_drift(
@@ -373,10 +373,7 @@ impl TestCluster for SimCluster {
                 }
             }
             Fault::SlowCoordination(delay) => cluster.coordination().set_delay(delay),
-            Fault::SlowDisk {
-                node: Endpoint::Node(node),
-                delay,
-            } => {
+            Fault::SlowDisk { node: Endpoint::Node(node), delay } => {
                 if let Some(disk) = cluster.disk(NodeId(node)) {
                     disk.set_sync_latency(SYNC_MIN + delay..=SYNC_MAX + delay);
                 }
@@ -411,28 +408,19 @@ impl TestCluster for SimCluster {
                     clock.start();
                 }
             }
-            Fault::Clock {
-                node: Endpoint::Node(node),
-                ..
-            } => {
+            Fault::Clock { node: Endpoint::Node(node), .. } => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
                     clock.set_drift(0);
                 }
             }
             Fault::Clone(Endpoint::Node(node)) => cluster.kill_clone(NodeId(node)),
             Fault::SlowCoordination(_) => cluster.coordination().set_delay(Duration::ZERO),
-            Fault::SlowDisk {
-                node: Endpoint::Node(node),
-                ..
-            } => {
+            Fault::SlowDisk { node: Endpoint::Node(node), .. } => {
                 if let Some(disk) = cluster.disk(NodeId(node)) {
                     disk.set_sync_latency(SYNC_MIN..=SYNC_MAX);
                 }
             }
-            Fault::Disk {
-                node: Endpoint::Node(node),
-                fault,
-            } => {
+            Fault::Disk { node: Endpoint::Node(node), fault } => {
                 if let Some(disk) = cluster.disk(NodeId(node)) {
                     disk::repair(disk, fault);
                 }
@@ -463,19 +451,19 @@ impl SimCluster {
         let _ = request(&operator, &wanted, false).await;
     }
 
-    /// Simulated links between two endpoints. In the simulator, each client is an endpoint of its own.
+    /// Simulated links between two endpoints. In the simulator, each client is an endpoint of its
+    /// own.
     fn links(&self, from: Endpoint, to: Endpoint) -> Vec<(network::Endpoint, network::Endpoint)> {
         let endpoints = |endpoint| match endpoint {
             Endpoint::Node(node) => vec![network::Endpoint::Node(NodeId(node))],
             Endpoint::Coordination => vec![network::Endpoint::Coordination],
-            Endpoint::Clients => (0..self.settings.clients)
-                .map(network::Endpoint::Client)
-                .collect(),
+            Endpoint::Clients => {
+                (0..self.settings.clients).map(network::Endpoint::Client).collect()
+            }
         };
         let to = endpoints(to);
-        let links = endpoints(from)
-            .into_iter()
-            .flat_map(|from| to.iter().map(move |to| (from, *to)));
+        let links =
+            endpoints(from).into_iter().flat_map(|from| to.iter().map(move |to| (from, *to)));
         links.collect()
     }
 }
@@ -489,8 +477,9 @@ fn new_client(addresses: &[String], session: u64, keeps_connections: bool) -> kv
     kv::client::Client::new(addresses.to_vec(), config)
 }
 
-/// Returns the storage config: the scenario's values. Half of the seeds have the production defaults for all others. The rest have small
-/// ones, so that the logs of short runs are trimmed, and members that were away need snapshots. Snapshots and copied slots always need several
+/// Returns the storage config: the scenario's values. Half of the seeds have the production
+/// defaults for all others. The rest have small ones, so that the logs of short runs are trimmed,
+/// and members that were away need snapshots. Snapshots and copied slots always need several
 /// messages.
 fn storage(scenario: &Scenario, seed: u64) -> Storage {
     let mut storage = Storage {

@@ -1,4 +1,5 @@
-//! The slots of the shards at the end of a run with resharding, for every backend with a session of an operator.
+//! The slots of the shards at the end of a run with resharding, for every backend with a session of
+//! an operator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,8 +22,7 @@ pub(super) async fn settled(
     for _ in 0..POLLS_MAX {
         match Placement::read(session).await {
             Ok(placement) if placement.is_settled() => {
-                let shards = placement.shards.iter();
-                let shards = shards.map(|(shard, (_, record))| {
+                let shards = placement.shards.iter().map(|(shard, (_, record))| {
                     let shard = u32::try_from(shard.0).unwrap_or(u32::MAX);
                     (shard, OwnedSlots::ranges(&record.slots))
                 });

@@ -1,4 +1,5 @@
-//! Selection of the backend: the simulator in `cargo sim`, real processes and containers in `cargo scenarios`.
+//! Selection of the backend: the simulator in `cargo sim`, real processes and containers in
+//! `cargo scenarios`.
 
 use std::path::PathBuf;
 #[cfg(not(madsim))]
@@ -33,7 +34,8 @@ pub(super) struct BackendFlags {
     /// Use this program as the store, with local [default: `kv` beside this program]
     #[arg(long, value_name = "FILE")]
     kv: Option<PathBuf>,
-    /// Use ZooKeeper's jars in this directory, with local [default: the directory of the Debian package]
+    /// Use ZooKeeper's jars in this directory, with local [default: the directory of the Debian
+    /// package]
     #[arg(long, value_name = "DIR")]
     zookeeper: Option<PathBuf>,
     /// Use this image of the store, with docker
@@ -58,7 +60,8 @@ impl BackendFlags {
     #[cfg(not(madsim))]
     pub(super) fn selected(&self) -> Result<Box<dyn Backend>, NotSimulated> {
         match self.backend {
-            // The user probably called `cargo sim`, but the environment has replaced its compiler flags.
+            // The user probably called `cargo sim`, but the environment has replaced its compiler
+            // flags.
             None if replaced().is_some() => simulated(),
             None | Some(BackendFlag::Local) => Ok(Box::new(self.local())),
             Some(BackendFlag::Docker) => Ok(Box::new(self.docker())),
@@ -107,9 +110,7 @@ pub(super) fn simulated() -> Result<Box<dyn Backend>, NotSimulated> {
 #[cfg(not(madsim))]
 fn replaced() -> Option<&'static str> {
     let set = |name: &&str| std::env::var_os(name).is_some_and(|flags| !flags.is_empty());
-    ["RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS"]
-        .into_iter()
-        .find(set)
+    ["RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS"].into_iter().find(set)
 }
 
 /// Runs the same command as `cargo sim`, which is another build of this program.
@@ -130,13 +131,12 @@ pub(super) fn run_cargo_sim() -> std::io::Result<ExitCode> {
     Ok(ExitCode::from(code.unwrap_or(super::USAGE)))
 }
 
-/// Image that `docker-compose.yml` uses: the public one, unless the repository's `.env` names another.
+/// Image that `docker-compose.yml` uses: the public one, unless the repository's `.env` names
+/// another.
 #[cfg(not(madsim))]
 fn zookeeper_image() -> String {
     let env = super::repository().join(".env");
     let text = std::fs::read_to_string(env).unwrap_or_default();
-    let named = text
-        .lines()
-        .find_map(|line| line.strip_prefix("ZOOKEEPER_IMAGE="));
+    let named = text.lines().find_map(|line| line.strip_prefix("ZOOKEEPER_IMAGE="));
     named.unwrap_or("zookeeper:3.8").trim().to_owned()
 }

@@ -8,11 +8,7 @@ use clap::builder::styling::{AnsiColor, Style};
 
 /// Adds colours to a timeline if stdout is a terminal.
 pub(super) fn for_people(timeline: String) -> String {
-    if stdout().is_terminal() {
-        painted(&timeline)
-    } else {
-        timeline
-    }
+    if stdout().is_terminal() { painted(&timeline) } else { timeline }
 }
 
 fn painted(timeline: &str) -> String {
@@ -51,9 +47,6 @@ mod tests {
             ">>    1.000s  client 0  ok: get k0 -> nothing\n   1.000s  n1  acknowledges\n";
         let painted = painted(timeline);
         assert!(painted.starts_with("\u{1b}[31m>>"), "{painted:?}");
-        assert!(
-            painted.ends_with("\n   1.000s  n1  acknowledges\n"),
-            "{painted:?}"
-        );
+        assert!(painted.ends_with("\n   1.000s  n1  acknowledges\n"), "{painted:?}");
     }
 }

@@ -1,7 +1,8 @@
-//! Output of `cargo sim` without arguments: violations under the unfenced protocol, and results under the fenced one.
+//! Output of `cargo sim` without arguments: violations under the unfenced protocol, and results
+//! under the fenced one.
 //!
-//! The scenarios run one after another, each under both protocols. The line of a scenario is printed as soon as its
-//! runs are done. `cargo sim --matrix` prints all guarantees.
+//! The scenarios run one after another, each under both protocols. The line of a scenario is
+//! printed as soon as its runs are done. `cargo sim --matrix` prints all guarantees.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -106,7 +107,8 @@ pub(super) fn run(
     Ok(ExitCode::from(outcome.exit_code()))
 }
 
-/// Shows one acknowledged write that is lost under the unfenced protocol, and the same run under the fenced one.
+/// Shows one acknowledged write that is lost under the unfenced protocol, and the same run under
+/// the fenced one.
 pub(super) fn demo(backend: &dyn Backend) -> Result<ExitCode, Error> {
     let scenario = suite::find(DEMO)?;
     let unfenced = Arc::new(scenario.under(Fencing::None));
@@ -117,10 +119,7 @@ pub(super) fn demo(backend: &dyn Backend) -> Result<ExitCode, Error> {
         let fenced = Arc::new(scenario.under(Fencing::Epoch));
         let (report, _) = run_seed(backend, &fenced, seed);
         let is_safe = report.failures.is_empty() && !loses_a_write(&report);
-        let fenced = match is_safe {
-            true => "no acknowledged write is lost",
-            false => "A WRITE IS LOST, TOO",
-        };
+        let fenced = if is_safe { "no acknowledged write is lost" } else { "A WRITE IS LOST, TOO" };
         print(&format!(
             "{}\nThe same faults under the fenced protocol: {fenced}.\n",
             text.trim_start()
@@ -132,8 +131,7 @@ pub(super) fn demo(backend: &dyn Backend) -> Result<ExitCode, Error> {
 }
 
 fn loses_a_write(report: &SeedReport) -> bool {
-    let mut verdicts = report.verdicts.iter();
-    verdicts.any(|(guarantee, verdict)| {
+    report.verdicts.iter().any(|(guarantee, verdict)| {
         *guarantee == Guarantee::NoLostWrite && matches!(verdict, Verdict::Violated(_))
     })
 }
@@ -150,13 +148,10 @@ fn lost_write(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) -> Opt
     ))
 }
 
-/// Wraps a line of a timeline to the width of a terminal. Continuation lines are aligned with the text of the event.
+/// Wraps a line of a timeline to the width of a terminal. Continuation lines are aligned with the
+/// text of the event.
 fn wrapped(line: &str) -> String {
-    let indent = if line.starts_with("So ") {
-        3
-    } else {
-        TIMELINE_INDENT
-    };
+    let indent = if line.starts_with("So ") { 3 } else { TIMELINE_INDENT };
     let mut text = String::new();
     let mut width = 0;
     for word in line.split_inclusive(' ') {
@@ -183,9 +178,7 @@ fn remove_others(
     let Some(out) = options.out.as_ref().filter(|_| !options.keep_all) else {
         return Ok(());
     };
-    let others = reports
-        .iter()
-        .filter(|report| !pages.contains(&report.seed));
+    let others = reports.iter().filter(|report| !pages.contains(&report.seed));
     for report in others.filter(|report| report.is_worth_keeping()) {
         run_dir::remove(out, &batch.scenario, report.seed)?;
     }
@@ -199,11 +192,12 @@ impl Totals {
         self.batches.extend_from_slice(&summary.batches);
         let mut text = String::new();
         for batch in &summary.batches {
-            let tallies = batch.guarantees.iter();
-            let broken: Vec<&Tally> = tallies.filter(|tally| tally.violated > 0).collect();
-            match batch.fencing == Fencing::Epoch.name() {
-                true => self.add_fenced(batch, &broken),
-                false => text += &self.add_unfenced(batch, &broken),
+            let broken: Vec<&Tally> =
+                batch.guarantees.iter().filter(|tally| tally.violated > 0).collect();
+            if batch.fencing == Fencing::Epoch.name() {
+                self.add_fenced(batch, &broken)
+            } else {
+                text += &self.add_unfenced(batch, &broken)
             }
         }
         for batch in &summary.batches {
@@ -265,9 +259,10 @@ impl Totals {
             worst.join(", "),
         );
         let runs = self.fenced_runs;
-        text += &match self.fenced_breaks.is_empty() {
-            true => format!("Fenced protocol: every guarantee held in all {runs} runs.\n"),
-            false => format!("Fenced protocol: every guarantee held in {runs} runs, except\n"),
+        text += &if self.fenced_breaks.is_empty() {
+            format!("Fenced protocol: every guarantee held in all {runs} runs.\n")
+        } else {
+            format!("Fenced protocol: every guarantee held in {runs} runs, except\n")
         };
         for (guarantee, scenarios) in &self.fenced_breaks {
             text += &format!("    {guarantee} in {}.\n", scenarios.join(" and "));

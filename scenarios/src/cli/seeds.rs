@@ -31,11 +31,7 @@ impl FromStr for Seeds {
     fn from_str(text: &str) -> Result<Self, ParseSeedsError> {
         let (first, last) = text.split_once("..").ok_or(ParseSeedsError::Shape)?;
         let last = last.strip_prefix('=').unwrap_or(last);
-        let number = |text: &str| {
-            text.trim()
-                .parse::<u64>()
-                .map_err(|_| ParseSeedsError::Shape)
-        };
+        let number = |text: &str| text.trim().parse::<u64>().map_err(|_| ParseSeedsError::Shape);
         let (first, last) = (number(first)?, number(last)?);
         if first > last {
             return Err(ParseSeedsError::Empty { first, last });
@@ -75,18 +71,10 @@ mod tests {
 
     #[test]
     fn what_is_no_range_is_refused() {
-        for text in [
-            "", "7", "..", "1..", "..3", "a..b", "1...3", "-1..3", "1..2..3",
-        ] {
+        for text in ["", "7", "..", "1..", "..3", "a..b", "1...3", "-1..3", "1..2..3"] {
             assert_eq!(seeds(text), Err(ParseSeedsError::Shape), "{text}");
         }
-        assert_eq!(
-            seeds("3..1"),
-            Err(ParseSeedsError::Empty { first: 3, last: 1 })
-        );
-        assert!(matches!(
-            seeds("0..18446744073709551615"),
-            Err(ParseSeedsError::TooMany { .. })
-        ));
+        assert_eq!(seeds("3..1"), Err(ParseSeedsError::Empty { first: 3, last: 1 }));
+        assert!(matches!(seeds("0..18446744073709551615"), Err(ParseSeedsError::TooMany { .. })));
     }
 }

@@ -31,8 +31,9 @@ pub(super) struct ShrinkFlags {
     fencing: Option<FencingFlag>,
     /// Keep this guarantee violated, such as `linearizable`
     ///
-    /// Default: a violated guarantee, preferably one that the scenario expects to be violated. If there is none, a
-    /// panic or another failure of the run. If there is none either, a guarantee that could not be checked.
+    /// Default: a violated guarantee, preferably one that the scenario expects to be violated. If
+    /// there is none, a panic or another failure of the run. If there is none either, a guarantee
+    /// that could not be checked.
     #[arg(long, value_name = "GUARANTEE")]
     guarantee: Option<Guarantee>,
     /// Write this file [default: `runs/shrunk/NAME-FENCING-SEED-GUARANTEE.toml` in the repository]
@@ -53,18 +54,12 @@ pub(super) fn run(flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let fencing = flags.fencing.map_or(scenario.fencing(), Fencing::from);
     let scenario = scenario.under(fencing);
     let backend = backend::simulated()?;
-    let batch = Batch {
-        scenario: scenario.clone().into(),
-        seeds: vec![seed],
-    };
+    let batch = Batch { scenario: scenario.clone().into(), seeds: vec![seed] };
     check_supported(&*backend, &[batch])?;
     let bar = ProgressBar::new_spinner(); // On stderr, and only if it is a terminal.
     let style = ProgressStyle::with_template("{elapsed_precise} {spinner} {msg}");
     bar.set_style(style.expect("the template is right"));
-    let options = Options {
-        symptom: flags.guarantee.map(Symptom::Violated),
-        runs_max: flags.runs,
-    };
+    let options = Options { symptom: flags.guarantee.map(Symptom::Violated), runs_max: flags.runs };
     let shrunk = shrink(&*backend, &scenario, seed, options, &|progress| {
         bar.set_message(format!("{} runs: {}", progress.runs, progress.size));
         bar.tick();

@@ -55,7 +55,8 @@ pub(super) struct SoakFlags {
     /// Keep failures in this directory [default: `runs/soak` in the repository]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Record this commit in findings [default: HEAD of the repository in which the program was built]
+    /// Record this commit in findings [default: HEAD of the repository in which the program was
+    /// built]
     #[arg(long, value_name = "ID")]
     commit: Option<String>,
 }
@@ -93,9 +94,7 @@ impl FromStr for Slice {
         let (index, count) = text.split_once('/').ok_or(ParseSliceError)?;
         let index = index.trim().parse().map_err(|_| ParseSliceError)?;
         let count = count.trim().parse().map_err(|_| ParseSliceError)?;
-        (index < count)
-            .then_some(Self { index, count })
-            .ok_or(ParseSliceError)
+        (index < count).then_some(Self { index, count }).ok_or(ParseSliceError)
     }
 }
 
@@ -103,11 +102,8 @@ impl FromStr for Slice {
 pub(super) fn run(flags: &SoakFlags) -> Result<ExitCode, Error> {
     let fencing = Fencing::from(flags.fencing);
     let named = flags.scenarios.iter().map(|name| suite::find(name));
-    let scenarios: Vec<Scenario> = if flags.scenarios.is_empty() {
-        suite::all()?
-    } else {
-        named.collect::<Result<_, _>>()?
-    };
+    let scenarios: Vec<Scenario> =
+        if flags.scenarios.is_empty() { suite::all()? } else { named.collect::<Result<_, _>>()? };
     // A scenario that was named is refused below, with the reason.
     let can_run = |scenario: &&Scenario| {
         !flags.scenarios.is_empty() || scenario.protocols().contains(&fencing)
@@ -116,10 +112,7 @@ pub(super) fn run(flags: &SoakFlags) -> Result<ExitCode, Error> {
     let scenarios = scenarios.map(|scenario| scenario.under(fencing).into());
     let scenarios: Vec<Arc<Scenario>> = scenarios.collect();
     let backend = backend::simulated()?;
-    let batch = |scenario: &Arc<Scenario>| Batch {
-        scenario: scenario.clone(),
-        seeds: Vec::new(),
-    };
+    let batch = |scenario: &Arc<Scenario>| Batch { scenario: scenario.clone(), seeds: Vec::new() };
     let batches: Vec<Batch> = scenarios.iter().map(batch).collect();
     check_supported(&*backend, &batches)?;
     // Far from the small seeds that are usually tried, and short enough to type.
@@ -138,9 +131,7 @@ pub(super) fn run(flags: &SoakFlags) -> Result<ExitCode, Error> {
     soak::open(&plan.out)?; // Before any output: a directory of another version is a usage error.
     let asked = stop::requested().map_err(Error::NoSignals)?;
     let (index, count, out) = (flags.slice.index, flags.slice.count, plan.out.display());
-    print(&format!(
-        "soak: seeds from {start}, slice {index}/{count}, into {out}\n"
-    ));
+    print(&format!("soak: seeds from {start}, slice {index}/{count}, into {out}\n"));
     let bar = ProgressBar::new_spinner(); // On stderr, and only if it is a terminal.
     let style = ProgressStyle::with_template("{elapsed_precise} {spinner} {msg}");
     bar.set_style(style.expect("the template is right"));
@@ -162,13 +153,7 @@ pub(super) fn run(flags: &SoakFlags) -> Result<ExitCode, Error> {
 
 /// Summary of a soak.
 fn summary(tally: &Tally, elapsed: Duration, out: &Path) -> String {
-    let Tally {
-        runs,
-        found,
-        seeds,
-        kinds,
-        behaviours: _,
-    } = tally;
+    let Tally { runs, found, seeds, kinds, behaviours: _ } = tally;
     let elapsed = FormattedDuration(elapsed);
     let mut text = format!("{runs} runs in {elapsed}, {found} found");
     if let Some((low, high)) = seeds {

@@ -1,4 +1,5 @@
-//! Ctrl-C and SIGTERM: the first signal asks a long command to stop, the second one ends the program at once.
+//! Ctrl-C and SIGTERM: the first signal asks a long command to stop, the second one ends the
+//! program at once.
 
 use std::io;
 use std::sync::Arc;

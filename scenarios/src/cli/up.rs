@@ -1,7 +1,9 @@
-//! `up` and `down`: start a cluster of real processes or containers for interactive use, and remove it.
+//! `up` and `down`: start a cluster of real processes or containers for interactive use, and remove
+//! it.
 //!
-//! `up` starts a keeper: another process of this program, which owns the cluster and runs its proxies until it is stdout
-//! to end. The keeper prints the addresses of the cluster to stdout, then the line [`READY`], and nothing after that.
+//! `up` starts a keeper: another process of this program, which owns the cluster and runs its
+//! proxies until it is stdout to end. The keeper prints the addresses of the cluster to stdout,
+//! then the line [`READY`], and nothing after that.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::process::CommandExt as _;
@@ -62,17 +64,16 @@ pub(super) fn up(flags: &UpFlags) -> Result<ExitCode, Error> {
     // The keeper outlives this program, and a later Ctrl-C at the terminal must not reach it.
     let mut keeper = command.process_group(0).spawn().map_err(not_started)?;
     let stdout = keeper.stdout.take().expect("it was asked for");
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build();
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(not_started)?;
     let is_up = runtime.block_on(async {
         let lines = tokio::task::spawn_blocking(move || {
             let lines = BufReader::new(stdout).lines().map_while(Result::ok);
             for line in lines {
-                match line == READY {
-                    true => return true,
-                    false => print(&format!("{line}\n")),
+                if line == READY {
+                    return true;
+                } else {
+                    print(&format!("{line}\n"))
                 }
             }
             false
@@ -106,13 +107,11 @@ fn code_of(keeper: &mut Child) -> u8 {
 }
 
 fn not_started(source: std::io::Error) -> BackendError {
-    BackendError::NotStarted {
-        program: "the keeper of the cluster".to_owned(),
-        source,
-    }
+    BackendError::NotStarted { program: "the keeper of the cluster".to_owned(), source }
 }
 
-/// The keeper: starts the cluster, prints its addresses, and removes it when the process is stdout to end.
+/// The keeper: starts the cluster, prints its addresses, and removes it when the process is stdout
+/// to end.
 pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
     let backend = flags.backend.selected()?;
     let scenario = flags.scenario()?;
@@ -139,7 +138,8 @@ pub(super) struct DownFlags {
     backend: Option<BackendFlag>,
 }
 
-/// Removes every cluster that `up` has left running, and the remains of earlier runs. Active runs are not affected.
+/// Removes every cluster that `up` has left running, and the remains of earlier runs. Active runs
+/// are not affected.
 pub(super) fn down(flags: &DownFlags) -> Result<ExitCode, Error> {
     let concerns = |backend: &str| match flags.backend {
         None => true,
@@ -174,11 +174,7 @@ pub(super) fn down(flags: &DownFlags) -> Result<ExitCode, Error> {
             said.push_str(&format!("removed the containers of {project}\n"));
         }
     }
-    print(if said.is_empty() {
-        "there is nothing to remove\n"
-    } else {
-        &said
-    });
+    print(if said.is_empty() { "there is nothing to remove\n" } else { &said });
     Ok(ExitCode::SUCCESS)
 }
 

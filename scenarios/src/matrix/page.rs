@@ -1,4 +1,5 @@
-//! Index of the runs: the matrix as a page, in which a violated cell is a link to the page of such a run.
+//! Index of the runs: the matrix as a page, in which a violated cell is a link to the page of such
+//! a run.
 
 use std::path::Path;
 

@@ -6,10 +6,10 @@
 //!                        "begin"                "hit", at each node; the node is down          healed
 //! ```
 //!
-//! A disk fault that never hits counts as never fired. After a failed sync, or a write that found no space, the node
-//! must stop by itself, and the nemesis does not stop it: this is part of the test. The node is not started again
-//! before the end of the fault. If a disk is already full when another fault fills it, its node stays down until both
-//! faults are over.
+//! A disk fault that never hits counts as never fired. After a failed sync, or a write that found
+//! no space, the node must stop by itself, and the nemesis does not stop it: this is part of the
+//! test. The node is not started again before the end of the fault. If a disk is already full when
+//! another fault fills it, its node stays down until both faults are over.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -43,20 +43,14 @@ impl Disk {
     }
 
     fn fault(self) -> Fault<Endpoint> {
-        Fault::Disk {
-            node: self.process(),
-            fault: self.fault,
-        }
+        Fault::Disk { node: self.process(), fault: self.fault }
     }
 }
 
 impl ActiveFaults {
     /// Whether a node is down because an active fault has filled its disk.
     fn has_full_disk(&self, node: Endpoint) -> bool {
-        let full = Fault::Disk {
-            node,
-            fault: DiskFault::Full,
-        };
+        let full = Fault::Disk { node, fault: DiskFault::Full };
         let mut filled = self.faults.iter().filter(|(_, fault)| *fault == full);
         filled.any(|(index, _)| self.down(node).any(|other| other == *index))
     }
@@ -79,10 +73,7 @@ impl Nemesis {
             End::For(_) | End::WithTheWorkload => start_timeout,
         };
         let results = join_all(disks.iter().map(|disk| self.break_disk(*disk, timeout))).await;
-        let mut unexpected = results
-            .iter()
-            .copied()
-            .find(|result| *result != FaultResult::Fired);
+        let mut unexpected = results.iter().copied().find(|result| *result != FaultResult::Fired);
         if unexpected == Some(FaultResult::Never) && self.may_miss(scheduled, fault) {
             unexpected = None;
         }
@@ -98,8 +89,8 @@ impl Nemesis {
         unexpected.unwrap_or(FaultResult::Fired)
     }
 
-    /// Whether a disk may stay intact. The unfenced protocol has no checkpoints and no snapshots, because no entry is
-    /// certain enough for them.
+    /// Whether a disk may stay intact. The unfenced protocol has no checkpoints and no snapshots,
+    /// because no entry is certain enough for them.
     fn may_miss(&self, scheduled: &ScheduledFault, fault: DiskFault) -> bool {
         let is_of_checkpoints = matches!(
             fault,
@@ -157,11 +148,11 @@ impl Nemesis {
             ("roles", json!({})),
             ("target", json!(disk.node)),
         ];
-        self.record
-            .note(None, NodeEventKind::other("fault", fields));
+        self.record.note(None, NodeEventKind::other("fault", fields));
     }
 
-    /// Waits until a node has stopped. Returns `true` if it stopped by itself, and `false` if another fault killed it.
+    /// Waits until a node has stopped. Returns `true` if it stopped by itself, and `false` if
+    /// another fault killed it.
     async fn stops(&self, node: u64) -> bool {
         loop {
             if self.cluster.failures().await.contains_key(&node) {
@@ -185,8 +176,8 @@ impl Nemesis {
         }
     }
 
-    /// Repairs a disk that has failed, and starts its node again. Returns a result if the node does not react as it
-    /// must.
+    /// Repairs a disk that has failed, and starts its node again. Returns a result if the node does
+    /// not react as it must.
     async fn restart_after_failure(&self, disk: Disk) -> Option<FaultResult> {
         let Disk { index, node, fault } = disk;
         let process = disk.process();
@@ -203,10 +194,8 @@ impl Nemesis {
         if fault == DiskFault::LowSpace {
             return None;
         }
-        let is_damaged = matches!(
-            fault,
-            DiskFault::BitFlip(BitFlipTarget::Sealed | BitFlipTarget::Engine)
-        );
+        let is_damaged =
+            matches!(fault, DiskFault::BitFlip(BitFlipTarget::Sealed | BitFlipTarget::Engine));
         if is_damaged {
             active.damaged.insert(node);
         }
@@ -231,8 +220,8 @@ impl Nemesis {
             return None;
         }
         self.active.lock().await.remove(index, &down);
-        // A bit in the engine's files may be unused. Every bit of a sealed log segment is needed. If another fault has
-        // killed the process first, nothing is known.
+        // A bit in the engine's files may be unused. Every bit of a sealed log segment is needed.
+        // If another fault has killed the process first, nothing is known.
         let kept_running = stopped.is_err() && fault == DiskFault::BitFlip(BitFlipTarget::Sealed);
         kept_running.then_some(FaultResult::NodeKeptRunning(node))
     }

@@ -9,7 +9,8 @@ use crate::scenario::{Fault, Group};
 /// One direction of a link.
 type Link = (Endpoint, Endpoint);
 
-/// Resolves a fault to faults of single endpoints. A partition becomes one-way cuts of single links.
+/// Resolves a fault to faults of single endpoints. A partition becomes one-way cuts of single
+/// links.
 pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Vec<Fault<Endpoint>> {
     let endpoints = |group: &Group| targets.endpoints(group);
     let links = match fault {
@@ -24,46 +25,35 @@ pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Vec<Fault<End
         }
         Fault::Bridge(group) => bridge(&endpoints(group), targets),
         Fault::Ring(group) => ring(&endpoints(group), targets),
-        Fault::Network {
-            conditions,
-            from,
-            to,
-        } => {
+        Fault::Network { conditions, from, to } => {
             let all = || targets.nodes.iter().copied().collect();
             let nodes = |group: &Option<Group>| group.as_ref().map_or_else(all, endpoints);
-            let links = one_way(&nodes(from), &nodes(to)).into_iter();
-            let network = links.map(|(from, to)| Fault::Network {
-                conditions: *conditions,
-                from: Some(from),
-                to: Some(to),
+            let network = one_way(&nodes(from), &nodes(to)).into_iter().map(|(from, to)| {
+                Fault::Network { conditions: *conditions, from: Some(from), to: Some(to) }
             });
             return network.collect();
         }
         Fault::Reshard(resharding) => return vec![Fault::Reshard(*resharding)],
         Fault::SlowCoordination(delay) => return vec![Fault::SlowCoordination(*delay)],
         Fault::Suspend(group) => {
-            let nodes = endpoints(group).into_iter();
-            let suspend = nodes.flat_map(|node| [Fault::Pause(node), Fault::Suspend(node)]);
+            let suspend = endpoints(group)
+                .into_iter()
+                .flat_map(|node| [Fault::Pause(node), Fault::Suspend(node)]);
             return suspend.collect();
         }
         _ => {
-            let endpoints = fault
-                .targets()
-                .iter()
-                .flat_map(endpoints)
-                .collect::<Vec<_>>();
+            let endpoints = fault.targets().iter().flat_map(endpoints).collect::<Vec<_>>();
             let single = endpoints.into_iter().map(|one| fault.clone().map(|_| one));
             return single.collect();
         }
     };
-    let cuts = links.into_iter();
-    let cuts = cuts.map(|(from, to)| Fault::OneWay { from, to: Some(to) });
+    let cuts = links.into_iter().map(|(from, to)| Fault::OneWay { from, to: Some(to) });
     cuts.collect()
 }
 
-/// Endpoints of the named group without those in `but`. If no group is named: every node and the coordination service,
-/// but not the clients. As in Jepsen, a partition separates the nodes of the store, and clients reach every node. A
-/// scenario that cuts off clients names `clients`.
+/// Endpoints of the named group without those in `but`. If no group is named: every node and the
+/// coordination service, but not the clients. As in Jepsen, a partition separates the nodes of the
+/// store, and clients reach every node. A scenario that cuts off clients names `clients`.
 fn others(
     named: Option<&Group>,
     targets: &ResolvedTargets,
@@ -71,18 +61,13 @@ fn others(
 ) -> BTreeSet<Endpoint> {
     let endpoints: BTreeSet<Endpoint> = match named {
         Some(group) => targets.endpoints(group),
-        None => {
-            let nodes = targets.nodes.iter().copied();
-            nodes.chain([Endpoint::Coordination]).collect()
-        }
+        None => targets.nodes.iter().copied().chain([Endpoint::Coordination]).collect(),
     };
     endpoints.difference(but).copied().collect()
 }
 
 fn one_way(from: &BTreeSet<Endpoint>, to: &BTreeSet<Endpoint>) -> Vec<Link> {
-    let links = from
-        .iter()
-        .flat_map(|from| to.iter().map(move |to| (*from, *to)));
+    let links = from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to)));
     links.filter(|(from, to)| from != to).collect()
 }
 
@@ -102,7 +87,8 @@ fn split(groups: &[BTreeSet<Endpoint>]) -> Vec<Link> {
     links
 }
 
-/// Splits the members outside of the bridge into two sides, shard by shard. Returns the links between the sides.
+/// Splits the members outside of the bridge into two sides, shard by shard. Returns the links
+/// between the sides.
 fn bridge(bridge: &BTreeSet<Endpoint>, targets: &ResolvedTargets) -> Vec<Link> {
     let mut sides = [BTreeSet::new(), BTreeSet::new()];
     for members in targets.members.values() {
@@ -135,7 +121,8 @@ mod tests {
     use crate::nemesis::targets::tests::targets;
     use crate::scenario::Scenario;
 
-    /// Cuts in a cluster of two shards: n1 to n3 with the writer n1, and n4 to n6 with the writer n4.
+    /// Cuts in a cluster of two shards: n1 to n3 with the writer n1, and n4 to n6 with the writer
+    /// n4.
     fn cuts(partition: &str) -> Vec<String> {
         let text = format!("name = \"x\"\n[[fault]]\nat = \"1s\"\npartition = {{ {partition} }}\n");
         let scenario = Scenario::parse("x", "x.toml", &text).unwrap();
@@ -148,8 +135,8 @@ mod tests {
             Fault::OneWay { from, to: Some(to) } => format!("{}>{}", name(from), name(to)),
             other => panic!("{other:?} is no cut"),
         };
-        let cuts = resolve(&scenario.faults[0].fault, &targets(&scenario)).into_iter();
-        let mut cuts: Vec<String> = cuts.map(cut).collect();
+        let mut cuts: Vec<String> =
+            resolve(&scenario.faults[0].fault, &targets(&scenario)).into_iter().map(cut).collect();
         cuts.sort_unstable();
         cuts
     }
@@ -162,20 +149,10 @@ mod tests {
         );
         assert_eq!(
             cuts("isolate = \"writer(0)\", from = [\"shard(0)\", \"clients\"]"),
-            [
-                "clients>n1",
-                "n1>clients",
-                "n1>n2",
-                "n1>n3",
-                "n2>n1",
-                "n3>n1"
-            ]
+            ["clients>n1", "n1>clients", "n1>n2", "n1>n3", "n2>n1", "n3>n1"]
         );
         assert_eq!(cuts("isolate = \"writer(0)\"").len(), 2 * 6);
-        assert_eq!(
-            cuts("isolate = [\"writer(0)\", \"writer(1)\"]").len(),
-            2 * 2 * 5
-        );
+        assert_eq!(cuts("isolate = [\"writer(0)\", \"writer(1)\"]").len(), 2 * 2 * 5);
     }
 
     #[test]
@@ -218,9 +195,6 @@ mod tests {
             last = next;
         }
         assert_eq!(reached.len(), 6, "one ring: {cuts:?}");
-        assert!(
-            !cuts.contains(&format!("n{last}>n1")),
-            "it is closed: {cuts:?}"
-        );
+        assert!(!cuts.contains(&format!("n{last}>n1")), "it is closed: {cuts:?}");
     }
 }

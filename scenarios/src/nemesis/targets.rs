@@ -21,7 +21,8 @@ pub(super) struct ResolvedTargets {
 }
 
 impl ResolvedTargets {
-    /// Resolves the targets of a fault now. Returns `None` if a role is vacant, such as the writer during an election.
+    /// Resolves the targets of a fault now. Returns `None` if a role is vacant, such as the writer
+    /// during an election.
     pub(super) fn find(
         fault: &Fault,
         scenario: &Scenario,
@@ -81,9 +82,7 @@ impl ResolvedTargets {
         Some(match target {
             Target::Writer(shard) => node(shards.get(&shard)?.writer?),
             Target::Replica(shard, index) => {
-                let Roles {
-                    writer, members, ..
-                } = shards.get(&shard)?;
+                let Roles { writer, members, .. } = shards.get(&shard)?;
                 let writer = (*writer)?;
                 let mut replicas = members.iter().filter(|member| **member != writer);
                 node(*replicas.nth(usize::from(index))?)
@@ -98,8 +97,8 @@ impl ResolvedTargets {
             Target::Idle(count) => {
                 let has_role =
                     |node: &&Endpoint| self.members.values().flatten().any(|it| it == *node);
-                let idle = self.nodes.iter().filter(|node| !has_role(node)).copied();
-                let mut idle: Vec<Endpoint> = idle.collect();
+                let mut idle: Vec<Endpoint> =
+                    self.nodes.iter().filter(|node| !has_role(node)).copied().collect();
                 idle.shuffle(rng);
                 idle.get(..usize::from(count))?.iter().copied().collect()
             }
@@ -129,7 +128,8 @@ impl ResolvedTargets {
 pub(super) mod tests {
     use super::*;
 
-    /// Resolved targets of a scenario's first fault. The writer of n1 to n3 is n1, and the writer of n4 to n6 is n4.
+    /// Resolved targets of a scenario's first fault. The writer of n1 to n3 is n1, and the writer
+    /// of n4 to n6 is n4.
     pub(in crate::nemesis) fn targets(scenario: &Scenario) -> ResolvedTargets {
         let roles = |shard: u64| Roles {
             writer: Some(3 * shard + 1),
@@ -159,15 +159,8 @@ pub(super) mod tests {
     fn targets_are_not_resolved_while_a_role_is_vacant() {
         let text = "name = \"x\"\n[[fault]]\nat = \"1s\"\nkill = \"writer(0)\"\n";
         let scenario = Scenario::parse("x", "x.toml", text).unwrap();
-        let roles = Roles {
-            writer: None,
-            members: (1..=3).collect(),
-            elector: None,
-        };
+        let roles = Roles { writer: None, members: (1..=3).collect(), elector: None };
         let shards = BTreeMap::from([(0, roles)]);
-        assert_eq!(
-            ResolvedTargets::among(&scenario.faults[0].fault, &shards, 6, 7, 0),
-            None
-        );
+        assert_eq!(ResolvedTargets::among(&scenario.faults[0].fault, &shards, 6, 7, 0), None);
     }
 }

@@ -117,8 +117,8 @@ impl Failure {
         }
     }
 
-    /// Short name of the failure. Two failures with the same name are probably the same bug. The name of a panic
-    /// includes its source location.
+    /// Short name of the failure. Two failures with the same name are probably the same bug. The
+    /// name of a panic includes its source location.
     #[must_use]
     pub fn name(&self) -> String {
         let name = match self {

@@ -14,7 +14,8 @@ use crate::workload::Session;
 /// Key of all operations.
 const KEY: &str = "k0";
 
-/// Runs all steps. Returns a failure if a step was not possible. Afterwards, the cluster is no longer directed.
+/// Runs all steps. Returns a failure if a step was not possible. Afterwards, the cluster is no
+/// longer directed.
 pub(super) async fn run(run: &RunContext) -> Vec<Failure> {
     let links = NodeEventKind::Links {
         down: Vec::new(),
@@ -27,9 +28,7 @@ pub(super) async fn run(run: &RunContext) -> Vec<Failure> {
     let mut operations = Vec::new();
     let mut failures = Vec::new();
     let steps = &run.scenario.steps;
-    let retries = steps
-        .iter()
-        .any(|step| matches!(step.what, StepKind::Retry(_)));
+    let retries = steps.iter().any(|step| matches!(step.what, StepKind::Retry(_)));
     let steps = steps.iter().cloned().map(Direction::Step);
     let steps = [Direction::Begin { retries }].into_iter().chain(steps);
     for (index, direction) in steps.enumerate() {
@@ -42,11 +41,7 @@ pub(super) async fn run(run: &RunContext) -> Vec<Failure> {
                 Direction::Step(step) => in_one_line(step),
                 _ => "to begin".to_owned(),
             };
-            failures.push(Failure::StepMissed {
-                step: index,
-                what,
-                why,
-            });
+            failures.push(Failure::StepMissed { step: index, what, why });
             break;
         }
         if let Direction::Step(step) = &direction
@@ -68,13 +63,8 @@ pub(super) async fn run(run: &RunContext) -> Vec<Failure> {
 /// Starts a new client that performs the operation of a step.
 async fn operation(run: &RunContext, number: u64, step: &DirectedStep) -> Option<JoinHandle<()>> {
     let client = run.cluster.client_at(number, step.node().0).await?;
-    let mut session = Session::new(
-        number,
-        run.scenario.clone(),
-        run.record.clone(),
-        client,
-        run.seed,
-    );
+    let mut session =
+        Session::new(number, run.scenario.clone(), run.record.clone(), client, run.seed);
     let (function, level): (Function, Option<Level>) = match &step.what {
         StepKind::Read(_, level) => (Function::Read, Some(*level)),
         _ => (Function::Write, None),
@@ -87,8 +77,7 @@ async fn operation(run: &RunContext, number: u64, step: &DirectedStep) -> Option
 
 fn note(run: &RunContext, index: usize, step: &DirectedStep) {
     let fields = [("step", json!(index)), ("what", json!(in_one_line(step)))];
-    run.record
-        .note(None, NodeEventKind::other("directed_step", fields));
+    run.record.note(None, NodeEventKind::other("directed_step", fields));
 }
 
 fn in_one_line(step: &DirectedStep) -> String {

@@ -28,11 +28,8 @@ pub(super) async fn run(run: &RunContext) -> Vec<Failure> {
     let session = u64::from(run.scenario.workload.clients);
     let within = run.scenario.workload.recovery_timeout;
     let mut shards: Vec<u32> = run.scenario.shards().collect();
-    let mut probes: Vec<(u32, String)> = shards
-        .iter()
-        .copied()
-        .zip(run.scenario.probe_keys())
-        .collect();
+    let mut probes: Vec<(u32, String)> =
+        shards.iter().copied().zip(run.scenario.probe_keys()).collect();
     if run.scenario.reshards() {
         match run.cluster.slots().await {
             Ok(slots) => {
@@ -46,15 +43,7 @@ pub(super) async fn run(run: &RunContext) -> Vec<Failure> {
     run.record.note(None, NodeEventKind::other("healed", []));
     for (shard, key) in probes.clone() {
         let within_ns = u64::try_from(within.as_nanos()).unwrap_or(u64::MAX);
-        run.record.note(
-            None,
-            NodeEventKind::Probe {
-                shard,
-                session,
-                key,
-                within_ns,
-            },
-        );
+        run.record.note(None, NodeEventKind::Probe { shard, session, key, within_ns });
     }
     let last = LastSession {
         session: run.session(session),
@@ -97,12 +86,7 @@ async fn write_down(run: &RunContext, shards: &[u32], quiet: Duration) {
             };
             run.record.note(Some(node), kind);
         }
-        for member in run
-            .cluster
-            .shard(shard)
-            .into_iter()
-            .flat_map(|roles| roles.members)
-        {
+        for member in run.cluster.shard(shard).into_iter().flat_map(|roles| roles.members) {
             let kind = final_state(statuses.get(&member), shard, quiet);
             run.record.note(Some(member), kind);
         }

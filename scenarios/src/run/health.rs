@@ -1,8 +1,9 @@
-//! Signs that a simulated cluster is not well, although every guarantee holds: it is slow, it elects or rolls back too often, or a node
-//! distrusts data that no fault has damaged. A store that heals everything after a while would show nothing else.
+//! Signs that a simulated cluster is not well, although every guarantee holds: it is slow, it
+//! elects or rolls back too often, or a node distrusts data that no fault has damaged. A store that
+//! heals everything after a while would show nothing else.
 //!
-//! The bounds belong to the simulated network and disks. In 100 seeds of every scenario, half of the operations without a recent fault took at
-//! most 37 ms, and nine of ten at most 80 ms.
+//! The bounds belong to the simulated network and disks. In 100 seeds of every scenario, half of
+//! the operations without a recent fault took at most 37 ms, and nine of ten at most 80 ms.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,22 +21,23 @@ const RECOVERY: Duration = Duration::from_secs(5);
 /// Fewer operations than this show nothing: a single slow sync may delay a tenth of them.
 const OPERATIONS_MIN: usize = 200;
 /// Maximum time of half of the operations, and of nine in ten.
-const TIMES_MAX: [(usize, Duration); 2] = [
-    (50, Duration::from_millis(50)),
-    (90, Duration::from_millis(150)),
-];
+const TIMES_MAX: [(usize, Duration); 2] =
+    [(50, Duration::from_millis(50)), (90, Duration::from_millis(150))];
 /// Maximum percentage of operations that need several requests. Usually at most 9 % do.
 const REPEATED_PERCENT_MAX: usize = 20;
-/// Maximum number of writes without a reply, if clients always reach the nodes. A node whose disk is slow may miss a deadline of each client.
+/// Maximum number of writes without a reply, if clients always reach the nodes. A node whose disk
+/// is slow may miss a deadline of each client.
 const UNANSWERED_PER_CLIENT: usize = 1;
-/// Maximum time between the end of a writer's session and the promotion of the next writer. Half of them take 200 ms, and 99 of 100 at most
-/// 500 ms. A slow disk may add a second.
+/// Maximum time between the end of a writer's session and the promotion of the next writer. Half of
+/// them take 200 ms, and 99 of 100 at most 500 ms. A slow disk may add a second.
 const FAILOVER_MAX: Duration = Duration::from_millis(1500);
-/// Maximum time in which a restarted node rejoins its shard. It ends the session of its killed process, and need not wait until that has expired.
+/// Maximum time in which a restarted node rejoins its shard. It ends the session of its killed
+/// process, and need not wait until that has expired.
 const RESTART_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of elections, and of rollbacks, for each fault, and in a run without any.
 const PER_FAULT: usize = 3;
-/// Maximum number of snapshots that members install beyond those after faults. After a fault, a minority of the members may need one each.
+/// Maximum number of snapshots that members install beyond those after faults. After a fault, a
+/// minority of the members may need one each.
 const SNAPSHOTS_MORE: usize = 2;
 
 /// Time after a repair within which its end may not be durable.
@@ -71,9 +73,7 @@ impl Faults {
                 && kind == "fault"
                 && let Some(number) = fields.get("fault")
             {
-                let (_, end) = faults
-                    .entry(number.to_string())
-                    .or_insert((event.time, event.time));
+                let (_, end) = faults.entry(number.to_string()).or_insert((event.time, event.time));
                 *end = event.time;
             }
         }
@@ -83,8 +83,7 @@ impl Faults {
     /// Whether a fault was active in this time, or shortly before.
     fn touch(&self, from: u64, upto: u64) -> bool {
         let recovery = RECOVERY.as_nanos() as u64;
-        let mut faults = self.0.iter();
-        faults.any(|(begin, end)| *begin <= upto && from <= end + recovery)
+        self.0.iter().any(|(begin, end)| *begin <= upto && from <= end + recovery)
     }
 }
 
@@ -109,7 +108,8 @@ fn slow_operations(played: &RunResult, faults: &Faults) -> Option<Failure> {
     })
 }
 
-/// A shard that was without a writer for too long, although nothing kept its members from electing one.
+/// A shard that was without a writer for too long, although nothing kept its members from electing
+/// one.
 fn slow_failover(scenario: &Scenario, played: &RunResult) -> Option<Failure> {
     let has = |kind| scenario.faults.iter().any(|it| it.fault.kind() == kind);
     let max = match has(FaultKind::SlowDisk) {
@@ -117,8 +117,7 @@ fn slow_failover(scenario: &Scenario, played: &RunResult) -> Option<Failure> {
         true => 2 * FAILOVER_MAX, // The disk may be too slow for the first election.
         false => FAILOVER_MAX,
     };
-    let slow = played.failovers.iter();
-    let mut slow = slow.filter(|failover| failover.time - failover.waited > max);
+    let mut slow = played.failovers.iter().filter(|failover| failover.time - failover.waited > max);
     let (at, failover) = slow.find_map(|it| Some((healthy_promotion(played, it)?, it)))?;
     Some(Failure::Slow {
         what: format!(
@@ -131,7 +130,8 @@ fn slow_failover(scenario: &Scenario, played: &RunResult) -> Option<Failure> {
     })
 }
 
-/// The time at which the new writer was promoted, if enough members were healthy since the end of the old one's session.
+/// The time at which the new writer was promoted, if enough members were healthy since the end of
+/// the old one's session.
 fn healthy_promotion(played: &RunResult, failover: &Failover) -> Option<u64> {
     let shard = u32::try_from(failover.shard.0).ok()?;
     let promoted = |event: &&NodeEvent| {
@@ -143,7 +143,8 @@ fn healthy_promotion(played: &RunResult, failover: &Failover) -> Option<u64> {
     checker::could_replace(&played.events, shard, failover.old.0, (since, at)).then_some(at)
 }
 
-/// A restarted node that rejoined its shard late, although it reached the coordination service all the time.
+/// A restarted node that rejoined its shard late, although it reached the coordination service all
+/// the time.
 fn slow_restart(scenario: &Scenario, played: &RunResult) -> Option<Failure> {
     let is_quick = |kind| {
         use FaultKind as Kind;
@@ -202,13 +203,12 @@ fn slow_restart(scenario: &Scenario, played: &RunResult) -> Option<Failure> {
     })
 }
 
-/// Clients that need several requests for many of their operations, although no fault is recent: they do not learn where the writers are.
+/// Clients that need several requests for many of their operations, although no fault is recent:
+/// they do not learn where the writers are.
 fn repeated_requests(played: &RunResult, faults: &Faults) -> Option<Failure> {
-    let ended = played.history.iter();
-    let ended = ended.filter(|event| event.kind != EventKind::Invoke);
+    let ended = played.history.iter().filter(|event| event.kind != EventKind::Invoke);
     let ended = ended.filter(|event| !faults.touch(event.time, event.time));
-    let repeated = played.repeated.iter();
-    let repeated = repeated.filter(|at| !faults.touch(**at, **at));
+    let repeated = played.repeated.iter().filter(|at| !faults.touch(**at, **at));
     let (ended, repeated) = (ended.count(), repeated.count());
     let is_frequent = repeated * 100 > ended * REPEATED_PERCENT_MAX;
     (ended >= OPERATIONS_MIN && is_frequent).then(|| Failure::Slow {
@@ -216,7 +216,8 @@ fn repeated_requests(played: &RunResult, faults: &Faults) -> Option<Failure> {
     })
 }
 
-/// Clients that get no reply by their deadlines, although the nodes run and are reachable. A writer replies even if it knows no outcome.
+/// Clients that get no reply by their deadlines, although the nodes run and are reachable. A writer
+/// replies even if it knows no outcome.
 fn unanswered_writes(scenario: &Scenario, played: &RunResult) -> Option<Failure> {
     let spares_clients = |fault: &Fault| {
         let mut targets = fault.targets().into_iter().flat_map(|group| group.0);
@@ -227,9 +228,8 @@ fn unanswered_writes(scenario: &Scenario, played: &RunResult) -> Option<Failure>
         return None;
     }
     let errors = played.history.iter().filter_map(|it| it.error.as_deref());
-    let count = errors
-        .filter(|it| it.starts_with("no answer from") || it.starts_with("lost "))
-        .count();
+    let count =
+        errors.filter(|it| it.starts_with("no answer from") || it.starts_with("lost ")).count();
     let most = UNANSWERED_PER_CLIENT * scenario.workload.clients as usize;
     (count > most).then(|| Failure::Slow {
         what: format!("{count} writes got no reply from a reachable node by their deadlines; at most {most} may"),
@@ -251,16 +251,8 @@ fn too_many(scenario: &Scenario, played: &RunResult, faults: &Faults) -> Option<
     let minority = (scenario.cluster.config.replication_factor - 1) / 2;
     let most = PER_FAULT * (faults + 1) + repeated as usize;
     let counted = [
-        (
-            "elections",
-            count(|event| matches!(event, Event::Promoted(_))),
-            most,
-        ),
-        (
-            "rollbacks",
-            count(|event| matches!(event, Event::RolledBack { .. })),
-            most,
-        ),
+        ("elections", count(|event| matches!(event, Event::Promoted(_))), most),
+        ("rollbacks", count(|event| matches!(event, Event::RolledBack { .. })), most),
         (
             "snapshots",
             count(|event| matches!(event, Event::Installed { .. })),
@@ -273,8 +265,8 @@ fn too_many(scenario: &Scenario, played: &RunResult, faults: &Faults) -> Option<
     Some(Failure::Slow { what })
 }
 
-/// A node that repairs its disk or refuses a snapshot, although nothing has damaged any data. A power loss may damage a snapshot that is being
-/// received, and the next process refuses it.
+/// A node that repairs its disk or refuses a snapshot, although nothing has damaged any data. A
+/// power loss may damage a snapshot that is being received, and the next process refuses it.
 fn distrusted_data(scenario: &Scenario, played: &RunResult) -> Option<Failure> {
     let damages = |fault: &Fault| match fault {
         Fault::Disk { fault, .. } => !matches!(

@@ -1,9 +1,11 @@
-//! Steps of a directed run. A directed run has explicit steps in place of clients and faults with times.
+//! Steps of a directed run. A directed run has explicit steps in place of clients and faults with
+//! times.
 //!
-//! During the steps, all messages between nodes are held, and the coordination service sends no notifications. Timers
-//! are so long that none fires unless a step asks for it. A step delivers exactly one message or causes exactly one
-//! event. The next step begins when the cluster is quiet again. After the last step, everything runs normally. Held
-//! messages never arrive, so a message that no step delivers is lost. One message may be delivered several times.
+//! During the steps, all messages between nodes are held, and the coordination service sends no
+//! notifications. Timers are so long that none fires unless a step asks for it. A step delivers
+//! exactly one message or causes exactly one event. The next step begins when the cluster is quiet
+//! again. After the last step, everything runs normally. Held messages never arrive, so a message
+//! that no step delivers is lost. One message may be delivered several times.
 //!
 //! ```toml
 //! [[step]]
@@ -53,10 +55,12 @@ pub enum StepKind {
         node: NodeId,
         /// First node to be notified.
         seen_by: NodeId,
-        /// Whether the node's lease is still valid by its own clock. With a correct clock this cannot happen (R16).
+        /// Whether the node's lease is still valid by its own clock. With a correct clock this
+        /// cannot happen (R16).
         early: bool,
     },
-    /// The node learns that its session has ended, and gets a new one. The session may end only at this step.
+    /// The node learns that its session has ended, and gets a new one. The session may end only at
+    /// this step.
     Expire(NodeId),
     /// The node receives the pending notifications of the coordination service.
     RefreshRecord(NodeId),
@@ -68,7 +72,8 @@ pub enum StepKind {
     Set(NodeId),
     /// The node's quorum timeout elapses (R17).
     Release(NodeId),
-    /// The node tries again to elect a writer (R12): it gets the election lock, or its next attempt is due.
+    /// The node tries again to elect a writer (R12): it gets the election lock, or its next attempt
+    /// is due.
     Retry(NodeId),
     /// The node stops waiting for more voters than its election needs.
     StopWaiting(NodeId),
@@ -92,8 +97,8 @@ pub struct MessageMatcher {
 /// Numbers of a message. A missing one matches any value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Numbers {
-    /// Offset before the first entry, offset of a rejected entry, or offset at which a rollback of the unfenced
-    /// protocol ends.
+    /// Offset before the first entry, offset of a rejected entry, or offset at which a rollback of
+    /// the unfenced protocol ends.
     pub after: Option<u64>,
     /// Last offset that the message covers.
     pub upto: Option<u64>,
@@ -179,11 +184,7 @@ impl fmt::Display for DirectedStep {
                 writeln!(f, "read = \"{node}\"\nlevel = \"{}\"", script::name(*level))?;
             }
             StepKind::Sync(node) => writeln!(f, "sync = \"{node}\"")?,
-            StepKind::LoseSession {
-                node,
-                seen_by,
-                early,
-            } => {
+            StepKind::LoseSession { node, seen_by, early } => {
                 writeln!(f, "lose_session = \"{node}\"\nseen_by = \"{seen_by}\"")?;
                 if *early {
                     writeln!(f, "early = true")?;
@@ -207,19 +208,10 @@ impl fmt::Display for DirectedStep {
 
 impl fmt::Display for MessageMatcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            kind,
-            from,
-            to,
-            epoch,
-            numbers,
-        } = self;
+        let Self { kind, from, to, epoch, numbers } = self;
         let known = MessageKind::ALL.iter().find(|(known, _)| known == kind);
         let name = known.map_or("", |(_, name)| name);
-        writeln!(
-            f,
-            "deliver = \"{name}\"\nfrom = \"{from}\"\nto = \"{to}\"\nepoch = {epoch}"
-        )?;
+        writeln!(f, "deliver = \"{name}\"\nfrom = \"{from}\"\nto = \"{to}\"\nepoch = {epoch}")?;
         let numbers = [
             ("after", numbers.after),
             ("upto", numbers.upto),

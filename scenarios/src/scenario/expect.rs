@@ -17,16 +17,14 @@ pub enum Expected {
     Any,
 }
 
-/// Number of seeds within which an expected violation must occur. With fewer seeds, its absence proves nothing.
+/// Number of seeds within which an expected violation must occur. With fewer seeds, its absence
+/// proves nothing.
 pub const SEEDS_TO_SHOW_VIOLATION: usize = 100;
 
 impl Expected {
     /// All values with their names in a file.
-    pub(super) const ALL: [(Self, &'static str); 3] = [
-        (Self::Holds, "holds"),
-        (Self::Violated, "violated"),
-        (Self::Any, "any"),
-    ];
+    pub(super) const ALL: [(Self, &'static str); 3] =
+        [(Self::Holds, "holds"), (Self::Violated, "violated"), (Self::Any, "any")];
 
     /// Name in a file.
     #[must_use]
@@ -57,8 +55,9 @@ pub struct Expectations {
 impl Expectations {
     /// Expected verdict of a guarantee, stated or not.
     ///
-    /// Without a statement, a guarantee must hold under `epoch` and may be violated under `none`. One exception also
-    /// holds under `none`: a session reads its own writes as long as the writer stays the same.
+    /// Without a statement, a guarantee must hold under `epoch` and may be violated under `none`.
+    /// One exception also holds under `none`: a session reads its own writes as long as the writer
+    /// stays the same.
     #[must_use]
     pub fn of(&self, fencing: Fencing, guarantee: Guarantee) -> Expected {
         let (named, unnamed) = match (fencing, guarantee) {
@@ -83,12 +82,7 @@ mod tests {
         let none = |guarantee| expectations.of(Fencing::None, guarantee);
         assert_eq!(none(Guarantee::NoLostWrite), Expected::Any);
         assert_eq!(none(Guarantee::ReadYourWritesStable), Expected::Holds);
-        expectations
-            .none
-            .insert(Guarantee::NoLostWrite, Expected::Violated);
-        assert_eq!(
-            expectations.of(Fencing::None, Guarantee::NoLostWrite),
-            Expected::Violated
-        );
+        expectations.none.insert(Guarantee::NoLostWrite, Expected::Violated);
+        assert_eq!(expectations.of(Fencing::None, Guarantee::NoLostWrite), Expected::Violated);
     }
 }

@@ -1,7 +1,7 @@
 //! Faults: their type and their text. `fault/file.rs` has their fields in a file.
 //!
-//! A scenario names roles, so its faults have the type `Fault<Group>`. When a fault starts, the nemesis resolves it to
-//! faults of single endpoints, which the backend injects.
+//! A scenario names roles, so its faults have the type `Fault<Group>`. When a fault starts, the
+//! nemesis resolves it to faults of single endpoints, which the backend injects.
 
 pub(super) mod disk;
 pub(super) mod file;
@@ -22,8 +22,8 @@ pub enum Fault<T = Group> {
     Isolate {
         /// Group to isolate.
         group: T,
-        /// Other side of the cut. Default: every other node and the coordination service. Clients are cut off only if
-        /// they are named.
+        /// Other side of the cut. Default: every other node and the coordination service. Clients
+        /// are cut off only if they are named.
         from: Option<T>,
     },
     /// Cuts several groups from each other. Nodes outside of these groups still reach every node.
@@ -37,8 +37,9 @@ pub enum Fault<T = Group> {
     },
     /// Divides the other members of each shard into two halves. Only the bridge still reaches both.
     Bridge(T),
-    /// Arranges the nodes of a group in a ring, in an order drawn from the seed. Within the group, each node reaches
-    /// only its two neighbours. So every node may see a majority, and each a different one.
+    /// Arranges the nodes of a group in a ring, in an order drawn from the seed. Within the group,
+    /// each node reaches only its two neighbours. So every node may see a majority, and each a
+    /// different one.
     Ring(T),
     /// Changes the link conditions between nodes.
     Network {
@@ -49,20 +50,24 @@ pub enum Fault<T = Group> {
         /// The receivers. Default: all nodes.
         to: Option<T>,
     },
-    /// Cuts the power. Data that was not synced is lost. Power returns and the node starts again at the end.
+    /// Cuts the power. Data that was not synced is lost. Power returns and the node starts again at
+    /// the end.
     PowerLoss(T),
-    /// Kills the process. Written data stays with the operating system. The process starts again at the end.
+    /// Kills the process. Written data stays with the operating system. The process starts again at
+    /// the end.
     Kill(T),
     /// Kills the process and starts it again at once.
     Restart(T),
-    /// Asks the process to stop, as SIGTERM does. A writer hands its role over first. The process starts again at the end.
+    /// Asks the process to stop, as SIGTERM does. A writer hands its role over first. The process
+    /// starts again at the end.
     Stop(T),
     /// Pauses the process, as SIGSTOP does, and resumes it at the end.
     Pause(T),
-    /// Stops the clock, as on a suspended machine whose clock does not count that time. The nemesis also pauses the
-    /// process, with a [`Pause`](Self::Pause) of its own. Both resume at the end.
+    /// Stops the clock, as on a suspended machine whose clock does not count that time. The nemesis
+    /// also pauses the process, with a [`Pause`](Self::Pause) of its own. Both resume at the end.
     Suspend(T),
-    /// Starts a copy of the machine, with its disk, beside the original. Both have the same id. The copy is killed at the end.
+    /// Starts a copy of the machine, with its disk, beside the original. Both have the same id. The
+    /// copy is killed at the end.
     Clone(T),
     /// Expires the session with the coordination service at once.
     SessionLoss(T),
@@ -78,7 +83,8 @@ pub enum Fault<T = Group> {
         node: T,
         /// Size of the jump.
         offset: Duration,
-        /// Change of the rate in parts per million, negative for slower. The rate is normal again at the end.
+        /// Change of the rate in parts per million, negative for slower. The rate is normal again
+        /// at the end.
         drift_ppm: i64,
     },
     /// Delays every reply of the coordination service by up to this time.
@@ -261,26 +267,16 @@ impl<T> Fault<T> {
     #[must_use]
     pub fn map<U>(self, mut change: impl FnMut(T) -> U) -> Fault<U> {
         match self {
-            Self::Isolate { group, from } => Fault::Isolate {
-                group: change(group),
-                from: from.map(change),
-            },
+            Self::Isolate { group, from } => {
+                Fault::Isolate { group: change(group), from: from.map(change) }
+            }
             Self::Split(groups) => Fault::Split(groups.into_iter().map(change).collect()),
-            Self::OneWay { from, to } => Fault::OneWay {
-                from: change(from),
-                to: to.map(change),
-            },
+            Self::OneWay { from, to } => Fault::OneWay { from: change(from), to: to.map(change) },
             Self::Bridge(group) => Fault::Bridge(change(group)),
             Self::Ring(group) => Fault::Ring(change(group)),
-            Self::Network {
-                conditions,
-                from,
-                to,
-            } => Fault::Network {
-                conditions,
-                from: from.map(&mut change),
-                to: to.map(change),
-            },
+            Self::Network { conditions, from, to } => {
+                Fault::Network { conditions, from: from.map(&mut change), to: to.map(change) }
+            }
             Self::PowerLoss(target) => Fault::PowerLoss(change(target)),
             Self::Kill(target) => Fault::Kill(change(target)),
             Self::Restart(target) => Fault::Restart(change(target)),
@@ -292,24 +288,12 @@ impl<T> Fault<T> {
             Self::ReplaceMember(target) => Fault::ReplaceMember(change(target)),
             Self::Drain(target) => Fault::Drain(change(target)),
             Self::Reshard(resharding) => Fault::Reshard(resharding),
-            Self::Clock {
-                node,
-                offset,
-                drift_ppm,
-            } => Fault::Clock {
-                node: change(node),
-                offset,
-                drift_ppm,
-            },
+            Self::Clock { node, offset, drift_ppm } => {
+                Fault::Clock { node: change(node), offset, drift_ppm }
+            }
             Self::SlowCoordination(delay) => Fault::SlowCoordination(delay),
-            Self::SlowDisk { node, delay } => Fault::SlowDisk {
-                node: change(node),
-                delay,
-            },
-            Self::Disk { node, fault } => Fault::Disk {
-                node: change(node),
-                fault,
-            },
+            Self::SlowDisk { node, delay } => Fault::SlowDisk { node: change(node), delay },
+            Self::Disk { node, fault } => Fault::Disk { node: change(node), fault },
         }
     }
 }
@@ -343,22 +327,12 @@ impl<T: fmt::Display> fmt::Display for Fault<T> {
                 write!(f, "messages from {from} to {} are lost", or(to, others))
             }
             Self::Bridge(group) => {
-                write!(
-                    f,
-                    "the network splits into two halves, and only {group} reaches both"
-                )
+                write!(f, "the network splits into two halves, and only {group} reaches both")
             }
             Self::Ring(group) => {
-                write!(
-                    f,
-                    "{group} form a ring, and each reaches only its two neighbours"
-                )
+                write!(f, "{group} form a ring, and each reaches only its two neighbours")
             }
-            Self::Network {
-                conditions,
-                from,
-                to,
-            } => {
+            Self::Network { conditions, from, to } => {
                 let (from, to) = (or(from, "all"), or(to, "all"));
                 write!(f, "messages from {from} to {to}: {conditions}")
             }
@@ -375,21 +349,11 @@ impl<T: fmt::Display> fmt::Display for Fault<T> {
             Self::Drain(target) => write!(f, "an operator drains {target}"),
             Self::Reshard(resharding) => write!(f, "resharding: {resharding}"),
             Self::SessionLoss(target) => {
-                write!(
-                    f,
-                    "{target} loses the session with the coordination service"
-                )
+                write!(f, "{target} loses the session with the coordination service")
             }
-            Self::Clock {
-                node,
-                offset,
-                drift_ppm,
-            } => {
+            Self::Clock { node, offset, drift_ppm } => {
                 let offset = HumanDuration(*offset);
-                write!(
-                    f,
-                    "the clock of {node} jumps by {offset} and drifts by {drift_ppm} ppm"
-                )
+                write!(f, "the clock of {node} jumps by {offset} and drifts by {drift_ppm} ppm")
             }
             Self::SlowCoordination(delay) => {
                 let delay = HumanDuration(*delay);
@@ -407,11 +371,9 @@ impl<T: fmt::Display> fmt::Display for Fault<T> {
 impl fmt::Display for LinkConditions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut parts = Vec::new();
-        for (name, rate) in [
-            ("lost", self.loss),
-            ("duplicated", self.duplicate),
-            ("reordered", self.reorder),
-        ] {
+        for (name, rate) in
+            [("lost", self.loss), ("duplicated", self.duplicate), ("reordered", self.reorder)]
+        {
             if rate > 0.0 {
                 parts.push(format!("{}% {name}", (rate * 1e8).round() / 1e6));
             }

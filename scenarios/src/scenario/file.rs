@@ -1,7 +1,7 @@
 //! The file format: every field with its default and meaning.
 //!
-//! These types only hold the values and their positions in the text. `validate.rs` converts them to a
-//! [`Scenario`](super::Scenario).
+//! These types only hold the values and their positions in the text. `validate.rs` converts them to
+//! a [`Scenario`](super::Scenario).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -71,11 +71,13 @@ pub(super) struct Cluster {
     pub(super) nodes: Option<Spanned<u16>>,
     /// Session timeout of the coordination service; default 4 s.
     pub(super) session_timeout: Option<Spanned<HumanDuration>>,
-    /// Whether the writer serves `lease` reads under its lease; default true. If not, they are `quorum` reads.
+    /// Whether the writer serves `lease` reads under its lease; default true. If not, they are
+    /// `quorum` reads.
     pub(super) lease_reads: Option<bool>,
     /// Whether simulated nodes use the transport of production; default false.
     pub(super) grpc_links: Option<bool>,
-    /// Whether each start of a node changes the sizes of its segments and checkpoints; default false.
+    /// Whether each start of a node changes the sizes of its segments and checkpoints; default
+    /// false.
     pub(super) vary_sizes: Option<bool>,
     /// Whether each start of a node changes its address; default false.
     pub(super) vary_addresses: Option<bool>,
@@ -110,13 +112,13 @@ pub(super) struct Workload {
     pub(super) ops_per_second: Option<Spanned<f64>>,
     /// Time for which a client waits for a reply; default 2 s.
     pub(super) deadline: Option<Spanned<HumanDuration>>,
-    /// Minimum number of acknowledged operations. A run with fewer fails. Default: five eighths of what the clients can
-    /// do, at most 300, and 0 for a script.
+    /// Minimum number of acknowledged operations. A run with fewer fails. Default: five eighths of
+    /// what the clients can do, at most 300, and 0 for a script.
     pub(super) min_ok: Option<Spanned<u64>>,
     /// Time after the last fault within which a write to each shard must succeed; default 20 s.
     pub(super) recovery_timeout: Option<Spanned<HumanDuration>>,
-    /// Maximum time that clients may wait for a write while enough members are healthy; default session_timeout +
-    /// deadline + 2 s.
+    /// Maximum time that clients may wait for a write while enough members are healthy; default
+    /// session_timeout + deadline + 2 s.
     pub(super) availability_timeout: Option<Spanned<HumanDuration>>,
 }
 
@@ -137,7 +139,8 @@ pub(super) struct Step {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct DirectedStep {
-    /// Type of the message to deliver. Needs `from`, `to` and `epoch`; further numbers are optional.
+    /// Type of the message to deliver. Needs `from`, `to` and `epoch`; further numbers are
+    /// optional.
     pub(super) deliver: Option<Spanned<String>>,
     pub(super) from: Option<Spanned<String>>,
     pub(super) to: Option<Spanned<String>>,

@@ -1,14 +1,17 @@
 //! `random = { faults = 8, quiet_period = "6s" }`: each seed draws its own scenario.
 //!
-//! Swarm testing (Groce, Zhang, Eide, Chen, Regehr, "Swarm testing", ISSTA 2012): each seed first selects a random
-//! subset of the fault types, and then draws faults from that subset only. A run with few types tests each of them more
-//! deeply. Another run shows what one type would hide. The sizes of the cluster and the workload are drawn as well. The
-//! result is an ordinary scenario, which can be kept, replayed and shrunk.
+//! Swarm testing (Groce, Zhang, Eide, Chen, Regehr, "Swarm testing", ISSTA 2012): each seed first
+//! selects a random subset of the fault types, and then draws faults from that subset only. A run
+//! with few types tests each of them more deeply. Another run shows what one type would hide. The
+//! sizes of the cluster and the workload are drawn as well. The result is an ordinary scenario,
+//! which can be kept, replayed and shrunk.
 //!
-//! Evenly distributed times rarely hit the few milliseconds in which a timeout ends. So in half of the seeds, most faults start about one
-//! timeout after the start or the end of an earlier fault, and last for about one timeout.
+//! Evenly distributed times rarely hit the few milliseconds in which a timeout ends. So in half of
+//! the seeds, most faults start about one timeout after the start or the end of an earlier fault,
+//! and last for about one timeout.
 //!
-//! Some seeds begin with a copy of a machine. A fault of the original then lets the copy take its place, and the other faults follow.
+//! Some seeds begin with a copy of a machine. A fault of the original then lets the copy take its
+//! place, and the other faults follow.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -35,26 +38,19 @@ pub struct Random {
 }
 
 /// Pairs of N and Q. The usual pair is more likely.
-const SHAPES: [(usize, usize); 9] = [
-    (1, 1),
-    (2, 2),
-    (3, 1),
-    (3, 2),
-    (3, 2),
-    (3, 2),
-    (3, 3),
-    (4, 3),
-    (5, 3),
-];
+const SHAPES: [(usize, usize); 9] =
+    [(1, 1), (2, 2), (3, 1), (3, 2), (3, 2), (3, 2), (3, 3), (4, 3), (5, 3)];
 /// Maximum number of nodes of a drawn cluster.
 const NODES_MAX: usize = 8;
-/// Maximum drift of a drawn clock. It is within the bound that leases allow for, so every guarantee must hold.
+/// Maximum drift of a drawn clock. It is within the bound that leases allow for, so every guarantee
+/// must hold.
 const DRIFT_PPM_MAX: i64 = 9_000;
-/// Disk faults to draw. The store survives each of them on any node. `lost-writes` is missing because no store survives
-/// it, and `bit-flip` because a shard survives it only if most of its disks are intact. Replaced disks have a limit of
-/// their own.
+/// Disk faults to draw. The store survives each of them on any node. `lost-writes` is missing
+/// because no store survives it, and `bit-flip` because a shard survives it only if most of its
+/// disks are intact. Replaced disks have a limit of their own.
 const DISK_FAULTS: [DiskFault; 3] = [DiskFault::FailedFsync, DiskFault::Full, DiskFault::TornTail];
-/// Age of a drawn copy of a disk. A younger one may lack writes that were synced after the last lease write, which no node can detect.
+/// Age of a drawn copy of a disk. A younger one may lack writes that were synced after the last
+/// lease write, which no node can detect.
 const COPY_AGE_MS: RangeInclusive<u64> = 3_500..=5_000;
 /// Faults that may keep a node from its lease writes. Copies of disks are drawn without them.
 const WITHOUT_LEASE_WRITES: [FaultKind; 6] = [
@@ -67,7 +63,8 @@ const WITHOUT_LEASE_WRITES: [FaultKind; 6] = [
 ];
 /// One seed in this many has a copy of a machine, if its shards survive the loss of a disk.
 const CLONES_ONE_IN: u32 = 6;
-/// Time for which a copy runs after the fault of its original. A process that waits three session timeouts for its id stops.
+/// Time for which a copy runs after the fault of its original. A process that waits three session
+/// timeouts for its id stops.
 const CLONE_STAYS_MS: RangeInclusive<u64> = 2_000..=7_500;
 /// Maximum number of operations for which a fault waits.
 const OK_COUNT_MAX: u64 = 300;
@@ -161,16 +158,12 @@ impl Scenario {
     }
 }
 
-/// The types of faults that are drawn at any time. A drawn cluster has no idle node that could replace a member. For copies of machines, see
-/// [`Draw::takeover`].
+/// The types of faults that are drawn at any time. A drawn cluster has no idle node that could
+/// replace a member. For copies of machines, see [`Draw::takeover`].
 fn drawn_kinds() -> impl Iterator<Item = FaultKind> {
     let kinds = FaultKind::ALL.into_iter();
-    let not_drawn = [
-        FaultKind::ReplaceMember,
-        FaultKind::Drain,
-        FaultKind::Reshard,
-        FaultKind::Clone,
-    ];
+    let not_drawn =
+        [FaultKind::ReplaceMember, FaultKind::Drain, FaultKind::Reshard, FaultKind::Clone];
     kinds.filter(move |kind| !not_drawn.contains(kind))
 }
 
@@ -190,8 +183,8 @@ struct Draw<'a> {
     shards: u16,
     n: u16,
     nodes: u16,
-    /// Number of disks that may still be replaced. If Q disks are replaced, a write may be lost on every member that
-    /// had it.
+    /// Number of disks that may still be replaced. If Q disks are replaced, a write may be lost on
+    /// every member that had it.
     replacements_left: usize,
     /// Whether a disk may be replaced by an older copy.
     copies_disks: bool,
@@ -201,8 +194,9 @@ struct Draw<'a> {
 }
 
 impl Draw<'_> {
-    /// A copy of a machine, and a fault that ends the session of the original. No fault starts between the two, so a lease write shows that
-    /// the copy is old. Returns no faults if the cluster or the duration does not allow them.
+    /// A copy of a machine, and a fault that ends the session of the original. No fault starts
+    /// between the two, so a lease write shows that the copy is old. Returns no faults if the
+    /// cluster or the duration does not allow them.
     fn takeover(&mut self) -> Vec<ScheduledFault> {
         let copied_at = self.rng.random_range(SECOND_MS..=3 * SECOND_MS);
         let fails_at = copied_at + self.rng.random_range(COPY_AGE_MS);
@@ -219,10 +213,7 @@ impl Draw<'_> {
             1 => Fault::PowerLoss(node),
             2 => Fault::Stop(node),
             3 => Fault::Pause(node),
-            _ => Fault::Isolate {
-                group: node,
-                from: Some(Group(vec![Target::Coordination])),
-            },
+            _ => Fault::Isolate { group: node, from: Some(Group(vec![Target::Coordination])) },
         };
         let removed_at = fails_at + self.rng.random_range(CLONE_STAYS_MS);
         let healed_at = fails_at + self.rng.random_range(SECOND_MS..=LASTS_MS_MAX);
@@ -233,10 +224,7 @@ impl Draw<'_> {
             fault,
             end: End::Until(Duration::from_millis(until)),
         };
-        vec![
-            during(clone, copied_at, removed_at),
-            during(failure, fails_at, healed_at),
-        ]
+        vec![during(clone, copied_at, removed_at), during(failure, fails_at, healed_at)]
     }
 
     fn scheduled(&mut self, kinds: &[FaultKind]) -> ScheduledFault {
@@ -246,9 +234,10 @@ impl Draw<'_> {
         let at = self.calm_until_ms.unwrap_or(SECOND_MS)..self.latest_ms - SECOND_MS - delay;
         let near = self.near_change().filter(|near| at.contains(near));
         let at = near.unwrap_or_else(|| self.rng.random_range(at));
-        let lasts = match self.rng.random_bool(self.near_share) {
-            true => self.near_timeout(),
-            false => self.rng.random_range(SECOND_MS / 2..=LASTS_MS_MAX),
+        let lasts = if self.rng.random_bool(self.near_share) {
+            self.near_timeout()
+        } else {
+            self.rng.random_range(SECOND_MS / 2..=LASTS_MS_MAX)
         };
         let start = match self.calm_until_ms {
             Some(_) => Start::At(Duration::from_millis(at)),
@@ -279,20 +268,17 @@ impl Draw<'_> {
         if let End::Until(end) = end {
             self.changes_ms.push(millis(end));
         }
-        ScheduledFault {
-            start,
-            start_by: start_by.map(Duration::from_millis),
-            fault,
-            end,
-        }
+        ScheduledFault { start, start_by: start_by.map(Duration::from_millis), fault, end }
     }
 
-    /// A time at which the cluster reacts to the start or the end of an earlier fault: at once, or after a timeout.
+    /// A time at which the cluster reacts to the start or the end of an earlier fault: at once, or
+    /// after a timeout.
     fn near_change(&mut self) -> Option<u64> {
         let change = *self.changes_ms.choose(self.rng)?;
-        let after = match self.rng.random_ratio(1, 3) {
-            true => self.rng.random_range(1..=NEAR_MS),
-            false => self.near_timeout(),
+        let after = if self.rng.random_ratio(1, 3) {
+            self.rng.random_range(1..=NEAR_MS)
+        } else {
+            self.near_timeout()
         };
         let is_near = self.rng.random_bool(self.near_share);
         is_near.then_some(change + after)
@@ -360,9 +346,10 @@ impl Draw<'_> {
                 let age = self.rng.random_range(COPY_AGE_MS);
                 Fault::Disk {
                     node: self.one_node(),
-                    fault: match self.copies_disks && self.rng.random_bool(0.5) {
-                        true => DiskFault::OldCopy(Duration::from_millis(age)),
-                        false => DiskFault::Replaced,
+                    fault: if self.copies_disks && self.rng.random_bool(0.5) {
+                        DiskFault::OldCopy(Duration::from_millis(age))
+                    } else {
+                        DiskFault::Replaced
                     },
                 }
             }
@@ -384,10 +371,7 @@ impl Draw<'_> {
                 from: Some(Group(vec![Target::Shard(shard), Target::Clients])),
             },
             0 => Fault::Isolate { group, from: None },
-            1 => Fault::Isolate {
-                group,
-                from: Some(Group(vec![Target::Coordination])),
-            },
+            1 => Fault::Isolate { group, from: Some(Group(vec![Target::Coordination])) },
             2 if self.n >= 3 => Fault::Split(vec![
                 Group(vec![Target::Majority(shard)]),
                 Group(vec![Target::Minority(shard), Target::Coordination]),
@@ -398,10 +382,8 @@ impl Draw<'_> {
                     1 => vec![Target::All, Target::Coordination],
                     _ => vec![Target::All],
                 });
-                let (from, to) = match self.rng.random_bool(0.5) {
-                    true => (group, everyone),
-                    false => (everyone, group),
-                };
+                let (from, to) =
+                    if self.rng.random_bool(0.5) { (group, everyone) } else { (everyone, group) };
                 Fault::OneWay { from, to: Some(to) }
             }
             _ => Fault::Bridge(group),
@@ -419,10 +401,7 @@ impl Draw<'_> {
 
     /// Usually nodes, sometimes the coordination service.
     fn process(&mut self) -> Group {
-        match self.rng.random_bool(0.15) {
-            true => Group(vec![Target::Coordination]),
-            false => self.group(),
-        }
+        if self.rng.random_bool(0.15) { Group(vec![Target::Coordination]) } else { self.group() }
     }
 
     /// Usually one target, sometimes two.

@@ -13,8 +13,9 @@ use super::fault::Fault;
 pub struct ScheduledFault {
     /// Start condition.
     pub start: Start,
-    /// Latest start. Until then, the fault waits for its event or for a node in the role that it targets. After that it
-    /// is skipped, and the run is still valid. Without `start_by`, a fault that never fires fails the run.
+    /// Latest start. Until then, the fault waits for its event or for a node in the role that it
+    /// targets. After that it is skipped, and the run is still valid. Without `start_by`, a fault
+    /// that never fires fails the run.
     pub start_by: Option<Duration>,
     /// Fault to inject.
     pub fault: Fault,
@@ -113,11 +114,8 @@ pub enum Counted {
 }
 
 impl Counted {
-    pub(super) const ALL: [(Self, &'static str); 3] = [
-        (Self::Writes, "writes"),
-        (Self::Reads, "reads"),
-        (Self::Operations, "operations"),
-    ];
+    pub(super) const ALL: [(Self, &'static str); 3] =
+        [(Self::Writes, "writes"), (Self::Reads, "reads"), (Self::Operations, "operations")];
 }
 
 /// Error: the text is not a valid start condition.
@@ -145,9 +143,8 @@ impl FromStr for Trigger {
             let (whose, rest) = text.trim().split_once('(')?;
             let (shard, turn) = rest.split_once(')')?;
             let named = (whose.trim(), turn.trim());
-            let (turn, ..) = WriterEvent::ALL
-                .into_iter()
-                .find(|(_, whose, name)| (*whose, *name) == named)?;
+            let (turn, ..) =
+                WriterEvent::ALL.into_iter().find(|(_, whose, name)| (*whose, *name) == named)?;
             let shard = shard.trim().parse().ok()?;
             Some(Self { shard, turn })
         };
@@ -165,9 +162,7 @@ impl TryFrom<String> for Trigger {
 
 impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let named = WriterEvent::ALL
-            .iter()
-            .find(|(turn, ..)| *turn == self.turn);
+        let named = WriterEvent::ALL.iter().find(|(turn, ..)| *turn == self.turn);
         let (_, whose, name) = named.expect("every turn has a name");
         write!(f, "{whose}({}) {name}", self.shard)
     }
@@ -239,13 +234,7 @@ mod tests {
         ] {
             assert!(text.parse::<Trigger>().is_err(), "{text}");
         }
-        for text in [
-            "ok writes",
-            "0 ok writes",
-            "ten ok writes",
-            "100 writes",
-            "100 ok tries",
-        ] {
+        for text in ["ok writes", "0 ok writes", "ten ok writes", "100 writes", "100 ok tries"] {
             assert!(text.parse::<Count>().is_err(), "{text}");
         }
     }

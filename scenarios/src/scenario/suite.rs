@@ -1,5 +1,5 @@
-//! The scenarios that come with the program, by name. Their files are in `suite/`. They are compiled in, so that a name
-//! works from any directory.
+//! The scenarios that come with the program, by name. Their files are in `suite/`. They are
+//! compiled in, so that a name works from any directory.
 
 use std::path::Path;
 
@@ -11,8 +11,8 @@ macro_rules! suite {
     };
 }
 
-/// Name and text of each scenario, in the order in which they are listed and run. The first fifteen cover every part of the store, so that most
-/// mistakes show soon.
+/// Name and text of each scenario, in the order in which they are listed and run. The first fifteen
+/// cover every part of the store, so that most mistakes show soon.
 pub const SUITE: &[(&str, &str)] = suite![
     "calm",
     "writer-isolated",
@@ -119,7 +119,8 @@ pub fn all() -> Result<Vec<Scenario>, ScenarioError> {
     SUITE.iter().map(|(id, text)| built_in(id, text)).collect()
 }
 
-/// Returns the scenario of the suite with that name. If there is none, loads the file with that path.
+/// Returns the scenario of the suite with that name. If there is none, loads the file with that
+/// path.
 ///
 /// # Errors
 /// If no scenario has the name and it does not look like a path; otherwise as [`Scenario::load`].
@@ -132,10 +133,7 @@ pub fn find(name_or_file: &str) -> Result<Scenario, ScenarioError> {
     if is_path {
         return Scenario::load(path);
     }
-    Err(ScenarioError::Unknown {
-        name: name_or_file.to_owned(),
-        known: names(),
-    })
+    Err(ScenarioError::Unknown { name: name_or_file.to_owned(), known: names() })
 }
 
 fn built_in(id: &str, text: &str) -> Result<Scenario, ScenarioError> {
@@ -155,14 +153,7 @@ mod tests {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("suite");
         let files = std::fs::read_dir(dir).unwrap();
         let stems: BTreeSet<String> = files
-            .map(|file| {
-                file.unwrap()
-                    .path()
-                    .file_stem()
-                    .unwrap()
-                    .to_string_lossy()
-                    .into_owned()
-            })
+            .map(|file| file.unwrap().path().file_stem().unwrap().to_string_lossy().into_owned())
             .collect();
         let listed: BTreeSet<String> = SUITE.iter().map(|(id, _)| (*id).to_owned()).collect();
         assert_eq!(stems, listed);

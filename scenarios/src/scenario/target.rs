@@ -1,7 +1,7 @@
 //! Targets of a fault: roles, which are resolved to nodes when the fault fires.
 //!
-//! `writer(0)` is the node that is the writer of shard 0 at that moment. The fault stays with this node until it ends,
-//! even if another node becomes the writer.
+//! `writer(0)` is the node that is the writer of shard 0 at that moment. The fault stays with this
+//! node until it ends, even if another node becomes the writer.
 
 use std::fmt;
 use std::str::FromStr;
@@ -212,31 +212,25 @@ impl Target {
                 Err(NoSuchTarget::Shard { target, shards })
             }
             Self::Replica(_, index) if usize::from(index) + 1 >= replication_factor => {
-                Err(NoSuchTarget::Replica {
-                    target,
-                    replication_factor,
-                })
+                Err(NoSuchTarget::Replica { target, replication_factor })
             }
             Self::Elector(_) if replication_factor < 2 => Err(NoSuchTarget::NoElection { target }),
-            Self::Minority(_) if replication_factor < 3 => Err(NoSuchTarget::NoMinority {
-                target,
-                replication_factor,
-            }),
+            Self::Minority(_) if replication_factor < 3 => {
+                Err(NoSuchTarget::NoMinority { target, replication_factor })
+            }
             Self::Node(id) if id == 0 || id > nodes => Err(NoSuchTarget::Node { target, nodes }),
             Self::Idle(count) => {
                 let members = u16::try_from(replication_factor).unwrap_or(u16::MAX);
                 let idle = nodes.saturating_sub(members);
                 let exists = (1..=idle).contains(&count);
-                exists
-                    .then_some(())
-                    .ok_or(NoSuchTarget::Idle { target, idle })
+                exists.then_some(()).ok_or(NoSuchTarget::Idle { target, idle })
             }
             _ => Ok(()),
         }
     }
 
-    /// Whether the target is always a single node, the coordination service, or the clients. The machines of the
-    /// clients have no links between them.
+    /// Whether the target is always a single node, the coordination service, or the clients. The
+    /// machines of the clients have no links between them.
     pub(super) fn is_single(&self) -> bool {
         match self {
             Self::Writer(_)
@@ -258,16 +252,14 @@ impl Target {
     }
 }
 
-/// One or several targets that a fault affects together. In a file: `"writer(0)"` or `["writer(0)", "clients"]`.
+/// One or several targets that a fault affects together. In a file: `"writer(0)"` or
+/// `["writer(0)", "clients"]`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "OneOrMore")]
 pub struct Group(pub Vec<Target>);
 
 #[derive(Deserialize)]
-#[serde(
-    untagged,
-    expecting = "expected a target such as \"writer(0)\", or a list of them"
-)]
+#[serde(untagged, expecting = "expected a target such as \"writer(0)\", or a list of them")]
 enum OneOrMore {
     One(String),
     More(Vec<String>),
@@ -355,27 +347,15 @@ mod tests {
     #[test]
     fn targets_exist_only_within_the_cluster() {
         let check = |text: &str| text.parse::<Target>().unwrap().check(2, 3, 6);
-        for text in [
-            "writer(1)",
-            "replica(1,1)",
-            "node(6)",
-            "minority(0)",
-            "clients",
-        ] {
+        for text in ["writer(1)", "replica(1,1)", "node(6)", "minority(0)", "clients"] {
             assert_eq!(check(text), Ok(()), "{text}");
         }
         let message = |text: &str| check(text).unwrap_err().to_string();
-        assert_eq!(
-            message("writer(7)"),
-            "writer(7) cannot exist: the shards are 0 to 1"
-        );
+        assert_eq!(message("writer(7)"), "writer(7) cannot exist: the shards are 0 to 1");
         assert_eq!(
             message("replica(0,2)"),
             "replica(0, 2) cannot exist: with replication_factor 3 a shard has the replicas 0 to 1"
         );
-        assert_eq!(
-            message("node(0)"),
-            "node(0) cannot exist: the nodes are node(1) to node(6)"
-        );
+        assert_eq!(message("node(0)"), "node(0) cannot exist: the nodes are node(1) to node(6)");
     }
 }

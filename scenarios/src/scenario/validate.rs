@@ -46,7 +46,8 @@ fn line_of(text: &str, byte: usize) -> usize {
     before.filter(|byte| **byte == b'\n').count() + 1
 }
 
-/// Converts a message of the parser to one line that lists the allowed values as all other messages do.
+/// Converts a message of the parser to one line that lists the allowed values as all other messages
+/// do.
 fn in_one_line(message: &str) -> String {
     let message = message.trim().replace('\n', "; ");
     if message.starts_with("unknown field") || message.starts_with("unknown variant") {
@@ -67,26 +68,17 @@ fn scenario(id: &str, address: &str, written: file::File) -> Located<Scenario> {
     let operations = (!written.step.is_empty()).then_some(operations.count());
     let workload = workload(written.workload, operations, cluster.session_timeout)?;
     let has_faults = !written.fault.is_empty();
-    let random = written
-        .random
-        .map(|random| self::random(random, has_faults, &workload));
+    let random = written.random.map(|random| self::random(random, has_faults, &workload));
     let random = random.transpose()?;
     let faults = written.fault.iter().map(|fault| fault.get_ref());
     if faults.into_iter().any(FaultFields::moves_slots) {
         cluster.config.placement = PlacementMode::OnRequest;
     }
-    let rules = Rules {
-        cluster: &cluster,
-        workload: &workload,
-    };
+    let rules = Rules { cluster: &cluster, workload: &workload };
     let faults = self::faults(&rules, written.fault)?;
     directed::check_alone(&written.step, &cluster, &workload, &faults, random)?;
     let steps = directed::steps(&cluster, written.step)?;
-    let file::Expect {
-        unsaid,
-        epoch,
-        none,
-    } = written.expect;
+    let file::Expect { unsaid, epoch, none } = written.expect;
     let expect = Expectations {
         epoch: expected([unsaid, epoch], &workload)?,
         none: expected([none, file::Named::new()], &workload)?,
@@ -105,18 +97,16 @@ fn scenario(id: &str, address: &str, written: file::File) -> Located<Scenario> {
     })
 }
 
-/// Validates the faults and refuses duplicates. Faults may overlap. An effect that two of them have lasts until both
-/// have ended.
+/// Validates the faults and refuses duplicates. Faults may overlap. An effect that two of them have
+/// lasts until both have ended.
 fn faults(rules: &Rules, written: Vec<Spanned<FaultFields>>) -> Located<Vec<ScheduledFault>> {
     let mut faults: Vec<ScheduledFault> = Vec::new();
     for written in written {
         let span = written.span();
         let fault = rules.fault(written)?;
         if let Some(twin) = faults.iter().position(|other| *other == fault) {
-            let why = format!(
-                "is the same as fault {}, and adds nothing to it; remove one",
-                twin + 1
-            );
+            let why =
+                format!("is the same as fault {}, and adds nothing to it; remove one", twin + 1);
             let field = "this fault";
             return Err((span, Problem::Contradiction { field, why }));
         }
@@ -130,11 +120,8 @@ fn out_of_range<T: std::fmt::Debug>(
     field: &'static str,
     allowed: impl Into<String>,
 ) -> (Span, Problem) {
-    let problem = Problem::Range {
-        field,
-        given: format!("{:?}", given.get_ref()),
-        allowed: allowed.into(),
-    };
+    let problem =
+        Problem::Range { field, given: format!("{:?}", given.get_ref()), allowed: allowed.into() };
     (given.span(), problem)
 }
 
@@ -174,11 +161,7 @@ fn length_in_range(
     let problem = Problem::Range {
         field,
         given: length.to_string(),
-        allowed: format!(
-            "{} to {}",
-            super::HumanDuration(least),
-            super::HumanDuration(most)
-        ),
+        allowed: format!("{} to {}", super::HumanDuration(least), super::HumanDuration(most)),
     };
     Err((given.span(), problem))
 }
@@ -194,11 +177,8 @@ fn size_in_range(
     if (least..=most).contains(&size) {
         return Ok(Some(size.0));
     }
-    let problem = Problem::Range {
-        field,
-        given: size.to_string(),
-        allowed: format!("{least} to {most}"),
-    };
+    let problem =
+        Problem::Range { field, given: size.to_string(), allowed: format!("{least} to {most}") };
     Err((given.span(), problem))
 }
 
@@ -206,18 +186,9 @@ fn cluster(written: Option<Spanned<file::Cluster>>) -> Located<Cluster> {
     let table_at = written.as_ref().map_or(0..0, Spanned::span);
     let written = written.map(Spanned::into_inner).unwrap_or_default();
     let span_of = |span: Option<Span>| span.unwrap_or(table_at.clone());
-    let shards = written
-        .shards
-        .as_ref()
-        .map_or(2, |shards| *shards.get_ref());
-    let n = written
-        .replication_factor
-        .as_ref()
-        .map_or(3, |n| *n.get_ref());
-    let q = written
-        .write_quorum
-        .as_ref()
-        .map_or(ClusterConfig::majority(n), |q| *q.get_ref());
+    let shards = written.shards.as_ref().map_or(2, |shards| *shards.get_ref());
+    let n = written.replication_factor.as_ref().map_or(3, |n| *n.get_ref());
+    let q = written.write_quorum.as_ref().map_or(ClusterConfig::majority(n), |q| *q.get_ref());
     let e = written.election_quorum.as_ref().map(|e| *e.get_ref());
     let fencing = written.fencing.map_or(Fencing::Epoch, Fencing::from);
     let config = ClusterConfig::new(shards, n, q, e, fencing).map_err(|error| {
@@ -277,8 +248,8 @@ impl From<file::Fencing> for Fencing {
     }
 }
 
-/// Validates the workload. `operations` is the number of operations in the steps of a directed run, which needs one client
-/// for each.
+/// Validates the workload. `operations` is the number of operations in the steps of a directed run,
+/// which needs one client for each.
 fn workload(
     written: Option<Spanned<file::Workload>>,
     operations: Option<usize>,
@@ -291,19 +262,11 @@ fn workload(
     let (second, hour) = (Duration::from_secs(1), Duration::from_secs(3600));
     let ms = Duration::from_millis(1);
     let is_random = written.script.is_none() && operations.is_none();
-    let clients_default = operations.map_or(default.clients, |operations| {
-        u32::try_from(operations).unwrap_or(1).max(1)
-    });
-    let deadline = length_in_range(
-        written.deadline,
-        "deadline",
-        (ms, 60 * second),
-        default.deadline,
-    )?;
-    let value_sizes = (
-        ByteSize(1),
-        ByteSize(kv_core::limits::VALUE_BYTES_MAX as u64),
-    );
+    let clients_default = operations
+        .map_or(default.clients, |operations| u32::try_from(operations).unwrap_or(1).max(1));
+    let deadline =
+        length_in_range(written.deadline, "deadline", (ms, 60 * second), default.deadline)?;
+    let value_sizes = (ByteSize(1), ByteSize(kv_core::limits::VALUE_BYTES_MAX as u64));
     let mut workload = Workload {
         script: Vec::new(),
         clients: in_range(written.clients, "clients", 1..=1000, clients_default)?,
@@ -311,12 +274,7 @@ fn workload(
         value_bytes: size_in_range(written.value_bytes, "value_bytes", value_sizes)?.unwrap_or(0),
         mix: mix(written.mix, default.mix)?,
         levels: levels(written.levels, default.levels)?,
-        duration: length_in_range(
-            written.duration,
-            "duration",
-            (second, hour),
-            default.duration,
-        )?,
+        duration: length_in_range(written.duration, "duration", (second, hour), default.duration)?,
         ops_per_second: in_range(
             written.ops_per_second,
             "ops_per_second",
@@ -375,18 +333,12 @@ fn random(
     workload: &Workload,
 ) -> Located<Random> {
     let span = written.span();
-    let file::Random {
-        faults,
-        quiet_period,
-    } = written.into_inner();
+    let file::Random { faults, quiet_period } = written.into_inner();
     let refuse = |problem| Err((span, problem));
     if has_faults || !workload.script.is_empty() {
         let why =
             "draws the faults and the operations; remove random, or every [[fault]] and the script";
-        return refuse(Problem::Contradiction {
-            field: "random",
-            why: why.to_owned(),
-        });
+        return refuse(Problem::Contradiction { field: "random", why: why.to_owned() });
     }
     if !(1..=100).contains(&faults) {
         return refuse(Problem::Range {
@@ -404,10 +356,7 @@ fn random(
             allowed: format!("at most {most}, so that there is time for faults"),
         });
     }
-    Ok(Random {
-        faults,
-        quiet_period: quiet_period.0,
-    })
+    Ok(Random { faults, quiet_period: quiet_period.0 })
 }
 
 fn mix(written: Option<Spanned<file::Mix>>, default: Mix) -> Located<Mix> {
@@ -430,12 +379,7 @@ fn levels(written: Option<Spanned<file::Levels>>, default: Levels) -> Located<Le
     let Some(written) = written else {
         return Ok(default);
     };
-    let file::Levels {
-        lease,
-        quorum,
-        local,
-        replica,
-    } = *written.get_ref();
+    let file::Levels { lease, quorum, local, replica } = *written.get_ref();
     let most = lease.max(quorum).max(local).max(replica);
     if most == 0 || most > 1000 {
         let problem = Problem::Range {
@@ -445,29 +389,20 @@ fn levels(written: Option<Spanned<file::Levels>>, default: Levels) -> Located<Le
         };
         return Err((written.span(), problem));
     }
-    Ok(Levels {
-        lease,
-        quorum,
-        local,
-        replica,
-    })
+    Ok(Levels { lease, quorum, local, replica })
 }
 
-/// Validates the expected verdicts under one fencing mode. Each guarantee may occur once, and the workload must be able
-/// to test it.
+/// Validates the expected verdicts under one fencing mode. Each guarantee may occur once, and the
+/// workload must be able to test it.
 fn expected(
     tables: [file::Named; 2],
     workload: &Workload,
 ) -> Located<BTreeMap<Guarantee, Expected>> {
     let mut all = BTreeMap::new();
     for (name, word) in tables.into_iter().flatten() {
-        let guarantee: Guarantee = name
-            .get_ref()
-            .parse()
-            .map_err(|error| (name.span(), Problem::Guarantee(error)))?;
-        let found = Expected::ALL
-            .into_iter()
-            .find(|(_, allowed)| allowed == word.get_ref());
+        let guarantee: Guarantee =
+            name.get_ref().parse().map_err(|error| (name.span(), Problem::Guarantee(error)))?;
+        let found = Expected::ALL.into_iter().find(|(_, allowed)| allowed == word.get_ref());
         let Some((expected, _)) = found else {
             let problem = Problem::Expectation {
                 guarantee: guarantee.name().to_owned(),

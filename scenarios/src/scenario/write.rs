@@ -27,16 +27,9 @@ fn head(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
     if let Some(seed) = scenario.seed {
         writeln!(text, "seed = {seed}")?;
     }
-    if let Some(Random {
-        faults,
-        quiet_period,
-    }) = scenario.random
-    {
+    if let Some(Random { faults, quiet_period }) = scenario.random {
         let quiet_period = HumanDuration(quiet_period);
-        writeln!(
-            text,
-            "random = {{ faults = {faults}, quiet_period = \"{quiet_period}\" }}"
-        )?;
+        writeln!(text, "random = {{ faults = {faults}, quiet_period = \"{quiet_period}\" }}")?;
     }
     let (cluster, config) = (&scenario.cluster, &scenario.cluster.config);
     writeln!(text, "\n[cluster]\nshards = {}", config.shards)?;
@@ -55,11 +48,7 @@ fn head(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
         }
     }
     writeln!(text, "nodes = {}", cluster.nodes)?;
-    writeln!(
-        text,
-        "session_timeout = \"{}\"",
-        HumanDuration(cluster.session_timeout)
-    )?;
+    writeln!(text, "session_timeout = \"{}\"", HumanDuration(cluster.session_timeout))?;
     if !cluster.lease_reads {
         writeln!(text, "lease_reads = false")?;
     }
@@ -76,11 +65,7 @@ fn head(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
 }
 
 fn workload(text: &mut String, workload: &Workload) -> std::fmt::Result {
-    writeln!(
-        text,
-        "\n[workload]\nclients = {}\nkeys = {}",
-        workload.clients, workload.keys
-    )?;
+    writeln!(text, "\n[workload]\nclients = {}\nkeys = {}", workload.clients, workload.keys)?;
     operations(text, workload)?;
     writeln!(text, "duration = \"{}\"", HumanDuration(workload.duration))?;
     writeln!(text, "deadline = \"{}\"", HumanDuration(workload.deadline))?;
@@ -88,16 +73,8 @@ fn workload(text: &mut String, workload: &Workload) -> std::fmt::Result {
     if workload.value_bytes > 0 {
         writeln!(text, "value_bytes = \"{}\"", ByteSize(workload.value_bytes))?;
     }
-    writeln!(
-        text,
-        "recovery_timeout = \"{}\"",
-        HumanDuration(workload.recovery_timeout)
-    )?;
-    writeln!(
-        text,
-        "availability_timeout = \"{}\"",
-        HumanDuration(workload.availability_timeout)
-    )
+    writeln!(text, "recovery_timeout = \"{}\"", HumanDuration(workload.recovery_timeout))?;
+    writeln!(text, "availability_timeout = \"{}\"", HumanDuration(workload.availability_timeout))
 }
 
 /// Writes the script, or the parameters of random operations.
@@ -110,11 +87,7 @@ fn operations(text: &mut String, workload: &Workload) -> std::fmt::Result {
         return writeln!(text, "]");
     }
     let (mix, levels) = (workload.mix, workload.levels);
-    writeln!(
-        text,
-        "mix = {{ get = {}, set = {}, delete = {} }}",
-        mix.get, mix.set, mix.delete
-    )?;
+    writeln!(text, "mix = {{ get = {}, set = {}, delete = {} }}", mix.get, mix.set, mix.delete)?;
     writeln!(
         text,
         "levels = {{ lease = {}, quorum = {}, local = {}, replica = {} }}",
@@ -143,10 +116,9 @@ fn fault(text: &mut String, fault: &ScheduledFault) -> std::fmt::Result {
 }
 
 fn expectations(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
-    for (table, named) in [
-        ("expect", &scenario.expect.epoch),
-        ("expect.none", &scenario.expect.none),
-    ] {
+    for (table, named) in
+        [("expect", &scenario.expect.epoch), ("expect.none", &scenario.expect.none)]
+    {
         if !named.is_empty() {
             writeln!(text, "\n[{table}]")?;
         }

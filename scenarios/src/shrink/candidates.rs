@@ -1,7 +1,7 @@
 //! Proposes smaller scenarios. No function here runs one.
 //!
-//! A proposal may be invalid, so the caller writes it as text and reads it back first. Times that come from a run are
-//! rounded from the start, so that the result is easy to read.
+//! A proposal may be invalid, so the caller writes it as text and reads it back first. Times that
+//! come from a run are rounded from the start, so that the result is easy to read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -44,10 +44,7 @@ pub(super) fn scripted(scenario: &Scenario, played: &RunResult, unit: Duration) 
         min_ok: 0,
         ..scenario.workload.clone()
     };
-    Scenario {
-        workload,
-        ..scenario.clone()
-    }
+    Scenario { workload, ..scenario.clone() }
 }
 
 /// Lets every fault start at the time at which it fired in a run, in place of its start condition.
@@ -164,8 +161,8 @@ pub(super) fn without_idle(scenario: &Scenario) -> Scenario {
     smaller
 }
 
-/// Removes clients without operations and renumbers the others. Removes unused keys at the end of the range. With
-/// `keys_too`, also renumbers the keys.
+/// Removes clients without operations and renumbers the others. Removes unused keys at the end of
+/// the range. With `keys_too`, also renumbers the keys.
 pub(super) fn renumbered(scenario: &Scenario, keys_too: bool) -> Scenario {
     let mut smaller = scenario.clone();
     let script = &mut smaller.workload.script;
@@ -191,7 +188,8 @@ pub(super) fn renumbered(scenario: &Scenario, keys_too: bool) -> Scenario {
     smaller
 }
 
-/// Moves all faults and operations to earlier times, so that little time passes before the first one.
+/// Moves all faults and operations to earlier times, so that little time passes before the first
+/// one.
 pub(super) fn earlier(scenario: &Scenario) -> Scenario {
     let mut smaller = scenario.clone();
     let by = starts(scenario).min().unwrap_or(Duration::ZERO);

@@ -1,9 +1,10 @@
-//! Delta debugging: finds the needed items of a list (Zeller and Hildebrandt, *Simplifying and Isolating
-//! Failure-Inducing Input*, 2002, section 3).
+//! Delta debugging: finds the needed items of a list (Zeller and Hildebrandt, *Simplifying and
+//! Isolating Failure-Inducing Input*, 2002, section 3).
 
 /// Returns a subset of the items that passes `still`, and from which no single item can be removed.
 ///
-/// `still` tests a subset. It must be true for all items together. The order of the items stays the same.
+/// `still` tests a subset. It must be true for all items together. The order of the items stays the
+/// same.
 pub fn minimise<T: Clone>(items: &[T], mut still: impl FnMut(&[T]) -> bool) -> Vec<T> {
     let mut items = items.to_vec();
     if items.is_empty() || still(&[]) {

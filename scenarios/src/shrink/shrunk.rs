@@ -39,16 +39,13 @@ pub struct Shrunk {
 }
 
 impl Shrunk {
-    /// Formats the file: its origin, the commands that run it, and the scenario. The commands refer to the file as
-    /// `address`.
+    /// Formats the file: its origin, the commands that run it, and the scenario. The commands refer
+    /// to the file as `address`.
     #[must_use]
     pub fn file(&self, address: &str) -> String {
         let (before, after) = (self.before, self.after);
-        let run = format!(
-            "{address} --seed {} --fencing {}",
-            self.seed,
-            self.scenario.fencing().name()
-        );
+        let run =
+            format!("{address} --seed {} --fencing {}", self.seed, self.scenario.fencing().name());
         format!(
             "# Shrunk from {}: from {before}\n# to {after}. It still {}:\n# {}.\n#\n# cargo sim run {run}\n\
              # cargo sim replay {run}\n{}",
@@ -59,7 +56,8 @@ impl Shrunk {
         )
     }
 
-    /// Faults and operations without times and seed. Two failures with the same form probably have the same cause.
+    /// Faults and operations without times and seed. Two failures with the same form probably have
+    /// the same cause.
     #[must_use]
     pub fn form(&self) -> String {
         let mut parts: Vec<String> = Vec::new();
@@ -75,15 +73,7 @@ impl Shrunk {
 
 impl std::fmt::Display for Size {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self {
-            faults,
-            operations,
-            clients,
-            keys,
-        } = self;
-        write!(
-            f,
-            "faults {faults}, operations {operations}, clients {clients}, keys {keys}"
-        )
+        let Self { faults, operations, clients, keys } = self;
+        write!(f, "faults {faults}, operations {operations}, clients {clients}, keys {keys}")
     }
 }

@@ -22,8 +22,9 @@ pub enum Symptom {
 }
 
 impl Symptom {
-    /// The most informative symptom of a run: a violated guarantee, preferably one that the scenario expects to be
-    /// violated. If there is none, a failure of the run. If there is none either, a guarantee that cannot be checked.
+    /// The most informative symptom of a run: a violated guarantee, preferably one that the
+    /// scenario expects to be violated. If there is none, a failure of the run. If there is none
+    /// either, a guarantee that cannot be checked.
     pub(super) fn of(scenario: &Scenario, report: &SeedReport) -> Option<Self> {
         let expected = |guarantee: &Guarantee| {
             scenario.expect.of(scenario.fencing(), *guarantee) == Expected::Violated
@@ -31,7 +32,8 @@ impl Symptom {
         let violated =
             |guarantee: &Guarantee| verdict(report, *guarantee).is_some_and(Verdict::is_violated);
         let mut all: Vec<Guarantee> = Guarantee::ALL.into_iter().filter(violated).collect();
-        // Linearizability comes first: clients see its violation. Other violations may show only in logs.
+        // Linearizability comes first: clients see its violation. Other violations may show only in
+        // logs.
         all.sort_by_key(|guarantee| (!expected(guarantee), *guarantee != Guarantee::Linearizable));
         let failed = || {
             let mut failures = report.failures.iter().cloned().map(Self::Failed);
@@ -66,8 +68,7 @@ impl Symptom {
                 Verdict::Violated(_) | Verdict::Holds => None,
             },
             Self::Failed(failure) => {
-                let mut failures = report.failures.iter();
-                let same = failures.find(|other| other.name() == failure.name());
+                let same = report.failures.iter().find(|other| other.name() == failure.name());
                 same.map(ToString::to_string)
             }
         }
@@ -105,8 +106,7 @@ impl Symptom {
 }
 
 pub(super) fn verdict(report: &SeedReport, guarantee: Guarantee) -> Option<&Verdict> {
-    let mut verdicts = report.verdicts.iter();
-    let found = verdicts.find(|(judged, _)| *judged == guarantee);
+    let found = report.verdicts.iter().find(|(judged, _)| *judged == guarantee);
     found.map(|(_, verdict)| verdict)
 }
 

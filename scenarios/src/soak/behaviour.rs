@@ -1,7 +1,7 @@
 //! Behaviour that runs have shown, so that a soak can spend its time where new behaviour appears.
 //!
-//! A behaviour is a pair of events of one shard that follow each other, on the same node or on two. Events of single entries do not count:
-//! they would make every run look new.
+//! A behaviour is a pair of events of one shard that follow each other, on the same node or on two.
+//! Events of single entries do not count: they would make every run look new.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

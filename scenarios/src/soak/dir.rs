@@ -22,10 +22,7 @@ struct Version {
 
 impl Version {
     fn ours() -> Self {
-        Self {
-            format: FORMAT,
-            program: env!("CARGO_PKG_VERSION").to_owned(),
-        }
+        Self { format: FORMAT, program: env!("CARGO_PKG_VERSION").to_owned() }
     }
 
     fn name(&self) -> String {
@@ -48,7 +45,8 @@ pub struct Finding {
     pub what: String,
     /// Reason of the failure.
     pub why: String,
-    /// Faults and operations of the shrunk scenario, without times. Missing if shrinking did not finish.
+    /// Faults and operations of the shrunk scenario, without times. Missing if shrinking did not
+    /// finish.
     pub form: Option<String>,
 }
 
@@ -56,13 +54,7 @@ impl Finding {
     /// Name of the finding's directory. It is unique for each run.
     #[must_use]
     pub fn dir_name(&self) -> String {
-        let Self {
-            scenario,
-            fencing,
-            seed,
-            commit,
-            ..
-        } = self;
+        let Self { scenario, fencing, seed, commit, .. } = self;
         let commit: String = commit.chars().take(COMMIT_LETTERS).collect();
         // A finding may come from another machine, and its name must not lead out of the directory.
         format!("{scenario}-{fencing}-{seed}-{commit}").replace(['/', '\\'], "_")
@@ -129,10 +121,8 @@ pub(super) fn findings(dir: &Path) -> Result<Vec<(Finding, PathBuf)>, SoakDirErr
 }
 
 fn read<T: for<'a> Deserialize<'a>>(file: &Path, text: &str) -> Result<T, SoakDirError> {
-    serde_json::from_str(text).map_err(|error| SoakDirError::Damaged {
-        file: file.to_owned(),
-        why: error.to_string(),
-    })
+    serde_json::from_str(text)
+        .map_err(|error| SoakDirError::Damaged { file: file.to_owned(), why: error.to_string() })
 }
 
 /// Writes a directory under a temporary name and renames it when it is complete.

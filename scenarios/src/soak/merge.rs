@@ -1,8 +1,8 @@
-//! Merges the findings of several machines into one list and, if requested, into one directory. Failures with the same
-//! scenario, protocol, guarantee and form have the same type.
+//! Merges the findings of several machines into one list and, if requested, into one directory.
+//! Failures with the same scenario, protocol, guarantee and form have the same type.
 //!
-//! A run is identified by scenario, protocol, seed and commit. It counts once, even if several directories have it. A
-//! merged directory holds every run of its sources and can be merged again.
+//! A run is identified by scenario, protocol, seed and commit. It counts once, even if several
+//! directories have it. A merged directory holds every run of its sources and can be merged again.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -38,11 +38,7 @@ pub fn merge(dirs: &[PathBuf]) -> Result<Vec<Kind>, SoakDirError> {
             finding.what.clone(),
             finding.form.clone(),
         );
-        let kind = kinds.entry(key).or_insert_with(|| Kind {
-            count: 0,
-            example: finding,
-            dir,
-        });
+        let kind = kinds.entry(key).or_insert_with(|| Kind { count: 0, example: finding, dir });
         kind.count += 1;
     }
     let mut kinds: Vec<Kind> = kinds.into_values().collect();
@@ -50,7 +46,8 @@ pub fn merge(dirs: &[PathBuf]) -> Result<Vec<Kind>, SoakDirError> {
     Ok(kinds)
 }
 
-/// Returns every run once, in a fixed order. If two findings are about the same run, a shrunk one is preferred.
+/// Returns every run once, in a fixed order. If two findings are about the same run, a shrunk one
+/// is preferred.
 fn runs(dirs: &[PathBuf]) -> Result<Vec<(Finding, PathBuf)>, SoakDirError> {
     for dir in dirs {
         check_version(dir)?;
@@ -90,10 +87,8 @@ pub fn write_joined(dirs: &[PathBuf], out: &Path) -> Result<(), Error> {
     unfinished.push(format!(".{}.unfinished", std::process::id()));
     let unfinished = PathBuf::from(unfinished);
     let written = fill(&runs, &unfinished).and_then(|()| {
-        fs::rename(&unfinished, out).map_err(|source| Error::Unwritable {
-            path: out.to_owned(),
-            source,
-        })
+        fs::rename(&unfinished, out)
+            .map_err(|source| Error::Unwritable { path: out.to_owned(), source })
     });
     if written.is_err() {
         let _ = fs::remove_dir_all(&unfinished); // The first error is the one that matters.
@@ -130,19 +125,10 @@ pub fn table(kinds: &[Kind]) -> String {
         "count", "scenario", "fencing", "what", "seed"
     );
     for kind in kinds {
-        let Finding {
-            scenario,
-            fencing,
-            what,
-            seed,
-            form,
-            ..
-        } = &kind.example;
+        let Finding { scenario, fencing, what, seed, form, .. } = &kind.example;
         let (count, dir) = (kind.count, kind.dir.display());
-        let line = writeln!(
-            text,
-            "{count:>6}  {scenario:<28} {fencing:<7} {what:<26} {seed:<20} {dir}"
-        );
+        let line =
+            writeln!(text, "{count:>6}  {scenario:<28} {fencing:<7} {what:<26} {seed:<20} {dir}");
         line.expect("a string takes everything");
         if let Some(form) = form {
             let line = writeln!(text, "        {form}");

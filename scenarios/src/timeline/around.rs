@@ -1,7 +1,7 @@
 //! Selection of the events around a focus in a run: the verdict, a key, a time, or a single event.
 //!
-//! The selection has the focus, the operations with its keys shortly before and after it, the role changes of its
-//! shards, every fault, and all events that prove a violation.
+//! The selection has the focus, the operations with its keys shortly before and after it, the role
+//! changes of its shards, every fault, and all events that prove a violation.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -65,24 +65,15 @@ pub(super) fn cut(
 ) -> Option<BTreeSet<u64>> {
     let focus = focus(around, played, evidence);
     let is_in_focus = |index: Option<u64>| index.is_some_and(|index| focus.contains(&index));
-    let asked = played
-        .history
-        .iter()
-        .filter(|event| is_in_focus(event.index));
-    let of_nodes = played
-        .events
-        .iter()
-        .filter(|event| is_in_focus(Some(event.index)));
+    let asked = played.history.iter().filter(|event| is_in_focus(event.index));
+    let of_nodes = played.events.iter().filter(|event| is_in_focus(Some(event.index)));
     let times = asked.clone().map(|event| event.time);
-    let times: BTreeSet<u64> = times
-        .chain(of_nodes.clone().map(|event| event.time))
-        .collect();
+    let times: BTreeSet<u64> = times.chain(of_nodes.clone().map(|event| event.time)).collect();
     let (first, last) = (*times.first()?, *times.last()?);
     let keys: BTreeSet<&String> = asked.filter_map(|event| event.key.as_ref()).collect();
     let shards = keys.iter().map(|key| scenario.shard_of(key));
-    let shards: BTreeSet<u32> = shards
-        .chain(of_nodes.filter_map(|event| event.kind.shard()))
-        .collect();
+    let shards: BTreeSet<u32> =
+        shards.chain(of_nodes.filter_map(|event| event.kind.shard())).collect();
     let window = first.saturating_sub(WINDOW_NS)..=last.saturating_add(WINDOW_NS);
     let operations = played.history.iter().filter(|event| {
         let is_ours = event.key.as_ref().is_some_and(|key| keys.contains(key));
@@ -123,16 +114,13 @@ pub(super) fn nearest(
 
 fn focus(around: &Around, played: &RunResult, evidence: &BTreeSet<u64>) -> BTreeSet<u64> {
     let asked = played.history.iter();
-    let placed = asked
-        .clone()
-        .filter_map(|event| Some((event.time, event.index?)));
+    let placed = asked.clone().filter_map(|event| Some((event.time, event.index?)));
     let placed = placed.chain(played.events.iter().map(|event| (event.time, event.index)));
     match around {
         Around::Verdict => evidence.clone(),
-        Around::Index(index) => placed
-            .map(|(_, known)| known)
-            .filter(|known| known == index)
-            .collect(),
+        Around::Index(index) => {
+            placed.map(|(_, known)| known).filter(|known| known == index).collect()
+        }
         Around::Time(HumanDuration(time)) => {
             let time = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
             let nearest = placed.min_by_key(|(at, _)| at.abs_diff(time));

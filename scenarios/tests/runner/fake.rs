@@ -1,7 +1,8 @@
-//! Fake backend in one process: shards that are always correct, or have one chosen flaw, in virtual time.
+//! Fake backend in one process: shards that are always correct, or have one chosen flaw, in virtual
+//! time.
 //!
-//! It has no network and no disks. A writer that is down, paused or disconnected from the coordination service is replaced
-//! after a session timeout, so that faults have an effect.
+//! It has no network and no disks. A writer that is down, paused or disconnected from the
+//! coordination service is replaced after a session timeout, so that faults have an effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -119,12 +120,7 @@ impl State {
         let shard = |shard: u32| {
             let first = u64::from(shard) * n;
             let members: Vec<u64> = (first + 1..=first + n).collect();
-            Shard {
-                writer: members[0],
-                members,
-                runs: vec![(1, 1, 1)],
-                values: BTreeMap::new(),
-            }
+            Shard { writer: members[0], members, runs: vec![(1, 1, 1)], values: BTreeMap::new() }
         };
         let shards = scenario.shards().filter(|_| flaw != Flaw::NeverReady);
         let mut state = Self {
@@ -189,11 +185,8 @@ impl State {
         for id in ids {
             let unreachable = self.unreachable.clone();
             let shard = self.shards.get_mut(&id).unwrap();
-            let successor = shard
-                .members
-                .iter()
-                .find(|member| !unreachable.contains(member))
-                .copied();
+            let successor =
+                shard.members.iter().find(|member| !unreachable.contains(member)).copied();
             if let Some(successor) = successor.filter(|_| unreachable.contains(&shard.writer)) {
                 shard.writer = successor;
                 let (epoch, _, last) = *shard.runs.last().unwrap();
@@ -215,10 +208,7 @@ impl Shard {
     fn append(&mut self) -> Version {
         let run = self.runs.last_mut().unwrap();
         run.2 += 1;
-        Version {
-            epoch: run.0,
-            offset: run.2,
-        }
+        Version { epoch: run.0, offset: run.2 }
     }
 }
 
@@ -238,10 +228,7 @@ impl FakeCluster {
 fn unreachable(fault: &Fault<Endpoint>) -> Option<u64> {
     match fault {
         Fault::Kill(process) | Fault::PowerLoss(process) | Fault::Pause(process) => process.node(),
-        Fault::OneWay {
-            from,
-            to: Some(Endpoint::Coordination),
-        } => from.node(),
+        Fault::OneWay { from, to: Some(Endpoint::Coordination) } => from.node(),
         _ => None,
     }
 }
@@ -258,11 +245,7 @@ impl TestCluster for FakeCluster {
 
     fn drain(&self) -> Vec<NodeEvent> {
         let events = std::mem::take(&mut self.state().events);
-        if self.flaw == Flaw::RecordsNothing {
-            Vec::new()
-        } else {
-            events
-        }
+        if self.flaw == Flaw::RecordsNothing { Vec::new() } else { events }
     }
 
     fn shard(&self, shard: u32) -> Option<Roles> {
@@ -288,22 +271,14 @@ impl TestCluster for FakeCluster {
             }
         };
         let of_shard = |(id, shard): (&u32, &Shard)| {
-            let members = shard
-                .members
-                .iter()
-                .filter(|node| !state.unreachable.contains(node));
-            members
-                .map(|node| (*node, status(*id, shard, *node)))
-                .collect::<Vec<_>>()
+            let members = shard.members.iter().filter(|node| !state.unreachable.contains(node));
+            members.map(|node| (*node, status(*id, shard, *node))).collect::<Vec<_>>()
         };
         state.shards.iter().flat_map(of_shard).collect()
     }
 
     fn client(&self, session: u64) -> Box<dyn Client> {
-        Box::new(FakeClient {
-            cluster: self.clone(),
-            rng: stream(self.seed, "client", session),
-        })
+        Box::new(FakeClient { cluster: self.clone(), rng: stream(self.seed, "client", session) })
     }
 
     async fn spawn(&self, _session: u64, work: Work<()>) -> JoinHandle<()> {
@@ -400,17 +375,11 @@ impl Client for FakeClient {
 
 impl FakeClient {
     fn serve(&self, invocation: &Invocation) -> Option<Completion> {
-        let (id, now) = (
-            self.cluster.scenario.shard_of(&invocation.key),
-            self.cluster.now(),
-        );
+        let (id, now) = (self.cluster.scenario.shard_of(&invocation.key), self.cluster.now());
         let mut state = self.cluster.state();
         state.operations += 1;
         let (number, flaw) = (state.operations, self.cluster.flaw);
-        assert!(
-            flaw != Flaw::Panics || number < 100,
-            "the hundredth operation"
-        );
+        assert!(flaw != Flaw::Panics || number < 100, "the hundredth operation");
         let writer = state.shards.get(&id)?.writer;
         if state.unreachable.contains(&writer) || flaw == Flaw::AnswersNothing {
             return None;
@@ -425,9 +394,7 @@ impl FakeClient {
         }
         let version = shard.append();
         if flaw != Flaw::LosesWrites || number % 50 != 0 {
-            shard
-                .values
-                .insert(invocation.key.clone(), (invocation.value, version));
+            shard.values.insert(invocation.key.clone(), (invocation.value, version));
         }
         (completion.version, completion.token) = (Some(version), Some(version));
         let members = shard.members.clone();

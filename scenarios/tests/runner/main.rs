@@ -1,11 +1,10 @@
-//! The runner, the workload and the nemesis on a fake backend that is correct, or has one chosen flaw.
+//! The runner, the workload and the nemesis on a fake backend that is correct, or has one chosen
+//! flaw.
 //!
-//! Goal: a run finds the flaw, never passes without showing anything, and gives the same result for the same seed.
+//! Goal: a run finds the flaw, never passes without showing anything, and gives the same result for
+//! the same seed.
 #![cfg(not(madsim))]
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that cannot go on should stop where it is"
-)]
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it is")]
 
 mod fake;
 mod nemesis;
@@ -37,16 +36,9 @@ fn run(flaw: Flaw, faults: &str) -> (SeedReport, RunResult) {
 }
 
 fn summary(flaw: Flaw, scenario: &Arc<Scenario>, seeds: u64) -> Summary {
-    let batch = Batch {
-        scenario: scenario.clone(),
-        seeds: (1..=seeds).collect(),
-    };
-    let options = RunnerConfig {
-        jobs: 2,
-        out: None,
-        keep_all: false,
-        again: Reproduction::Replayed,
-    };
+    let batch = Batch { scenario: scenario.clone(), seeds: (1..=seeds).collect() };
+    let options =
+        RunnerConfig { jobs: 2, out: None, keep_all: false, again: Reproduction::Replayed };
     let batches = [batch];
     let reports = run_all(&FakeBackend(flaw), &batches, &options, &|| {}).unwrap();
     Summary::new(&batches, &reports, &Reproduction::Replayed)
@@ -66,7 +58,8 @@ fn faults(played: &RunResult) -> Vec<(String, String, f64)> {
 
 #[test]
 fn a_right_backend_passes_simple_scenarios() {
-    // The others depend on elections, links between nodes and rollbacks, which the fake backend does not have.
+    // The others depend on elections, links between nodes and rollbacks, which the fake backend
+    // does not have.
     for name in [
         "calm",
         "writer-isolated",
@@ -106,44 +99,23 @@ fn a_backend_that_loses_writes_is_found_out() {
         text.contains("linearizable              violated in 4 of 4 (expected: holds)"),
         "{text}"
     );
-    assert!(
-        text.contains("replay: cargo sim replay test.toml --seed 1 --fencing epoch"),
-        "{text}"
-    );
+    assert!(text.contains("replay: cargo sim replay test.toml --seed 1 --fencing epoch"), "{text}");
 }
 
 #[test]
 fn a_run_that_shows_nothing_fails() {
-    let (report, _) = run(
-        Flaw::AnswersNothing,
-        "[workload]\nrecovery_timeout = \"5s\"",
-    );
-    assert!(
-        report
-            .failures
-            .contains(&Failure::TooFewOk { ok: 0, min_ok: 300 })
-    );
+    let (report, _) = run(Flaw::AnswersNothing, "[workload]\nrecovery_timeout = \"5s\"");
+    assert!(report.failures.contains(&Failure::TooFewOk { ok: 0, min_ok: 300 }));
     assert!(
         report.failures.contains(&Failure::NoOkRead)
             && report.failures.contains(&Failure::NoOkWrite)
     );
-    assert!(
-        report
-            .failures
-            .contains(&Failure::NotRecovered { shard: 0 })
-    );
+    assert!(report.failures.contains(&Failure::NotRecovered { shard: 0 }));
     let (report, _) = run(Flaw::NeverReady, "");
-    assert!(
-        matches!(report.failures[..], [Failure::NotReady { .. }]),
-        "{:?}",
-        report.failures
-    );
+    assert!(matches!(report.failures[..], [Failure::NotReady { .. }]), "{:?}", report.failures);
     let (report, _) = run(Flaw::Nothing, "[workload]\nmin_ok = 1000");
     assert!(
-        matches!(
-            report.failures[..],
-            [Failure::TooFewOk { min_ok: 1000, .. }]
-        ),
+        matches!(report.failures[..], [Failure::TooFewOk { min_ok: 1000, .. }]),
         "{:?}",
         report.failures
     );
@@ -151,14 +123,9 @@ fn a_run_that_shows_nothing_fails() {
 
 #[test]
 fn a_fault_that_never_fires_fails_the_run() {
-    let (report, _) = run(
-        Flaw::Nothing,
-        "[[fault]]\nwhen = \"writer(0) released\"\npause = \"writer(0)\"\n",
-    );
-    let never = Failure::NeverFired {
-        fault: 1,
-        what: "writer(0) is paused".to_owned(),
-    };
+    let (report, _) =
+        run(Flaw::Nothing, "[[fault]]\nwhen = \"writer(0) released\"\npause = \"writer(0)\"\n");
+    let never = Failure::NeverFired { fault: 1, what: "writer(0) is paused".to_owned() };
     assert_eq!(report.failures, [never]);
     assert!(report.is_worth_keeping());
 }
@@ -168,11 +135,7 @@ fn what_could_not_be_judged_is_not_as_expected() {
     let summary = summary(Flaw::RecordsNothing, &scenario(""), 2);
     assert_eq!(summary.outcome, Outcome::Unknown);
     assert_eq!(summary.outcome.exit_code(), 3);
-    assert!(
-        summary.text().contains("unknown in 2"),
-        "{}",
-        summary.text()
-    );
+    assert!(summary.text().contains("unknown in 2"), "{}", summary.text());
 }
 
 #[test]
@@ -186,18 +149,11 @@ fn a_panic_and_a_node_that_stops_are_reported_and_do_not_end_the_others() {
         "{message}"
     );
     let (report, _) = run(Flaw::NodeStops, "");
-    let stopped = Failure::NodeStopped {
-        node: 2,
-        why: "the disk is full".to_owned(),
-    };
+    let stopped = Failure::NodeStopped { node: 2, why: "the disk is full".to_owned() };
     assert_eq!(report.failures, [stopped]);
     let summary = summary(Flaw::Panics, &scenario(""), 5);
     assert_eq!(summary.batches[0].failed.len(), 5);
-    assert!(
-        summary.text().contains("and 2 more seeds failed"),
-        "{}",
-        summary.text()
-    );
+    assert!(summary.text().contains("and 2 more seeds failed"), "{}", summary.text());
 }
 
 #[test]
@@ -219,10 +175,8 @@ fn faults_fire_by_time_by_event_and_by_count_and_stay_with_their_node() {
         "#,
     );
     let faults = faults(&played);
-    let roles: Vec<(&str, &str)> = faults
-        .iter()
-        .map(|(phase, roles, _)| (&**phase, &**roles))
-        .collect();
+    let roles: Vec<(&str, &str)> =
+        faults.iter().map(|(phase, roles, _)| (&**phase, &**roles)).collect();
     let mut expected = vec![
         ("\"begin\"", "{\"writer(0)\":[1]}"),
         ("\"begin\"", "{\"replica(1, 0)\":[5]}"),
@@ -236,59 +190,33 @@ fn faults_fire_by_time_by_event_and_by_count_and_stay_with_their_node() {
     assert_eq!(sorted, expected);
     let at =
         |wanted: (&str, &str)| faults[roles.iter().position(|found| *found == wanted).unwrap()].2;
-    assert_eq!(
-        (at(("\"begin\"", "{\"writer(0)\":[1]}")) * 100.0).round(),
-        500.0
-    );
+    assert_eq!((at(("\"begin\"", "{\"writer(0)\":[1]}")) * 100.0).round(), 500.0);
     assert!((9.0..9.1).contains(&at(("\"begin\"", "{\"writer(0)\":[2]}"))));
-    assert_eq!(
-        (at(("\"end\"", "{\"writer(0)\":[1]}")) * 100.0).round(),
-        1200.0
-    );
+    assert_eq!((at(("\"end\"", "{\"writer(0)\":[1]}")) * 100.0).round(), 1200.0);
 }
 
 #[test]
 fn everything_heals_when_the_workload_is_over() {
-    let (report, played) = run(
-        Flaw::Nothing,
-        "[[fault]]\nat = \"29s\"\npower_loss = \"writer(0)\"\n",
-    );
+    let (report, played) =
+        run(Flaw::Nothing, "[[fault]]\nat = \"29s\"\npower_loss = \"writer(0)\"\n");
     assert_eq!(report.failures, []);
-    let ends: Vec<f64> = faults(&played)
-        .iter()
-        .filter(|fault| fault.0 == "\"end\"")
-        .map(|fault| fault.2)
-        .collect();
-    assert_eq!(
-        ends.iter().map(|end| end.round()).collect::<Vec<_>>(),
-        [30.0]
-    );
+    let ends: Vec<f64> =
+        faults(&played).iter().filter(|fault| fault.0 == "\"end\"").map(|fault| fault.2).collect();
+    assert_eq!(ends.iter().map(|end| end.round()).collect::<Vec<_>>(), [30.0]);
     let last = played.history.last().unwrap();
     assert_eq!((last.session, last.kind), (Some(8), EventKind::Ok));
 }
 
 #[test]
 fn after_an_unknown_outcome_a_session_goes_on_as_another_process() {
-    let (_, played) = run(
-        Flaw::Nothing,
-        "[[fault]]\nat = \"5s\"\npause = \"writer(0)\"\nuntil = \"12s\"\n",
-    );
-    let infos = played
-        .history
-        .iter()
-        .filter(|event| event.kind == EventKind::Info);
+    let (_, played) =
+        run(Flaw::Nothing, "[[fault]]\nat = \"5s\"\npause = \"writer(0)\"\nuntil = \"12s\"\n");
+    let infos = played.history.iter().filter(|event| event.kind == EventKind::Info);
     let infos: Vec<_> = infos.map(|event| (event.session, event.process)).collect();
     assert!(!infos.is_empty());
     for (session, process) in infos {
-        let mut of_process = played
-            .history
-            .iter()
-            .filter(|event| event.process == process)
-            .rev();
-        assert_eq!(
-            of_process.next().map(|event| event.kind),
-            Some(EventKind::Info)
-        );
+        let mut of_process = played.history.iter().filter(|event| event.process == process).rev();
+        assert_eq!(of_process.next().map(|event| event.kind), Some(EventKind::Info));
         assert_eq!(process % 9, session.unwrap());
     }
 }
@@ -296,10 +224,7 @@ fn after_an_unknown_outcome_a_session_goes_on_as_another_process() {
 #[test]
 fn a_fault_that_the_backend_lacks_is_refused_before_the_start() {
     let bent = scenario("[[fault]]\nat = \"1s\"\nclock = { node = \"any\", offset = \"1s\" }\n");
-    let batch = Batch {
-        scenario: bent,
-        seeds: vec![1],
-    };
+    let batch = Batch { scenario: bent, seeds: vec![1] };
     let refused = check_supported(&FakeBackend(Flaw::Nothing), &[batch]).unwrap_err();
     assert_eq!(
         refused.to_string(),
@@ -315,9 +240,7 @@ fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         if path.is_dir() {
             found.extend(
-                files(&path)
-                    .into_iter()
-                    .map(|(below, bytes)| (format!("{name}/{below}"), bytes)),
+                files(&path).into_iter().map(|(below, bytes)| (format!("{name}/{below}"), bytes)),
             );
         } else {
             found.insert(name, fs::read(&path).unwrap());
@@ -332,14 +255,8 @@ fn the_same_seeds_give_the_same_bytes_however_many_run_at_once() {
         let out = tempfile::tempdir().unwrap();
         let lossy = scenario("[[fault]]\nat = \"5s\"\npause = \"writer(0)\"\nuntil = \"12s\"\n");
         let batches = [
-            Batch {
-                scenario: Arc::new(lossy.under(Fencing::None)),
-                seeds: (1..=6).collect(),
-            },
-            Batch {
-                scenario: lossy,
-                seeds: (4..=9).collect(),
-            },
+            Batch { scenario: Arc::new(lossy.under(Fencing::None)), seeds: (1..=6).collect() },
+            Batch { scenario: lossy, seeds: (4..=9).collect() },
         ];
         let options = RunnerConfig {
             jobs,
@@ -348,17 +265,12 @@ fn the_same_seeds_give_the_same_bytes_however_many_run_at_once() {
             again: Reproduction::Replayed,
         };
         let reports = run_all(&FakeBackend(Flaw::LosesWrites), &batches, &options, &|| {}).unwrap();
-        (
-            Summary::new(&batches, &reports, &Reproduction::Replayed).text(),
-            files(out.path()),
-        )
+        (Summary::new(&batches, &reports, &Reproduction::Replayed).text(), files(out.path()))
     };
     let (text, files) = outcome(1);
     assert_eq!((text, files.clone()), outcome(4));
-    let of_one: Vec<&String> = files
-        .keys()
-        .filter(|name| name.starts_with("test/none/3/"))
-        .collect();
+    let of_one: Vec<&String> =
+        files.keys().filter(|name| name.starts_with("test/none/3/")).collect();
     assert_eq!(
         of_one,
         [
@@ -368,19 +280,13 @@ fn the_same_seeds_give_the_same_bytes_however_many_run_at_once() {
             "test/none/3/verdict.json"
         ]
     );
-    assert!(
-        files.keys().all(|name| !name.contains("/.")),
-        "nothing unfinished stays behind"
-    );
+    assert!(files.keys().all(|name| !name.contains("/.")), "nothing unfinished stays behind");
 }
 
 #[test]
 fn the_dir_of_a_run_runs_again_by_itself() {
     let out = tempfile::tempdir().unwrap();
-    let batches = [Batch {
-        scenario: Arc::new(scenario("").under(Fencing::None)),
-        seeds: vec![5],
-    }];
+    let batches = [Batch { scenario: Arc::new(scenario("").under(Fencing::None)), seeds: vec![5] }];
     let options = RunnerConfig {
         jobs: 1,
         out: Some(out.path().to_owned()),

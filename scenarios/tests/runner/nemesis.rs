@@ -1,6 +1,7 @@
 //! Overlapping faults on the fake backend, which records each of them.
 //!
-//! Goal: a fault lasts from its start to its end, whatever other faults affect the same node in the meantime.
+//! Goal: a fault lasts from its start to its end, whatever other faults affect the same node in the
+//! meantime.
 
 use checker::NodeEventKind;
 
@@ -22,8 +23,8 @@ fn calls(faults: &str) -> Vec<String> {
     calls.collect()
 }
 
-/// Regression (`random`, seed 111): a node was paused while it was down, so it ran after its restart. It then acknowledged
-/// writes that were impossible according to the record.
+/// Regression (`random`, seed 111): a node was paused while it was down, so it ran after its
+/// restart. It then acknowledged writes that were impossible according to the record.
 #[test]
 fn a_node_that_is_paused_while_it_is_dead_stands_still_when_it_is_back() {
     let faults = r#"
@@ -139,8 +140,8 @@ fn a_node_whose_disk_failed_stays_down_until_the_fault_is_over() {
     );
 }
 
-/// A restart does not restore data that the disk has lost. So the node must refuse to start, and the nemesis leaves it down. A
-/// node that starts has not checked its data.
+/// A restart does not restore data that the disk has lost. So the node must refuse to start, and
+/// the nemesis leaves it down. A node that starts has not checked its data.
 #[test]
 fn a_node_with_damage_in_an_old_file_has_to_refuse_and_stays_down() {
     let sizes = "[cluster]\nsegment_bytes = \"4KiB\"\ncheckpoint_bytes = \"4KiB\"\n";
@@ -184,21 +185,12 @@ fn nobody_starts_a_node_before_the_last_fault_that_keeps_it_down_is_over() {
     );
     let kill = "[[fault]]\nat = \"8s\"\nkill = \"node(2)\"\nuntil = \"14s\"\n";
     let calls = calls(&format!("{disk}{kill}"));
-    assert_eq!(
-        calls.last().map(String::as_str),
-        Some("14 heal Kill(Node(2))")
-    );
-    assert_eq!(
-        calls
-            .iter()
-            .filter(|call| call.contains("heal Kill"))
-            .count(),
-        1
-    );
+    assert_eq!(calls.last().map(String::as_str), Some("14 heal Kill(Node(2))"));
+    assert_eq!(calls.iter().filter(|call| call.contains("heal Kill")).count(), 1);
 }
 
-/// Regression (`random`, seed 902525): the node was down when the second fault began, so that fault waited. The end of the
-/// first fault then started the node on a disk that was still full.
+/// Regression (`random`, seed 902525): the node was down when the second fault began, so that fault
+/// waited. The end of the first fault then started the node on a disk that was still full.
 #[test]
 fn node_with_a_full_disk_stays_down_until_the_last_fault_that_fills_it_ends() {
     let full = |at: u32, until: u32| {
@@ -222,8 +214,8 @@ fn node_with_a_full_disk_stays_down_until_the_last_fault_that_fills_it_ends() {
     }
 }
 
-/// Regression (same seed): the run reported "n2 kept running after its disk had failed", although another fault had killed the node
-/// before it could stop.
+/// Regression (same seed): the run reported "n2 kept running after its disk had failed", although
+/// another fault had killed the node before it could stop.
 #[test]
 fn node_that_is_killed_before_its_failed_disk_stops_it_has_not_gone_on() {
     // The disk fails one second after the fault has begun, and the node needs some time to stop.
@@ -232,9 +224,7 @@ fn node_that_is_killed_before_its_failed_disk_stops_it_has_not_gone_on() {
     let faults = format!("{disk}{restart}");
     let (report, _) = run(Flaw::Nothing, &faults);
     assert_eq!(report.failures, []);
-    let starts = calls(&faults)
-        .into_iter()
-        .filter(|call| call.contains("heal Kill"));
+    let starts = calls(&faults).into_iter().filter(|call| call.contains("heal Kill"));
     assert_eq!(starts.collect::<Vec<_>>(), ["10 heal Kill(Node(2))"]);
 }
 
@@ -253,31 +243,26 @@ fn suspended_node_stands_still_with_its_clock() {
     );
 }
 
-/// The nodes without the coordination service, each time they change, with the second in which that happened.
+/// The nodes without the coordination service, each time they change, with the second in which that
+/// happened.
 fn without_coordination(faults: &str) -> Vec<(u64, Vec<u64>)> {
     let (_, played) = run(Flaw::Nothing, faults);
-    let changes = played
-        .events
-        .into_iter()
-        .filter_map(|event| match event.kind {
-            NodeEventKind::Links {
-                without_coordination,
-                ..
-            } => Some((event.time / 1_000_000_000, without_coordination?)),
-            _ => None,
-        });
+    let changes = played.events.into_iter().filter_map(|event| match event.kind {
+        NodeEventKind::Links { without_coordination, .. } => {
+            Some((event.time / 1_000_000_000, without_coordination?))
+        }
+        _ => None,
+    });
     changes.collect()
 }
 
-/// ZooKeeper takes seconds to start on a busy machine. That time must not count as the shards' recovery time.
+/// ZooKeeper takes seconds to start on a busy machine. That time must not count as the shards'
+/// recovery time.
 #[test]
 fn coordination_service_counts_as_reachable_once_it_answers() {
     let faults = "[[fault]]\nat = \"5s\"\nkill = \"coordination\"\nuntil = \"10s\"\n";
     let nodes = (1..=6).collect();
-    assert_eq!(
-        without_coordination(faults),
-        [(0, vec![]), (5, nodes), (12, vec![])]
-    );
+    assert_eq!(without_coordination(faults), [(0, vec![]), (5, nodes), (12, vec![])]);
 }
 
 /// Regression (`random`, seed 110007099): a node without a session counted as able to take over.
@@ -285,10 +270,7 @@ fn coordination_service_counts_as_reachable_once_it_answers() {
 fn node_counts_as_disconnected_until_its_lost_session_has_expired() {
     let faults = "[cluster]\nsession_timeout = \"3s\"\n\
                   [[fault]]\nat = \"5s\"\nsession_loss = \"node(2)\"\n";
-    assert_eq!(
-        without_coordination(faults),
-        [(0, vec![]), (5, vec![2]), (8, vec![])]
-    );
+    assert_eq!(without_coordination(faults), [(0, vec![]), (5, vec![2]), (8, vec![])]);
 }
 
 #[test]
@@ -312,11 +294,7 @@ fn a_disk_fault_that_nothing_came_of_has_not_fired() {
     let fault = "[[fault]]\nat = \"5s\"\ndisk = { node = \"writer(0)\", fault = \"failed-fsync\" }\nfor = \"5s\"\n";
     let (report, _) = run(Flaw::DisksHold, fault);
     let is_missing = |failure: &Failure| matches!(failure, Failure::NeverFired { fault: 1, .. });
-    assert!(
-        report.failures.iter().any(is_missing),
-        "{:?}",
-        report.failures
-    );
+    assert!(report.failures.iter().any(is_missing), "{:?}", report.failures);
     let (report, _) = run(Flaw::DisksHold, &format!("{fault}start_by = \"9s\"\n"));
     assert_eq!(report.failures, [], "it need not fire");
     let (report, _) = run(Flaw::Nothing, fault);

@@ -1,6 +1,7 @@
 //! Shrinking and soaking on the fake backend, in the normal build.
 //!
-//! Goal: a shrunk scenario is small and readable, and fails again from its file alone, for every kind of failure.
+//! Goal: a shrunk scenario is small and readable, and fails again from its file alone, for every
+//! kind of failure.
 //! Method: test clusters with one flaw each, and scenarios with more faults than the flaw needs.
 
 use std::ops::ControlFlow;
@@ -36,10 +37,7 @@ const CROWDED: &str = r#"
 "#;
 
 fn shrunk(flaw: Flaw, scenario: &Scenario, symptom: Option<Symptom>) -> Result<Shrunk, Error> {
-    let options = Options {
-        symptom,
-        runs_max: 1000,
-    };
+    let options = Options { symptom, runs_max: 1000 };
     let go_on = |_: Progress| ControlFlow::Continue(());
     shrink(&FakeBackend(flaw), scenario, 7, options, &go_on)
 }
@@ -80,7 +78,8 @@ fn a_violation_shrinks_to_the_fault_and_the_operation_that_it_needs() {
     assert_eq!(again(flaw, &small), Some(small.why.clone()));
 }
 
-/// Regression: shrunk files contained `at = "22499999.95us"`, the exact time of an event in the run.
+/// Regression: shrunk files contained `at = "22499999.95us"`, the exact time of an event in the
+/// run.
 #[test]
 fn the_times_of_a_shrunk_file_are_whole_milliseconds_and_those_that_were_run() {
     for flaw in [Flaw::ForgetsAtFailover, Flaw::LosesWrites] {
@@ -97,17 +96,11 @@ fn the_times_of_a_shrunk_file_are_whole_milliseconds_and_those_that_were_run() {
 
 #[test]
 fn a_panic_a_stopped_node_and_what_is_unknown_shrink_as_well() {
-    let stopped = Failure::NodeStopped {
-        node: 2,
-        why: "the disk is full".to_owned(),
-    };
+    let stopped = Failure::NodeStopped { node: 2, why: "the disk is full".to_owned() };
     for (flaw, symptom) in [
         (Flaw::Panics, None),
         (Flaw::NodeStops, Some(Symptom::Failed(stopped))),
-        (
-            Flaw::RecordsNothing,
-            Some(Symptom::Unknown(Guarantee::OneLog)),
-        ),
+        (Flaw::RecordsNothing, Some(Symptom::Unknown(Guarantee::OneLog))),
     ] {
         let small = shrunk(flaw, &scenario(CROWDED), symptom).unwrap();
         assert!(small.after.faults == 0, "{flaw:?}: {}", small.after);
@@ -125,13 +118,9 @@ fn what_shows_nothing_is_not_made_smaller() {
 
 #[test]
 fn to_stop_in_the_middle_leaves_what_is_smallest_by_then() {
-    let options = Options {
-        symptom: None,
-        runs_max: 1000,
-    };
-    let few = |progress: Progress| match progress.runs < 5 {
-        true => ControlFlow::Continue(()),
-        false => ControlFlow::Break(()),
+    let options = Options { symptom: None, runs_max: 1000 };
+    let few = |progress: Progress| {
+        if progress.runs < 5 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
     let flaw = Flaw::ForgetsAtFailover;
     let small = shrink(&FakeBackend(flaw), &scenario(CROWDED), 7, options, &few).unwrap();
@@ -165,12 +154,7 @@ fn every_kind_of_failure_is_kept_and_tallied() {
         (Flaw::RecordsNothing, "", "quorum_durability unknown", true),
         (Flaw::Panics, "", panic, true),
         (Flaw::NeverReady, "", "never ready", true),
-        (
-            Flaw::Nothing,
-            "[workload]\nmin_ok = 900",
-            "too few ok",
-            false,
-        ),
+        (Flaw::Nothing, "[workload]\nmin_ok = 900", "too few ok", false),
     ] {
         let out = tempfile::tempdir().unwrap();
         let tally = soaked(flaw, &plan(workload, out.path(), Keep::Unexpected, 2));
@@ -203,7 +187,8 @@ fn a_soak_that_is_stopped_ends_in_the_middle_of_shrinking_and_keeps_what_it_has(
     let out = tempfile::tempdir().unwrap();
     let mut plan = plan(CROWDED, out.path(), Keep::Unexpected, 1_000_000);
     plan.jobs = 1;
-    // `stop` is called before the first run, before its shrinking, and after each run of the shrinking.
+    // `stop` is called before the first run, before its shrinking, and after each run of the
+    // shrinking.
     let (asked, stopped) = (AtomicU64::new(0), AtomicBool::new(false));
     let stop = || {
         if asked.fetch_add(1, Ordering::Relaxed) > 6 {
@@ -219,10 +204,5 @@ fn a_soak_that_is_stopped_ends_in_the_middle_of_shrinking_and_keeps_what_it_has(
     let found = std::fs::read_dir(out.path().join("found")).unwrap();
     assert_eq!(found.count(), 1, "nothing unfinished stays behind");
     // Failures are compared by form only when they are fully shrunk.
-    assert_eq!(
-        soak::merge(&[out.path().to_owned()]).unwrap()[0]
-            .example
-            .form,
-        None
-    );
+    assert_eq!(soak::merge(&[out.path().to_owned()]).unwrap()[0].example.form, None);
 }

@@ -31,7 +31,8 @@ pub enum Sync {
 pub enum Event {
     /// A message arrives. Of a `Prepare`, only the given number of entries arrives.
     Deliver(Interned<Envelope>, usize),
-    /// A `Sealed` arrives, and the elector breaks a tie between equal logs in the reverse order of names (`symmetry.rs`).
+    /// A `Sealed` arrives, and the elector breaks a tie between equal logs in the reverse order of
+    /// names (`symmetry.rs`).
     Mirrored(Interned<Envelope>),
     /// A client asks for a write of the next value.
     Write,
@@ -39,16 +40,18 @@ pub enum Event {
     Read,
     /// The disk syncs everything that the member has requested.
     Sync,
-    /// The coordination service ends the writer's session. With good clocks, the writer's lease has ended before. The writer does not know it
-    /// yet; this member is the first to see it.
+    /// The coordination service ends the writer's session. With good clocks, the writer's lease has
+    /// ended before. The writer does not know it yet; this member is the first to see it.
     LoseSession { writer: NodeId },
-    /// The member learns that its session has ended (it may end at this moment), and gets a new one.
+    /// The member learns that its session has ended (it may end at this moment), and gets a new
+    /// one.
     Expire,
     /// The member reads the current shard record and the liveness of its writer.
     RefreshRecord,
     /// The member crashes, its session ends, and it starts again under a new one.
     Crash,
-    /// Like `Crash`, but the member restarts on another disk with the first `kept` entries: a blank one, or an older copy (R18).
+    /// Like `Crash`, but the member restarts on another disk with the first `kept` entries: a blank
+    /// one, or an older copy (R18).
     ReplaceDisk { kept: usize },
     /// The writer has waited too long for Q voters and asks for a rollback (R9).
     Rollback,
@@ -94,10 +97,9 @@ impl fmt::Display for Action {
             Event::LoseSession { writer } => {
                 write!(f, "the session of {writer} ends, and {node} observes it")
             }
-            Event::Expire => write!(
-                f,
-                "{node} learns that its session has ended, and opens a new one"
-            ),
+            Event::Expire => {
+                write!(f, "{node} learns that its session has ended, and opens a new one")
+            }
             Event::RefreshRecord => write!(f, "{node} reads the shard record"),
             Event::Crash => write!(f, "{node} crashes and restarts"),
             Event::ReplaceDisk { kept: 0 } => {

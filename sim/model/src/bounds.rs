@@ -1,4 +1,5 @@
-//! Bounds of the exploration. Every bound is a budget that a run spends; within the bounds every run is tried.
+//! Bounds of the exploration. Every bound is a budget that a run spends; within the bounds every
+//! run is tried.
 
 use kv_core::{Fencing, election_quorum};
 use serde::{Deserialize, Serialize};
@@ -25,11 +26,13 @@ pub struct Budget {
     pub rollbacks: u8,
     /// Times that a writer steps down because it misses Q voters (R17).
     pub releases: u8,
-    /// Elections that a member considers after a backoff, based on earlier observations (`Timer::Backoff`).
+    /// Elections that a member considers after a backoff, based on earlier observations
+    /// (`Timer::Backoff`).
     pub retries: u8,
     /// Steps whose writes to the disk are not synced at once.
     pub slow_syncs: u8,
-    /// `quorum` reads and `lease` reads that take time. Reads that take no time are checked in every state.
+    /// `quorum` reads and `lease` reads that take time. Reads that take no time are checked in
+    /// every state.
     pub reads: u8,
 }
 
@@ -52,9 +55,7 @@ impl Budget {
 
 impl std::fmt::Display for Budget {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let counts = self
-            .named()
-            .map(|(name, count)| format!("{name} = {count}"));
+        let counts = self.named().map(|(name, count)| format!("{name} = {count}"));
         f.write_str(&counts.join(", ").replace('-', " "))
     }
 }
@@ -67,7 +68,8 @@ pub struct Bounds {
     pub quorum: u8,
     #[serde(with = "fencing_name")]
     pub fencing: Fencing,
-    /// The highest epoch: 1 is the epoch of the first writer, each election and each rollback takes another.
+    /// The highest epoch: 1 is the epoch of the first writer, each election and each rollback takes
+    /// another.
     pub epochs: u8,
     #[serde(flatten)]
     pub budget: Budget,
@@ -77,12 +79,14 @@ pub struct Bounds {
     /// Whether only one of several states that differ in member names is explored (`symmetry.rs`).
     #[serde(rename = "symmetry")]
     pub symmetric: bool,
-    /// Whether a session may end before its lease. That happens when clocks drift beyond the allowed bound.
+    /// Whether a session may end before its lease. That happens when clocks drift beyond the
+    /// allowed bound.
     pub bad_clocks: bool,
 }
 
 impl Bounds {
-    /// Preset that CI explores completely: three voters, two values, three epochs, a lost session, a crash and a rollback.
+    /// Preset that CI explores completely: three voters, two values, three epochs, a lost session,
+    /// a crash and a rollback.
     pub const QUICK: Self = Self {
         voters: 3,
         quorum: 2,
@@ -104,29 +108,16 @@ impl Bounds {
         bad_clocks: false,
     };
 
-    /// Presets for a developer's machine, explored one after the other: `QUICK` with a second lost session, `QUICK` with a second crash,
-    /// and four voters, once with a rollback and once with a crash and one write. Two of these at the same time need too much time and
-    /// memory.
+    /// Presets for a developer's machine, explored one after the other: `QUICK` with a second lost
+    /// session, `QUICK` with a second crash, and four voters, once with a rollback and once with a
+    /// crash and one write. Two of these at the same time need too much time and memory.
     pub const DEEP: [Self; 6] = {
         let quick = Self::QUICK.budget;
-        let rollback = Budget {
-            crashes: 0,
-            ..quick
-        };
-        let crash = Budget {
-            writes: 1,
-            rollbacks: 0,
-            ..quick
-        };
+        let rollback = Budget { crashes: 0, ..quick };
+        let crash = Budget { writes: 1, rollbacks: 0, ..quick };
         [
-            Self::QUICK.with(Budget {
-                lost_sessions: 2,
-                ..quick
-            }),
-            Self::QUICK.with(Budget {
-                crashes: 2,
-                ..quick
-            }),
+            Self::QUICK.with(Budget { lost_sessions: 2, ..quick }),
+            Self::QUICK.with(Budget { crashes: 2, ..quick }),
             Self::four_voters(2).with(rollback),
             Self::four_voters(3).with(rollback),
             Self::four_voters(2).with(crash),
@@ -135,11 +126,7 @@ impl Bounds {
     };
 
     const fn four_voters(quorum: u8) -> Self {
-        Self {
-            voters: 4,
-            quorum,
-            ..Self::QUICK
-        }
+        Self { voters: 4, quorum, ..Self::QUICK }
     }
 
     pub const fn with(self, budget: Budget) -> Self {
@@ -159,18 +146,10 @@ impl Bounds {
         if let Some((bound, given, least, most)) =
             ranges.find(|(_, given, least, most)| !(*least..=*most).contains(given))
         {
-            return Err(Error::OutOfRange {
-                bound,
-                given,
-                least,
-                most,
-            });
+            return Err(Error::OutOfRange { bound, given, least, most });
         }
         if self.budget.rollbacks > 0 && self.epochs < 2 {
-            return Err(Error::Idle {
-                bound: "rollbacks",
-                needs: "a second epoch (--epochs 2)",
-            });
+            return Err(Error::Idle { bound: "rollbacks", needs: "a second epoch (--epochs 2)" });
         }
         if self.bad_clocks && self.budget.lost_sessions == 0 {
             return Err(Error::Idle {
@@ -181,18 +160,15 @@ impl Bounds {
         self.election_quorum().map(|_| ())
     }
 
-    /// Whether messages that their receivers will ignore are removed. The unfenced protocol has no promises by which to recognise them.
+    /// Whether messages that their receivers will ignore are removed. The unfenced protocol has no
+    /// promises by which to recognise them.
     pub fn prunes(&self) -> bool {
         self.reduces && self.fencing == Fencing::Epoch
     }
 
     /// E, or an error if N and Q do not go together.
     pub fn election_quorum(&self) -> Result<usize, Error> {
-        Ok(election_quorum(
-            usize::from(self.voters),
-            usize::from(self.quorum),
-            None,
-        )?)
+        Ok(election_quorum(usize::from(self.voters), usize::from(self.quorum), None)?)
     }
 }
 

@@ -1,7 +1,8 @@
-//! The model in the form that is explored: a [`System`] with the properties to check, and a condition to stop.
+//! The model in the form that is explored: a [`System`] with the properties to check, and a
+//! condition to stop.
 //!
-//! Stateright remembers for each property the last state that violates it. Here only the first such state counts: in a breadth-first search
-//! by one thread its path is the shortest.
+//! Stateright remembers for each property the last state that violates it. Here only the first such
+//! state counts: in a breadth-first search by one thread its path is the shortest.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -38,12 +39,7 @@ struct Seen {
 
 impl CheckedSystem {
     pub fn new(system: System, checked: Vec<Property>, goal: Goal) -> Self {
-        Self {
-            system,
-            checked,
-            goal,
-            seen: Arc::default(),
-        }
+        Self { system, checked, goal, seen: Arc::default() }
     }
 
     /// Stops the exploration: no new state is visited from now on.
@@ -56,7 +52,8 @@ impl CheckedSystem {
         self.seen.halted.store(false, Ordering::Relaxed);
     }
 
-    /// Whether the exploration was stopped, by a call of [`Self::halt`] or because the goal was reached.
+    /// Whether the exploration was stopped, by a call of [`Self::halt`] or because the goal was
+    /// reached.
     pub fn is_halted(&self) -> bool {
         self.seen.halted.load(Ordering::Relaxed)
     }
@@ -116,8 +113,7 @@ impl Model for CheckedSystem {
     }
 
     fn properties(&self) -> Vec<stateright::Property<Self>> {
-        let properties = self.checked.iter();
-        let always = properties.map(|property| {
+        let always = self.checked.iter().map(|property| {
             stateright::Property::always(property.name(), KEEPS[*property as usize])
         });
         always.collect()

@@ -1,7 +1,8 @@
 //! Command line of the model checker.
 //!
-//! Results go to stdout, progress and errors to stderr. Exit codes: 0 every property holds within the bounds, 1 a property is violated (or
-//! a preset did not reach every milestone), 2 usage error, 3 the exploration was cut off.
+//! Results go to stdout, progress and errors to stderr. Exit codes: 0 every property holds within
+//! the bounds, 1 a property is violated (or a preset did not reach every milestone), 2 usage error,
+//! 3 the exploration was cut off.
 
 mod flags;
 
@@ -31,7 +32,8 @@ use crate::scenario_export;
 use crate::trace::Trace;
 use crate::trace_file::{self, TraceFile};
 
-/// Explore the replication protocol exhaustively: the replicas of the server, under every order of events.
+/// Explore the replication protocol exhaustively: the replicas of the server, under every order of
+/// events.
 #[derive(Debug, Parser)]
 #[command(name = "cargo model", bin_name = "cargo model", version)]
 struct Arguments {
@@ -46,8 +48,8 @@ const EXIT_CODES: &str = "Exit codes: 0 every property holds and everything with
 enum Command {
     /// Visit every state within the bounds and check the properties.
     ///
-    /// A violation is printed step by step, along a shortest path. Under `--fencing none` the search continues until an acknowledged write is
-    /// lost.
+    /// A violation is printed step by step, along a shortest path. Under `--fencing none` the
+    /// search continues until an acknowledged write is lost.
     #[command(after_help = EXIT_CODES)]
     Check {
         #[command(flatten)]
@@ -70,12 +72,7 @@ enum Command {
 
 pub fn main() -> ExitCode {
     let done = match Arguments::parse().command {
-        Command::Check {
-            flags,
-            json,
-            files,
-            open,
-        } => check(&flags, json, &files, open),
+        Command::Check { flags, json, files, open } => check(&flags, json, &files, open),
         Command::Reshard(flags) => Ok(reshard(&flags)),
         Command::Play(flags) => play(&flags),
     };
@@ -102,18 +99,13 @@ struct Files {
 }
 
 impl Files {
-    /// Checks the directories before the exploration, so that a long run does not end with a file that cannot be written.
+    /// Checks the directories before the exploration, so that a long run does not end with a file
+    /// that cannot be written.
     fn check_dirs(&self) -> Result<(), Error> {
-        for path in [&self.trace, &self.svg, &self.scenario]
-            .into_iter()
-            .flatten()
-        {
+        for path in [&self.trace, &self.svg, &self.scenario].into_iter().flatten() {
             let dir = path.parent().filter(|dir| *dir != Path::new(""));
             let found = dir.map_or(Ok(()), |dir| fs::read_dir(dir).map(|_| ()));
-            found.map_err(|source| Error::Write {
-                path: path.clone(),
-                source,
-            })?;
+            found.map_err(|source| Error::Write { path: path.clone(), source })?;
         }
         Ok(())
     }
@@ -126,10 +118,7 @@ impl Files {
             write(path, &diagram::draw(trace))?;
         }
         if let Some(path) = &self.scenario {
-            write(
-                path,
-                &scenario_export::scenario(&bounds, trace, Some(property)),
-            )?;
+            write(path, &scenario_export::scenario(&bounds, trace, Some(property)))?;
         }
         Ok(())
     }
@@ -139,9 +128,7 @@ fn check(flags: &Flags, as_json: bool, files: &Files, opens: bool) -> Result<Exi
     let plans = flags.plans()?;
     files.check_dirs()?;
     if files.scenario.is_some() {
-        plans
-            .iter()
-            .try_for_each(|plan| scenario_export::check(&plan.bounds))?;
+        plans.iter().try_for_each(|plan| scenario_export::check(&plan.bounds))?;
     }
     let mut worst = Outcome::Holds;
     let mut explorations = Vec::new();
@@ -207,7 +194,8 @@ fn reshard(flags: &ReshardFlags) -> ExitCode {
 /// Interval between progress reports when stderr is not a terminal.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Explores, and reports the progress on stderr: on a terminal in one line that is updated, otherwise once a minute.
+/// Explores, and reports the progress on stderr: on a terminal in one line that is updated,
+/// otherwise once a minute.
 fn explore_visibly(plan: &Plan) -> Result<Findings, Error> {
     if !std::io::stderr().is_terminal() {
         let mut reported = Duration::ZERO;
@@ -232,10 +220,8 @@ fn explore_visibly(plan: &Plan) -> Result<Findings, Error> {
 fn play(flags: &PlayFlags) -> Result<ExitCode, Error> {
     let first = match &flags.trace {
         Some(path) => {
-            let text = fs::read_to_string(path).map_err(|source| Error::Read {
-                path: path.clone(),
-                source,
-            })?;
+            let text = fs::read_to_string(path)
+                .map_err(|source| Error::Read { path: path.clone(), source })?;
             Play::open(&TraceFile::parse(&text)?)?
         }
         None => Play::new(play::bounds(flags.fencing, flags.voters, flags.quorum))?,
@@ -248,9 +234,7 @@ fn play(flags: &PlayFlags) -> Result<ExitCode, Error> {
 fn serve(first: Play, port: u16, opens_browser: bool) -> Result<(), Error> {
     let server = Server::bind(port, first)?;
     let url = server.url();
-    print(&format!(
-        "The playground is at {url}. Press Ctrl-C to stop it.\n"
-    ));
+    print(&format!("The playground is at {url}. Press Ctrl-C to stop it.\n"));
     if opens_browser && let Err(error) = open_browser(&url) {
         eprintln!("{error}");
     }
@@ -258,10 +242,7 @@ fn serve(first: Play, port: u16, opens_browser: bool) -> Result<(), Error> {
 }
 
 fn write(path: &Path, text: &str) -> Result<(), Error> {
-    fs::write(path, text).map_err(|source| Error::Write {
-        path: path.to_owned(),
-        source,
-    })
+    fs::write(path, text).map_err(|source| Error::Write { path: path.to_owned(), source })
 }
 
 /// Prints to stdout. It ignores errors, since a reader such as `head` may close the pipe early.

@@ -6,8 +6,9 @@
 //!  2   ┃          │         ┃     n3 becomes the writer: two thick lines are two writers
 //! ```
 //!
-//! A line is thick while the member has the writer's role, in the colour of the epoch, and dashed while it runs an election. A message that
-//! does not arrive in this trace has no arrow; the caption of the step names it.
+//! A line is thick while the member has the writer's role, in the colour of the epoch, and dashed
+//! while it runs an election. A message that does not arrive in this trace has no arrow; the
+//! caption of the step names it.
 
 use checker::report::drawing::{Anchor, Colour, Drawing, Line};
 use kv_core::{Body, NodeId};
@@ -40,19 +41,12 @@ pub fn draw(trace: &Trace) -> String {
         let lines = lines.len().max(at_once + 1) as f64;
         rows.push(above + ROW.max(lines * LINE + LINE));
     }
-    let mut diagram = Diagram {
-        trace,
-        captions,
-        rows,
-        drawing: Drawing::default(),
-    };
+    let mut diagram = Diagram { trace, captions, rows, drawing: Drawing::default() };
     for (index, step) in trace.steps.iter().enumerate() {
         if !step.broken.is_empty() {
             let top = diagram.rows[index + 1] - 20.0;
             let lines = diagram.captions[index].len() as f64;
-            diagram
-                .drawing
-                .mark((top, top + ROW.max(lines * LINE + 20.0)));
+            diagram.drawing.mark((top, top + ROW.max(lines * LINE + 20.0)));
         }
     }
     diagram.lifelines();
@@ -199,12 +193,12 @@ impl Diagram<'_> {
         let (x, y) = (x(node), self.rows[row]);
         self.drawing.cross((x, y));
         let at = (x + 11.0, y + 15.0);
-        self.drawing
-            .label(at, Anchor::Start, Colour::Violated, words);
+        self.drawing.label(at, Anchor::Start, Colour::Violated, words);
     }
 }
 
-/// Caption of a step: the event, its results, changes of the shard record, lost messages, and violated properties.
+/// Caption of a step: the event, its results, changes of the shard record, lost messages, and
+/// violated properties.
 fn captions(trace: &Trace, index: usize) -> Vec<(Colour, String)> {
     let step = &trace.steps[index];
     let mut captions = vec![(Colour::Text, caption(step))];
@@ -213,22 +207,14 @@ fn captions(trace: &Trace, index: usize) -> Vec<(Colour, String)> {
     if show::record(&step.before) != record {
         captions.push((Colour::Muted, format!("record: {record}")));
     }
-    let lost = step.sent.iter();
-    let lost = lost.filter(|sent| !is_idle(sent) && !arrives(trace, index, sent));
-    let lost: Vec<_> = lost
-        .map(|sent| format!("{} to {}", short(&sent.message.body), sent.to))
-        .collect();
+    let lost = step.sent.iter().filter(|sent| !is_idle(sent) && !arrives(trace, index, sent));
+    let lost: Vec<_> =
+        lost.map(|sent| format!("{} to {}", short(&sent.message.body), sent.to)).collect();
     if !lost.is_empty() {
-        captions.push((
-            Colour::Muted,
-            format!("does not arrive: {}", lost.join(", ")),
-        ));
+        captions.push((Colour::Muted, format!("does not arrive: {}", lost.join(", "))));
     }
     for (property, how) in &step.broken {
-        captions.push((
-            Colour::Violated,
-            format!("VIOLATED: {} ({how})", property.name()),
-        ));
+        captions.push((Colour::Violated, format!("VIOLATED: {} ({how})", property.name())));
     }
     let in_lines = |(colour, words): (Colour, String)| {
         let lines = wrapped(&words);
@@ -312,10 +298,7 @@ mod tests {
     fn long_captions_are_wrapped() {
         let long = wrapped(&"word ".repeat(40));
         assert!(long.len() > 1);
-        assert!(
-            long.iter()
-                .all(|line| line.chars().count() <= CAPTION_CHARS)
-        );
+        assert!(long.iter().all(|line| line.chars().count() <= CAPTION_CHARS));
         assert_eq!(wrapped("two words"), ["two words"]);
     }
 }

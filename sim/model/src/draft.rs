@@ -1,4 +1,5 @@
-//! A state under construction. Parts that are written to are copied, and become shared parts only when the state is finished.
+//! A state under construction. Parts that are written to are copied, and become shared parts only
+//! when the state is finished.
 
 use arrayvec::ArrayVec;
 use kv_core::NodeId;

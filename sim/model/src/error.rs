@@ -6,23 +6,16 @@ use std::path::PathBuf;
 
 use kv_core::QuorumError;
 
-/// Error that prevents an exploration, or the output of its result. Bounds are named by their flags.
+/// Error that prevents an exploration, or the output of its result. Bounds are named by their
+/// flags.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
     Quorum(#[from] QuorumError),
     #[error("--{bound} is {given}; allowed: {least} to {most}")]
-    OutOfRange {
-        bound: &'static str,
-        given: u8,
-        least: u8,
-        most: u8,
-    },
+    OutOfRange { bound: &'static str, given: u8, least: u8, most: u8 },
     #[error("--{bound} has no effect without {needs}")]
-    Idle {
-        bound: &'static str,
-        needs: &'static str,
-    },
+    Idle { bound: &'static str, needs: &'static str },
     /// Directed runs have no step for an event that may happen within these bounds.
     #[error("--scenario cannot be used with --replaced-disks: directed runs cannot replace disks")]
     NotDirectable,
@@ -35,10 +28,7 @@ pub enum Error {
     )]
     PortTaken { port: u16 },
     #[error("cannot listen on {address}: {source}; pass another port with --port")]
-    Listen {
-        address: SocketAddr,
-        source: io::Error,
-    },
+    Listen { address: SocketAddr, source: io::Error },
     #[error("cannot open a browser: {source}; open {url} yourself")]
     NoBrowser { url: String, source: io::Error },
     #[error(

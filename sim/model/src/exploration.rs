@@ -1,9 +1,10 @@
 //! One exploration: it visits every state within the bounds and checks each property.
 //!
-//! If the properties are expected to hold, the search is depth-first. That takes less memory, and lets stateright explore only one of
-//! several states that differ in names. A violation that it finds seldom has the shortest path. Then one thread searches again,
-//! breadth-first and without symmetry, until it finds the same violations. If a violation is near, the first search is already
-//! breadth-first.
+//! If the properties are expected to hold, the search is depth-first. That takes less memory, and
+//! lets stateright explore only one of several states that differ in names. A violation that it
+//! finds seldom has the shortest path. Then one thread searches again, breadth-first and without
+//! symmetry, until it finds the same violations. If a violation is near, the first search is
+//! already breadth-first.
 
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -81,13 +82,11 @@ pub struct Findings {
 impl Findings {
     /// The trace that violates a property.
     pub fn counterexample(&self, property: Property) -> Option<&Trace> {
-        self.violated()
-            .find_map(|(broken, trace)| (broken == property).then_some(trace))
+        self.violated().find_map(|(broken, trace)| (broken == property).then_some(trace))
     }
 
     pub fn violated(&self) -> impl Iterator<Item = (Property, &Trace)> {
-        let properties = self.properties.iter();
-        properties.filter_map(|(property, trace)| Some((*property, trace.as_ref()?)))
+        self.properties.iter().filter_map(|(property, trace)| Some((*property, trace.as_ref()?)))
     }
 }
 
@@ -112,10 +111,7 @@ pub fn explore(plan: &Plan, report: &mut dyn FnMut(&Counts)) -> Result<Findings,
         let shortest = shortest.counterexample(property).cloned();
         (property, shortest.or(trace))
     });
-    Ok(Findings {
-        properties: properties.collect(),
-        ..findings
-    })
+    Ok(Findings { properties: properties.collect(), ..findings })
 }
 
 /// Explores the states that follow from `first`.
@@ -161,18 +157,15 @@ fn finish(
     let count = || Counts {
         states: checker.state_count(),
         unique: checker.unique_state_count(),
-        depth: checker.max_depth().saturating_sub(1), // Stateright counts the states on the way, not the steps.
+        // Stateright counts the states on the way, not the steps.
+        depth: checker.max_depth().saturating_sub(1),
         elapsed: start.elapsed(),
         processor: processor_time().saturating_sub(processor_before),
     };
     while !handles.iter().all(JoinHandle::is_finished) {
         thread::park_timeout(REPORT_INTERVAL.min(start.elapsed() / 10 + Duration::from_millis(1)));
         report(&count());
-        if plan
-            .timeout
-            .is_some_and(|timeout| start.elapsed() >= timeout)
-            && !checked.is_halted()
-        {
+        if plan.timeout.is_some_and(|timeout| start.elapsed() >= timeout) && !checked.is_halted() {
             is_late = true;
             checked.halt();
         }
@@ -209,8 +202,5 @@ fn finish(
 /// Processor time that all threads of this process have used.
 fn processor_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
-    Duration::new(
-        time.tv_sec.unsigned_abs(),
-        time.tv_nsec.try_into().unwrap_or(0),
-    )
+    Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec.try_into().unwrap_or(0))
 }

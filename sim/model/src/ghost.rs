@@ -1,6 +1,8 @@
-//! Ghost state of the model: the replies to clients and the promises between members, against which the properties are checked.
+//! Ghost state of the model: the replies to clients and the promises between members, against which
+//! the properties are checked.
 //!
-//! The invariants between members are those of `kv_core::invariants`. The replies to clients are recorded here.
+//! The invariants between members are those of `kv_core::invariants`. The replies to clients are
+//! recorded here.
 
 use std::str::FromStr;
 
@@ -59,14 +61,8 @@ impl Property {
 
     fn texts(self) -> (&'static str, &'static str) {
         match self {
-            Self::OneWriter => (
-                "one writer per epoch",
-                "no two processes write in one epoch",
-            ),
-            Self::OneLog => (
-                "one log",
-                "at each offset all members commit the same entry",
-            ),
+            Self::OneWriter => ("one writer per epoch", "no two processes write in one epoch"),
+            Self::OneLog => ("one log", "at each offset all members commit the same entry"),
             Self::CommittedStays => (
                 "committed stays",
                 "no member removes a committed entry, and every new writer has it",
@@ -76,18 +72,14 @@ impl Property {
                 "replies are synced",
                 "a reply to a writer or an elector names only data that is on the disk",
             ),
-            Self::OnQuorum => (
-                "acknowledged on Q disks",
-                "a write is on Q disks when it is acknowledged",
-            ),
+            Self::OnQuorum => {
+                ("acknowledged on Q disks", "a write is on Q disks when it is acknowledged")
+            }
             Self::NoLostWrite => (
                 "no lost write",
                 "a serving writer that the record names has every acknowledged write",
             ),
-            Self::NoPhantom => (
-                "no phantom",
-                "a write that ended as fail is never committed",
-            ),
+            Self::NoPhantom => ("no phantom", "a write that ended as fail is never committed"),
             Self::Linearizable => (
                 "linearizable",
                 "a read at the writer shows every write that was acknowledged before it began",
@@ -162,8 +154,9 @@ pub struct GhostState {
 kept!(GhostState);
 
 impl GhostState {
-    /// The oldest write that a read that begins now may return: the newest acknowledged write. Writes that earlier reads returned are
-    /// committed, and another property covers that they stay.
+    /// The oldest write that a read that begins now may return: the newest acknowledged write.
+    /// Writes that earlier reads returned are committed, and another property covers that they
+    /// stay.
     pub fn floor(&self) -> Option<Placed> {
         self.acknowledged.last().copied()
     }

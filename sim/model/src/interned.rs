@@ -1,8 +1,10 @@
-//! Interning: a part that very many states share is stored and hashed once, and copied as a reference.
+//! Interning: a part that very many states share is stored and hashed once, and copied as a
+//! reference.
 //!
-//! An interned part lives as long as the process, and is visible to all threads. An exploration keeps all visited states anyway, and there
-//! are far fewer parts than states. Only a few words per state are copied, compared and hashed. A reference is one word, since a network
-//! has dozens of messages, and there are millions of networks.
+//! An interned part lives as long as the process, and is visible to all threads. An exploration
+//! keeps all visited states anyway, and there are far fewer parts than states. Only a few words per
+//! state are copied, compared and hashed. A reference is one word, since a network has dozens of
+//! messages, and there are millions of networks.
 
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::ops::{Deref, DerefMut};
@@ -12,7 +14,8 @@ use ahash::RandomState;
 use kv_core::{Replica, ShardRecord};
 use nohash_hasher::IntMap;
 
-/// An interned value. Two values with the same hash are treated as equal, as stateright treats whole states.
+/// An interned value. Two values with the same hash are treated as equal, as stateright treats
+/// whole states.
 #[derive(Debug)]
 pub struct Interned<T: 'static>(&'static Hashed<T>);
 
@@ -32,12 +35,7 @@ pub trait Kept: Hash + Sized + 'static {
         // Not the lowest and the highest bits: the map uses those to find its buckets.
         let shard = &Self::table()[(hash >> 32) as usize % SHARDS];
         let mut known = shard.lock().unwrap_or_else(PoisonError::into_inner);
-        let new = || {
-            &*Box::leak(Box::new(Hashed {
-                hash,
-                value: *value,
-            }))
-        };
+        let new = || &*Box::leak(Box::new(Hashed { hash, value: *value }));
         known.entry(hash).or_insert_with(new)
     }
 }

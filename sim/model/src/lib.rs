@@ -1,9 +1,12 @@
-//! Exhaustive exploration of the replication protocol within bounds: [`kv_core::Replica`] itself runs inside stateright.
+//! Exhaustive exploration of the replication protocol within bounds: [`kv_core::Replica`] itself
+//! runs inside stateright.
 //!
-//! This crate contains no protocol code. A [`state::State`] holds real replicas with their disks. An [`action::Action`] gives an input to
-//! one of them, and [`transition::Transition`] performs the resulting effects, as the driver's duties in `kv_core` require. The environment is
-//! modelled: the network (`network.rs`), the disks (`wal.rs`), the coordination service (`service.rs`), and the ghost state (`ghost.rs`)
-//! with the replies to clients and the promises between members. `docs/model.md` lists the abstractions and the reasons why they are sound.
+//! This crate contains no protocol code. A [`state::State`] holds real replicas with their disks.
+//! An [`action::Action`] gives an input to one of them, and [`transition::Transition`] performs the
+//! resulting effects, as the driver's duties in `kv_core` require. The environment is modelled: the
+//! network (`network.rs`), the disks (`wal.rs`), the coordination service (`service.rs`), and the
+//! ghost state (`ghost.rs`) with the replies to clients and the promises between members.
+//! `docs/model.md` lists the abstractions and the reasons why they are sound.
 
 pub mod action;
 pub mod bounds;

@@ -25,7 +25,8 @@ pub(crate) struct Step {
 pub(crate) enum Asked {
     Send(Interned<Envelope>),
     Other(Box<Effect>),
-    /// The disk has synced everything requested so far. The following effects are the replica's reaction to that.
+    /// The disk has synced everything requested so far. The following effects are the replica's
+    /// reaction to that.
     Synced,
 }
 
@@ -38,9 +39,7 @@ thread_local! {
 
 /// Returns the cached result of a step, or takes the step.
 pub(crate) fn step(replica: &Interned<Replica>, input: Input, sync: Sync) -> Rc<Step> {
-    remember(replica, hash_of(&(&input, sync)), || {
-        take(replica, input, sync)
-    })
+    remember(replica, hash_of(&(&input, sync)), || take(replica, input, sync))
 }
 
 /// The step of a message that arrives. Of a `Prepare`, only the first `count` entries arrive.
@@ -64,9 +63,7 @@ pub(crate) fn learn(
     sync: Sync,
 ) -> Rc<Step> {
     let input = hash_of(&(service.hash_value(), "learn", sync));
-    remember(replica, input, || {
-        take(replica, Input::Record(service.observe()), sync)
-    })
+    remember(replica, input, || take(replica, Input::Record(service.observe()), sync))
 }
 
 /// The step of a message that arrives at a replica, taken with the names in reverse order.
@@ -77,10 +74,8 @@ pub(crate) fn deliver_mirrored(
 ) -> Rc<Step> {
     let input = hash_of(&(envelope.hash_value(), mirror));
     remember(replica, input, || {
-        let (from, message) = (
-            mirror.node(envelope.from),
-            mirror.with(|names| names.message(&envelope.message)),
-        );
+        let (from, message) =
+            (mirror.node(envelope.from), mirror.with(|names| names.message(&envelope.message)));
         let before = mirror.with(|names| replica.renamed(names));
         let mut taken = take(&before, Input::Message { from, message }, Sync::Later);
         for effect in taken.effects.iter_mut().flatten() {
@@ -109,10 +104,7 @@ pub(crate) fn forgetting(
 ) -> Interned<Replica> {
     let step = remember(replica, hash_of(&(sessions, followers)), || {
         let after = replica.forgetting(sessions).having_sent(followers);
-        Taken {
-            after: Some(after),
-            effects: Vec::new(),
-        }
+        Taken { after: Some(after), effects: Vec::new() }
     });
     step.replica.unwrap_or(*replica)
 }
@@ -159,13 +151,11 @@ fn take(before: &Replica, input: Input, sync: Sync) -> Taken {
 
 /// Whether the disk syncs the effect, and the replica waits for the confirmation.
 fn is_durable(effect: &Effect) -> bool {
-    matches!(
-        effect,
-        Effect::Append(_) | Effect::Truncate { .. } | Effect::Promise(_)
-    )
+    matches!(effect, Effect::Append(_) | Effect::Truncate { .. } | Effect::Promise(_))
 }
 
-/// Whether the consequences of an effect neither precede the sync of the disk nor depend on the replica's state until then.
+/// Whether the consequences of an effect neither precede the sync of the disk nor depend on the
+/// replica's state until then.
 fn is_local(effect: &Effect) -> bool {
     match effect {
         Effect::Append(_)
@@ -213,18 +203,16 @@ impl Step {
     /// Whether the step, or its immediate consequences, may write to the disk.
     pub(crate) fn may_ask_disk(&self) -> bool {
         let writes = |effect: &Effect| {
-            let leads_on = matches!(
-                effect,
-                Effect::Lock | Effect::ReadRecord | Effect::SetRecord { .. }
-            );
+            let leads_on =
+                matches!(effect, Effect::Lock | Effect::ReadRecord | Effect::SetRecord { .. });
             leads_on || is_durable(effect)
         };
         let mut asked = self.asked.iter();
         asked.any(|asked| matches!(asked, Asked::Other(effect) if writes(effect)))
     }
 
-    /// Whether the step only updates the member's own knowledge and sends messages. Applying an entry that the replica learns to be
-    /// committed counts as such an update.
+    /// Whether the step only updates the member's own knowledge and sends messages. Applying an
+    /// entry that the replica learns to be committed counts as such an update.
     pub(crate) fn is_quiet(&self) -> bool {
         let mut asked = self.asked.iter();
         let replica = self.replica.as_ref();
@@ -245,7 +233,8 @@ fn asked(from: NodeId, effect: Effect) -> Option<Asked> {
     }
 }
 
-/// Whether an effect reaches other members only through a message, and otherwise only records knowledge.
+/// Whether an effect reaches other members only through a message, and otherwise only records
+/// knowledge.
 pub(crate) fn is_note(asked: &Asked, replica: &Replica) -> bool {
     match asked {
         Asked::Send(_) => true,

@@ -1,4 +1,5 @@
-//! Milestones: events that the exploration must reach somewhere, or a property that holds proves nothing. They are counted while it runs.
+//! Milestones: events that the exploration must reach somewhere, or a property that holds proves
+//! nothing. They are counted while it runs.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -34,7 +35,8 @@ impl Milestone {
         Self::Repaired,
     ];
 
-    /// Whether the milestone can be reached within these bounds, given three epochs and a lost session.
+    /// Whether the milestone can be reached within these bounds, given three epochs and a lost
+    /// session.
     pub fn is_within(self, bounds: &Bounds) -> bool {
         match self {
             Self::RolledBack => bounds.budget.rollbacks > 0,
@@ -61,7 +63,8 @@ impl Milestone {
     }
 }
 
-/// Number of times that each milestone was reached. Each thread has counters of its own, to avoid contention.
+/// Number of times that each milestone was reached. Each thread has counters of its own, to avoid
+/// contention.
 #[derive(Debug, Default)]
 pub struct Marks([Counts; THREADS]);
 
@@ -90,8 +93,6 @@ impl Marks {
     /// Number of times that a milestone was reached.
     pub fn count(&self, milestone: Milestone) -> u64 {
         let counts = self.0.iter();
-        counts
-            .map(|counts| counts.0[milestone as usize].load(Ordering::Relaxed))
-            .sum()
+        counts.map(|counts| counts.0[milestone as usize].load(Ordering::Relaxed)).sum()
     }
 }

@@ -1,16 +1,20 @@
 //! The network between the members: every message that was ever sent and may still matter.
 //!
-//! A message stays after it has arrived. So loss (it never arrives), duplication (it arrives again), delay and reordering need no actions
-//! of their own. Messages that can no longer change anything are removed, so that equivalent states become equal:
+//! A message stays after it has arrived. So loss (it never arrives), duplication (it arrives
+//! again), delay and reordering need no actions of their own. Messages that can no longer change
+//! anything are removed, so that equivalent states become equal:
 //!
-//! - A `Prepared`, `Committed` or `Commit` that another message of the same link and epoch covers. Sending the greater one commutes with
-//!   the arrival of the smaller one. A run in which the smaller one arrives is therefore explored in another order.
-//! - The `Prepare`s of one link and epoch are merged into one, of which any prefix may arrive, because a driver may split them anywhere.
-//! - `Stale`, whose only effect is that the writer reads the record. It may do that at any time anyway.
+//! - A `Prepared`, `Committed` or `Commit` that another message of the same link and epoch covers.
+//!   Sending the greater one commutes with the arrival of the smaller one. A run in which the
+//!   smaller one arrives is therefore explored in another order.
+//! - The `Prepare`s of one link and epoch are merged into one, of which any prefix may arrive,
+//!   because a driver may split them anywhere.
+//! - `Stale`, whose only effect is that the writer reads the record. It may do that at any time
+//!   anyway.
 //! - Messages that their receivers will ignore (`Network::retain`).
 //!
-//! Messages that a member sends while its replaced disk is being repaired ([`Joining::Never`]) are kept beside its earlier ones: an older
-//! `Prepared` may name more entries than the new disk holds.
+//! Messages that a member sends while its replaced disk is being repaired ([`Joining::Never`]) are
+//! kept beside its earlier ones: an older `Prepared` may name more entries than the new disk holds.
 
 use kv_core::{Body, Epoch, Message, NodeId, Offset, Replica, Version};
 
@@ -99,7 +103,8 @@ impl Network {
         &self.envelopes
     }
 
-    /// Whether sending a message would change nothing: the network has it, or one that covers it, or does not need it.
+    /// Whether sending a message would change nothing: the network has it, or one that covers it,
+    /// or does not need it.
     pub fn has_sent(&self, envelope: &Interned<Envelope>, joining: Joining) -> bool {
         let is_there = || self.envelopes.contains(envelope);
         let is_covered = || self.envelopes.iter().any(|known| covers(known, envelope));
@@ -121,22 +126,16 @@ impl Network {
         (prev, last): (Offset, Offset),
         committed: Offset,
     ) -> bool {
-        self.envelopes
-            .iter()
-            .any(|known| match &known.message.body {
-                Body::Prepare {
-                    prev: first,
-                    entries,
-                    committed: known_committed,
-                } => {
-                    let end = first.offset.0 + entries.len() as u64;
-                    known.link() == (from, to, epoch)
-                        && first.offset <= prev
-                        && last.0 <= end
-                        && committed <= *known_committed
-                }
-                _ => false,
-            })
+        self.envelopes.iter().any(|known| match &known.message.body {
+            Body::Prepare { prev: first, entries, committed: known_committed } => {
+                let end = first.offset.0 + entries.len() as u64;
+                known.link() == (from, to, epoch)
+                    && first.offset <= prev
+                    && last.0 <= end
+                    && committed <= *known_committed
+            }
+            _ => false,
+        })
     }
 
     /// Adds a message that is not there yet, and merges it with others according to `joining`.
@@ -192,13 +191,9 @@ fn covers(greater: &Envelope, smaller: &Envelope) -> bool {
 fn says(greater: &Body, smaller: &Body) -> bool {
     match (greater, smaller) {
         (Body::Prepared { committed, .. }, Body::Committed { upto }) => committed >= upto,
-        (
-            Body::Prepared { upto, committed },
-            Body::Prepared {
-                upto: less,
-                committed: fewer,
-            },
-        ) => upto >= less && committed >= fewer,
+        (Body::Prepared { upto, committed }, Body::Prepared { upto: less, committed: fewer }) => {
+            upto >= less && committed >= fewer
+        }
         (Body::Committed { upto }, Body::Committed { upto: less })
         | (Body::Commit { upto }, Body::Commit { upto: less }) => upto >= less,
         _ => false,
@@ -212,17 +207,15 @@ fn union(one: &Envelope, other: &Envelope) -> Option<Envelope> {
         .or_else(|| union_of_answers(other, one))
 }
 
-/// Merges a `Prepared` with a later `Committed`: the result is the replica's reply to the next heartbeat.
+/// Merges a `Prepared` with a later `Committed`: the result is the replica's reply to the next
+/// heartbeat.
 fn union_of_answers(one: &Envelope, other: &Envelope) -> Option<Envelope> {
     match (&one.message.body, &other.message.body) {
         (&Body::Prepared { upto, committed }, &Body::Committed { upto: now })
             if one.link() == other.link() =>
         {
             let mut union = one.clone();
-            union.message.body = Body::Prepared {
-                upto,
-                committed: committed.max(now),
-            };
+            union.message.body = Body::Prepared { upto, committed: committed.max(now) };
             Some(union)
         }
         _ => None,
@@ -232,16 +225,8 @@ fn union_of_answers(one: &Envelope, other: &Envelope) -> Option<Envelope> {
 /// Merges two `Prepare`s of one link and epoch, if their entries adjoin or overlap and agree.
 fn union_of_prepares(one: &Envelope, other: &Envelope) -> Option<Envelope> {
     let (
-        Body::Prepare {
-            prev: first,
-            entries: early,
-            committed,
-        },
-        Body::Prepare {
-            prev: second,
-            entries: late,
-            committed: second_committed,
-        },
+        Body::Prepare { prev: first, entries: early, committed },
+        Body::Prepare { prev: second, entries: late, committed: second_committed },
     ) = (&one.message.body, &other.message.body)
     else {
         return None;
@@ -266,10 +251,7 @@ fn union_of_prepares(one: &Envelope, other: &Envelope) -> Option<Envelope> {
     let mut entries = early.clone();
     entries.extend(late.iter().skip(overlap.len()).cloned());
     let mut union = one.clone();
-    union.message.body = Body::Prepare {
-        prev: *first,
-        entries,
-        committed: *committed.max(second_committed),
-    };
+    union.message.body =
+        Body::Prepare { prev: *first, entries, committed: *committed.max(second_committed) };
     Some(union)
 }

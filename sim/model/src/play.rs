@@ -1,7 +1,8 @@
 //! Playground: a person moves the replicas of the model by hand, in a browser (`cargo model play`).
 //!
-//! A [`Play`] is a list of moves. A move is an action of the model, which [`System`] carries out on the real replicas, or the loss of a
-//! message. The server (`server.rs`) keeps one play for each browser tab. The page (`page/`) draws what `view.rs` describes.
+//! A [`Play`] is a list of moves. A move is an action of the model, which [`System`] carries out on
+//! the real replicas, or the loss of a message. The server (`server.rs`) keeps one play for each
+//! browser tab. The page (`page/`) draws what `view.rs` describes.
 
 mod challenges;
 mod explain;
@@ -37,7 +38,8 @@ const MOVES_MAX: usize = 500;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Move {
     Action(Action),
-    /// The network loses a message. The model has no action for it: a lost message is one that never arrives.
+    /// The network loses a message. The model has no action for it: a lost message is one that
+    /// never arrives.
     Loss(Interned<Envelope>),
 }
 
@@ -73,7 +75,8 @@ pub struct Play {
     played: Vec<MoveResult>,
     /// Number of moves that are in effect. The later ones were undone.
     position: usize,
-    /// Number of changes of the play. A request names the revision that its sender has seen, so that a late one has no effect.
+    /// Number of changes of the play. A request names the revision that its sender has seen, so
+    /// that a late one has no effect.
     revision: u64,
 }
 
@@ -91,18 +94,9 @@ impl Play {
             slow_syncs: BOUND_MAX,
             reads: BOUND_MAX,
         };
-        let bounds = Bounds {
-            epochs: BOUND_MAX,
-            symmetric: false,
-            ..bounds.with(budget)
-        };
+        let bounds = Bounds { epochs: BOUND_MAX, symmetric: false, ..bounds.with(budget) };
         bounds.check()?;
-        Ok(Self {
-            system: System::new(bounds)?,
-            played: Vec::new(),
-            position: 0,
-            revision: 0,
-        })
+        Ok(Self { system: System::new(bounds)?, played: Vec::new(), position: 0, revision: 0 })
     }
 
     /// Repeats the steps of a trace file.
@@ -111,10 +105,8 @@ impl Play {
         for (number, step) in (1..).zip(&file.steps) {
             let moves = play.moves();
             let chosen = moves.iter().find(|known| known.to_string() == step.action);
-            let chosen = chosen.ok_or_else(|| Error::OtherTrace {
-                step: number,
-                action: step.action.clone(),
-            })?;
+            let chosen = chosen
+                .ok_or_else(|| Error::OtherTrace { step: number, action: step.action.clone() })?;
             play.play(*chosen)?;
         }
         Ok(play)
@@ -135,13 +127,11 @@ impl Play {
     }
 
     fn trace(&self) -> Trace {
-        Trace {
-            first: self.system.initial.clone(),
-            steps: self.steps().cloned().collect(),
-        }
+        Trace { first: self.system.initial.clone(), steps: self.steps().cloned().collect() }
     }
 
-    /// The possible moves. Actions that change nothing are left out, and so are losses that make no difference.
+    /// The possible moves. Actions that change nothing are left out, and so are losses that make no
+    /// difference.
     fn moves(&self) -> Vec<Move> {
         let state = self.state();
         let mut actions = Vec::new();
@@ -151,8 +141,11 @@ impl Play {
             let mut events = actions.iter().map(|action| &action.event);
             events.any(|event| matches!(event, Event::Deliver(arriving, _) if arriving == envelope))
         };
-        let messages = state.network.envelopes().iter();
-        let losses = messages.filter(|it| matters(it) && self.fate(it) == Fate::InFlight);
+        let losses = state
+            .network
+            .envelopes()
+            .iter()
+            .filter(|it| matters(it) && self.fate(it) == Fate::InFlight);
         let losses: Vec<_> = losses.copied().map(Move::Loss).collect();
         let actions = actions.into_iter().map(Move::Action);
         actions.chain(losses).collect()
@@ -183,10 +176,7 @@ impl Play {
     }
 
     fn check_revision(&self, revision: u64) -> Result<(), Error> {
-        match revision == self.revision {
-            true => Ok(()),
-            false => Err(Error::LateMove),
-        }
+        if revision == self.revision { Ok(()) } else { Err(Error::LateMove) }
     }
 
     /// The violation that a saved scenario is to repeat: one that clients notice, if there is one.
@@ -195,9 +185,7 @@ impl Play {
         let broken: Vec<_> = broken.map(|(property, _)| *property).collect();
         let is_visible = |property: &&Property| scenario_export::guarantee(**property).is_some();
         let lost = broken.iter().find(|it| **it == Property::NoLostWrite);
-        lost.or_else(|| broken.iter().find(is_visible))
-            .or(broken.first())
-            .copied()
+        lost.or_else(|| broken.iter().find(is_visible)).or(broken.first()).copied()
     }
 
     fn fate(&self, envelope: &Interned<Envelope>) -> Fate {
@@ -205,8 +193,8 @@ impl Play {
         let mut fates = fates.filter_map(|played| match played {
             MoveResult::Loss(lost) => (lost == envelope).then_some(Fate::Lost),
             MoveResult::Step(step) => {
-                let followed = step.followed.iter();
-                let mut events = followed.chain([&step.action]).map(|action| &action.event);
+                let mut events =
+                    step.followed.iter().chain([&step.action]).map(|action| &action.event);
                 let arrives = events.any(|event| {
                     matches!(event, Event::Deliver(arriving, _) if arriving == envelope)
                         && !event.is_partial()
@@ -243,11 +231,5 @@ impl MoveResult {
 /// The bounds of a play. All events can be chosen one by one: nothing happens at once.
 #[must_use]
 pub fn bounds(fencing: Fencing, voters: u8, quorum: u8) -> Bounds {
-    Bounds {
-        voters,
-        quorum,
-        fencing,
-        reduces: false,
-        ..Bounds::QUICK
-    }
+    Bounds { voters, quorum, fencing, reduces: false, ..Bounds::QUICK }
 }

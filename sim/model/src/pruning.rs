@@ -1,14 +1,20 @@
-//! Pruning: information that can no longer make a difference is removed from a state, so that equivalent states become equal.
+//! Pruning: information that can no longer make a difference is removed from a state, so that
+//! equivalent states become equal.
 //!
-//! - **A message that its receiver will ignore**: it has an epoch below a promise that is on disk (R3), or it is a reply to a writer or an
-//!   elector that has lost the role of that epoch. A process has the role only once per epoch (R1).
-//! - **Entries that the receiver of a `Prepare` has on its disk**, under the promise of that epoch. Only the writer of that epoch can still
-//!   change the receiver's log, and that writer has the same entries (R4). Sending them again makes no difference. This does not hold for a
-//!   member whose disk is replaced; that case equals an older copy with more entries, which is another action.
-//! - **The progress of a writer in sending its log** to a follower that has promised its epoch. The whole log is already in flight, from an
-//!   offset that the follower holds, and any part of it may arrive.
-//! - **The end of a session** that no member can encounter again. The record does not name the session, its member knows of the end, and no
-//!   election reply from that session can still arrive or be counted. Sessions never come back.
+//! - **A message that its receiver will ignore**: it has an epoch below a promise that is on disk
+//!   (R3), or it is a reply to a writer or an elector that has lost the role of that epoch. A
+//!   process has the role only once per epoch (R1).
+//! - **Entries that the receiver of a `Prepare` has on its disk**, under the promise of that epoch.
+//!   Only the writer of that epoch can still change the receiver's log, and that writer has the
+//!   same entries (R4). Sending them again makes no difference. This does not hold for a member
+//!   whose disk is replaced; that case equals an older copy with more entries, which is another
+//!   action.
+//! - **The progress of a writer in sending its log** to a follower that has promised its epoch. The
+//!   whole log is already in flight, from an offset that the follower holds, and any part of it may
+//!   arrive.
+//! - **The end of a session** that no member can encounter again. The record does not name the
+//!   session, its member knows of the end, and no election reply from that session can still arrive
+//!   or be counted. Sessions never come back.
 
 use arrayvec::ArrayVec;
 use kv_core::{Body, NodeId, SessionId, Version};
@@ -37,7 +43,8 @@ impl System {
     }
 }
 
-/// Removes the messages that their receivers will ignore. Returns whether one of them came from a writer that would have been refused.
+/// Removes the messages that their receivers will ignore. Returns whether one of them came from a
+/// writer that would have been refused.
 fn forget_dead(network: &mut Part<'_, Network>, members: &Drafted<'_>) -> bool {
     let matters = |envelope: &Envelope| {
         let member = &members[place(envelope.to)];

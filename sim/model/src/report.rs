@@ -14,14 +14,16 @@ pub enum Outcome {
     Holds,
     /// No property is violated in the visited part of the states.
     Unknown,
-    /// No property is violated, but the bounds did not reach a required milestone, so the result proves nothing.
+    /// No property is violated, but the bounds did not reach a required milestone, so the result
+    /// proves nothing.
     Vacuous,
     Violated,
 }
 
 impl Outcome {
-    /// Classifies the findings. `demands_all` requires every milestone. Only the presets set it, and only if the properties must hold;
-    /// smaller bounds cannot reach every milestone, and the table shows that.
+    /// Classifies the findings. `demands_all` requires every milestone. Only the presets set it,
+    /// and only if the properties must hold; smaller bounds cannot reach every milestone, and the
+    /// table shows that.
     pub fn of(findings: &Findings, demands_all: bool) -> Self {
         let is_complete = findings.ending == Ending::Complete;
         let all_reached = findings
@@ -79,11 +81,7 @@ pub fn text(findings: &Findings) -> String {
         lines.push(format!("  {:<WIDTH$} {reached}", milestone.name()));
     }
     lines.push(String::new());
-    lines.push(format!(
-        "{}: {}",
-        ending(findings.ending),
-        counts(&findings.counts)
-    ));
+    lines.push(format!("{}: {}", ending(findings.ending), counts(&findings.counts)));
     lines.push(String::new());
     lines.join("\n")
 }
@@ -93,10 +91,7 @@ const WIDTH: usize = 43;
 /// Renders the bounds in two lines.
 pub fn headline(bounds: &Bounds) -> String {
     let election_quorum = bounds.election_quorum().unwrap_or_default();
-    let clocks = match bounds.bad_clocks {
-        true => "bad clocks",
-        false => "good clocks",
-    };
+    let clocks = if bounds.bad_clocks { "bad clocks" } else { "good clocks" };
     let reductions = match (bounds.reduces, bounds.symmetric) {
         (true, true) => "",
         (true, false) => ", no symmetry",
@@ -183,7 +178,8 @@ pub fn as_json(findings: &Findings, outcome: Outcome) -> Value {
     })
 }
 
-/// The violation whose trace is printed: the first one of `wanted`, otherwise the one with the shortest trace.
+/// The violation whose trace is printed: the first one of `wanted`, otherwise the one with the
+/// shortest trace.
 pub fn main_violation<'a>(
     findings: &'a Findings,
     wanted: &[Property],
@@ -207,10 +203,7 @@ mod tests {
         let outcome = |crashes, demands_all| {
             let count = |milestone: &Milestone| u64::from(*milestone != Milestone::Restarted);
             let findings = Findings {
-                bounds: Bounds::QUICK.with(Budget {
-                    crashes,
-                    ..Bounds::QUICK.budget
-                }),
+                bounds: Bounds::QUICK.with(Budget { crashes, ..Bounds::QUICK.budget }),
                 properties: Vec::new(),
                 reached: Milestone::ALL
                     .iter()

@@ -1,11 +1,14 @@
 //! Model of resharding: a slot that moves between two shards (R23 to R31).
 //!
-//! Two shards of whole replicas would have too many states. So a shard is its log: a committed prefix, the entries that its writer has
-//! appended after it, and the record as the writer has last read it. An election keeps the committed entries and any number of the others.
-//! So a crash of the writer, a rollback and a deposed writer are one action. A message from one shard to the other contains committed
-//! entries. These never change, so a message that is late, lost or repeated equals the choice of an older committed prefix.
+//! Two shards of whole replicas would have too many states. So a shard is its log: a committed
+//! prefix, the entries that its writer has appended after it, and the record as the writer has last
+//! read it. An election keeps the committed entries and any number of the others. So a crash of the
+//! writer, a rollback and a deposed writer are one action. A message from one shard to the other
+//! contains committed entries. These never change, so a message that is late, lost or repeated
+//! equals the choice of an older committed prefix.
 //!
-//! The states of the slot, and what a writer does next, are those of the product (`kv_core::migration`).
+//! The states of the slot, and what a writer does next, are those of the product
+//! (`kv_core::migration`).
 
 mod checks;
 mod state;
@@ -74,7 +77,8 @@ impl Model for Resharding {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        // Stateright remembers the last state that violates a property. Only the first one counts: its path is the shortest.
+        // Stateright remembers the last state that violates a property. Only the first one counts:
+        // its path is the shortest.
         vec![Property::always(CORRECT, |model: &Self, state: &State| {
             if state.violation(&model.limits).is_none() {
                 return true;
@@ -88,10 +92,7 @@ impl Model for Resharding {
 /// Visits every state within the limits, or stops at a violation.
 pub fn explore(limits: Limits, threads: usize) -> Findings {
     let start = Instant::now();
-    let model = Resharding {
-        limits,
-        first: Arc::default(),
-    };
+    let model = Resharding { limits, first: Arc::default() };
     let search = model.checker().threads(threads);
     let search = search.finish_when(HasDiscoveries::AnyFailures);
     let search = search.spawn_bfs().join();
@@ -127,10 +128,7 @@ impl Findings {
             return text + "Every property holds within these limits.\n";
         };
         let count = steps.len();
-        let _ = writeln!(
-            text,
-            "VIOLATED: {violation}. The shortest path has {count} steps:\n"
-        );
+        let _ = writeln!(text, "VIOLATED: {violation}. The shortest path has {count} steps:\n");
         for (number, (action, state)) in (1..).zip(steps) {
             let _ = writeln!(text, "{number:>3}  {action}\n{state}");
         }

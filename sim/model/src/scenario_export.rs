@@ -1,8 +1,10 @@
-//! Export of a trace as a scenario file, which repeats it with real nodes in the simulator (`cargo sim replay FILE`).
+//! Export of a trace as a scenario file, which repeats it with real nodes in the simulator
+//! (`cargo sim replay FILE`).
 //!
-//! Each action becomes a step of a directed run. Events that the model performs at once (`reduction.rs`) are written out, because in the
-//! simulator every message waits for a step of its own. Some checks of the model need no action: reads that take no time, and the final
-//! content of the log. They become a read, and the checks at the end of every run.
+//! Each action becomes a step of a directed run. Events that the model performs at once
+//! (`reduction.rs`) are written out, because in the simulator every message waits for a step of its
+//! own. Some checks of the model need no action: reads that take no time, and the final content of
+//! the log. They become a read, and the checks at the end of every run.
 
 use std::fmt::Write;
 
@@ -24,7 +26,8 @@ pub fn check(bounds: &Bounds) -> Result<(), Error> {
     }
 }
 
-/// Writes the scenario file that repeats a trace in the simulator, and expects the same violation there, if there is one.
+/// Writes the scenario file that repeats a trace in the simulator, and expects the same violation
+/// there, if there is one.
 ///
 /// # Panics
 /// If the trace replaces a disk: directed runs have no step for that ([`check`]).
@@ -46,7 +49,8 @@ pub fn scenario(bounds: &Bounds, trace: &Trace, property: Option<Property>) -> S
     text
 }
 
-/// The history checker's guarantee that corresponds to a property of the model; `None` if there is none.
+/// The history checker's guarantee that corresponds to a property of the model; `None` if there is
+/// none.
 pub fn guarantee(property: Property) -> Option<&'static str> {
     match property {
         Property::OneWriter | Property::OneLog => Some("one_log"),
@@ -142,23 +146,15 @@ fn directed_step(text: &mut String, action: &Action, bad_clocks: bool) {
 fn deliver(text: &mut String, envelope: &Envelope) {
     let Envelope { from, to, message } = envelope;
     let (kind, numbers): (&str, Vec<(&str, u64)>) = match &message.body {
-        Body::Prepare {
-            prev,
-            entries,
-            committed,
-        } => {
+        Body::Prepare { prev, entries, committed } => {
             let upto = prev.offset.0 + entries.len() as u64;
-            let numbers = vec![
-                ("after", prev.offset.0),
-                ("upto", upto),
-                ("committed", committed.0),
-            ];
+            let numbers =
+                vec![("after", prev.offset.0), ("upto", upto), ("committed", committed.0)];
             ("prepare", numbers)
         }
-        Body::Prepared { upto, committed } => (
-            "prepared",
-            vec![("upto", upto.0), ("committed", committed.0)],
-        ),
+        Body::Prepared { upto, committed } => {
+            ("prepared", vec![("upto", upto.0), ("committed", committed.0)])
+        }
         Body::PrepareRejected { prev, hint } => {
             let numbers = vec![("after", prev.offset.0), ("upto", hint.offset.0)];
             ("refused", numbers)
@@ -176,16 +172,15 @@ fn deliver(text: &mut String, envelope: &Envelope) {
         } // The model's disks lose nothing, and its logs keep everything.
     };
     let epoch = message.epoch.0;
-    let _ = write!(
-        text,
-        "deliver = \"{kind}\"\nfrom = \"{from}\"\nto = \"{to}\"\nepoch = {epoch}\n"
-    );
+    let _ =
+        write!(text, "deliver = \"{kind}\"\nfrom = \"{from}\"\nto = \"{to}\"\nepoch = {epoch}\n");
     for (name, number) in numbers {
         let _ = writeln!(text, "{name} = {number}");
     }
 }
 
-/// Writes the read that shows the missing write before any other event follows. In the model such a read needs no action.
+/// Writes the read that shows the missing write before any other event follows. In the model such a
+/// read needs no action.
 fn read(text: &mut String, step: &Step) {
     if let Some(reader) = stale_reader(&step.at_first) {
         let _ = write!(text, "\n# a client reads at {reader} with level lease\n");

@@ -1,16 +1,19 @@
-//! The coordination service: the shard record with its revision, the sessions, and the election lock.
+//! The coordination service: the shard record with its revision, the sessions, and the election
+//! lock.
 
 use kv_core::{NodeId, ObservedRecord, SessionId, ShardRecord};
 
 use crate::interned::{Interned, kept};
 
-/// The coordination service. It is always available: an unreachable service is modelled as one whose replies are late.
+/// The coordination service. It is always available: an unreachable service is modelled as one
+/// whose replies are late.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Service {
     /// Revision of the record. It grows with every set.
     pub revision: u64,
     pub record: Interned<ShardRecord>,
-    /// The session under which each member is registered, by the member's index; `None` if it has ended.
+    /// The session under which each member is registered, by the member's index; `None` if it has
+    /// ended.
     pub sessions: Vec<Option<SessionId>>,
     /// The member that holds the election lock.
     pub lock: Option<NodeId>,
@@ -22,17 +25,12 @@ impl Service {
     /// Result of reading the record and then checking its writer's session (R12).
     pub fn observe(&self) -> ObservedRecord {
         let record = (*self.record).clone();
-        let writer_session = record
-            .writer
-            .and_then(|writer| self.sessions[place(writer.node)]);
-        ObservedRecord {
-            revision: self.revision,
-            record,
-            writer_session,
-        }
+        let writer_session = record.writer.and_then(|writer| self.sessions[place(writer.node)]);
+        ObservedRecord { revision: self.revision, record, writer_session }
     }
 
-    /// Replaces the record and returns the new revision, if the record still has the given revision.
+    /// Replaces the record and returns the new revision, if the record still has the given
+    /// revision.
     pub fn set(&mut self, revision: u64, record: ShardRecord) -> Option<u64> {
         if revision != self.revision {
             return None;

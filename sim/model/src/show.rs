@@ -12,16 +12,9 @@ use crate::wal::{Item, offset_of};
 
 pub fn body(body: &Body) -> String {
     match body {
-        Body::Prepare {
-            prev,
-            entries,
-            committed,
-        } => {
+        Body::Prepare { prev, entries, committed } => {
             let entries: Vec<_> = entries.iter().map(entry).collect();
-            format!(
-                "Prepare after {prev} [{}], committed {committed}",
-                entries.join(", ")
-            )
+            format!("Prepare after {prev} [{}], committed {committed}", entries.join(", "))
         }
         Body::Prepared { upto, committed } => {
             format!("Prepared up to {upto}, committed {committed}")
@@ -98,12 +91,8 @@ pub fn role(member: &ModelMember) -> String {
 
 pub fn member(node: NodeId, member: &ModelMember) -> String {
     let replica = &member.replica;
-    let mut line = format!(
-        "{node}  {:<16} {}, committed {}",
-        role(member),
-        log(member),
-        replica.committed()
-    );
+    let mut line =
+        format!("{node}  {:<16} {}, committed {}", role(member), log(member), replica.committed());
     if !replica.is_unfenced() {
         line.push_str(&format!(", promised {}", replica.promised()));
         if member.disk.promised != replica.promised() {
@@ -131,9 +120,8 @@ pub fn record(state: &State) -> String {
         Some(writer) => format!("writer {}, whose session has ended", writer.node),
         None => "no writer".to_owned(),
     };
-    let lock = service
-        .lock
-        .map_or_else(String::new, |holder| format!(", election lock at {holder}"));
+    let lock =
+        service.lock.map_or_else(String::new, |holder| format!(", election lock at {holder}"));
     format!("{}, {writer}{lock}", service.record.epoch)
 }
 
@@ -155,11 +143,7 @@ impl fmt::Display for State {
                     session.map_or_else(|| "none".to_owned(), |session| session.to_string())
                 };
                 let believed = name(member.replica.session());
-                writeln!(
-                    f,
-                    "      assumes session {believed}, but has {}",
-                    name(registered)
-                )?;
+                writeln!(f, "      assumes session {believed}, but has {}", name(registered))?;
             }
         }
         writeln!(f, "messages that may arrive:")?;

@@ -1,4 +1,5 @@
-//! State of the model: the members with their disks, the network, the coordination service, the ghost state, and the remaining budget.
+//! State of the model: the members with their disks, the network, the coordination service, the
+//! ghost state, and the remaining budget.
 
 use arrayvec::ArrayVec;
 use kv_core::migration::LogSlots;
@@ -28,9 +29,11 @@ pub struct ModelMember {
     pub applied: Offset,
     /// Whether the lease is valid by the member's own clock (R16).
     pub lease: bool,
-    /// A conditional set in flight, with the expected revision. Only sets whose duration matters are stored here.
+    /// A conditional set in flight, with the expected revision. Only sets whose duration matters
+    /// are stored here.
     pub proposal: Option<(u64, ShardRecord)>,
-    /// Whether the member will attempt another election after a backoff. Only used if the bounds allow retries.
+    /// Whether the member will attempt another election after a backoff. Only used if the bounds
+    /// allow retries.
     pub backs_off: bool,
 }
 

@@ -1,11 +1,15 @@
-//! Reduction by symmetry: of all states that differ only in the names of the members, one is explored.
+//! Reduction by symmetry: of all states that differ only in the names of the members, one is
+//! explored.
 //!
-//! States are compared after their members are sorted by content, without names. If two members look the same but have different
-//! neighbours, the order may be wrong. Then two states are explored instead of one, never too few.
+//! States are compared after their members are sorted by content, without names. If two members
+//! look the same but have different neighbours, the order may be wrong. Then two states are
+//! explored instead of one, never too few.
 //!
-//! The protocol depends on the order of names in one place: an elector that finds several equal logs takes the lowest name (R14). The
-//! result would therefore depend on which of the states is explored. So the choice is also made with the names in reverse order
-//! ([`Event::Mirrored`](crate::action::Event::Mirrored)). With three or more candidates, neither order chooses the middle one.
+//! The protocol depends on the order of names in one place: an elector that finds several equal
+//! logs takes the lowest name (R14). The result would therefore depend on which of the states is
+//! explored. So the choice is also made with the names in reverse order
+//! ([`Event::Mirrored`](crate::action::Event::Mirrored)). With three or more candidates, neither
+//! order chooses the middle one.
 
 use std::cell::RefCell;
 
@@ -37,10 +41,7 @@ impl Permutation {
 
     /// A unique number of the permutation, with its bits spread.
     fn code(&self) -> u64 {
-        let digits = self
-            .0
-            .iter()
-            .fold(1, |code, place| code * 8 + *place as u64);
+        let digits = self.0.iter().fold(1, |code, place| code * 8 + *place as u64);
         digits.wrapping_mul(0x9e37_79b9_7f4a_7c15)
     }
 
@@ -67,10 +68,7 @@ pub fn representative(state: &State) -> State {
         places[*from] = to;
     }
     let permutation = Permutation(places);
-    match permutation.is_identity() {
-        true => state.clone(),
-        false => renamed(state, &permutation, &order),
-    }
+    if permutation.is_identity() { state.clone() } else { renamed(state, &permutation, &order) }
 }
 
 fn renamed(state: &State, names: &Permutation, order: &[usize]) -> State {
@@ -98,12 +96,8 @@ fn look(member: &Interned<ModelMember>) -> u64 {
         }
         *known.entry(member.hash_value()).or_insert_with(|| {
             let replica = &member.replica;
-            let roles = (
-                replica.role_of(),
-                replica.writer_of(),
-                replica.sealing(),
-                replica.promised(),
-            );
+            let roles =
+                (replica.role_of(), replica.writer_of(), replica.sealing(), replica.promised());
             let log = (
                 &member.log,
                 &member.disk,
@@ -111,15 +105,10 @@ fn look(member: &Interned<ModelMember>) -> u64 {
                 member.applied,
                 replica.committed(),
             );
-            let lives = (
-                member.incarnation,
-                member.sessions,
-                member.lease,
-                member.proposal.is_some(),
-            );
-            let seen = replica
-                .observed()
-                .map(|seen| (seen.revision, seen.writer_session.is_some()));
+            let lives =
+                (member.incarnation, member.sessions, member.lease, member.proposal.is_some());
+            let seen =
+                replica.observed().map(|seen| (seen.revision, seen.writer_session.is_some()));
             hash_of(&(roles, log, lives, seen))
         })
     })
@@ -148,9 +137,7 @@ fn remember<T: Kept>(
         known.clear();
     }
     let key = part.hash_value() ^ names.code();
-    *known
-        .entry(key)
-        .or_insert_with(|| Interned::new(rename(part, names)))
+    *known.entry(key).or_insert_with(|| Interned::new(rename(part, names)))
 }
 
 fn renamed_member(member: &ModelMember, names: &Permutation) -> ModelMember {

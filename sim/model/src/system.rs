@@ -43,14 +43,11 @@ impl System {
     pub fn new(bounds: Bounds) -> Result<Self, Error> {
         let marks = Arc::new(Marks::default());
         let initial = first_state(&bounds, &marks)?;
-        Ok(Self {
-            bounds,
-            marks,
-            initial,
-        })
+        Ok(Self { bounds, marks, initial })
     }
 
-    /// Performs an action, and returns the transition with its notes; `None` if the action changes nothing.
+    /// Performs an action, and returns the transition with its notes; `None` if the action changes
+    /// nothing.
     pub fn transition<'a>(&'a self, state: &'a Draft, action: &Action) -> Option<Transition<'a>> {
         let sync = match action.sync {
             Sync::AtOnce => Sync::AtOnce,
@@ -61,7 +58,8 @@ impl System {
         self.transition_by(state, action, arrival.as_deref())
     }
 
-    /// Like [`System::transition`]. `arrival` is the step that an arriving message or record leads to.
+    /// Like [`System::transition`]. `arrival` is the step that an arriving message or record leads
+    /// to.
     pub(crate) fn transition_by<'a>(
         &'a self,
         state: &'a Draft,
@@ -69,13 +67,8 @@ impl System {
         arrival: Option<&Step>,
     ) -> Option<Transition<'a>> {
         let node = action.node;
-        let mut transition = Transition::new(
-            &self.bounds,
-            &self.marks,
-            state,
-            node,
-            action.sync != Sync::AtOnce,
-        );
+        let mut transition =
+            Transition::new(&self.bounds, &self.marks, state, node, action.sync != Sync::AtOnce);
         match action.sync {
             Sync::AtOnce => {}
             Sync::Later => spend(&mut transition.left.slow_syncs)?,
@@ -94,10 +87,7 @@ impl System {
             Event::Write => {
                 spend(&mut transition.left.writes)?;
                 let value = self.bounds.budget.writes - transition.left.writes;
-                transition.input(Input::Write(vec![(
-                    RequestId(u64::from(value)),
-                    set(value),
-                )]));
+                transition.input(Input::Write(vec![(RequestId(u64::from(value)), set(value))]));
                 if transition.member.log.len() == state.member(node).log.len() {
                     return None; // Refused.
                 }
@@ -185,10 +175,7 @@ pub(crate) fn arrival(
     event: &Event,
     sync: Sync,
 ) -> Option<Rc<Step>> {
-    let sync = match member.unsynced.is_empty() {
-        true => sync,
-        false => Sync::Later,
-    };
+    let sync = if member.unsynced.is_empty() { sync } else { Sync::Later };
     let replica = &member.replica;
     match event {
         Event::Deliver(envelope, count) => Some(memo::deliver(replica, envelope, *count, sync)),
@@ -316,9 +303,7 @@ impl Transition<'_> {
     /// Registers the member under a new session, with the lease that belongs to it.
     fn register(&mut self) {
         self.member.sessions += 1;
-        let session = self
-            .service
-            .register(self.member.replica.id(), self.member.sessions);
+        let session = self.service.register(self.member.replica.id(), self.member.sessions);
         self.input(Input::Session(Some(session)));
         self.input(Input::Lease(true));
         self.member.lease = true;
@@ -332,8 +317,9 @@ impl Transition<'_> {
         self.join();
     }
 
-    /// Restarts the member on a disk that holds at most the first `kept` entries of its log. The driver notices this, stores the mark of a
-    /// disk to be repaired, and tells the core before the node joins (R18).
+    /// Restarts the member on a disk that holds at most the first `kept` entries of its log. The
+    /// driver notices this, stores the mark of a disk to be repaired, and tells the core before the
+    /// node joins (R18).
     fn replace_disk(&mut self, kept: usize) {
         let node = self.member.replica.id();
         let promised = self.member.disk.promised;
@@ -361,10 +347,7 @@ fn first_state(bounds: &Bounds, marks: &Marks) -> Result<State, Error> {
     let record = ShardRecord {
         shard: SHARD,
         epoch: Epoch(1),
-        writer: Some(WriterRecord {
-            node,
-            session: session_of(node),
-        }),
+        writer: Some(WriterRecord { node, session: session_of(node) }),
         released_by: None,
         last_writer: Some(node),
         voters: voters.clone(),

@@ -1,4 +1,5 @@
-//! Trace: a path through the model, with the event, the sent messages and the changed members of each step.
+//! Trace: a path through the model, with the event, the sent messages and the changed members of
+//! each step.
 
 use kv_core::Body;
 use serde_json::{Value, json};
@@ -17,7 +18,8 @@ pub struct Step {
     /// Descriptions of its results.
     pub notes: Vec<String>,
     pub sent: Vec<Envelope>,
-    /// Events that happened at once after the action, because their order makes no difference (`reduction.rs`).
+    /// Events that happened at once after the action, because their order makes no difference
+    /// (`reduction.rs`).
     pub followed: Vec<Action>,
     /// The properties that this step violates, each with an explanation.
     pub broken: Vec<(Property, String)>,
@@ -36,21 +38,16 @@ impl Step {
         draft.take(changes);
         let at_first = draft.finish();
         let mut followed = Vec::new();
-        let after = system.settle(
-            before,
-            Draft::of(&at_first),
-            action.node,
-            |event, changes| {
+        let after =
+            system.settle(before, Draft::of(&at_first), action.node, |event, changes| {
                 followed.push(event);
                 broken.extend(changes.violations.iter().cloned());
-            },
-        )?;
+            })?;
         broken.retain(|(property, _)| !before.broken.has(*property));
         broken.sort_by_key(|(property, _)| *property);
         broken.dedup_by_key(|(property, _)| *property);
         let known = before.network.envelopes();
-        let sent = at_first.network.envelopes().iter();
-        let sent = sent.filter(|envelope| !known.contains(envelope));
+        let sent = at_first.network.envelopes().iter().filter(|envelope| !known.contains(envelope));
         Some(Self {
             action: *action,
             notes,
@@ -141,13 +138,9 @@ impl Trace {
     /// Follows a path of states and actions.
     pub fn new(system: &System, path: &[(State, Option<Action>)]) -> Option<Self> {
         let (first, _) = path.first()?;
-        let steps = path
-            .iter()
-            .filter_map(|(state, action)| Step::new(system, state, action.as_ref()?));
-        Some(Self {
-            first: first.clone(),
-            steps: steps.collect(),
-        })
+        let steps =
+            path.iter().filter_map(|(state, action)| Step::new(system, state, action.as_ref()?));
+        Some(Self { first: first.clone(), steps: steps.collect() })
     }
 
     /// Renders the trace as text. Members are shown when they change.
@@ -167,15 +160,12 @@ impl Trace {
 
     pub fn as_json(&self) -> Value {
         let steps = (1..).zip(&self.steps);
-        json!(
-            steps
-                .map(|(number, step)| step.as_json(number))
-                .collect::<Vec<_>>()
-        )
+        json!(steps.map(|(number, step)| step.as_json(number)).collect::<Vec<_>>())
     }
 
-    /// The step (counted from 0, as `index` is) in which the message was sent that arrives in step `index`. It is the last step before
-    /// which the message was not in the network. `None` if it was there in the first state.
+    /// The step (counted from 0, as `index` is) in which the message was sent that arrives in step
+    /// `index`. It is the last step before which the message was not in the network. `None` if it
+    /// was there in the first state.
     pub fn sent_in(&self, index: usize, arriving: &Envelope) -> Option<usize> {
         let is_there = |state: &State| {
             let known = state.network.envelopes();
@@ -193,11 +183,7 @@ fn carries(known: &Envelope, arriving: &Envelope) -> bool {
     match (&known.message.body, &arriving.message.body) {
         (
             Body::Prepare { prev, entries, .. },
-            Body::Prepare {
-                prev: arriving_prev,
-                entries: arriving_entries,
-                ..
-            },
+            Body::Prepare { prev: arriving_prev, entries: arriving_entries, .. },
         ) => is_link && prev == arriving_prev && entries.starts_with(arriving_entries),
         (known, arriving) => is_link && known == arriving,
     }

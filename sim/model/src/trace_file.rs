@@ -1,7 +1,9 @@
-//! Trace files: `cargo model check --trace` and the playground write them, and the playground opens them.
+//! Trace files: `cargo model check --trace` and the playground write them, and the playground opens
+//! them.
 //!
-//! A file has the bounds and the steps of a trace. An action is identified by its text, which is unique among the possible actions of a
-//! state. So the file needs no second form of an action, and people can read it.
+//! A file has the bounds and the steps of a trace. An action is identified by its text, which is
+//! unique among the possible actions of a state. So the file needs no second form of an action, and
+//! people can read it.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -25,13 +27,8 @@ pub struct WrittenStep {
 
 impl TraceFile {
     pub fn new(bounds: Bounds, trace: &Trace) -> Self {
-        let steps = trace.steps.iter().map(|step| WrittenStep {
-            action: step.action.to_string(),
-        });
-        Self {
-            bounds,
-            steps: steps.collect(),
-        }
+        let steps = trace.steps.iter().map(|step| WrittenStep { action: step.action.to_string() });
+        Self { bounds, steps: steps.collect() }
     }
 
     pub fn parse(text: &str) -> Result<Self, Error> {

@@ -1,9 +1,11 @@
-//! Transition of one member: it gives an input to the real replica, and performs the effects as the driver's duties require.
+//! Transition of one member: it gives an input to the real replica, and performs the effects as the
+//! driver's duties require.
 //!
-//! Requests to the coordination service are answered within the transition if a delay makes no difference, which saves states. This applies
-//! to the lock and to reading the record, since only the conditional set depends on the time between. It applies to the sets of an
-//! election, since a delay before the set equals a delay of the message that led to it. The set of a rollback is an action of its own: the
-//! writer may commit in between (R9).
+//! Requests to the coordination service are answered within the transition if a delay makes no
+//! difference, which saves states. This applies to the lock and to reading the record, since only
+//! the conditional set depends on the time between. It applies to the sets of an election, since a
+//! delay before the set equals a delay of the message that led to it. The set of a rollback is an
+//! action of its own: the writer may commit in between (R9).
 
 use std::collections::VecDeque;
 
@@ -90,9 +92,10 @@ impl<'a> Transition<'a> {
 
     /// Handles an input and all its immediate consequences.
     pub fn input(&mut self, input: Input) {
-        match self.inputs.is_empty() && !self.out_of_bounds {
-            true => self.step(input),
-            false => self.inputs.push_back(input),
+        if self.inputs.is_empty() && !self.out_of_bounds {
+            self.step(input)
+        } else {
+            self.inputs.push_back(input)
         }
         self.go_on();
     }
@@ -126,7 +129,8 @@ impl<'a> Transition<'a> {
         self.ghost.reads.retain(|(at, _, _)| *at != node);
     }
 
-    /// Checks that a member that has rejoined has promised no less than before its disk was replaced (R3).
+    /// Checks that a member that has rejoined has promised no less than before its disk was
+    /// replaced (R3).
     pub fn check_promise_kept(&mut self, before: Epoch) {
         let now = self.member.disk.promised;
         if now < before {
@@ -169,10 +173,7 @@ impl<'a> Transition<'a> {
 
     fn step(&mut self, input: Input) {
         let is_next = self.inputs.is_empty() && self.member.unsynced.is_empty();
-        let sync = match self.slow || !is_next {
-            true => Sync::Later,
-            false => Sync::AtOnce,
-        };
+        let sync = if self.slow || !is_next { Sync::Later } else { Sync::AtOnce };
         let step = memo::step(&self.member.replica, input, sync);
         self.perform_all(&step);
     }
@@ -230,28 +231,15 @@ impl<'a> Transition<'a> {
                 self.marks.hit(Milestone::Truncated);
             }
             Effect::Promise(epoch) => self.ask_disk(Durable::Promise(epoch)),
-            Effect::SendEntries {
-                to,
-                epoch,
-                prev,
-                last,
-                committed,
-                ..
-            } => {
+            Effect::SendEntries { to, epoch, prev, last, committed, .. } => {
                 let ends = (prev.offset, last);
                 if self.bounds.prunes()
-                    && self
-                        .network
-                        .has_shipped(self.node, to, epoch, ends, committed)
+                    && self.network.has_shipped(self.node, to, epoch, ends, committed)
                 {
                     return;
                 }
                 let entries = range(&self.member.log, prev.offset, last);
-                let body = Body::Prepare {
-                    prev,
-                    entries,
-                    committed,
-                };
+                let body = Body::Prepare { prev, entries, committed };
                 let (from, message) = (self.node, Message { epoch, body });
                 self.send(&Interned::new(Envelope { from, to, message }));
             }
@@ -293,11 +281,7 @@ impl<'a> Transition<'a> {
                 let seen = self.service.observe();
                 self.inputs.push_back(Input::Record(seen));
             }
-            Effect::SetRecord {
-                revision,
-                ref record,
-                ..
-            } => {
+            Effect::SetRecord { revision, ref record, .. } => {
                 let record = kv_core::ShardRecord::clone(record);
                 if self.member.replica.role_of().is_some() && record.writer.is_some() {
                     self.member.proposal = Some((revision, record));
@@ -331,9 +315,8 @@ impl<'a> Transition<'a> {
         );
         if answers {
             if !self.bounds.prunes() || self.member.disk.promised < message.epoch {
-                self.ghost
-                    .invariants
-                    .sealed(SHARD, self.node, message.epoch); // Else the disk says it as well.
+                // Else the disk says it as well.
+                self.ghost.invariants.sealed(SHARD, self.node, message.epoch);
             }
             self.check_synced(message);
             if self.member.incarnation > 0 && matches!(message.body, Body::Prepared { .. }) {
@@ -372,10 +355,7 @@ impl<'a> Transition<'a> {
     }
 
     fn process(&self) -> Incarnation {
-        Incarnation {
-            node: self.node,
-            incarnation: u64::from(self.member.incarnation),
-        }
+        Incarnation { node: self.node, incarnation: u64::from(self.member.incarnation) }
     }
 
     fn check(&mut self, result: Result<(), Violation>) {
@@ -396,26 +376,16 @@ impl<'a> Transition<'a> {
         for index in length(self.member.applied)..length(upto) {
             let (item, offset) = (log[index], offset_of(index));
             let version = Version::new(Epoch(u64::from(item.epoch)), offset);
-            let is_new = !self
-                .ghost
-                .invariants
-                .committed_log(SHARD)
-                .any(|known| known.offset == offset);
+            let is_new =
+                !self.ghost.invariants.committed_log(SHARD).any(|known| known.offset == offset);
             if is_new
                 && item.value != 0
-                && self
-                    .member
-                    .replica
-                    .role_of()
-                    .is_some_and(|epoch| epoch > version.epoch)
+                && self.member.replica.role_of().is_some_and(|epoch| epoch > version.epoch)
             {
                 self.marks.hit(Milestone::RolledForward);
             }
             hash = chain(hash, &item.at(offset));
-            let result = self
-                .ghost
-                .invariants
-                .committed(SHARD, process, version, hash);
+            let result = self.ghost.invariants.committed(SHARD, process, version, hash);
             self.check(result);
             if !self.ghost.commit(item.value) {
                 self.break_property(Property::NoPhantom, || {
@@ -436,8 +406,11 @@ impl<'a> Transition<'a> {
 
     /// Removes a waiting read, and returns the oldest write that it may return.
     fn end_read(&mut self, request: u64) -> Option<Placed> {
-        let mut reads = self.ghost.reads.iter();
-        let place = reads.position(|(node, id, _)| (*node, *id) == (self.node, request))?;
+        let place = self
+            .ghost
+            .reads
+            .iter()
+            .position(|(node, id, _)| (*node, *id) == (self.node, request))?;
         self.ghost.reads.remove(place).2
     }
 
@@ -455,8 +428,7 @@ impl<'a> Transition<'a> {
             Outcome::Ok(version) => self.acknowledge(version),
             Outcome::Fail(Refusal::RolledBack) if is_write => {
                 self.marks.hit(Milestone::RolledBack);
-                self.notes
-                    .push(format!("the write of {value} ends as fail"));
+                self.notes.push(format!("the write of {value} ends as fail"));
                 if !self.ghost.fail(value) {
                     self.break_property(Property::NoPhantom, || {
                         format!("{value} is committed, and its client receives fail")
@@ -477,19 +449,14 @@ impl<'a> Transition<'a> {
         let placed = Placed { offset, item };
         let chain = chain_upto(&self.member.log, offset);
         let holds = |log: &[Item]| length(offset) <= log.len() && chain_upto(log, offset) == chain;
-        // A member whose disk was replaced counts with its earlier log: it cannot take part in an election until it has those entries again
-        // (R18).
+        // A member whose disk was replaced counts with its earlier log: it cannot take part in an
+        // election until it has those entries again (R18).
         let counts =
             |member: &ModelMember| member.replica.is_repairing() || holds(&member.disk.log);
         let others = self.before.nodes().filter(|node| *node != self.node);
-        let others = others
-            .filter(|node| counts(self.before.member(*node)))
-            .count();
+        let others = others.filter(|node| counts(self.before.member(*node))).count();
         let holders = others + usize::from(holds(&self.member.disk.log));
-        self.notes.push(format!(
-            "the write of {} is acknowledged as {version}",
-            item.value
-        ));
+        self.notes.push(format!("the write of {} is acknowledged as {version}", item.value));
         if holders < usize::from(self.bounds.quorum) {
             self.break_property(Property::OnQuorum, || {
                 format!("{version} is acknowledged, but only on {holders} disks")
@@ -523,7 +490,8 @@ impl<'a> Transition<'a> {
             && self.member.replica.role_of().is_some()
             && self.member.unsynced.is_empty()
         {
-            self.input(Input::Timer(Timer::Heartbeat)); // These messages may be lost, which equals sending none.
+            // These messages may be lost, which equals sending none.
+            self.input(Input::Timer(Timer::Heartbeat));
         }
         if self.out_of_bounds {
             return None;
@@ -535,9 +503,7 @@ impl<'a> Transition<'a> {
         members[place(self.node)] = self.member;
         let members = members.into_iter().zip(&before.members);
         let changes = Changes {
-            members: members
-                .map(|(after, before)| after.changed(before))
-                .collect(),
+            members: members.map(|(after, before)| after.changed(before)).collect(),
             network: self.network.changed(&before.network),
             service: self.service.changed(&before.service),
             ghost: self.ghost.changed(&before.ghost),
@@ -554,16 +520,14 @@ impl<'a> Transition<'a> {
         is_any.then_some(changes)
     }
 
-    /// Performs a `lease` read that takes no time on every writer that may answer one. This happens in every state.
+    /// Performs a `lease` read that takes no time on every writer that may answer one. This happens
+    /// in every state.
     fn read_at_once(&mut self) {
         let Some(floor) = self.ghost.floor() else {
             return;
         };
         for node in self.before.nodes() {
-            let member = match node == self.node {
-                true => &self.member,
-                false => &self.members[place(node)],
-            };
+            let member = if node == self.node { &self.member } else { &self.members[place(node)] };
             if may_read(member) && !floor.is_in(&member.log, member.applied) {
                 self.break_linearizable("lease", node, floor);
             }
@@ -572,11 +536,7 @@ impl<'a> Transition<'a> {
 
     /// Checks that a serving writer that the record names has every acknowledged write.
     fn check_acknowledged(&mut self) {
-        let named = self
-            .service
-            .record
-            .writer
-            .is_some_and(|writer| writer.node == self.node);
+        let named = self.service.record.writer.is_some_and(|writer| writer.node == self.node);
         let replica = &self.member.replica;
         if !named || replica.writer_of() != Some(self.service.record.epoch) {
             return;

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use kv_core::invariants::chain;
 use kv_core::{Entry, Epoch, LogEpochs, Offset, Operation, Version};
 
-/// A compact entry: the epoch that created it and the value that it writes. Value 0 is an `EpochStart`.
+/// A compact entry: the epoch that created it and the value that it writes. Value 0 is an
+/// `EpochStart`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Item {
     pub epoch: u8,
@@ -18,10 +19,7 @@ const VALUES: [&[u8]; 10] = [b"", b"1", b"2", b"3", b"4", b"5", b"6", b"7", b"8"
 /// The operation that writes a value.
 pub fn set(value: u8) -> Operation {
     let value = Bytes::from_static(VALUES[usize::from(value)]);
-    Operation::Set {
-        key: Bytes::from_static(KEY),
-        value,
-    }
+    Operation::Set { key: Bytes::from_static(KEY), value }
 }
 
 impl Item {
@@ -55,7 +53,8 @@ pub enum Durable {
     Promise(Epoch),
 }
 
-/// Maximum length of a log: every write, and an `EpochStart` for every epoch. With a planted bug, also one for every restart.
+/// Maximum length of a log: every write, and an `EpochStart` for every epoch. With a planted bug,
+/// also one for every restart.
 const ENTRIES_MAX: usize = 32;
 
 /// A compact log, from offset 1.
@@ -66,7 +65,8 @@ pub type Items = ArrayVec<Item, ENTRIES_MAX>;
 pub struct Disk {
     pub promised: Epoch,
     pub log: Items,
-    /// Whether the disk is to be repaired: it may lack data that an earlier disk of the member had synced (R18).
+    /// Whether the disk is to be repaired: it may lack data that an earlier disk of the member had
+    /// synced (R18).
     pub repairing: bool,
 }
 
@@ -80,7 +80,8 @@ impl Disk {
         }
     }
 
-    /// An older state of this disk: the first `kept` entries, and the lowest promise that fits them.
+    /// An older state of this disk: the first `kept` entries, and the lowest promise that fits
+    /// them.
     pub fn older(&self, kept: usize) -> Self {
         let log: Items = self.log.iter().take(kept).copied().collect();
         Self {
@@ -90,7 +91,8 @@ impl Disk {
         }
     }
 
-    /// Whether the log contains the entry with that version. Offset 0, the beginning, is always contained.
+    /// Whether the log contains the entry with that version. Offset 0, the beginning, is always
+    /// contained.
     pub fn holds(&self, name: Version) -> bool {
         let item = self.log.get(length(name.offset.previous()));
         name.offset == Offset::ZERO || item.is_some_and(|it| u64::from(it.epoch) == name.epoch.0)
@@ -113,14 +115,8 @@ pub fn length(offset: Offset) -> usize {
 
 /// The entries of a log after `prev` up to `last`.
 pub fn range(log: &[Item], prev: Offset, last: Offset) -> Vec<Entry> {
-    let items = log
-        .iter()
-        .enumerate()
-        .skip(length(prev))
-        .take(length(last) - length(prev));
-    items
-        .map(|(index, item)| item.at(offset_of(index)))
-        .collect()
+    let items = log.iter().enumerate().skip(length(prev)).take(length(last) - length(prev));
+    items.map(|(index, item)| item.at(offset_of(index))).collect()
 }
 
 /// The offset of the entry at an index.
@@ -131,7 +127,5 @@ pub fn offset_of(index: usize) -> Offset {
 /// Hash of a log up to and including an offset.
 pub fn chain_upto(log: &[Item], upto: Offset) -> u64 {
     let items = log.iter().enumerate().take(length(upto));
-    items.fold(0, |hash, (index, item)| {
-        chain(hash, &item.at(offset_of(index)))
-    })
+    items.fold(0, |hash, (index, item)| chain(hash, &item.at(offset_of(index))))
 }

@@ -1,4 +1,5 @@
-//! Command line for use in scripts: exit codes, machine-readable output, and one clear line for each invalid input.
+//! Command line for use in scripts: exit codes, machine-readable output, and one clear line for
+//! each invalid input.
 
 use std::fs;
 use std::net::TcpListener;
@@ -7,23 +8,11 @@ use std::process::{Command, Output};
 use serde_json::Value;
 
 fn model(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_model"))
-        .args(arguments)
-        .output()
-        .expect("the program starts")
+    Command::new(env!("CARGO_BIN_EXE_model")).args(arguments).output().expect("the program starts")
 }
 
 /// Bounds that are explored within moments.
-const TINY: [&str; 8] = [
-    "--writes",
-    "1",
-    "--epochs",
-    "2",
-    "--crashes",
-    "0",
-    "--rollbacks",
-    "0",
-];
+const TINY: [&str; 8] = ["--writes", "1", "--epochs", "2", "--crashes", "0", "--rollbacks", "0"];
 
 fn check(more: &[&str]) -> Output {
     model(&[&["check"], &TINY[..], more].concat())
@@ -38,18 +27,9 @@ fn what_holds_exits_with_0_and_says_what_it_did_not_reach() {
     let output = check(&[]);
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     let out = text(&output.stdout);
-    assert!(
-        out.contains("3 voters, Q = 2, E = 2, fencing = epoch"),
-        "{out}"
-    );
-    assert!(
-        out.contains("no lost write                               holds"),
-        "{out}"
-    );
-    assert!(
-        out.contains("a suffix is truncated                       reached"),
-        "{out}"
-    );
+    assert!(out.contains("3 voters, Q = 2, E = 2, fencing = epoch"), "{out}");
+    assert!(out.contains("no lost write                               holds"), "{out}");
+    assert!(out.contains("a suffix is truncated                       reached"), "{out}");
     assert!(
         out.contains("a rollback succeeds                         not within these bounds"),
         "{out}"
@@ -67,14 +47,8 @@ fn the_plain_protocol_loses_a_write_and_the_shortest_way_is_told() {
         "{out}"
     );
     assert!(out.contains("VIOLATED: no lost write ("), "{out}");
-    assert!(
-        out.contains("\n  1  n2 receives from n1 (e1): Prepare"),
-        "{out}"
-    );
-    assert!(
-        out.contains("* the write of 1 is acknowledged as e1.o1"),
-        "{out}"
-    );
+    assert!(out.contains("\n  1  n2 receives from n1 (e1): Prepare"), "{out}");
+    assert!(out.contains("* the write of 1 is acknowledged as e1.o1"), "{out}");
     assert!(
         out.contains(">>   VIOLATED: no lost write (e1.o1=1 was acknowledged, and the writer n3"),
         "{out}"
@@ -85,12 +59,7 @@ fn the_plain_protocol_loses_a_write_and_the_shortest_way_is_told() {
 fn machines_get_one_object_and_files() {
     let dir = tempfile::tempdir().unwrap();
     let (trace, svg) = (dir.path().join("trace.json"), dir.path().join("trace.svg"));
-    let files = [
-        "--trace",
-        trace.to_str().unwrap(),
-        "--svg",
-        svg.to_str().unwrap(),
-    ];
+    let files = ["--trace", trace.to_str().unwrap(), "--svg", svg.to_str().unwrap()];
     let output = check(&[&["--fencing", "none", "--json"], &files[..]].concat());
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let all: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -100,14 +69,8 @@ fn machines_get_one_object_and_files() {
     assert_eq!(one["bounds"]["fencing"], "none");
     assert!(one["states"].as_u64() > one["unique"].as_u64());
     let always = one["always"].as_array().unwrap();
-    let lost = always
-        .iter()
-        .find(|one| one["property"] == "no lost write")
-        .unwrap();
-    assert_eq!(
-        (&lost["verdict"], &lost["steps"]),
-        (&"violated".into(), &9.into())
-    );
+    let lost = always.iter().find(|one| one["property"] == "no lost write").unwrap();
+    assert_eq!((&lost["verdict"], &lost["steps"]), (&"violated".into(), &9.into()));
     let written: Value = serde_json::from_slice(&fs::read(trace).unwrap()).unwrap();
     assert_eq!(written["steps"], lost["trace"]);
     assert_eq!(written["bounds"]["fencing"], "none");
@@ -115,16 +78,9 @@ fn machines_get_one_object_and_files() {
     assert_eq!(last["step"], 9);
     assert_eq!(last["members"].as_array().map(Vec::len), Some(3));
     assert!(
-        last["broken"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .any(|one| one["property"] == "no lost write")
+        last["broken"].as_array().unwrap().iter().any(|one| one["property"] == "no lost write")
     );
-    assert_eq!(
-        one["sometimes"][0]["property"],
-        "an election rolls a prepared entry forward"
-    );
+    assert_eq!(one["sometimes"][0]["property"], "an election rolls a prepared entry forward");
     assert!(fs::read_to_string(svg).unwrap().starts_with("<svg "));
 }
 
@@ -133,10 +89,7 @@ fn one_property_is_judged_alone() {
     let output = check(&["--fencing", "none", "--property", "committed-stays"]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let out = text(&output.stdout);
-    assert!(
-        out.contains("VIOLATED at step 7") && !out.contains("no lost write"),
-        "{out}"
-    );
+    assert!(out.contains("VIOLATED at step 7") && !out.contains("no lost write"), "{out}");
 }
 
 #[test]
@@ -150,23 +103,11 @@ fn clocks_beyond_the_bound_cost_linearizability_and_nothing_else() {
 
 #[test]
 fn what_is_cut_off_exits_with_3() {
-    let output = model(&[
-        "check",
-        "--preset",
-        "deep",
-        "--voters",
-        "3",
-        "--quorum",
-        "2",
-        "--timeout",
-        "1s",
-    ]);
+    let output =
+        model(&["check", "--preset", "deep", "--voters", "3", "--quorum", "2", "--timeout", "1s"]);
     assert_eq!(output.status.code(), Some(3), "{output:?}");
     let out = text(&output.stdout);
-    assert!(
-        out.contains("no violation so far") && out.contains("INCOMPLETE"),
-        "{out}"
-    );
+    assert!(out.contains("no violation so far") && out.contains("INCOMPLETE"), "{out}");
 }
 
 #[test]
@@ -180,22 +121,10 @@ fn bad_bounds_get_one_clear_line() {
         err.trim_end().to_owned()
     };
     let bad = |arguments: &[&str]| line(&[&["check"], arguments].concat());
-    assert_eq!(
-        bad(&["--quorum", "4"]),
-        "error: --quorum is 4; allowed: 1 to 3"
-    );
-    assert_eq!(
-        bad(&["--quorum", "0"]),
-        "error: --quorum is 0; allowed: 1 to 3"
-    );
-    assert_eq!(
-        bad(&["--voters", "6"]),
-        "error: --voters is 6; allowed: 1 to 5"
-    );
-    assert_eq!(
-        bad(&["--writes", "10"]),
-        "error: --writes is 10; allowed: 0 to 9"
-    );
+    assert_eq!(bad(&["--quorum", "4"]), "error: --quorum is 4; allowed: 1 to 3");
+    assert_eq!(bad(&["--quorum", "0"]), "error: --quorum is 0; allowed: 1 to 3");
+    assert_eq!(bad(&["--voters", "6"]), "error: --voters is 6; allowed: 1 to 5");
+    assert_eq!(bad(&["--writes", "10"]), "error: --writes is 10; allowed: 0 to 9");
     assert_eq!(
         bad(&["--epochs", "1"]),
         "error: --rollbacks has no effect without a second epoch (--epochs 2)"
@@ -207,28 +136,16 @@ fn bad_bounds_get_one_clear_line() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
     let refused = line(&["play", "--port", &port]);
-    assert!(
-        refused.starts_with(&format!("error: port {port} is taken: ")),
-        "{refused}"
-    );
+    assert!(refused.starts_with(&format!("error: port {port} is taken: ")), "{refused}");
     assert_eq!(
         line(&["play", "--trace", "/no/such/file"]),
         "error: cannot read /no/such/file: No such file or directory (os error 2)"
     );
     let no_trace = line(&["play", "--trace", env!("CARGO_MANIFEST_PATH")]);
-    assert!(
-        no_trace.starts_with("error: this is no trace: "),
-        "{no_trace}"
-    );
-    let nowhere = bad(&[
-        &TINY[..],
-        &["--fencing", "none", "--svg", "/no/such/directory/a.svg"],
-    ]
-    .concat());
-    assert!(
-        nowhere.starts_with("error: cannot write /no/such/directory/a.svg: "),
-        "{nowhere}"
-    );
+    assert!(no_trace.starts_with("error: this is no trace: "), "{no_trace}");
+    let nowhere =
+        bad(&[&TINY[..], &["--fencing", "none", "--svg", "/no/such/directory/a.svg"]].concat());
+    assert!(nowhere.starts_with("error: cannot write /no/such/directory/a.svg: "), "{nowhere}");
 }
 
 #[test]
@@ -236,11 +153,7 @@ fn invalid_value_of_flag_is_refused_with_allowed_values() {
     for (flag, value, expected) in [
         ("--threads", "0", "0 is not in 1..=1024"),
         ("--timeout", "soon", "write a time as 90s, 10m or 2h"),
-        (
-            "--property",
-            "no-such",
-            "the properties are one-writer-per-epoch, ",
-        ),
+        ("--property", "no-such", "the properties are one-writer-per-epoch, "),
     ] {
         let output = check(&[flag, value]);
         assert_eq!(output.status.code(), Some(2), "{output:?}");

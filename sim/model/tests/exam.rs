@@ -1,6 +1,8 @@
-//! The story of a planted bug: the shortest run that shows it, and the first step that a correct store takes differently.
+//! The story of a planted bug: the shortest run that shows it, and the first step that a correct
+//! store takes differently.
 //!
-//! `cargo lab exam` runs this test with the bug in the environment variable `BUG`, and reads the line of JSON that it prints.
+//! `cargo lab exam` runs this test with the bug in the environment variable `BUG`, and reads the
+//! line of JSON that it prints.
 
 use kv_core::planted::plant;
 use model::checked_system::Goal;
@@ -18,7 +20,8 @@ use catalogue::Bug;
 /// Bug whose story is told unless another one is chosen.
 const DEFAULT: &str = "fewer-than-election-quorum";
 
-/// Calls `act` with a bug, or without any. It has a thread of its own, because steps are cached per thread.
+/// Calls `act` with a bug, or without any. It has a thread of its own, because steps are cached per
+/// thread.
 fn with<T: Send>(bug: Option<&str>, act: impl FnOnce() -> T + Send) -> T {
     plant(bug);
     let done = std::thread::scope(|scope| scope.spawn(act).join());
@@ -56,8 +59,7 @@ fn first_wrong_step(bug: &Bug, trace: &Trace) -> Option<usize> {
 #[test]
 fn planted_bug_has_a_first_wrong_step() {
     let name = std::env::var("BUG").unwrap_or_else(|_| DEFAULT.to_owned());
-    let mut bugs = catalogue::bugs().into_iter();
-    let bug = bugs.find(|bug| bug.name == name);
+    let bug = catalogue::bugs().into_iter().find(|bug| bug.name == name);
     let bug = bug.unwrap_or_else(|| panic!("the model finds no bug `{name}`"));
     let trace = shortest_trace(&bug);
     let step = first_wrong_step(&bug, &trace).expect("the bug changes a step");

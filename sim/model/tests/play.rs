@@ -1,4 +1,5 @@
-//! Playground over HTTP: a person loses a write by hand, goes back, saves the play, and opens it again. Invalid input changes nothing.
+//! Playground over HTTP: a person loses a write by hand, goes back, saves the play, and opens it
+//! again. Invalid input changes nothing.
 
 #[path = "play/browser.rs"]
 mod browser;
@@ -12,8 +13,7 @@ use playground::{NINE_STEPS, Playground, Tab};
 use serde_json::{Value, json};
 
 fn names(list: &Value) -> Vec<&str> {
-    let list = list.as_array().into_iter().flatten();
-    list.filter_map(|it| it["name"].as_str()).collect()
+    list.as_array().into_iter().flatten().filter_map(|it| it["name"].as_str()).collect()
 }
 
 fn document(name: &str) -> String {
@@ -34,15 +34,9 @@ fn nine_steps_lose_write_and_can_be_undone() {
     assert_eq!(broken, ["no lost write", "linearizable", "committed stays"]);
     assert_eq!(state["solved"], json!(["lost-write"]));
     let facts = &state["last"]["facts"];
-    assert_eq!(
-        (&facts[1]["rule"], &facts[1]["is_omitted"]),
-        (&json!(13), &json!(true))
-    );
+    assert_eq!((&facts[1]["rule"], &facts[1]["is_omitted"]), (&json!(13), &json!(true)));
     let is_same = tab.get("diagram.svg") == document("lost-write.svg");
-    assert!(
-        is_same,
-        "the diagram differs from docs/model/lost-write.svg"
-    );
+    assert!(is_same, "the diagram differs from docs/model/lost-write.svg");
 
     let back = tab.post("go", &json!({ "position": 7 })).unwrap();
     assert_eq!(back["clients"]["ok"], json!([1]));
@@ -53,11 +47,7 @@ fn nine_steps_lose_write_and_can_be_undone() {
     assert_eq!(again["last"], state["last"]);
     tab.post("go", &json!({ "position": 0 })).unwrap();
     let other = tab.play("a client writes at n1");
-    assert_eq!(
-        other["history"].as_array().map(Vec::len),
-        Some(1),
-        "the undone moves are gone"
-    );
+    assert_eq!(other["history"].as_array().map(Vec::len), Some(1), "the undone moves are gone");
 }
 
 #[test]
@@ -79,20 +69,11 @@ fn saved_play_can_be_opened_and_simulated() {
     let steps = |file: &str| {
         let is_step = |line: &&str| !line.starts_with('#') && !line.is_empty();
         let steps = file.split_once("[[step]]").map_or("", |(_, steps)| steps);
-        let steps = steps
-            .split_once("[expect")
-            .map_or(steps, |(steps, _)| steps);
-        steps
-            .lines()
-            .filter(is_step)
-            .map(str::to_owned)
-            .collect::<Vec<_>>()
+        let steps = steps.split_once("[expect").map_or(steps, |(steps, _)| steps);
+        steps.lines().filter(is_step).map(str::to_owned).collect::<Vec<_>>()
     };
     let scenario = tab.get("scenario.toml");
-    assert!(
-        scenario.contains("no_lost_write = \"violated\""),
-        "{scenario}"
-    );
+    assert!(scenario.contains("no_lost_write = \"violated\""), "{scenario}");
     assert_eq!(steps(&scenario), steps(&document("lost-write.toml")));
 
     let dir = tempfile::tempdir().unwrap();
@@ -120,10 +101,7 @@ fn reduced_trace_is_opened() {
     let file = dir.path().join("trace.json");
     let file = file.to_str().unwrap();
     let flags = "check --bad-clocks --writes 1 --epochs 2 --crashes 0 --rollbacks 0 --trace";
-    let check = Command::new(env!("CARGO_BIN_EXE_model"))
-        .args(flags.split(' '))
-        .arg(file)
-        .output();
+    let check = Command::new(env!("CARGO_BIN_EXE_model")).args(flags.split(' ')).arg(file).output();
     assert_eq!(check.unwrap().status.code(), Some(1));
     let opened = Playground::start(&["play", "--port", "0", "--no-browser", "--trace", file]);
     let state = opened.tab().state();
@@ -131,13 +109,13 @@ fn reduced_trace_is_opened() {
     assert_eq!(state["solved"], json!(["bad-clocks"]));
 }
 
-/// The search uses reductions, and a play does not. The suggested steps must be possible nevertheless.
+/// The search uses reductions, and a play does not. The suggested steps must be possible
+/// nevertheless.
 #[test]
 fn suggestion_under_fenced_protocol_can_be_played() {
     let playground = Playground::start(&["play", "--port", "0", "--no-browser"]);
     let tab = playground.tab();
-    tab.post("start", &json!({ "challenge": "bad-clocks" }))
-        .unwrap();
+    tab.post("start", &json!({ "challenge": "bad-clocks" })).unwrap();
     for step in [
         "n2 receives from n1 (e1): Prepare after e0.o0 [e1.o1 EpochStart], committed o0",
         "n1 receives from n2 (e1): Prepared up to o1, committed o0",
@@ -176,34 +154,23 @@ fn invalid_requests_change_nothing() {
     assert_eq!(tab.post("move", &json!("<script>")).unwrap_err().0, 422);
     let (status, message) = tab.post("start", &json!({ "challenge": "x" })).unwrap_err();
     assert_eq!(status, 400);
-    assert!(
-        message.contains("`x` is neither a challenge nor a fencing mode"),
-        "{message}"
-    );
+    assert!(message.contains("`x` is neither a challenge nor a fencing mode"), "{message}");
     let refused = |trace: &str| playground.post("/open", trace).unwrap_err();
     assert!(refused("<script>").1.contains("this is no trace"));
-    let other = tab
-        .get("trace.json")
-        .replace("\"steps\": []", "\"steps\": [{\"action\": \"n1 flies\"}]");
+    let other =
+        tab.get("trace.json").replace("\"steps\": []", "\"steps\": [{\"action\": \"n1 flies\"}]");
     let (status, message) = refused(&other);
     assert_eq!(status, 400);
-    assert!(
-        message.contains("step 1 of the trace is not possible: `n1 flies`"),
-        "{message}"
-    );
-    let many = tab
-        .get("trace.json")
-        .replace("\"voters\": 3", "\"voters\": 200");
+    assert!(message.contains("step 1 of the trace is not possible: `n1 flies`"), "{message}");
+    let many = tab.get("trace.json").replace("\"voters\": 3", "\"voters\": 200");
     assert!(refused(&many).1.contains("--voters is 200"));
-    let (status, message) = Tab::new(&playground, &json!(99))
-        .post("go", &json!({ "position": 1 }))
-        .unwrap_err();
+    let (status, message) =
+        Tab::new(&playground, &json!(99)).post("go", &json!({ "position": 1 })).unwrap_err();
     assert_eq!(status, 404);
     assert!(message.contains("this play has ended"), "{message}");
-    for (host, origin) in [
-        ("evil.example", None),
-        (playground.address.as_str(), Some("http://evil.example")),
-    ] {
+    for (host, origin) in
+        [("evil.example", None), (playground.address.as_str(), Some("http://evil.example"))]
+    {
         let path = format!("{}/state", tab.path);
         assert_eq!(playground.request("GET", &path, host, origin, "").0, 403);
     }
@@ -218,12 +185,8 @@ fn same_seed_makes_same_moves() {
         let tab = playground.tab();
         let mut state = tab.state();
         for _ in 0..15 {
-            state = tab
-                .post(
-                    "run",
-                    &json!({ "revision": state["revision"], "seed": seed }),
-                )
-                .unwrap();
+            state =
+                tab.post("run", &json!({ "revision": state["revision"], "seed": seed })).unwrap();
         }
         state["history"].clone()
     };

@@ -1,5 +1,5 @@
-//! The reductions remove states, but no situation: each combination of writers, order of epochs and log ends, and committed entries remains
-//! in some state.
+//! The reductions remove states, but no situation: each combination of writers, order of epochs and
+//! log ends, and committed entries remains in some state.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,8 @@ use model::symmetry::representative;
 use model::system::System;
 use model::transition::SHARD;
 
-/// Relative positions in a state: for each member, in order, whether it is a writer, and the ranks of its promise and of its log end; then
-/// the rank of the last committed entry.
+/// Relative positions in a state: for each member, in order, whether it is a writer, and the ranks
+/// of its promise and of its log end; then the rank of the last committed entry.
 type Situation = (Vec<(bool, usize, usize)>, usize);
 
 fn situation(state: &State) -> Situation {
@@ -36,10 +36,8 @@ fn situation(state: &State) -> Situation {
 fn situations(bounds: Bounds) -> BTreeSet<Situation> {
     let system = System::new(bounds).expect("the bounds are right");
     let mut left = vec![system.initial.clone()];
-    let mut visited: BTreeSet<u64> = left
-        .iter()
-        .map(|state| hash_of(&representative(state)))
-        .collect();
+    let mut visited: BTreeSet<u64> =
+        left.iter().map(|state| hash_of(&representative(state))).collect();
     let mut situations: BTreeSet<Situation> = left.iter().map(situation).collect();
     let mut actions = Vec::new();
     while let Some(state) = left.pop() {
@@ -58,10 +56,7 @@ fn situations(bounds: Bounds) -> BTreeSet<Situation> {
 }
 
 #[test]
-#[cfg_attr(
-    debug_assertions,
-    ignore = "visits millions of states: `cargo test --release -p model`"
-)]
+#[cfg_attr(debug_assertions, ignore = "visits millions of states: `cargo test --release -p model`")]
 fn replaced_disk_with_and_without_reductions_reaches_the_same_situations() {
     let bounds = Bounds {
         voters: 2,
@@ -75,10 +70,7 @@ fn replaced_disk_with_and_without_reductions_reaches_the_same_situations() {
         },
         ..Bounds::QUICK
     };
-    let everything = Bounds {
-        reduces: false,
-        ..bounds
-    };
+    let everything = Bounds { reduces: false, ..bounds };
     let reduced = situations(bounds);
     assert!(reduced.len() > 3, "{reduced:?}");
     assert_eq!(reduced, situations(everything));

@@ -1,8 +1,10 @@
 //! The share of the planted bugs that the suite of scenarios finds under the fenced protocol.
 //!
-//! A search runs the whole suite with the first seed, then with the second, and so on, until one run fails that does not fail without the
-//! bug. After some seeds, it also compares what the runs have cost with recorded runs. The file of each bug has the result. The short test
-//! repeats that one run, or those that were compared. `cargo xtask score` repeats the search, and writes the table in `docs/results.md`.
+//! A search runs the whole suite with the first seed, then with the second, and so on, until one
+//! run fails that does not fail without the bug. After some seeds, it also compares what the runs
+//! have cost with recorded runs. The file of each bug has the result. The short test repeats that
+//! one run, or those that were compared. `cargo xtask score` repeats the search, and writes the
+//! table in `docs/results.md`.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -35,27 +37,29 @@ const BEGIN: &str = "<!-- bugs: written by sim/model/tests/score.rs -->\n";
 const END: &str = "<!-- /bugs -->";
 
 fn at_root(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../..")
-        .join(path)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
 }
 
 fn fenced_suite() -> Vec<Arc<Scenario>> {
-    let suite = suite::all().unwrap().into_iter();
-    suite
+    suite::all()
+        .unwrap()
+        .into_iter()
         .map(|scenario| Arc::new(scenario.under(Fencing::Epoch)))
         .collect()
 }
 
-/// The check that fails in a run: an invariant or a stopped node before a guarantee, since these name the cause.
+/// The check that fails in a run: an invariant or a stopped node before a guarantee, since these
+/// name the cause.
 fn failing(scenario: &Scenario, report: &SeedReport) -> Option<String> {
     let (causes, others): (Vec<&Failure>, _) = report.failures.iter().partition(|failure| {
         let is_late = matches!(failure, Failure::Slow { .. } | Failure::Unfinished { .. });
         !failure.is_vacuous() && !is_late
     });
     let must_hold = |guarantee| scenario.expect.of(Fencing::Epoch, guarantee) == Expected::Holds;
-    let mut verdicts = report.verdicts.iter();
-    let broken = verdicts.find(|(guarantee, verdict)| must_hold(*guarantee) && !verdict.holds());
+    let broken = report
+        .verdicts
+        .iter()
+        .find(|(guarantee, verdict)| must_hold(*guarantee) && !verdict.holds());
     let broken = broken.map(|(guarantee, _)| guarantee.name().to_owned());
     let name = |failure: &&Failure| match failure {
         Failure::Panicked { .. } => "assertion".to_owned(),
@@ -75,10 +79,7 @@ fn costly(scenario: &Scenario, reports: &[SeedReport]) -> Option<String> {
 fn repeat(scenario: &Arc<Scenario>, found: &Detection) -> Option<String> {
     let is_compared = found.by.starts_with("more ");
     let first = if is_compared { 1 } else { found.seed };
-    let batch = Batch {
-        scenario: scenario.clone(),
-        seeds: (first..=found.seed).collect(),
-    };
+    let batch = Batch { scenario: scenario.clone(), seeds: (first..=found.seed).collect() };
     let config = RunnerConfig {
         jobs: available_parallelism().map_or(1, std::num::NonZero::get),
         out: None,
@@ -86,10 +87,7 @@ fn repeat(scenario: &Arc<Scenario>, found: &Detection) -> Option<String> {
         again: Reproduction::Replayed,
     };
     let reports = run_all(&SimBackend, &[batch], &config, &|| {}).unwrap();
-    match is_compared {
-        true => costly(scenario, &reports[0]),
-        false => failing(scenario, &reports[0][0]),
-    }
+    if is_compared { costly(scenario, &reports[0]) } else { failing(scenario, &reports[0][0]) }
 }
 
 #[test]
@@ -111,13 +109,11 @@ fn recorded_runs_find_the_planted_bugs_again() {
             wrong.push(format!("{name}: without the bug, {by}"));
         }
     }
-    assert!(
-        wrong.is_empty(),
-        "{wrong:#?}\n`cargo xtask score` repeats the search"
-    );
+    assert!(wrong.is_empty(), "{wrong:#?}\n`cargo xtask score` repeats the search");
 }
 
-/// Searches for the first run that finds a bug. The result does not depend on the number of threads.
+/// Searches for the first run that finds a bug. The result does not depend on the number of
+/// threads.
 fn search(suite: &[Arc<Scenario>], seeds: u64) -> Option<Detection> {
     let run_count = suite.len() * usize::try_from(seeds).unwrap();
     let (next, best) = (AtomicUsize::new(0), Mutex::new((run_count, None)));
@@ -216,16 +212,8 @@ fn write_table() {
         let _ = match result {
             SuiteResult::Detection(found) => {
                 runs.push(found.runs);
-                let Detection {
-                    scenario,
-                    seed,
-                    runs,
-                    by,
-                } = found;
-                writeln!(
-                    rows,
-                    "| `{name}` | {title} | {scenario} | {seed} | {runs} | {by} |"
-                )
+                let Detection { scenario, seed, runs, by } = found;
+                writeln!(rows, "| `{name}` | {title} | {scenario} | {seed} | {runs} | {by} |")
             }
             SuiteResult::Missed { missed } => {
                 harmless += usize::from(missed.starts_with("harmless"));

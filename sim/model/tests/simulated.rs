@@ -1,9 +1,9 @@
 //! Planted bugs that the model finds, repeated with real nodes.
 //!
-//! Goal: the model's findings are true of the product. The counterexample of each planted bug violates the same property in the simulator;
-//! without the bug the simulator finds no violation.
-//! Method: plant each bug, search for the shortest path to the property that it breaks, write it as a scenario file, and run the file
-//! twice: with the bug and without.
+//! Goal: the model's findings are true of the product. The counterexample of each planted bug
+//! violates the same property in the simulator; without the bug the simulator finds no violation.
+//! Method: plant each bug, search for the shortest path to the property that it breaks, write it as
+//! a scenario file, and run the file twice: with the bug and without.
 
 use std::fmt::Write;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,7 +24,8 @@ mod catalogue;
 
 use catalogue::Bug;
 
-/// Calls `act` while a bug, or none, is planted in the whole process. It uses a new thread, since the model caches steps per thread.
+/// Calls `act` while a bug, or none, is planted in the whole process. It uses a new thread, since
+/// the model caches steps per thread.
 fn with<T: Send>(bug: Option<&str>, act: impl FnOnce() -> T + Send) -> T {
     static CHOICE: Mutex<()> = Mutex::new(()); // The tests of this file run in parallel.
     let _one_at_a_time = CHOICE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -62,15 +63,16 @@ fn replay(file: &str) -> SeedReport {
     report
 }
 
-/// Violations in a run: the guarantees of the checker, and the invariants and assertions of the core.
+/// Violations in a run: the guarantees of the checker, and the invariants and assertions of the
+/// core.
 fn broken(report: &SeedReport) -> Vec<String> {
-    let aside = [Guarantee::Convergence, Guarantee::Recovery]; // A directed run may leave anything unfinished.
+    // A directed run may leave anything unfinished.
+    let aside = [Guarantee::Convergence, Guarantee::Recovery];
     let verdicts = report.verdicts.iter();
     let violated =
         verdicts.filter(|(guarantee, verdict)| !aside.contains(guarantee) && verdict.is_violated());
     let violated = violated.map(|(guarantee, _)| guarantee.name().to_owned());
-    let failures = report.failures.iter();
-    let failures = failures.filter(|failure| !failure.is_vacuous());
+    let failures = report.failures.iter().filter(|failure| !failure.is_vacuous());
     violated.chain(failures.map(ToString::to_string)).collect()
 }
 
@@ -78,8 +80,10 @@ fn broken(report: &SeedReport) -> Vec<String> {
 fn shows(report: &SeedReport, property: Property) -> bool {
     let guarantee = scenario_export::guarantee(property);
     let is_violated = |name: &str| {
-        let mut verdicts = report.verdicts.iter();
-        verdicts.any(|(judged, verdict)| judged.name() == name && verdict.is_violated())
+        report
+            .verdicts
+            .iter()
+            .any(|(judged, verdict)| judged.name() == name && verdict.is_violated())
     };
     let is_of_core = |failure: &Failure| match failure {
         Failure::Invariant { .. } => property != Property::Assertions,
@@ -93,8 +97,8 @@ fn shows(report: &SeedReport, property: Property) -> bool {
 }
 
 fn missed(report: &SeedReport) -> Option<String> {
-    let mut failures = report.failures.iter();
-    let missed = failures.find(|failure| matches!(failure, Failure::StepMissed { .. }));
+    let missed =
+        report.failures.iter().find(|failure| matches!(failure, Failure::StepMissed { .. }));
     missed.map(ToString::to_string)
 }
 

@@ -1,5 +1,5 @@
-//! Client side of the service. For each session, one task polls for events and keeps the connection. Calls wait for their
-//! replies.
+//! Client side of the service. For each session, one task polls for events and keeps the
+//! connection. Calls wait for their replies.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use super::{Call, Envelope, POLLS_PER_TIMEOUT, REQUESTS, Reply, Request};
 const CALLS_PER_TIMEOUT: u32 = 4;
 /// A client that has received nothing for one n-th of the session timeout gives up the connection.
 const SILENCES_PER_TIMEOUT: u32 = 2;
-/// Timeout for a reply that the service does not hold, as one n-th of the session timeout. After it, the client repeats the
-/// poll or the attempt to reconnect.
+/// Timeout for a reply that the service does not hold, as one n-th of the session timeout. After
+/// it, the client repeats the poll or the attempt to reconnect.
 const ROUND_TRIPS_PER_TIMEOUT: u32 = 8;
 /// Timeout for opening a session, whose own timeout is not known yet.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,10 +43,7 @@ pub struct SimCoordination {
 impl SimCoordination {
     /// Creates a client of the service at `server`. It runs on the node that calls `connect`.
     pub fn client(server: SocketAddr, lease_proof: LeaseProof) -> Arc<dyn Coordination> {
-        Arc::new(Self {
-            server,
-            lease_proof,
-        })
+        Arc::new(Self { server, lease_proof })
     }
 }
 
@@ -59,7 +56,8 @@ impl Coordination for SimCoordination {
         let opening = exchange(&endpoint, server, Request::Open);
         let reply = tokio::time::timeout(OPEN_TIMEOUT, opening).await;
         let Ok(Some(Reply::Opened { session, timeout })) = reply else {
-            return Err(CoordinationError::Unreachable); // If a session was opened, no client learns of it.
+            // If a session was opened, no client learns of it.
+            return Err(CoordinationError::Unreachable);
         };
         let (events, incoming) = mpsc::unbounded_channel();
         let link = Link {
@@ -88,9 +86,7 @@ impl Coordination for SimCoordination {
 async fn exchange(endpoint: &Endpoint, server: SocketAddr, request: Request) -> Option<Reply> {
     let reply_to = madsim::rand::random();
     let envelope = Envelope { reply_to, request };
-    let sent = endpoint
-        .send_to_raw(server, REQUESTS, Box::new(envelope))
-        .await;
+    let sent = endpoint.send_to_raw(server, REQUESTS, Box::new(envelope)).await;
     sent.ok()?;
     let (message, _) = endpoint.recv_from_raw(reply_to).await.ok()?;
     let reply = message.downcast::<Reply>();
@@ -119,8 +115,7 @@ struct Link {
 
 impl Link {
     async fn call(&self, call: Call) -> Result<Reply, CoordinationError> {
-        self.call_within(self.timeout / CALLS_PER_TIMEOUT, call)
-            .await
+        self.call_within(self.timeout / CALLS_PER_TIMEOUT, call).await
     }
 
     /// Sends a call on the current connection. Fails if that connection is given up.
@@ -147,11 +142,7 @@ impl Link {
     /// Sends a call on a connection, and updates the session's state from the reply.
     async fn request(&self, connection: u64, call: Call) -> Option<Reply> {
         let session = self.session;
-        let request = Request::Session {
-            session,
-            connection,
-            call,
-        };
+        let request = Request::Session { session, connection, call };
         let reply = exchange(&self.endpoint, self.server, request).await?;
         self.heard_at.send_replace(Instant::now());
         match reply {
@@ -220,15 +211,8 @@ impl Polls {
     async fn poll(&mut self, link: &Link, events: &mpsc::UnboundedSender<SessionEvent>) {
         self.number += 1;
         let is_urgent = std::mem::replace(&mut self.was_missed, true);
-        let poll = Call::Poll {
-            number: self.number,
-            acknowledged: self.acknowledged,
-            is_urgent,
-        };
-        let hold = match is_urgent {
-            true => Duration::ZERO,
-            false => link.timeout / POLLS_PER_TIMEOUT,
-        };
+        let poll = Call::Poll { number: self.number, acknowledged: self.acknowledged, is_urgent };
+        let hold = if is_urgent { Duration::ZERO } else { link.timeout / POLLS_PER_TIMEOUT };
         let bound = hold + link.timeout / ROUND_TRIPS_PER_TIMEOUT;
         if let Ok(Reply::Events(news)) = link.call_within(bound, poll).await {
             self.was_missed = false;
@@ -254,7 +238,8 @@ async fn silent(link: &Link, silence: Duration) {
     }
 }
 
-/// Tries once to reconnect. Each attempt has its own number, so that the service recognises a delayed one.
+/// Tries once to reconnect. Each attempt has its own number, so that the service recognises a
+/// delayed one.
 async fn reconnect(link: &Link, connection: u64, events: &mpsc::UnboundedSender<SessionEvent>) {
     let next = connection + 1;
     let bound = link.timeout / ROUND_TRIPS_PER_TIMEOUT;
@@ -322,8 +307,8 @@ impl Session for SimSession {
     }
 
     async fn close(&self) {
-        // The session is over for this client, whether or not the call arrives. The service ends it after its timeout at the
-        // latest.
+        // The session is over for this client, whether or not the call arrives. The service ends it
+        // after its timeout at the latest.
         let _ = self.link.call(Call::Close).await;
         self.link.state.send_replace(State::Expired);
     }

@@ -1,7 +1,9 @@
-//! Server side of the service: one task handles requests in order of arrival, and ends overdue sessions.
+//! Server side of the service: one task handles requests in order of arrival, and ends overdue
+//! sessions.
 //!
-//! It acts as both follower and leader. It assumes that the follower fails right after the last message of a session. A
-//! deadline therefore rests only on what the leader certainly knows ([`Connection::hear`]).
+//! It acts as both follower and leader. It assumes that the follower fails right after the last
+//! message of a session. A deadline therefore rests only on what the leader certainly knows
+//! ([`Connection::hear`]).
 
 mod directed;
 
@@ -31,16 +33,15 @@ use crate::recorder::Recorder;
 use crate::tail::Tail;
 
 /// Late replies of a service that is busy now and then.
-const LATE: Tail = Tail {
-    one_in: 100,
-    doublings: 11,
-};
+const LATE: Tail = Tail { one_in: 100, doublings: 11 };
 /// One call in this many ends with a broken connection. The client connects again at once.
 const BROKEN_ONE_IN: u32 = 1000;
 
-/// The coordination service. Clones share one state, for the node that serves it and for the tests that inject faults.
+/// The coordination service. Clones share one state, for the node that serves it and for the tests
+/// that inject faults.
 ///
-/// The state lives outside of the serving node, as that of an ensemble would. Killing the node loses nothing.
+/// The state lives outside of the serving node, as that of an ensemble would. Killing the node
+/// loses nothing.
 #[derive(Clone)]
 pub struct CoordinationService {
     shared: Arc<Shared>,
@@ -103,7 +104,8 @@ struct ReplyTo {
 }
 
 impl CoordinationService {
-    /// Creates a service without znodes or sessions. Must be called inside the simulation, whose clock it uses.
+    /// Creates a service without znodes or sessions. Must be called inside the simulation, whose
+    /// clock it uses.
     pub fn new(session_timeout: Duration, recorder: Arc<Recorder>) -> Self {
         let state = State {
             session_timeout,
@@ -119,12 +121,7 @@ impl CoordinationService {
             delay_max: Duration::ZERO,
             recorder,
         };
-        Self {
-            shared: Arc::new(Shared {
-                state: Mutex::new(state),
-                meddled: Notify::new(),
-            }),
-        }
+        Self { shared: Arc::new(Shared { state: Mutex::new(state), meddled: Notify::new() }) }
     }
 
     /// Makes some replies late, and breaks some connections.
@@ -137,16 +134,19 @@ impl CoordinationService {
         self.state().delay_max = max;
     }
 
-    /// Removes all znodes, as if the service were set up again. It must be down, and so must all nodes.
+    /// Removes all znodes, as if the service were set up again. It must be down, and so must all
+    /// nodes.
     pub fn lose_data(&self) {
         self.state().tree = Tree::default();
     }
 
-    /// Serves at an address of the current node until that node is killed. Call it again after a restart.
+    /// Serves at an address of the current node until that node is killed. Call it again after a
+    /// restart.
     pub async fn serve(&self, address: SocketAddr) -> io::Result<Infallible> {
         let endpoint = Endpoint::bind(address).await?;
         self.state().begin();
-        // Dropping a receive that has begun would lose its message, so it is kept across iterations.
+        // Dropping a receive that has begun would lose its message, so it is kept across
+        // iterations.
         let mut reception = Box::pin(endpoint.recv_from_raw(REQUESTS));
         loop {
             let (outgoing, next_deadline) = {
@@ -156,9 +156,7 @@ impl CoordinationService {
                 (std::mem::take(&mut state.outgoing), next_deadline)
             };
             for (to, reply) in outgoing {
-                endpoint
-                    .send_to_raw(to.address, to.mailbox, Box::new(reply))
-                    .await?;
+                endpoint.send_to_raw(to.address, to.mailbox, Box::new(reply)).await?;
             }
             tokio::select! {
                 biased;
@@ -176,14 +174,15 @@ impl CoordinationService {
         }
     }
 
-    /// Ends a session immediately, whatever its client is doing. This breaks the guarantee of its lease: see [the
-    /// module](super).
+    /// Ends a session immediately, whatever its client is doing. This breaks the guarantee of its
+    /// lease: see [the module](super).
     pub fn expire_session(&self, session: SessionId) {
         self.state().end_session(session);
         self.shared.meddled.notify_one();
     }
 
-    /// Drops all further messages of a session, so that it expires after its timeout like that of a disconnected client.
+    /// Drops all further messages of a session, so that it expires after its timeout like that of a
+    /// disconnected client.
     pub fn ignore_session(&self, session: SessionId) {
         self.state().ignored.insert(session);
     }
@@ -193,7 +192,8 @@ impl CoordinationService {
         self.peek(&node_path(node))?.owner
     }
 
-    /// Node that holds a lock: the owner of the first entry in the lock's queue, if it is a registered node.
+    /// Node that holds a lock: the owner of the first entry in the lock's queue, if it is a
+    /// registered node.
     pub fn holder_of(&self, lock: &str) -> Option<NodeId> {
         let state = self.state();
         let owner = |path: &str| state.tree.peek(path)?.owner;
@@ -205,7 +205,8 @@ impl CoordinationService {
         })
     }
 
-    /// Sets the cluster's id in advance, so that nodes need not race to set it. Directed runs have no step for that race.
+    /// Sets the cluster's id in advance, so that nodes need not race to set it. Directed runs have
+    /// no step for that race.
     pub fn name_cluster(&self) {
         let tree = &mut self.state().tree;
         let session = tree.open_session(None);
@@ -249,16 +250,16 @@ impl CoordinationService {
 }
 
 impl Connection {
-    /// Starts a new connection. The follower asks the leader at once whether the session is alive. Only a message on the
-    /// connection shows that the client has it, too.
+    /// Starts a new connection. The follower asks the leader at once whether the session is alive.
+    /// Only a message on the connection shows that the client has it, too.
     fn begin(&mut self, now: Duration) {
         let told_by = now;
         self.heard = VecDeque::from([Heard { at: now, told_by }]);
     }
 
-    /// Records a message on the current connection. It shows that the follower is alive, so the leader knows of the earlier
-    /// messages that were due for a report. Returns the time of the last of them, from which the leader counts the session's
-    /// timeout.
+    /// Records a message on the current connection. It shows that the follower is alive, so the
+    /// leader knows of the earlier messages that were due for a report. Returns the time of the
+    /// last of them, from which the leader counts the session's timeout.
     fn hear(&mut self, now: Duration, words_apart: Duration) -> Option<Duration> {
         let mut known = None;
         while let Some(heard) = self.heard.pop_front_if(|heard| heard.told_by <= now) {
@@ -304,21 +305,16 @@ impl State {
                 let timeout = self.session_timeout;
                 let session = self.tree.open_session(Some(self.now() + timeout));
                 self.recorder.session_kept(session, timeout);
-                let connection = Connection {
-                    number: 1,
-                    ..Connection::default()
-                };
+                let connection = Connection { number: 1, ..Connection::default() };
                 self.sessions.insert(session, connection);
                 if let Some(control) = &mut self.control {
                     control.opened(session);
                 }
                 self.reply(reply_to, Reply::Opened { session, timeout });
             }
-            Request::Session {
-                session,
-                connection,
-                call,
-            } => self.on_call(reply_to, session, connection, call),
+            Request::Session { session, connection, call } => {
+                self.on_call(reply_to, session, connection, call)
+            }
         }
     }
 
@@ -357,15 +353,12 @@ impl State {
             if is_performed && let Call::Multi(changes) = call {
                 let _ = self.multi(session, changes); // The client never learns the result.
             }
-            self.recorder.reply_delayed(self.session_timeout / 4); // The client may pause before it tries again.
+            // The client may pause before it tries again.
+            self.recorder.reply_delayed(self.session_timeout / 4);
             return self.reply(reply_to, Reply::Broken);
         }
         match call {
-            Call::Poll {
-                number,
-                acknowledged,
-                is_urgent,
-            } => {
+            Call::Poll { number, acknowledged, is_urgent } => {
                 self.tree.acknowledge(session, acknowledged);
                 self.on_poll(reply_to, session, number, is_urgent);
             }
@@ -438,10 +431,8 @@ impl State {
     }
 
     fn on_poll(&mut self, reply_to: ReplyTo, session: SessionId, number: u64, is_urgent: bool) {
-        let hold = match is_urgent {
-            true => Duration::ZERO,
-            false => self.session_timeout / POLLS_PER_TIMEOUT,
-        };
+        let hold =
+            if is_urgent { Duration::ZERO } else { self.session_timeout / POLLS_PER_TIMEOUT };
         let until = self.now() + hold;
         let connection = self.sessions.get_mut(&session);
         let connection = connection.expect("the session lives");
@@ -451,7 +442,8 @@ impl State {
         } // Otherwise a later poll has overtaken this one, and the client waits for the later one.
     }
 
-    /// Ends the overdue sessions, and replies to the polls that have an event or were held long enough.
+    /// Ends the overdue sessions, and replies to the polls that have an event or were held long
+    /// enough.
     fn on_time(&mut self) {
         let now = self.now();
         for session in self.tree.expire(now) {
@@ -461,17 +453,10 @@ impl State {
         self.outgoing.extend(due.map(|(_, to, reply)| (to, reply)));
         let mut replies = Vec::new();
         for (session, connection) in &mut self.sessions {
-            let is_notified = self
-                .control
-                .as_ref()
-                .is_none_or(|it| it.is_notified(*session));
-            let events = match is_notified {
-                true => self.tree.events(*session),
-                false => Vec::new(),
-            };
-            if let Some(waiting) = connection
-                .waiting
-                .take_if(|waiting| !events.is_empty() || waiting.until <= now)
+            let is_notified = self.control.as_ref().is_none_or(|it| it.is_notified(*session));
+            let events = if is_notified { self.tree.events(*session) } else { Vec::new() };
+            if let Some(waiting) =
+                connection.waiting.take_if(|waiting| !events.is_empty() || waiting.until <= now)
             {
                 replies.push((waiting.reply_to, Reply::Events(events)));
             }
@@ -508,9 +493,8 @@ impl State {
 
     fn reply(&mut self, reply_to: ReplyTo, reply: Reply) {
         let max = self.delay_max;
-        let draw = |rng: &mut StdRng| match max.is_zero() {
-            true => LATE.draw(rng),
-            false => LATE.draw(rng) + max.mul_f64(rng.random()),
+        let draw = |rng: &mut StdRng| {
+            if max.is_zero() { LATE.draw(rng) } else { LATE.draw(rng) + max.mul_f64(rng.random()) }
         };
         let delay = self.rng.as_mut().map(draw);
         match delay.filter(|delay| !delay.is_zero()) {

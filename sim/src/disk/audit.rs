@@ -1,5 +1,5 @@
-//! Checks of a node's use of its disk. Without them, a missing sync shows only if the power fails within a few milliseconds, and a file that is
-//! never removed only when the disk is full.
+//! Checks of a node's use of its disk. Without them, a missing sync shows only if the power fails
+//! within a few milliseconds, and a file that is never removed only when the disk is full.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +11,7 @@ impl SimDisk {
     /// Checks that no power loss could change the files whose names begin with the prefix.
     pub(crate) fn check_synced(&self, prefix: &str) -> Checked {
         let state = self.state();
-        let files = state.names.list().into_iter();
-        let mut files = files.filter(|(name, _)| name.starts_with(prefix));
+        let mut files = state.names.list().into_iter().filter(|(name, _)| name.starts_with(prefix));
         files.try_for_each(|(name, inode)| {
             let is_synced = state.names.is_durable(&name) && state.inodes[inode].is_synced();
             require(is_synced || state.has_ignored_syncs(), || {
@@ -21,7 +20,8 @@ impl SimDisk {
         })
     }
 
-    /// Checks that there is one engine, and at most one offered and one fetched snapshot. No job may be running.
+    /// Checks that there is one engine, and at most one offered and one fetched snapshot. No job
+    /// may be running.
     pub(crate) fn check_no_old_files(&self) -> Checked {
         let files = self.state().names.list();
         let limits = [(ENGINE, 1), (SNAPSHOT, 2)];
@@ -40,8 +40,9 @@ impl SimDisk {
 }
 
 impl State {
-    /// Checks a write before it is performed. A file of the log needs a durable name first. Its records replace only zeros: recovery relies on
-    /// them to distinguish a torn write from damage (`kv/src/wal/torn_tail.rs`).
+    /// Checks a write before it is performed. A file of the log needs a durable name first. Its
+    /// records replace only zeros: recovery relies on them to distinguish a torn write from damage
+    /// (`kv/src/wal/torn_tail.rs`).
     pub(super) fn audit_write(&mut self, name: &str, inode: usize, position: usize, bytes: &[u8]) {
         if self.wrong_write.is_some() || !is_of_the_log(name) || self.has_ignored_syncs() {
             return;
@@ -50,13 +51,10 @@ impl State {
         let mut pairs = old.zip(bytes);
         if let Some(at) = pairs.position(|(old, new)| *old != 0 && old != new) {
             let byte = position + at;
-            self.wrong_write = Some(format!(
-                "has written over old records at byte {byte} of `{name}`"
-            ));
+            self.wrong_write =
+                Some(format!("has written over old records at byte {byte} of `{name}`"));
         } else if !self.names.is_durable(name) {
-            self.wrong_write = Some(format!(
-                "has written to `{name}` before its name was synced"
-            ));
+            self.wrong_write = Some(format!("has written to `{name}` before its name was synced"));
         }
     }
 

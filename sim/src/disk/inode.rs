@@ -2,7 +2,8 @@
 //!
 //! Invariant: only a sync, a power loss and a flipped bit change the content on the disk.
 //!
-//! A power loss chooses a point for the file's length and one for each page. It may also tear the write after a page's point:
+//! A power loss chooses a point for the file's length and one for each page. It may also tear the
+//! write after a page's point:
 //!
 //! ```text
 //!   operations since the last sync:   write a   write b   cut c   write d
@@ -13,8 +14,8 @@
 //!   torn:                             some bytes of the write after a page's point are there, too
 //! ```
 //!
-//! So a page may be newer than the length, which then hides it. Or the length may be newer than a page, which then contains
-//! zeros.
+//! So a page may be newer than the length, which then hides it. Or the length may be newer than a
+//! page, which then contains zeros.
 
 use std::collections::BTreeMap;
 
@@ -23,11 +24,12 @@ use rand::rngs::StdRng;
 
 use super::DiskCounters;
 
-/// Bytes that the disk writes at once: a sector. Those of one file survive a power loss independently of each other.
+/// Bytes that the disk writes at once: a sector. Those of one file survive a power loss
+/// independently of each other.
 pub const PAGE_BYTES: usize = 512;
 
-/// Minimum number of bytes that a torn sector lacks at its end. Disks write whole sectors, and the log takes a smaller hole before the next
-/// sector for damage (`kv/src/wal/torn_tail.rs`).
+/// Minimum number of bytes that a torn sector lacks at its end. Disks write whole sectors, and the
+/// log takes a smaller hole before the next sector for damage (`kv/src/wal/torn_tail.rs`).
 const HOLE_BYTES_MIN: usize = 16;
 
 /// Bytes of one file, independent of its name.
@@ -95,20 +97,13 @@ fn write(content: &mut Vec<u8>, position: usize, bytes: &[u8]) {
 
 /// Length of the bytes without the zeros at the end.
 pub(super) fn meaning(bytes: &[u8]) -> usize {
-    bytes
-        .iter()
-        .rposition(|byte| *byte != 0)
-        .map_or(0, |last| last + 1)
+    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
 impl Inode {
     /// Creates a file with that content, all of it synced.
     pub(super) fn synced(content: Vec<u8>) -> Self {
-        Self {
-            cached: content.clone(),
-            durable: content,
-            ..Self::default()
-        }
+        Self { cached: content.clone(), durable: content, ..Self::default() }
     }
 
     pub(super) fn content(&self) -> &[u8] {
@@ -125,8 +120,7 @@ impl Inode {
 
     /// Whether all written bytes are synced. A change of the length need not be.
     pub(super) fn is_synced(&self) -> bool {
-        let mut pending = self.pending.iter();
-        pending.all(|operation| matches!(operation, Operation::SetLen(_)))
+        self.pending.iter().all(|operation| matches!(operation, Operation::SetLen(_)))
     }
 
     /// Reads from the page cache. Returns the number of bytes read.
@@ -165,17 +159,18 @@ impl Inode {
         self.settled += count as u64;
     }
 
-    /// Fails a sync that began at that number of operations, and marks the pages as clean. Lengths are not pages.
+    /// Fails a sync that began at that number of operations, and marks the pages as clean. Lengths
+    /// are not pages.
     pub(super) fn drop_pages(&mut self, operations: u64) {
         let count = self.count_up_to(operations);
         let kept = self.pending.split_off(count);
-        self.pending
-            .retain(|dropped| matches!(dropped, Operation::SetLen(_)));
+        self.pending.retain(|dropped| matches!(dropped, Operation::SetLen(_)));
         self.settled += (count - self.pending.len()) as u64;
         self.pending.extend(kept);
     }
 
-    /// Ignores a sync that began at that number of operations. Returns whether there was anything to sync.
+    /// Ignores a sync that began at that number of operations. Returns whether there was anything
+    /// to sync.
     pub(super) fn promise(&mut self, operations: u64) -> bool {
         self.promised = self.promised.max(operations);
         self.count_up_to(operations) > 0
@@ -196,7 +191,8 @@ impl Inode {
         self.cached.clone_from(&self.durable);
     }
 
-    /// Flips a random bit in a range of the durable bytes, which readers see, too. Returns the offset of the byte.
+    /// Flips a random bit in a range of the durable bytes, which readers see, too. Returns the
+    /// offset of the byte.
     pub(super) fn flip_bit(
         &mut self,
         rng: &mut StdRng,
@@ -223,7 +219,8 @@ struct Survival {
     lengths: usize,
     /// End of the file after the surviving part of the next operation.
     end_of_part: Option<usize>,
-    /// For each page: the number of surviving operations that write to it, and the number of bytes kept of the next one.
+    /// For each page: the number of surviving operations that write to it, and the number of bytes
+    /// kept of the next one.
     pages: BTreeMap<usize, (usize, usize)>,
 }
 
@@ -233,7 +230,8 @@ impl Survival {
             Leaves::Nothing => Self::default(),
             Leaves::TornWrite => {
                 let last = pending.len().saturating_sub(1);
-                // Zeros at the end are preallocated space. A write that lacks only those is not torn.
+                // Zeros at the end are preallocated space. A write that lacks only those is not
+                // torn.
                 let torn = |bytes: &[u8]| rng.random_range(1..meaning(bytes).max(2));
                 Self::prefix(pending, last, torn)
             }
@@ -243,20 +241,16 @@ impl Survival {
                 Self::prefix(pending, survive, torn)
             }
             Leaves::SomePages => {
-                let mut survival = Self {
-                    lengths: rng.random_range(0..=pending.len()),
-                    ..Self::default()
-                };
+                let mut survival =
+                    Self { lengths: rng.random_range(0..=pending.len()), ..Self::default() };
                 let mut touched: BTreeMap<usize, usize> = BTreeMap::new();
                 for page in pending.iter().flat_map(Operation::pages) {
                     *touched.entry(page).or_default() += 1;
                 }
                 for (page, times) in touched {
                     let whole = rng.random_range(0..=times);
-                    let torn = match rng.random_bool(0.5) {
-                        true => rng.random_range(0..PAGE_BYTES),
-                        false => 0,
-                    };
+                    let torn =
+                        if rng.random_bool(0.5) { rng.random_range(0..PAGE_BYTES) } else { 0 };
                     survival.pages.insert(page, (whole, torn));
                 }
                 survival
@@ -264,12 +258,10 @@ impl Survival {
         }
     }
 
-    /// Keeps the first `survive` operations. If the next one is a write, also keeps as many of its bytes as `torn` returns.
+    /// Keeps the first `survive` operations. If the next one is a write, also keeps as many of its
+    /// bytes as `torn` returns.
     fn prefix(pending: &[Operation], survive: usize, torn: impl FnOnce(&[u8]) -> usize) -> Self {
-        let mut survival = Self {
-            lengths: survive,
-            ..Self::default()
-        };
+        let mut survival = Self { lengths: survive, ..Self::default() };
         for page in pending[..survive].iter().flat_map(Operation::pages) {
             survival.pages.entry(page).or_default().0 += 1;
         }
@@ -286,7 +278,8 @@ impl Survival {
         survival
     }
 
-    /// Applies the power loss to the durable bytes. An ignored sync has reported the first `promised` operations as durable.
+    /// Applies the power loss to the durable bytes. An ignored sync has reported the first
+    /// `promised` operations as durable.
     fn apply(
         self,
         pending: &[Operation],

@@ -1,4 +1,5 @@
-//! View of the disk for one incarnation of a node: the [`FileSystem`] and its files. All of them fail after a crash.
+//! View of the disk for one incarnation of a node: the [`FileSystem`] and its files. All of them
+//! fail after a crash.
 
 use std::io;
 use std::path::PathBuf;
@@ -142,10 +143,7 @@ impl FileSystem for Mount {
         }
         state.locks_given += 1;
         state.locked_by = Some(state.locks_given);
-        Ok(Box::new(Lock {
-            disk: self.disk.clone(),
-            number: state.locks_given,
-        }))
+        Ok(Box::new(Lock { disk: self.disk.clone(), number: state.locks_given }))
     }
 
     fn instance(&self) -> Option<String> {
@@ -155,9 +153,7 @@ impl FileSystem for Mount {
 
     fn disk_space(&self) -> Option<DiskSpace> {
         let mut state = self.disk.state();
-        let free = state
-            .reported_capacity_bytes
-            .and_then(|_| state.free_bytes())?;
+        let free = state.reported_capacity_bytes.and_then(|_| state.free_bytes())?;
         state.counters.space_reports += 1;
         state.notify();
         let total = TOTAL_BYTES;
@@ -173,7 +169,8 @@ impl FileSystem for Mount {
     }
 }
 
-/// Lock of the directory. Dropping it unlocks the directory, unless a crash has done so and a later lock exists.
+/// Lock of the directory. Dropping it unlocks the directory, unless a crash has done so and a later
+/// lock exists.
 struct Lock {
     disk: SimDisk,
     number: u64,

@@ -1,4 +1,5 @@
-//! Names in the directory: as readers see them, as they are on the disk, and the changes that are not synced yet.
+//! Names in the directory: as readers see them, as they are on the disk, and the changes that are
+//! not synced yet.
 
 use std::collections::BTreeMap;
 
@@ -44,11 +45,7 @@ impl Names {
     /// Creates a directory with these names, all of them synced.
     pub(super) fn synced(names: impl Iterator<Item = (String, usize)>) -> Self {
         let seen: BTreeMap<String, usize> = names.collect();
-        Self {
-            durable: seen.clone(),
-            seen,
-            ..Self::default()
-        }
+        Self { durable: seen.clone(), seen, ..Self::default() }
     }
 
     pub(super) fn find(&self, name: &str) -> Option<usize> {
@@ -62,8 +59,7 @@ impl Names {
 
     /// All names, sorted.
     pub(super) fn list(&self) -> Vec<(String, usize)> {
-        let pairs = self.seen.iter();
-        pairs.map(|(name, inode)| (name.clone(), *inode)).collect()
+        self.seen.iter().map(|(name, inode)| (name.clone(), *inode)).collect()
     }
 
     /// Whether a name refers to the inode.
@@ -95,10 +91,7 @@ impl Names {
 
     /// Completes a sync that began at that number of changes.
     pub(super) fn settle(&mut self, changes: u64) {
-        let count = self
-            .pending
-            .len()
-            .min(changes.saturating_sub(self.settled) as usize);
+        let count = self.pending.len().min(changes.saturating_sub(self.settled) as usize);
         for change in self.pending.drain(..count) {
             change.perform(&mut self.durable);
         }
@@ -110,8 +103,8 @@ impl Names {
         !self.pending.is_empty() && changes > self.settled
     }
 
-    /// Applies a power loss: a random prefix of the changes survives, or none on a strict disk. Returns the number of lost
-    /// changes.
+    /// Applies a power loss: a random prefix of the changes survives, or none on a strict disk.
+    /// Returns the number of lost changes.
     pub(super) fn lose(&mut self, rng: &mut StdRng, is_strict: bool) -> u64 {
         let mut pending = std::mem::take(&mut self.pending);
         let count = pending.len() as u64;

@@ -48,8 +48,10 @@ impl SimDisk {
 impl State {
     /// Files with that role, and the range of their bytes that belongs to it.
     fn places(&self, role: FileRole) -> Vec<(String, usize, Range<usize>)> {
-        let files = self.names.list().into_iter();
-        let mut places: Vec<(String, usize, Range<usize>)> = files
+        let mut places: Vec<(String, usize, Range<usize>)> = self
+            .names
+            .list()
+            .into_iter()
             .filter(|(name, _)| match role {
                 FileRole::Engine => name.starts_with(ENGINE),
                 FileRole::SealedSegment | FileRole::LogTail => is_of_the_log(name),
@@ -64,10 +66,7 @@ impl State {
                 for (_, inode, bytes) in &mut places {
                     // Space that is allocated and not written yet contains zeros.
                     let end = meaning(self.inodes[*inode].durable());
-                    *bytes = match end > BEGUN_BYTES {
-                        true => end - TAIL_BYTES..end,
-                        false => 0..0,
-                    };
+                    *bytes = if end > BEGUN_BYTES { end - TAIL_BYTES..end } else { 0..0 };
                 }
             }
         }
@@ -82,7 +81,8 @@ impl State {
     }
 }
 
-/// Whether the name is that of a log file in use, not of one that is being created or was backed up.
+/// Whether the name is that of a log file in use, not of one that is being created or was backed
+/// up.
 pub(super) fn is_of_the_log(name: &str) -> bool {
     let number = name.strip_prefix(LOG).and_then(|rest| rest.get(1..));
     number.is_some_and(|number| {

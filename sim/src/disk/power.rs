@@ -1,7 +1,7 @@
 //! Power loss at a chosen moment: after a number of operations, or in the middle of one.
 //!
-//! A crash at a random time hardly ever falls between two operations of one checkpoint. A power loss that is scheduled by
-//! operation count can hit every such point, if a test tries all counts.
+//! A crash at a random time hardly ever falls between two operations of one checkpoint. A power
+//! loss that is scheduled by operation count can hit every such point, if a test tries all counts.
 
 use std::io;
 
@@ -53,24 +53,21 @@ impl Change<'_> {
 }
 
 impl SimDisk {
-    /// Schedules a power loss after that number of counted operations. The last one is still performed. After it, nothing
-    /// reaches the disk, and every later operation of this incarnation fails. A task that [watches](Self::watch) the disk is
-    /// notified, and must call [`power_loss`](Self::power_loss). This replaces an earlier schedule.
+    /// Schedules a power loss after that number of counted operations. The last one is still
+    /// performed. After it, nothing reaches the disk, and every later operation of this incarnation
+    /// fails. A task that [watches](Self::watch) the disk is notified, and must call
+    /// [`power_loss`](Self::power_loss). This replaces an earlier schedule.
     ///
     /// # Panics
     /// If `operations` is 0.
     pub fn power_off_after(&self, operations: u64, counted: OperationFilter) {
         assert!(operations > 0, "the power goes with an operation");
-        self.state().cut = Some(ScheduledPowerLoss {
-            left: operations,
-            counted,
-            tears: false,
-        });
+        self.state().cut = Some(ScheduledPowerLoss { left: operations, counted, tears: false });
     }
 
-    /// Schedules a power loss in the middle of the next write to a file whose name begins with the prefix. The power loss keeps
-    /// a part of that write. Only writes of more than one byte count. Zeros at the end are not included, because they are
-    /// preallocated space.
+    /// Schedules a power loss in the middle of the next write to a file whose name begins with the
+    /// prefix. The power loss keeps a part of that write. Only writes of more than one byte count.
+    /// Zeros at the end are not included, because they are preallocated space.
     pub fn power_off_in_write(&self, name_begins: &str) {
         self.state().cut = Some(ScheduledPowerLoss {
             left: 1,

@@ -16,15 +16,16 @@ impl SimDisk {
     /// Copies the current content of every file, synced or not.
     pub fn copy(&self) -> DiskCopy {
         let state = self.state();
-        let files = state.names.list().into_iter();
-        let files = files.map(|(name, inode)| (name, state.inodes[inode].content().to_vec()));
-        DiskCopy {
-            files: files.collect(),
-        }
+        let files = state
+            .names
+            .list()
+            .into_iter()
+            .map(|(name, inode)| (name, state.inodes[inode].content().to_vec()));
+        DiskCopy { files: files.collect() }
     }
 
-    /// Replaces the disk by one with these files, all of them synced. The node must be down. Injected faults persist: a full
-    /// disk has no space beyond these files.
+    /// Replaces the disk by one with these files, all of them synced. The node must be down.
+    /// Injected faults persist: a full disk has no space beyond these files.
     pub fn replace(&self, copy: &DiskCopy) {
         let mut state = self.state();
         state.end_life();

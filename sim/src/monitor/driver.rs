@@ -1,6 +1,8 @@
-//! The duties of the driver: each request of the replica gets one result, only timers that are set fire, and they fire in time.
+//! The duties of the driver: each request of the replica gets one result, only timers that are set
+//! fire, and they fire in time.
 //!
-//! A replica that waits for a result or for a timer that never comes stops taking part. Usually the other members hide that.
+//! A replica that waits for a result or for a timer that never comes stops taking part. Usually the
+//! other members hide that.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +14,8 @@ use super::{Checked, require};
 
 /// A timer that fires later than this after its time is late.
 const TIMER_DELAY_MAX: Duration = Duration::from_millis(5);
-/// Maximum number of consecutive late heartbeats. A pause, or a wait for a checkpoint, delays a single one.
+/// Maximum number of consecutive late heartbeats. A pause, or a wait for a checkpoint, delays a
+/// single one.
 const LATE_HEARTBEATS_MAX: u32 = 12;
 
 /// The timers of a replica, and the times of its requests without a result.
@@ -30,10 +33,7 @@ pub(super) struct DriverDuties {
 
 impl DriverDuties {
     pub(super) fn new(heartbeat_interval: Duration) -> Self {
-        Self {
-            heartbeat_interval,
-            ..Self::default()
-        }
+        Self { heartbeat_interval, ..Self::default() }
     }
 
     pub(super) fn before_step(&mut self, input: &Input, now: &dyn Fn() -> Duration) -> Checked {
@@ -132,8 +132,7 @@ fn must_elect(replica: &Replica) -> bool {
 
 /// Whether the shard has frozen slots for a migration that has not ended (R29).
 fn awaits_flip(replica: &Replica) -> bool {
-    let records = replica.observed().into_iter();
-    let mut migrations = records.flat_map(|seen| &seen.record.migrations);
+    let mut migrations = replica.observed().into_iter().flat_map(|seen| &seen.record.migrations);
     migrations.any(|migration| {
         let changed = replica.committed_slots().changed_by(migration.id);
         matches!(changed, Some((_, SlotState::Frozen { .. })))

@@ -1,4 +1,5 @@
-//! The rules of promises and elections: no message relies on a promise before it is synced (R3), and no ended session is published (R14).
+//! The rules of promises and elections: no message relies on a promise before it is synced (R3),
+//! and no ended session is published (R14).
 
 use std::collections::VecDeque;
 

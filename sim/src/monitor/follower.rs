@@ -41,11 +41,7 @@ impl FollowerRules {
             *verified = last.max(*verified);
         };
         match message.body {
-            Body::Prepare {
-                prev,
-                ref entries,
-                committed,
-            } => {
+            Body::Prepare { prev, ref entries, committed } => {
                 self.learned = self.learned.max(committed);
                 if replica.log().holds(prev) {
                     verify(entries.last().map_or(prev, |entry| entry.version).offset);

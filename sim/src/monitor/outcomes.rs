@@ -44,10 +44,7 @@ impl Outcomes {
                 _ => {}
             }
         }
-        match (
-            self.appended.values().find(|it| !replica.log().holds(**it)),
-            replica.writer_of(),
-        ) {
+        match (self.appended.values().find(|it| !replica.log().holds(**it)), replica.writer_of()) {
             (Some(version), Some(epoch)) => Err(format!(
                 "has committed the start of {epoch}, and not answered the write {version} that it has rolled back (R10)"
             )),

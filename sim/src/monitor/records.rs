@@ -1,4 +1,5 @@
-//! The rules of the shard record: each conditional set makes one of the changes that the protocol allows (R9, R12, R14, R17, R18, R24).
+//! The rules of the shard record: each conditional set makes one of the changes that the protocol
+//! allows (R9, R12, R14, R17, R18, R24).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,8 @@ use super::{Checked, require};
 /// The replies to the seals of a process.
 #[derive(Debug, Default)]
 pub(super) struct RecordRules {
-    /// The lowest and the highest end of its log that each voter has reported. It may answer a seal again after a sync.
+    /// The lowest and the highest end of its log that each voter has reported. It may answer a seal
+    /// again after a sync.
     sealed: BTreeMap<(Epoch, NodeId), (Version, Version)>,
     /// The epochs in which a member has reported a repair.
     with_repair: BTreeSet<Epoch>,
@@ -65,7 +67,8 @@ impl RecordRules {
         })
     }
 
-    /// R14: E sealed voters have logs that do not end above that of the new writer. R18: or it is the last writer, and disks are being repaired.
+    /// R14: E sealed voters have logs that do not end above that of the new writer. R18: or it is
+    /// the last writer, and disks are being repaired.
     fn check_published(&self, old: &ShardRecord, new: &ShardRecord, replica: &Replica) -> Checked {
         let writer = new.writer.map(|writer| writer.node);
         let expected = ShardRecord {
@@ -75,9 +78,12 @@ impl RecordRules {
             ..old.clone()
         };
         check_equal("publishes a writer (R14)", new, &expected)?;
-        let ends = |node: NodeId| match node == replica.id() {
-            true => Some((replica.synced(), replica.synced())),
-            false => self.sealed.get(&(new.epoch, node)).copied(),
+        let ends = |node: NodeId| {
+            if node == replica.id() {
+                Some((replica.synced(), replica.synced()))
+            } else {
+                self.sealed.get(&(new.epoch, node)).copied()
+            }
         };
         let own = writer.and_then(ends).map(|(_, highest)| highest);
         let sealed = old.voters.iter().copied().filter_map(ends);
@@ -94,24 +100,18 @@ impl RecordRules {
 
 /// R12: an election begins with a higher epoch and no writer.
 fn check_raised(old: &ShardRecord, new: &ShardRecord) -> Checked {
-    let expected = ShardRecord {
-        epoch: new.epoch.max(old.epoch.next()),
-        writer: None,
-        ..old.clone()
-    };
+    let expected =
+        ShardRecord { epoch: new.epoch.max(old.epoch.next()), writer: None, ..old.clone() };
     check_equal("begins an election (R12)", new, &expected)
 }
 
 fn check_released(old: &ShardRecord, new: &ShardRecord, writer: NodeId) -> Checked {
-    let expected = ShardRecord {
-        writer: None,
-        released_by: Some(writer),
-        ..old.clone()
-    };
+    let expected = ShardRecord { writer: None, released_by: Some(writer), ..old.clone() };
     check_equal("releases the writer role (R17)", new, &expected)
 }
 
-/// R9, R18: a writer continues in the next epoch. It changes the members only on request, and the quorums still overlap.
+/// R9, R18: a writer continues in the next epoch. It changes the members only on request, and the
+/// quorums still overlap.
 fn check_continued(old: &ShardRecord, new: &ShardRecord) -> Checked {
     let members = if old.requested.is_some() { new } else { old };
     let expected = ShardRecord {
@@ -139,9 +139,6 @@ fn check_equal(action: &str, new: &ShardRecord, expected: &ShardRecord) -> Check
         let same = same.take_while(|(new, expected)| new == expected).count();
         let field = new.lines().take(same + 1).filter(is_field).last();
         let field = field.and_then(|line| line.trim().split(':').next());
-        format!(
-            "{action} with a wrong `{}` in the shard record",
-            field.unwrap_or_default()
-        )
+        format!("{action} with a wrong `{}` in the shard record", field.unwrap_or_default())
     })
 }

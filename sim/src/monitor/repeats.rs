@@ -1,6 +1,7 @@
 //! Lost messages are sent again, and no entry is skipped (R4, R7, R16, R18).
 //!
-//! Without these rules, the store still works, since a later timeout or election heals it. It only works slowly.
+//! Without these rules, the store still works, since a later timeout or election heals it. It only
+//! works slowly.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,14 +67,7 @@ impl Repeats {
                 Effect::Read { request, .. } | Effect::Reply { request, .. } => {
                     self.reads.remove(&request);
                 }
-                Effect::SendEntries {
-                    to,
-                    epoch,
-                    prev,
-                    last,
-                    is_probe,
-                    ..
-                } => {
+                Effect::SendEntries { to, epoch, prev, last, is_probe, .. } => {
                     let sent = self.sent.entry((epoch, to)).or_insert(prev.offset);
                     let sent = std::mem::replace(sent, last.max(*sent));
                     require(is_probe || prev.offset <= sent, || {
@@ -98,7 +92,8 @@ impl Repeats {
         }
     }
 
-    /// After a rejection, the writer steps back to the hint, or to the last entry that the follower has reported.
+    /// After a rejection, the writer steps back to the hint, or to the last entry that the follower
+    /// has reported.
     fn check_probe(&self, to: NodeId, prev: Version, replica: &Replica) -> Checked {
         let Some(Due::Probe(follower, hint)) = self.due else {
             return Ok(());
@@ -113,10 +108,7 @@ impl Repeats {
     /// Each member gets a `Prepare`, and a request for a confirmation if reads wait for one.
     fn check_heartbeat(&self, effects: &[Effect], replica: &Replica) -> Checked {
         let members = replica.observed().map(|seen| seen.record.members());
-        let mut others = members
-            .into_iter()
-            .flatten()
-            .filter(|it| *it != replica.id());
+        let mut others = members.into_iter().flatten().filter(|it| *it != replica.id());
         others.try_for_each(|member| {
             let is_prepare =
                 |effect: &Effect| matches!(effect, Effect::SendEntries { to, .. } if *to == member);
@@ -124,10 +116,9 @@ impl Repeats {
                 format!("sends no heartbeat to {member} (R7)")
             })?;
             let mut asked = receivers(effects, |body| matches!(body, Body::Confirm { .. }));
-            require(
-                self.reads.is_empty() || asked.any(|to| to == member),
-                || format!("does not ask {member} again to confirm the reads that wait (R16)"),
-            )
+            require(self.reads.is_empty() || asked.any(|to| to == member), || {
+                format!("does not ask {member} again to confirm the reads that wait (R16)")
+            })
         })
     }
 }

@@ -1,6 +1,7 @@
 //! Transfers of snapshots and of slots make progress, one part at a time.
 //!
-//! Simulated stores are small, so a transfer that repeats work still ends soon. With gigabytes it may never end.
+//! Simulated stores are small, so a transfer that repeats work still ends soon. With gigabytes it
+//! may never end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,16 +25,14 @@ pub(super) struct Transfers {
     copied: Option<MigrationId>,
     /// The copied entry of each migration that the target has not committed yet.
     uncommitted: BTreeMap<MigrationId, Version>,
-    /// The entry after which the source has to keep its log for each migration, and the time of the last request.
+    /// The entry after which the source has to keep its log for each migration, and the time of the
+    /// last request.
     kept: BTreeMap<MigrationId, (Offset, Duration)>,
 }
 
 impl Transfers {
     pub(super) fn new(timeout: Duration) -> Self {
-        Self {
-            timeout,
-            ..Self::default()
-        }
+        Self { timeout, ..Self::default() }
     }
 
     pub(super) fn before_step(&mut self, input: &Input) -> Checked {

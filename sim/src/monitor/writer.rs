@@ -1,4 +1,5 @@
-//! The rules of a writer: it confirms `quorum` reads, steps down permanently, appends no write to frozen slots, and counts no entry that a follower has lost.
+//! The rules of a writer: it confirms `quorum` reads, steps down permanently, appends no write to
+//! frozen slots, and counts no entry that a follower has lost.
 
 use std::collections::BTreeMap;
 
@@ -71,8 +72,7 @@ impl WriterRules {
     }
 
     pub(super) fn after_step(&mut self, effects: &[Effect], replica: &Replica) -> Checked {
-        let mut effects = effects.iter();
-        effects.try_for_each(|effect| self.on_effect(effect, replica))
+        effects.iter().try_for_each(|effect| self.on_effect(effect, replica))
     }
 
     fn on_effect(&mut self, effect: &Effect, replica: &Replica) -> Checked {
@@ -124,9 +124,7 @@ impl WriterRules {
             Operation::Slots(it) if it.change == SlotChange::Freeze => {
                 self.frozen.push(*it.clone())
             }
-            Operation::Slots(it) => self
-                .frozen
-                .retain(|freeze| freeze.migration != it.migration),
+            Operation::Slots(it) => self.frozen.retain(|freeze| freeze.migration != it.migration),
             Operation::Set { key, .. } | Operation::Delete { key } => {
                 require(!self.is_stepping_down, || {
                     format!("accepts the write {version} while it steps down (R17)")

@@ -1,4 +1,5 @@
-//! The transport of production over the simulator's gRPC, with the faults of the simulated network behind it.
+//! The transport of production over the simulator's gRPC, with the faults of the simulated network
+//! behind it.
 //!
 //! ```text
 //! sender ──▶ GrpcTransport ──▶ stream ──▶ the receiver's server ──▶ cuts, loss, duplicates, delays ──▶ receiver
@@ -18,7 +19,8 @@ use kv_core::NodeId;
 use super::{LinkConditions, Network};
 
 impl Network {
-    /// As [`transport`](Self::transport), with the links of production. `seed` is for the jitter of reconnects.
+    /// As [`transport`](Self::transport), with the links of production. `seed` is for the jitter of
+    /// reconnects.
     pub fn grpc_transport(&self, node: NodeId, address: &str, seed: u64) -> Arc<dyn Transport> {
         Arc::new(GrpcLinks {
             network: self.clone(),
@@ -40,7 +42,8 @@ impl Transport for GrpcLinks {
     fn listen(&self, deliver: MessageHandler) -> MessageHandler {
         let (network, node, address) = (self.network.clone(), self.node, self.address.clone());
         network.listen(node, &address, deliver);
-        // The stream has its own latency. Random delays behind it would reorder most messages of a burst, which no connection does.
+        // The stream has its own latency. Random delays behind it would reorder most messages of a
+        // burst, which no connection does.
         let mut healthy = LinkConditions::default();
         healthy.latency_max = healthy.latency_min;
         self.links.listen(Arc::new(move |from, message| {

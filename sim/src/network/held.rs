@@ -1,5 +1,5 @@
-//! Held messages between nodes. None is delivered by itself: a directed run delivers each one as often as it needs, in any
-//! order.
+//! Held messages between nodes. None is delivered by itself: a directed run delivers each one as
+//! often as it needs, in any order.
 
 use bytes::Bytes;
 use kv::message::PeerMessage;
@@ -26,8 +26,8 @@ impl Network {
         self.state().held = None;
     }
 
-    /// Messages sent since messages are held, each once, in the order in which they were last sent. A delivered message stays
-    /// in the list.
+    /// Messages sent since messages are held, each once, in the order in which they were last sent.
+    /// A delivered message stays in the list.
     pub fn held(&self) -> Vec<Held> {
         self.state().held.clone().unwrap_or_default()
     }
@@ -35,8 +35,7 @@ impl Network {
     /// Delivers a message. Returns whether the receiver accepts messages.
     pub fn hand_over(&self, held: Held) -> bool {
         let state = self.state();
-        let mut listeners = state.listeners.values();
-        let receiver = listeners.find(|(node, _)| *node == held.to).cloned();
+        let receiver = state.listeners.values().find(|(node, _)| *node == held.to).cloned();
         drop(state);
         if let Some((_, deliver)) = &receiver {
             deliver(held.from, held.message.into());

@@ -43,10 +43,7 @@ fn a_power_loss_in_order_keeps_what_was_synced_and_a_torn_prefix_of_the_rest() {
         disk.power_loss();
         let dir = disk.mount();
         let left = content(dir.open("a").unwrap().as_ref());
-        assert!(
-            left.starts_with(b"safe") && b"safe123456".starts_with(&left[..]),
-            "{left:?}"
-        );
+        assert!(left.starts_with(b"safe") && b"safe123456".starts_with(&left[..]), "{left:?}");
         let counters = disk.counters();
         assert_eq!(counters.operations_lost > 0, left.len() < 10);
         assert_eq!(counters.writes_torn > 0, ![4, 7, 10].contains(&left.len()));
@@ -139,21 +136,10 @@ fn a_page_is_there_as_it_was_at_some_moment() {
         // A write is torn at one byte. The bytes after it keep their earlier content.
         let mut bytes = left.to_vec();
         bytes.dedup();
-        assert!(
-            bytes.windows(2).all(|pair| pair[0] == pair[1] + 1),
-            "{left:?}"
-        );
+        assert!(bytes.windows(2).all(|pair| pair[0] == pair[1] + 1), "{left:?}");
         seen.insert(bytes);
     });
-    for expected in [
-        vec![],
-        vec![0],
-        vec![1],
-        vec![2],
-        vec![3],
-        vec![2, 1],
-        vec![3, 2],
-    ] {
+    for expected in [vec![], vec![0], vec![1], vec![2], vec![3], vec![2, 1], vec![3, 2]] {
         assert!(seen.contains(&expected), "{expected:?} is never left");
     }
 }
@@ -228,7 +214,8 @@ fn a_sync_that_blocks_makes_durable_and_takes_no_time() {
     assert_eq!(disk.counters().syncs, 2);
 }
 
-/// Two files are changed in six operations. Wherever the power fails, exactly the operations before that point are done.
+/// Two files are changed in six operations. Wherever the power fails, exactly the operations before
+/// that point are done.
 #[test]
 fn the_power_goes_after_the_operation_that_it_was_told() {
     let work = |disk: &SimDisk| -> usize {
@@ -250,7 +237,8 @@ fn the_power_goes_after_the_operation_that_it_was_told() {
     };
     for (counted, dones) in [
         (OperationFilter::Everything, &[1, 2, 3, 4, 5, 6][..]),
-        // A rename counts for its new name, and a removal for every filter that matches the removed name.
+        // A rename counts for its new name, and a removal for every filter that matches the removed
+        // name.
         (OperationFilter::OfFiles("x".to_owned()), &[1, 2, 3, 4]),
         (OperationFilter::OfFiles("y".to_owned()), &[6]),
         (OperationFilter::OfCheckpoints, &[6]),
@@ -399,10 +387,7 @@ fn what_an_earlier_life_holds_is_dead() {
     assert!(dir.remove("a").is_err());
     assert!(dir.lock().is_err());
     drop(lock);
-    assert!(
-        mount.lock().is_err(),
-        "an old guard does not free a new lock"
-    );
+    assert!(mount.lock().is_err(), "an old guard does not free a new lock");
     drop(new_lock);
     assert!(mount.lock().is_ok());
     assert_eq!(mount.list("").unwrap(), ["a"]);

@@ -1,9 +1,10 @@
 //! Engines on the simulated disk.
 //!
-//! Goal: after any disk fault, a reopened engine contains exactly the result of the last write that returned `Ok`, or that and
-//! the whole write in progress. Data that it contained after one crash survives the next one.
-//! Method: random batches; a disk fault at a random step, including between two steps of one write; a restart; many
-//! repetitions.
+//! Goal: after any disk fault, a reopened engine contains exactly the result of the last write that
+//! returned `Ok`, or that and the whole write in progress. Data that it contained after one crash
+//! survives the next one.
+//! Method: random batches; a disk fault at a random step, including between two steps of one write;
+//! a restart; many repetitions.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -61,9 +62,7 @@ impl World {
     }
 
     fn open(&self, dir: &Arc<dyn FileSystem>) -> Result<Arc<dyn Engine>, EngineError> {
-        let config = EngineConfig {
-            cache_bytes: 256 * 1024,
-        };
+        let config = EngineConfig { cache_bytes: 256 * 1024 };
         open(self.kind, config, dir, NAME)
     }
 
@@ -83,10 +82,7 @@ impl World {
     fn batch(&mut self) -> Vec<Change> {
         let rng = &mut self.rng;
         let count = rng.random_range(1..40);
-        let bytes_max = match rng.random_bool(0.2) {
-            true => 60_000,
-            false => 200,
-        };
+        let bytes_max = if rng.random_bool(0.2) { 60_000 } else { 200 };
         let mut change = || Change {
             key: Bytes::copy_from_slice(&rng.random_range(0_u16..100).to_be_bytes()),
             value: rng.random_bool(0.8).then(|| {
@@ -119,7 +115,8 @@ impl World {
         true
     }
 
-    /// Checks the engine's content, and expects the same from now on. Returns whether a failed write took effect.
+    /// Checks the engine's content, and expects the same from now on. Returns whether a failed
+    /// write took effect.
     fn settle(&mut self, engine: &dyn Engine, context: &str) -> bool {
         let found: Map = contents(engine).into_iter().collect();
         let other = self.other.take();
@@ -138,8 +135,9 @@ impl World {
     /// Names and bytes of all files.
     fn bytes(&self) -> Vec<(String, Vec<u8>)> {
         let dir = self.disk.mount();
-        let names = dir.list("").unwrap().into_iter();
-        names
+        dir.list("")
+            .unwrap()
+            .into_iter()
             .map(|name| {
                 let file = dir.open(&name).unwrap();
                 let mut bytes = vec![0; file.len().unwrap() as usize];
@@ -183,10 +181,7 @@ fn a_power_loss_at_any_step_leaves_every_batch_whole() {
             pairs += world.map.len();
             lost += world.disk.counters().operations_lost;
         }
-        assert!(
-            took_effect > 0,
-            "vacuous: no write under way was there after a crash"
-        );
+        assert!(took_effect > 0, "vacuous: no write under way was there after a crash");
         assert!(pairs > 10_000, "vacuous: {pairs} pairs");
         assert!(lost > 100, "vacuous: {lost} operations were lost");
     }
@@ -204,7 +199,8 @@ fn the_same_seed_leaves_the_same_bytes() {
     }
 }
 
-/// After a failed sync, the process ends. The next one reads from a page cache that may contain data that is not on the disk.
+/// After a failed sync, the process ends. The next one reads from a page cache that may contain
+/// data that is not on the disk.
 #[test]
 fn what_is_read_after_a_failed_sync_stays() {
     for kind in ON_THIS_DISK {
@@ -240,16 +236,10 @@ fn what_is_read_after_a_failed_sync_stays() {
             world.disk.power_loss();
             drop(engine);
             let engine = world.open(&world.disk.mount()).unwrap();
-            world.settle(
-                engine.as_ref(),
-                &format!("seed {seed}, after the power loss"),
-            );
+            world.settle(engine.as_ref(), &format!("seed {seed}, after the power loss"));
         }
         assert!(failed > 200, "vacuous: {failed} syncs failed");
-        assert!(
-            took_effect > 0,
-            "vacuous: no write whose sync failed is there"
-        );
+        assert!(took_effect > 0, "vacuous: no write whose sync failed is there");
     }
 }
 
@@ -261,9 +251,7 @@ fn a_full_disk_loses_nothing_that_was_acknowledged() {
             let mut world = World::new(kind, seed);
             let engine = world.open(&world.disk.mount()).unwrap();
             assert!(world.write(engine.as_ref(), 3));
-            world
-                .disk
-                .set_free_space(world.rng.random_range(0..300_000));
+            world.disk.set_free_space(world.rng.random_range(0..300_000));
             failed += u64::from(!world.write(engine.as_ref(), 30));
             match seed % 2 {
                 0 => world.disk.kill(),

@@ -15,10 +15,7 @@ use tokio::sync::mpsc;
 use crate::{disk, finish, poll_at_most};
 
 /// A few batches fill a file, so that some crashes happen while the next one is being created.
-const SMALL_FILES: WalConfig = WalConfig {
-    segment_bytes: 700,
-    preallocate_bytes: 600,
-};
+const SMALL_FILES: WalConfig = WalConfig { segment_bytes: 700, preallocate_bytes: 600 };
 
 /// Content of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -91,7 +88,8 @@ impl Life {
         self.log.finish_repair();
     }
 
-    /// Whether a crash may leave this content: everything reported as synced, followed by any prefix of the later records.
+    /// Whether a crash may leave this content: everything reported as synced, followed by any
+    /// prefix of the later records.
     pub(crate) fn may_become(&self, content: &Content) -> bool {
         self.contents[self.command_ends[self.commands_synced]..].contains(content)
     }
@@ -122,11 +120,9 @@ impl Life {
         let mut content = self.now().clone();
         let mut new = Vec::new();
         for _ in 0..count {
-            let last = content
-                .entries
-                .last()
-                .map_or(Version::ZERO, |last| last.version);
-            let epoch = Epoch(last.epoch.0.max(content.promised.0).max(1)); // Epochs of entries start at 1.
+            let last = content.entries.last().map_or(Version::ZERO, |last| last.version);
+            // Epochs of entries start at 1.
+            let epoch = Epoch(last.epoch.0.max(content.promised.0).max(1));
             let entry = random_entry(rng, Version::new(epoch, last.offset.next()));
             content.entries.push(entry.clone());
             self.contents.push(content.clone());
@@ -173,10 +169,7 @@ impl Life {
         let first = rng.random_range(1..=entries.len() + 2);
         let last = rng.random_range(first..=entries.len() + 4);
         let bytes_max = rng.random_range(0..400);
-        let read = self
-            .log
-            .read(Offset(first as u64), Offset(last as u64), bytes_max)
-            .unwrap();
+        let read = self.log.read(Offset(first as u64), Offset(last as u64), bytes_max).unwrap();
         let expected = entries.get(first - 1..last.min(entries.len()));
         let expected = expected.unwrap_or_default();
         assert_eq!(read, expected[..read.len()]);
@@ -189,17 +182,16 @@ fn random_entry(rng: &mut StdRng, version: Version) -> Entry {
     let operation = match rng.random_range(0..6) {
         0 => Operation::EpochStart,
         1 => Operation::Delete { key },
-        _ => Operation::Set {
-            key,
-            value: vec![rng.random(); rng.random_range(0..200)].into(),
-        },
+        _ => Operation::Set { key, value: vec![rng.random(); rng.random_range(0..200)].into() },
     };
     Entry { version, operation }
 }
 
-/// Goal: everything reported as synced is recovered after any crash, and only content that was written is recovered.
-/// Method: random commands, with power losses, kills and failed syncs at random moments, also during recovery. After each
-/// crash, the content must be one that the log had since the last report, cut at a record.
+/// Goal: everything reported as synced is recovered after any crash, and only content that was
+/// written is recovered.
+/// Method: random commands, with power losses, kills and failed syncs at random moments, also
+/// during recovery. After each crash, the content must be one that the log had since the last
+/// report, cut at a record.
 #[test]
 fn what_was_reported_synced_survives_any_crash() {
     let (mut cuts, mut losses, mut syncs, mut files) = (0, 0, 0, 0);
@@ -265,7 +257,8 @@ fn interrupted_recovery(disk: &SimDisk, rng: &mut StdRng) -> bool {
     was_cut
 }
 
-/// After a kill, a recovery is interrupted twice. Nothing that a recovery returned may be lost later.
+/// After a kill, a recovery is interrupted twice. Nothing that a recovery returned may be lost
+/// later.
 #[test]
 fn what_was_recovered_is_durable() {
     for seed in 0..200 {

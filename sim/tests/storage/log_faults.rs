@@ -34,16 +34,7 @@ fn a_failed_sync_stops_the_writer_for_ever() {
     life.append(&mut rng, 1);
     life.settle();
     let error = life.error.as_ref().unwrap();
-    assert!(
-        matches!(
-            error,
-            WalError::Io(FsError {
-                doing: "sync the log",
-                ..
-            })
-        ),
-        "{error}"
-    );
+    assert!(matches!(error, WalError::Io(FsError { doing: "sync the log", .. })), "{error}");
     life.append(&mut rng, 1);
     life.settle();
     assert_eq!(life.synced(), &synced, "nothing is reported any more");
@@ -76,7 +67,8 @@ fn a_full_disk_stops_the_writer_and_loses_nothing_that_was_synced() {
     assert!(cut > 10, "vacuous: the partial write was cut {cut} times");
 }
 
-/// A flipped bit in the synced part of a log is always detected: either the node does not start, or its log needs repair.
+/// A flipped bit in the synced part of a log is always detected: either the node does not start, or
+/// its log needs repair.
 #[test]
 fn a_flipped_bit_in_what_was_synced_is_never_overlooked() {
     let (mut certain, mut uncertain) = (0, 0);
@@ -107,7 +99,8 @@ fn a_flipped_bit_in_what_was_synced_is_never_overlooked() {
     assert!(certain > 50 && uncertain > 50, "{certain} {uncertain}");
 }
 
-/// A log that needs repair accepts writes. It needs repair until the node declares the repair finished.
+/// A log that needs repair accepts writes. It needs repair until the node declares the repair
+/// finished.
 fn check_suspicion_stays(disk: &SimDisk, mut life: Life, rng: &mut StdRng) {
     let suspect = life.suspect.clone();
     for _ in 0..3 {
@@ -152,7 +145,8 @@ fn damage_in_a_file_before_the_last_one_is_certain() {
     }
 }
 
-/// If a file before the last one has lost its end at a record boundary, the header of the next file reveals it.
+/// If a file before the last one has lost its end at a record boundary, the header of the next file
+/// reveals it.
 #[test]
 fn a_file_that_lost_its_end_is_found_by_the_next_one() {
     let disk = disk(3);
@@ -174,7 +168,8 @@ fn a_file_that_lost_its_end_is_found_by_the_next_one() {
     );
 }
 
-/// The planted bug is effective: on a disk that ignores syncs, data that was reported as synced is lost.
+/// The planted bug is effective: on a disk that ignores syncs, data that was reported as synced is
+/// lost.
 #[test]
 fn a_lying_disk_loses_what_was_reported_synced() {
     let mut lost = 0;

@@ -1,6 +1,8 @@
-//! Checks the labs themselves: the product has all points, the starter none, and typical wrong solutions some.
+//! Checks the labs themselves: the product has all points, the starter none, and typical wrong
+//! solutions some.
 //!
-//! All solutions are planted in one copy of the repository, which is built once (`bugs.rs`). The variable `BUG` chooses one.
+//! All solutions are planted in one copy of the repository, which is built once (`bugs.rs`). The
+//! variable `BUG` chooses one.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -56,19 +58,14 @@ pub(super) fn check(root: &Path, names: &[String], extent: Extent) -> anyhow::Re
         while let Some(lab) = labs.get(next.fetch_add(1, Ordering::Relaxed)) {
             let found = check_lab(root, &programs, lab, extent);
             let found = found.unwrap_or_else(|error| vec![format!("{}: {error:#}", lab.name)]);
-            problems
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .extend(found);
+            problems.lock().unwrap_or_else(PoisonError::into_inner).extend(found);
         }
     };
     thread::scope(|scope| {
         scope.spawn(work);
         work();
     });
-    let problems = problems
-        .into_inner()
-        .unwrap_or_else(PoisonError::into_inner);
+    let problems = problems.into_inner().unwrap_or_else(PoisonError::into_inner);
     ensure!(problems.is_empty(), "labs:\n  {}", problems.join("\n  "));
     match extent {
         Extent::Sample => Ok(()),
@@ -85,10 +82,7 @@ fn check_warnings(root: &Path, labs: &[Lab]) -> anyhow::Result<()> {
     let tests = ["check", "--test", "storage", "--test", "command_line"];
     let messages = planted(root, &copy).cargo(&tests, &PACKAGES);
     let warnings = rendered(&messages.context("the starters")?, "warning");
-    ensure!(
-        warnings.is_empty(),
-        "the starters cause warnings:\n{warnings}"
-    );
+    ensure!(warnings.is_empty(), "the starters cause warnings:\n{warnings}");
     Ok(())
 }
 
@@ -101,54 +95,42 @@ fn check_lab(
 ) -> anyhow::Result<Vec<String>> {
     let mut problems = Vec::new();
     let points_max: u32 = lab.part.iter().map(|part| part.points).sum();
-    let mut score =
-        |name: &str, expected: &dyn Fn(u32) -> bool, files: &[&BTreeMap<String, String>]| {
-            let start = Instant::now();
-            let directory = root.join("target/lab/files").join(&lab.name).join(name);
-            for files in files {
-                write_all(&directory, files)?;
-            }
-            let solution = Solution {
-                lab,
-                programs: &match () {
-                    _ if name == "product" || lab.hole.is_empty() => programs.clone(),
-                    _ => programs.with_variant(&format!("{}/{name}", lab.name)),
-                },
-                files: &directory,
-                first_seed: 0,
-            };
-            let parts = solution.score(&mut |_| {})?;
-            let points = report::total(&parts);
-            let seconds = start.elapsed().as_secs_f64();
-            let first = parts.iter().find_map(|part| part.failure.as_ref());
-            let first = first.map_or("", |failure| {
-                failure.summary.lines().next().unwrap_or_default()
-            });
-            println!(
-                "{:<10} {name:<22} {points:>3}/{points_max:<3} {seconds:>5.1} s  {first}",
-                lab.name
-            );
-            if !expected(points) {
-                problems.push(format!(
-                    "{}: `{name}` has {points} of {points_max} points",
-                    lab.name
-                ));
-            }
-            Ok::<Vec<PartScore>, anyhow::Error>(parts)
+    let mut score = |name: &str,
+                     expected: &dyn Fn(u32) -> bool,
+                     files: &[&BTreeMap<String, String>]| {
+        let start = Instant::now();
+        let directory = root.join("target/lab/files").join(&lab.name).join(name);
+        for files in files {
+            write_all(&directory, files)?;
+        }
+        let solution = Solution {
+            lab,
+            programs: &match () {
+                _ if name == "product" || lab.hole.is_empty() => programs.clone(),
+                _ => programs.with_variant(&format!("{}/{name}", lab.name)),
+            },
+            files: &directory,
+            first_seed: 0,
         };
-    let rust = lab
-        .solution
-        .iter()
-        .filter(|(file, _)| file.ends_with(".rs"));
-    let rust: BTreeMap<String, String> = rust
-        .map(|(file, text)| (file.clone(), text.clone()))
-        .collect();
+        let parts = solution.score(&mut |_| {})?;
+        let points = report::total(&parts);
+        let seconds = start.elapsed().as_secs_f64();
+        let first = parts.iter().find_map(|part| part.failure.as_ref());
+        let first = first.map_or("", |failure| failure.summary.lines().next().unwrap_or_default());
+        println!(
+            "{:<10} {name:<22} {points:>3}/{points_max:<3} {seconds:>5.1} s  {first}",
+            lab.name
+        );
+        if !expected(points) {
+            problems.push(format!("{}: `{name}` has {points} of {points_max} points", lab.name));
+        }
+        Ok::<Vec<PartScore>, anyhow::Error>(parts)
+    };
+    let rust = lab.solution.iter().filter(|(file, _)| file.ends_with(".rs"));
+    let rust: BTreeMap<String, String> =
+        rust.map(|(file, text)| (file.clone(), text.clone())).collect();
     write_all(&programs.directory, &rust)?;
-    score(
-        "product",
-        &|points| points == points_max,
-        &[&lab.file, &lab.solution],
-    )?;
+    score("product", &|points| points == points_max, &[&lab.file, &lab.solution])?;
     let starter = score("starter", &|points| points == 0, &[&lab.file])?;
     for (name, wrong) in &lab.wrong {
         let is_partial = |points| (extent == Extent::Sample || points > 0) && points <= points_max;
@@ -164,16 +146,14 @@ fn check_lab(
         }
     }
     if extent == Extent::All {
-        ensure!(
-            lab.wrong.len() >= WRONG_MIN,
-            "it needs {WRONG_MIN} wrong solutions"
-        );
+        ensure!(lab.wrong.len() >= WRONG_MIN, "it needs {WRONG_MIN} wrong solutions");
         check_quote(root, lab, &report::text(root, &starter))?;
     }
     Ok(problems)
 }
 
-/// Compares the starter's report with the one that the chapter quotes. With `BLESS=1` it is written into the chapter.
+/// Compares the starter's report with the one that the chapter quotes. With `BLESS=1` it is written
+/// into the chapter.
 fn check_quote(root: &Path, lab: &Lab, report: &str) -> anyhow::Result<()> {
     let path = root.join(LABS).join(&lab.name).join("README.md");
     let chapter = fs::read_to_string(&path).with_context(|| path.display().to_string())?;

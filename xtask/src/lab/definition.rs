@@ -22,7 +22,8 @@ pub(super) struct Lab {
     pub(super) name: String,
     /// The task in a line.
     pub(super) title: String,
-    /// The rule of `docs/protocol.md` that a failing run breaks, unless the failed test names another.
+    /// The rule of `docs/protocol.md` that a failing run breaks, unless the failed test names
+    /// another.
     pub(super) rule: Option<String>,
     /// Files that the handout leaves out.
     #[serde(default)]
@@ -33,7 +34,8 @@ pub(super) struct Lab {
     /// The files that a student writes, with the texts from which the student starts.
     #[serde(default)]
     pub(super) file: BTreeMap<String, String>,
-    /// Full solution of a lab whose solution consists of files. Other labs are solved by the product.
+    /// Full solution of a lab whose solution consists of files. Other labs are solved by the
+    /// product.
     #[serde(default)]
     pub(super) solution: BTreeMap<String, String>,
     pub(super) part: Vec<Part>,
@@ -68,7 +70,8 @@ pub(super) enum Check {
     Seeds { count: u64 },
     /// Histories with known verdicts on a guarantee: `checker/testdata/GUARANTEE.VERDICT.*`.
     Histories { guarantee: String },
-    /// A scenario file that violates a guarantee under the unfenced protocol, and none under the fenced one.
+    /// A scenario file that violates a guarantee under the unfenced protocol, and none under the
+    /// fenced one.
     Scenario(ScenarioCheck),
     /// Scenario files that find planted bugs.
     Bugs(BugsCheck),
@@ -122,20 +125,13 @@ impl Lab {
     pub(super) fn load(root: &Path, name: &str) -> anyhow::Result<Self> {
         let names = names(root)?;
         if !names.iter().any(|known| known == name) {
-            bail!(
-                "there is no lab `{name}`; the labs are: {}",
-                names.join(", ")
-            );
+            bail!("there is no lab `{name}`; the labs are: {}", names.join(", "));
         }
         let path = Path::new(LABS).join(name).join("lab.toml");
         let lab = read_toml(&root.join(&path));
         let mut lab: Self = lab.with_context(|| path.display().to_string())?;
         let points: u32 = lab.part.iter().map(|part| part.points).sum();
-        ensure!(
-            points == 100,
-            "{}: the parts have {points} points, not 100",
-            path.display()
-        );
+        ensure!(points == 100, "{}: the parts have {points} points, not 100", path.display());
         name.clone_into(&mut lab.name);
         Ok(lab)
     }
@@ -151,18 +147,14 @@ impl Lab {
     }
 }
 
-/// The files of the product with the bodies from which the students of these labs start, and the new files.
+/// The files of the product with the bodies from which the students of these labs start, and the
+/// new files.
 pub(super) fn starters(root: &Path, labs: &[Lab]) -> anyhow::Result<BTreeMap<String, String>> {
     let mut files = BTreeMap::new();
     for lab in labs {
         files.extend(lab.file.clone());
         for hole in &lab.hole {
-            let Change {
-                file,
-                function,
-                replace,
-                ..
-            } = hole;
+            let Change { file, function, replace, .. } = hole;
             let function = function.as_deref().context("a hole needs a `function`")?;
             // Several holes may be in one file, also of several labs.
             let source = match files.remove(file) {
@@ -185,12 +177,11 @@ pub(super) fn names(root: &Path) -> anyhow::Result<Vec<String>> {
     let mut paths = entries(&directory)?;
     paths.retain(|path| path.join("lab.toml").is_file());
     let names = paths.iter().filter_map(|path| path.file_name());
-    Ok(names
-        .map(|name| name.to_string_lossy().into_owned())
-        .collect())
+    Ok(names.map(|name| name.to_string_lossy().into_owned()).collect())
 }
 
-/// The changes of every starter and of every wrong solution, by the names `LAB/starter` and `LAB/SOLUTION`.
+/// The changes of every starter and of every wrong solution, by the names `LAB/starter` and
+/// `LAB/SOLUTION`.
 pub(crate) fn variants(root: &Path) -> anyhow::Result<BTreeMap<String, Vec<Change>>> {
     let mut variants = BTreeMap::new();
     for name in names(root)? {

@@ -29,20 +29,12 @@ pub(super) fn hold(
     reveals: bool,
 ) -> anyhow::Result<String> {
     ensure!(!student.trim().is_empty(), "--student needs your ID");
-    let bug = drawn(&bugs(root)?, student, 1)
-        .pop()
-        .context("there is no planted bug")?;
+    let bug = drawn(&bugs(root)?, student, 1).pop().context("there is no planted bug")?;
     let story = Story::of(programs, &bug)?;
     if reveals {
         let title = &crate::bugs::all(root)?[&bug].title;
-        let Story {
-            rule,
-            first_wrong_step,
-            ..
-        } = &story;
-        return Ok(format!(
-            "{student}: rule {rule}, step {first_wrong_step}. {title} (`{bug}`)\n"
-        ));
+        let Story { rule, first_wrong_step, .. } = &story;
+        return Ok(format!("{student}: rule {rule}, step {first_wrong_step}. {title} (`{bug}`)\n"));
     }
     let Some(Answer { rule, step }) = answer else {
         return Ok(format!(

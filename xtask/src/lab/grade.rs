@@ -1,4 +1,5 @@
-//! Grades the submissions of a code lab, one after the other. An interrupted run continues where it stopped.
+//! Grades the submissions of a code lab, one after the other. An interrupted run continues where it
+//! stopped.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -34,11 +35,7 @@ pub(super) fn grade(
     name: &str,
     first_seed: u64,
 ) -> anyhow::Result<()> {
-    let Directories {
-        root,
-        submissions,
-        out,
-    } = directories;
+    let Directories { root, submissions, out } = directories;
     let lab = Lab::load(root, name)?;
     ensure!(
         !lab.hole.is_empty(),
@@ -87,9 +84,10 @@ pub(super) fn grade(
             .and_then(|(files, ignored)| Ok((score(&files)?, ignored)));
         let (parts, note, text) = match graded {
             Ok((parts, ignored)) => {
-                let note = match ignored.is_empty() {
-                    true => String::new(),
-                    false => format!("ignored changes: {}", ignored.join(", ")),
+                let note = if ignored.is_empty() {
+                    String::new()
+                } else {
+                    format!("ignored changes: {}", ignored.join(", "))
                 };
                 let text = format!("{}\n{note}\n", report::text(root, &parts));
                 (parts, note, text)
@@ -103,10 +101,7 @@ pub(super) fn grade(
         let id = id(directory);
         fs::write(report_path(out, &id), text)?;
         let row = row(&cell(&id), &lab, &parts, &note);
-        fs::OpenOptions::new()
-            .append(true)
-            .open(&table)?
-            .write_all(row.as_bytes())?;
+        fs::OpenOptions::new().append(true).open(&table)?.write_all(row.as_bytes())?;
         println!(
             "{number}/{}  {id}  {}/100  {:.0} s  {note}",
             students.len(),
@@ -187,25 +182,16 @@ fn row(student: &str, lab: &Lab, parts: &[PartScore], note: &str) -> String {
     let total = report::total(parts).to_string();
     let points = |index: usize| parts.get(index).map_or(0, |part| part.points).to_string();
     let points = (0..lab.part.len()).map(points);
-    let cells = [student.to_owned(), total]
-        .into_iter()
-        .chain(points)
-        .chain([cell(note)]);
+    let cells = [student.to_owned(), total].into_iter().chain(points).chain([cell(note)]);
     cells.collect::<Vec<_>>().join(",") + "\n"
 }
 
-/// A text as a cell of a CSV file, quoted only where spreadsheets do it, too. They would run a text that begins with `=`, `+`, `-` or `@` as
-/// a formula.
+/// A text as a cell of a CSV file, quoted only where spreadsheets do it, too. They would run a text
+/// that begins with `=`, `+`, `-` or `@` as a formula.
 fn cell(text: &str) -> String {
     let text = text.replace(['\n', '\r'], " ");
-    let text = match text.starts_with(['=', '+', '-', '@']) {
-        true => format!("'{text}"),
-        false => text,
-    };
-    match text.contains([',', '"']) {
-        true => format!("\"{}\"", text.replace('"', "\"\"")),
-        false => text,
-    }
+    let text = if text.starts_with(['=', '+', '-', '@']) { format!("'{text}") } else { text };
+    if text.contains([',', '"']) { format!("\"{}\"", text.replace('"', "\"\"")) } else { text }
 }
 
 #[cfg(test)]

@@ -11,14 +11,16 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
-/// Maximum address space of each process in KiB. The model checker needs less than 2 GiB for the bounds of the labs.
+/// Maximum address space of each process in KiB. The model checker needs less than 2 GiB for the
+/// bounds of the labs.
 const MEMORY_MAX_KIB: &str = "8388608";
 /// Maximum size in bytes of the output that is kept.
 const OUTPUT_MAX: u64 = 16 * 1024 * 1024;
 /// Maximum duration of a build: the first one compiles all dependencies.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// Maximum processor time in seconds of each process of a build. It also ends compilers that outlive their killed cargo.
+/// Maximum processor time in seconds of each process of a build. It also ends compilers that
+/// outlive their killed cargo.
 const BUILD_CPU_MAX: &str = "1800";
 
 /// Maximum duration of a single test. The product needs less than a second.
@@ -33,7 +35,8 @@ pub(super) struct Programs {
     pub(super) directory: PathBuf,
     /// Arguments of cargo that select the profile and the target directory.
     cargo: Vec<String>,
-    /// Whether a student's functions are compiled: then programs that run for long have the profile `lab`.
+    /// Whether a student's functions are compiled: then programs that run for long have the profile
+    /// `lab`.
     is_student: bool,
     /// Whether the source tree is a copy with planted bugs.
     pub(super) has_bugs: bool,
@@ -64,18 +67,12 @@ impl Programs {
 
     /// The programs with a student's functions.
     pub(super) fn of_student(directory: &Path, cargo: &[&str]) -> Self {
-        Self {
-            is_student: true,
-            ..Self::new(directory, cargo)
-        }
+        Self { is_student: true, ..Self::new(directory, cargo) }
     }
 
     /// The same programs with a planted variant.
     pub(super) fn with_variant(&self, variant: &str) -> Self {
-        Self {
-            variant: Some(variant.to_owned()),
-            ..self.clone()
-        }
+        Self { variant: Some(variant.to_owned()), ..self.clone() }
     }
 
     /// Builds a program: `bin` for the program of a package, otherwise an integration test.
@@ -88,9 +85,10 @@ impl Programs {
         if let Some(path) = built.get(&key) {
             return Ok(path.clone());
         }
-        let messages = match self.has_bugs {
-            true => self.build_planted(package, target)?,
-            false => self.build_alone(package, target)?,
+        let messages = if self.has_bugs {
+            self.build_planted(package, target)?
+        } else {
+            self.build_alone(package, target)?
         };
         let name = if target == "bin" { package } else { target };
         let is_wanted = |message: &&Value| {
@@ -108,15 +106,17 @@ impl Programs {
             "bin" => vec!["build"],
             test => vec!["test", "--no-run", "--test", test],
         };
-        // The other tests share their dependencies with `cargo xtask`, so that the first result comes soon.
+        // The other tests share their dependencies with `cargo xtask`, so that the first result
+        // comes soon.
         if self.is_student && matches!(target, "bin" | "random") {
             arguments.extend(["--profile", "lab"]);
         }
         self.cargo(&arguments, &[package])
     }
 
-    /// Selects always the same packages and features, and so does the repository's test command. Otherwise cargo would compile everything
-    /// again for each selection. The program of a package is built with its tests.
+    /// Selects always the same packages and features, and so does the repository's test command.
+    /// Otherwise cargo would compile everything again for each selection. The program of a package
+    /// is built with its tests.
     fn build_planted(&self, package: &str, target: &str) -> anyhow::Result<Vec<Value>> {
         let test = match (package, target) {
             ("scenarios", "bin") => "command_line",
@@ -140,13 +140,9 @@ impl Programs {
         let mut command = limited(env!("CARGO").as_ref(), BUILD_CPU_MAX);
         command.args(arguments).args(&self.cargo);
         command.args(packages.iter().flat_map(|package| ["-p", package]));
-        command
-            .arg("--message-format=json")
-            .current_dir(&self.directory);
+        command.arg("--message-format=json").current_dir(&self.directory);
         let Ended { code, text } = run(&mut command, BUILD_TIMEOUT)?;
-        let messages = text
-            .lines()
-            .filter_map(|line| serde_json::from_str(line).ok());
+        let messages = text.lines().filter_map(|line| serde_json::from_str(line).ok());
         let messages: Vec<Value> = messages.collect();
         if code != Some(0) {
             match &*rendered(&messages, "error") {
@@ -197,12 +193,11 @@ impl Programs {
 pub(super) fn rendered(messages: &[Value], level: &str) -> String {
     let messages = messages.iter().map(|message| &message["message"]);
     let of_level = messages.filter(|message| message["level"] == level);
-    of_level
-        .filter_map(|message| message["rendered"].as_str())
-        .collect()
+    of_level.filter_map(|message| message["rendered"].as_str()).collect()
 }
 
-/// A command that runs a program with limited memory, and with limited processor time for each process.
+/// A command that runs a program with limited memory, and with limited processor time for each
+/// process.
 fn limited(program: &Path, cpu_max: &str) -> Command {
     let mut command = Command::new("sh");
     let limits = "ulimit -v \"$0\" 2>/dev/null; ulimit -t \"$1\"; shift; exec \"$@\"";

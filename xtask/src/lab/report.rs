@@ -11,19 +11,10 @@ const LINES_MAX: usize = 80;
 
 /// The line about a part, with the first failure.
 pub(super) fn line(part: &PartScore) -> String {
-    let PartScore {
-        name,
-        points,
-        points_max,
-        failure,
-    } = part;
-    let summary = failure
-        .as_ref()
-        .map_or("", |failure| failure.summary.as_str());
+    let PartScore { name, points, points_max, failure } = part;
+    let summary = failure.as_ref().map_or("", |failure| failure.summary.as_str());
     let summary = summary.replace('\n', "\n                    ");
-    format!("{name:<10} {points:>3}/{points_max:<3}  {summary}")
-        .trim_end()
-        .to_owned()
+    format!("{name:<10} {points:>3}/{points_max:<3}  {summary}").trim_end().to_owned()
 }
 
 /// The sum of the points.
@@ -37,7 +28,8 @@ pub(super) fn text(root: &Path, parts: &[PartScore]) -> String {
     format!("{}\n{}", lines.join("\n"), end(root, parts))
 }
 
-/// The part of the report after the lines: the sum, the run, its rule, and the command that opens it.
+/// The part of the report after the lines: the sum, the run, its rule, and the command that opens
+/// it.
 pub(super) fn end(root: &Path, parts: &[PartScore]) -> String {
     let mut text = format!("{:<10} {:>3}/100\n", "total", total(parts));
     let failures = || parts.iter().filter_map(|part| part.failure.as_ref());
@@ -45,32 +37,20 @@ pub(super) fn end(root: &Path, parts: &[PartScore]) -> String {
     let Some(failure) = with_run.or_else(|| failures().next()) else {
         return text;
     };
-    let Failure {
-        summary,
-        run,
-        trace,
-        ..
-    } = failure;
+    let Failure { summary, run, trace, .. } = failure;
     // A failed test names its rule exactly.
     let rule = failures().find_map(|failure| failure.rule.as_ref());
     if let Some(run) = run {
         let lines: Vec<&str> = run.lines().collect();
         let shown = &lines[lines.len().saturating_sub(LINES_MAX)..];
-        let _ = write!(
-            text,
-            "\nA run that breaks this solution:\n{summary}\n\n{}\n",
-            shown.join("\n")
-        );
+        let _ =
+            write!(text, "\nA run that breaks this solution:\n{summary}\n\n{}\n", shown.join("\n"));
     }
     if let Some(rule) = rule.and_then(|rule| rule_text(root, rule)) {
         let _ = write!(text, "\nThe rule:\n{rule}\n");
     }
     if let Some(trace) = trace {
-        let _ = write!(
-            text,
-            "\nStep by step: cargo model play --trace {}\n",
-            trace.display()
-        );
+        let _ = write!(text, "\nStep by step: cargo model play --trace {}\n", trace.display());
     }
     text
 }
@@ -82,11 +62,7 @@ fn rule_text(root: &Path, rule: &str) -> Option<String> {
     let rest = &text[start + 1..];
     let ends = ["\n- **R", "\n\n## "];
     let end = ends.iter().filter_map(|end| rest.find(end)).min();
-    Some(
-        text[start..start + 1 + end.unwrap_or(rest.len())]
-            .trim_end()
-            .to_owned(),
-    )
+    Some(text[start..start + 1 + end.unwrap_or(rest.len())].trim_end().to_owned())
 }
 
 #[cfg(test)]
@@ -106,19 +82,11 @@ mod tests {
                 trace: None,
             }),
         };
-        let text = text(
-            &crate::root(),
-            &[part("tests", None), part("model", Some("1  n1 crashes"))],
-        );
-        assert!(
-            text.starts_with("tests        5/50   tests fails\nmodel "),
-            "{text}"
-        );
+        let text =
+            text(&crate::root(), &[part("tests", None), part("model", Some("1  n1 crashes"))]);
+        assert!(text.starts_with("tests        5/50   tests fails\nmodel "), "{text}");
         assert!(text.contains("total       10/100\n"), "{text}");
         assert!(text.contains("model fails\n\n1  n1 crashes\n"), "{text}");
-        assert!(
-            text.contains("- **R14 Choosing.**") && !text.contains("R15 Starting"),
-            "{text}"
-        );
+        assert!(text.contains("- **R14 Choosing.**") && !text.contains("R15 Starting"), "{text}");
     }
 }

@@ -20,21 +20,11 @@ const SOLUTION_BYTES_MIN: usize = 60;
 
 fn git(directory: &Path, arguments: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new("git");
-    command.args([
-        "-c",
-        "user.name=cargo lab",
-        "-c",
-        "user.email=lab@localhost",
-    ]);
+    command.args(["-c", "user.name=cargo lab", "-c", "user.email=lab@localhost"]);
     let output = command.args(arguments).current_dir(directory).output();
     let output = output.context("cannot start git")?;
     let error = String::from_utf8_lossy(&output.stderr);
-    ensure!(
-        output.status.success(),
-        "git {}: {}",
-        arguments.join(" "),
-        error.trim()
-    );
+    ensure!(output.status.success(), "git {}: {}", arguments.join(" "), error.trim());
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
@@ -76,10 +66,7 @@ pub(super) fn start(root: &Path, name: &str) -> anyhow::Result<()> {
         git(root, &["branch", "--quiet", "-D", &branch])?;
         return Err(error.context(format!("the lab `{name}` was not started")));
     }
-    println!(
-        "{}\n\nThe branch is {branch}; `{back}` leads back. Write:",
-        lab.title
-    );
+    println!("{}\n\nThe branch is {branch}; `{back}` leads back. Write:", lab.title);
     for Change { file, function, .. } in &lab.hole {
         println!("  {file}: fn {}", function.as_deref().unwrap_or_default());
     }
@@ -93,26 +80,23 @@ pub(super) fn start(root: &Path, name: &str) -> anyhow::Result<()> {
 /// The command that returns to the present branch or commit.
 fn way_back(root: &Path) -> anyhow::Result<String> {
     let branch = git(root, &["branch", "--show-current"])?;
-    Ok(match branch.is_empty() {
-        true => format!(
-            "git switch --detach {}",
-            git(root, &["rev-parse", "--short", "HEAD"])?
-        ),
-        false => format!("git switch {branch}"),
+    Ok(if branch.is_empty() {
+        format!("git switch --detach {}", git(root, &["rev-parse", "--short", "HEAD"])?)
+    } else {
+        format!("git switch {branch}")
     })
 }
 
-/// The commit from which a lab starts. On the branch of another lab, that is the one before its start: there, all functions are complete.
+/// The commit from which a lab starts. On the branch of another lab, that is the one before its
+/// start: there, all functions are complete.
 fn complete_commit(root: &Path) -> anyhow::Result<String> {
     let branch = git(root, &["branch", "--show-current"])?;
-    let before = match branch.starts_with(BRANCH) {
-        true => git(root, &["log", "-1", "--format=%P", "--grep", STARTED])?,
-        false => String::new(),
+    let before = if branch.starts_with(BRANCH) {
+        git(root, &["log", "-1", "--format=%P", "--grep", STARTED])?
+    } else {
+        String::new()
     };
-    Ok(match before.is_empty() {
-        true => "HEAD".to_owned(),
-        false => before,
-    })
+    Ok(if before.is_empty() { "HEAD".to_owned() } else { before })
 }
 
 /// Commits the bodies and files from which the student starts.
@@ -143,11 +127,7 @@ pub(super) fn hand_out(root: &Path, names: &[String], out: &Path) -> anyhow::Res
     let labs = labs.collect::<anyhow::Result<Vec<_>>>()?;
     refuse_changes(root)?;
     let is_free = !out.exists() || fs::read_dir(out)?.next().is_none();
-    ensure!(
-        is_free,
-        "{} is not an empty directory; name a new one",
-        out.display()
-    );
+    ensure!(is_free, "{} is not an empty directory; name a new one", out.display());
     let holes: Vec<&Change> = labs.iter().flat_map(|lab| &lab.hole).collect();
     let mut files = starters(root, &labs)?;
     let hints = bugs::all(root)?;
@@ -155,43 +135,25 @@ pub(super) fn hand_out(root: &Path, names: &[String], out: &Path) -> anyhow::Res
         let mut same = holes.iter().filter(|hole| hole.file == place.file);
         same.any(|hole| overlap(root, hole, place))
     };
-    let hints = hints
-        .iter()
-        .filter(|(_, bug)| bug.place.iter().any(&is_hint));
+    let hints = hints.iter().filter(|(_, bug)| bug.place.iter().any(&is_hint));
     let mut hidden: Vec<String> = hints.map(|(name, _)| format!("bugs/{name}.toml")).collect();
     hidden.extend(labs.iter().flat_map(|lab| lab.hide.iter().cloned()));
     for name in super::definition::names(root)? {
         let mut lab = Lab::load(root, &name)?;
         let is_handed_out = names.contains(&name);
-        lab.wrong
-            .retain(|_, attempt| !is_handed_out && !attempt.place.iter().any(&is_hint));
+        lab.wrong.retain(|_, attempt| !is_handed_out && !attempt.place.iter().any(&is_hint));
         if is_handed_out {
             lab.solution.clear();
         }
-        files.insert(
-            format!("{LABS}/{name}/lab.toml"),
-            toml::to_string_pretty(&lab)?,
-        );
+        files.insert(format!("{LABS}/{name}/lab.toml"), toml::to_string_pretty(&lab)?);
     }
-    let is_hidden = |file: &str| {
-        hidden
-            .iter()
-            .any(|hidden| file.starts_with(hidden.as_str()))
-    };
+    let is_hidden = |file: &str| hidden.iter().any(|hidden| file.starts_with(hidden.as_str()));
     copy_tree(root, out, &files, &is_hidden)?;
     for hole in &holes {
         check_absent(root, out, hole)?;
     }
     let revision = git(root, &["rev-parse", "HEAD"])?;
-    git(
-        out,
-        &[
-            "init",
-            "--quiet",
-            "--initial-branch",
-            &format!("{BRANCH}{}", names[0]),
-        ],
-    )?;
+    git(out, &["init", "--quiet", "--initial-branch", &format!("{BRANCH}{}", names[0])])?;
     git(out, &["add", "--all"])?;
     let subject = format!("lab: hand out {} of {revision}", names.join(", "));
     commit(out, &subject)?;
@@ -283,10 +245,7 @@ mod tests {
         git(root, &["add", "--all"]).unwrap();
         commit(root, "code: remove functions").unwrap();
         assert!(error("a").contains("was not started"));
-        assert_eq!(
-            git(root, &["branch", "--format=%(refname:short)"]).unwrap(),
-            "main"
-        );
+        assert_eq!(git(root, &["branch", "--format=%(refname:short)"]).unwrap(), "main");
         git(root, &["reset", "--quiet", "--hard", "HEAD^"]).unwrap();
         start(root, "a").unwrap();
         git(root, &["switch", "--quiet", "main"]).unwrap();

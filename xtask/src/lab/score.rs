@@ -49,16 +49,14 @@ pub(super) struct Failure {
 
 impl Failure {
     fn new(summary: impl Into<String>) -> Self {
-        Self {
-            summary: summary.into(),
-            ..Self::default()
-        }
+        Self { summary: summary.into(), ..Self::default() }
     }
 }
 
 /// Maximum duration of a search by the model checker.
 const MODEL_TIMEOUT: Duration = Duration::from_secs(150);
-/// Maximum duration of a series of random runs: a constant part, and one for each run. The product needs a few milliseconds.
+/// Maximum duration of a series of random runs: a constant part, and one for each run. The product
+/// needs a few milliseconds.
 const SEEDS_TIMEOUT: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(15));
 /// The test that checks random runs.
 const SEEDS_TEST: &str = "the_fenced_protocol_keeps_its_promises_in_random_runs";
@@ -90,11 +88,7 @@ impl Solution<'_> {
     /// The share of the points, from 0 to 1, and the failure if it is not 1.
     fn check(&self, part: &Part) -> anyhow::Result<(f64, Option<Failure>)> {
         match &part.check {
-            Check::Tests {
-                package,
-                target,
-                tests,
-            } => self.run_tests((package, target), tests),
+            Check::Tests { package, target, tests } => self.run_tests((package, target), tests),
             Check::Model { arguments } => self.search(arguments),
             Check::Seeds { count } => self.run_seeds(*count),
             Check::Histories { guarantee } => self.judge_histories(guarantee),
@@ -139,9 +133,7 @@ impl Solution<'_> {
         if all.first() == Some(&"check") {
             all.extend(["--trace", &trace_argument]);
         }
-        let ended = self
-            .programs
-            .run(("model", "bin"), &all, &[], MODEL_TIMEOUT)?;
+        let ended = self.programs.run(("model", "bin"), &all, &[], MODEL_TIMEOUT)?;
         match ended.code {
             Some(0 | 3) => return Ok((1.0, None)), // 3: nothing was found until the time limit.
             Some(1) => {}
@@ -151,10 +143,7 @@ impl Solution<'_> {
                 return Ok((0.0, Some(Failure::new(summary))));
             }
         }
-        let start = ended
-            .text
-            .find("VIOLATED: ")
-            .context("the violation is missing")?;
+        let start = ended.text.find("VIOLATED: ").context("the violation is missing")?;
         let found = &ended.text[start..];
         let (summary, run) = found.split_once("\n\n").unwrap_or((found, ""));
         let failure = Failure {
@@ -189,8 +178,7 @@ impl Solution<'_> {
         let arguments = ["--exact", SEEDS_TEST];
         let (start, each) = SEEDS_TIMEOUT;
         let timeout = start + each * u32::try_from(count)?;
-        self.programs
-            .run(("kv-core", "random"), &arguments, &seeds, timeout)
+        self.programs.run(("kv-core", "random"), &arguments, &seeds, timeout)
     }
 
     /// The shortest run among the next failing seeds.
@@ -206,10 +194,7 @@ impl Solution<'_> {
             let run = message[..found.get(0).map_or(0, |line| line.start())].trim_end();
             let length =
                 |failure: &Failure| failure.run.as_ref().map_or(0, |run| run.lines().count());
-            if shortest
-                .as_ref()
-                .is_none_or(|failure| run.lines().count() < length(failure))
-            {
+            if shortest.as_ref().is_none_or(|failure| run.lines().count() < length(failure)) {
                 shortest = Some(Failure {
                     summary: format!(
                         "seed {seed}: {why}\nSEED={seed} cargo test -p kv-core --test random"
@@ -228,7 +213,8 @@ impl Solution<'_> {
         Ok(shortest.unwrap_or_else(|| Failure::new(format!("random runs: {message}"))))
     }
 
-    /// Violations that are found give points, and false alarms take them away. So a checker that always gives the same verdict has none.
+    /// Violations that are found give points, and false alarms take them away. So a checker that
+    /// always gives the same verdict has none.
     fn judge_histories(&self, guarantee: &str) -> anyhow::Result<(f64, Option<Failure>)> {
         let directory = self.programs.directory.join("checker/testdata");
         let paths = entries(&directory)?;
@@ -242,9 +228,7 @@ impl Solution<'_> {
             let expected = name.split('.').nth(1).unwrap_or_default();
             let path = format!("checker/testdata/{name}");
             let arguments = ["check", &path, "--guarantee", guarantee];
-            let ended = self
-                .programs
-                .run(("checker", "bin"), &arguments, &[], TEST_TIMEOUT)?;
+            let ended = self.programs.run(("checker", "bin"), &arguments, &[], TEST_TIMEOUT)?;
             let verdict = match ended.code {
                 Some(0) => "holds",
                 Some(1) => "violated",
@@ -266,10 +250,7 @@ impl Solution<'_> {
                 });
             }
         }
-        ensure!(
-            sound > 0 && broken > 0,
-            "there are no histories for `{guarantee}`"
-        );
+        ensure!(sound > 0 && broken > 0, "there are no histories for `{guarantee}`");
         let share = f64::from(found) / f64::from(broken) - f64::from(alarms) / f64::from(sound);
         Ok((share.max(0.0), failure))
     }
@@ -285,9 +266,7 @@ fn message_of(ended: &Ended) -> String {
     let (_, message) = text[start..].split_once('\n').unwrap_or_default();
     let end = ["\nnote: run with", "\n\n\nfailures:", "\nfailures:"];
     let end = end.iter().filter_map(|end| message.find(end)).min();
-    message[..end.unwrap_or(message.len())]
-        .trim_end()
-        .to_owned()
+    message[..end.unwrap_or(message.len())].trim_end().to_owned()
 }
 
 /// The rule after which a test is named.
@@ -306,10 +285,7 @@ mod tests {
                     thread 'elections::r14_a' (7) panicked at a.rs:1:5:\nassertion failed: n2 has it\n  left: 1\n \
                     right: 2\nnote: run with `RUST_BACKTRACE=1` environment variable to display a backtrace\n\n\n\
                     failures:\n    elections::r14_a\n";
-        let ended = |code| Ended {
-            code,
-            text: text.to_owned(),
-        };
+        let ended = |code| Ended { code, text: text.to_owned() };
         assert_eq!(
             message_of(&ended(Some(101))),
             "assertion failed: n2 has it\n  left: 1\n right: 2"

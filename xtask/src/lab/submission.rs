@@ -15,14 +15,16 @@ use crate::cutter::{self, Function, functions, replace_body};
 
 /// Modules of `std` that a solution may use. The others can reach files, processes or the network.
 const STD_MODULES: &str = "cmp|collections|convert|fmt|iter|mem|num|ops|option|vec";
-/// Words that no solution needs, and that could harm the grader. Raw strings could hide them from [`without_comments`].
+/// Words that no solution needs, and that could harm the grader. Raw strings could hide them from
+/// [`without_comments`].
 const REFUSED: &str =
     r##"\b(include\w*!|env!|option_env!|asm!|unsafe|extern|rustix|libc|tokio)|#!?\[|\bb?r#*""##;
 
 /// A file with the functions of a submission.
 pub(super) struct Grafted {
     pub(super) text: String,
-    /// Changes that are not taken: other functions of the product, by their names, and lines outside of functions.
+    /// Changes that are not taken: other functions of the product, by their names, and lines
+    /// outside of functions.
     pub(super) ignored: Vec<String>,
 }
 
@@ -45,7 +47,8 @@ pub(super) fn formatted(root: &Path, text: &str) -> anyhow::Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// Replaces the bodies of the lab's functions by the submitted ones, and adds the new private functions that they use.
+/// Replaces the bodies of the lab's functions by the submitted ones, and adds the new private
+/// functions that they use.
 ///
 /// # Errors
 /// When a function is missing, or uses what is refused.
@@ -66,21 +69,15 @@ pub(super) fn graft(product: &str, submitted: &str, holes: &[&str]) -> anyhow::R
         .iter()
         .filter(|function| !is_known(function) && !is_inner(function, &theirs))
         .collect();
-    // A helper may use others. What no function of the lab uses is left out, such as a student's tests.
-    while let Some(index) = helpers
-        .iter()
-        .position(|helper| has_word(&used, helper.name))
-    {
+    // A helper may use others. What no function of the lab uses is left out, such as a student's
+    // tests.
+    while let Some(index) = helpers.iter().position(|helper| has_word(&used, helper.name)) {
         let helper = helpers.remove(index);
         let name = helper.name;
         let lines = &submitted[helper.lines.clone()];
-        ensure!(
-            !helper.is_public,
-            "the new function `{name}` must be private"
-        );
+        ensure!(!helper.is_public, "the new function `{name}` must be private");
         check_words(name, lines)?;
-        let mut neighbours = functions(&text).into_iter();
-        let neighbour = neighbours.find(|function| {
+        let neighbour = functions(&text).into_iter().find(|function| {
             holes.contains(&function.name) && function.indentation == helper.indentation
         });
         let place = match neighbour {
@@ -102,22 +99,17 @@ pub(super) fn graft(product: &str, submitted: &str, holes: &[&str]) -> anyhow::R
     let changed = theirs.iter().filter(is_changed);
     let changed = changed.map(|function| function.name.to_owned());
     let outside = lines_outside(product);
-    let added = lines_outside(submitted).into_iter();
-    let added = added.filter(|line| !outside.contains(line));
-    Ok(Grafted {
-        ignored: changed.chain(added.map(str::to_owned)).collect(),
-        text,
-    })
+    let added = lines_outside(submitted).into_iter().filter(|line| !outside.contains(line));
+    Ok(Grafted { ignored: changed.chain(added.map(str::to_owned)).collect(), text })
 }
 
 /// Messages about changes in a student's files that a grader would ignore or refuse.
 pub(super) fn notes(root: &Path, lab: &Lab) -> Vec<String> {
     let mut notes = Vec::new();
     for (file, holes) in lab.holes() {
-        let (Some(starter), Ok(mine)) = (
-            repository::starter_of(root, file),
-            fs::read_to_string(root.join(file)),
-        ) else {
+        let (Some(starter), Ok(mine)) =
+            (repository::starter_of(root, file), fs::read_to_string(root.join(file)))
+        else {
             continue;
         };
         let grafted = formatted(root, &mine).and_then(|mine| graft(&starter, &mine, &holes));
@@ -142,8 +134,7 @@ fn is_inner(function: &Function<'_>, all: &[Function<'_>]) -> bool {
 
 fn has_word(code: &str, word: &str) -> bool {
     let is_part = |character: char| character.is_alphanumeric() || character == '_';
-    code.split(|character| !is_part(character))
-        .any(|part| part == word)
+    code.split(|character| !is_part(character)).any(|part| part == word)
 }
 
 /// The lines of code outside of functions, such as `use` and constants.
@@ -153,9 +144,7 @@ fn lines_outside(source: &str) -> BTreeSet<&str> {
     let lines = source.split_inclusive('\n').filter(|line| {
         let position = start;
         start += line.len();
-        !functions
-            .iter()
-            .any(|function| function.lines.contains(&position))
+        !functions.iter().any(|function| function.lines.contains(&position))
     });
     let is_code = |line: &&str| !line.is_empty() && !line.starts_with(['/', '#']);
     lines.map(str::trim).filter(is_code).collect()
@@ -163,31 +152,24 @@ fn lines_outside(source: &str) -> BTreeSet<&str> {
 
 fn unindented(body: &str, indentation: usize) -> String {
     let prefix = " ".repeat(indentation);
-    let lines = body
-        .lines()
-        .map(|line| line.strip_prefix(&prefix).unwrap_or(line));
+    let lines = body.lines().map(|line| line.strip_prefix(&prefix).unwrap_or(line));
     lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Removes comments, whose words are free.
 fn without_comments(code: &str) -> anyhow::Result<String> {
     let tokens = r#"(?s)"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'|//[^\n]*|/\*.*?\*/"#;
-    let keep = |token: &Captures<'_>| match token[0].starts_with('/') {
-        true => " ".to_owned(),
-        false => token[0].to_owned(),
+    let keep = |token: &Captures<'_>| {
+        if token[0].starts_with('/') { " ".to_owned() } else { token[0].to_owned() }
     };
     Ok(Regex::new(tokens)?.replace_all(code, keep).into_owned())
 }
 
 fn check_words(function: &str, code: &str) -> anyhow::Result<()> {
     let code = &without_comments(code)?;
-    let refused = Regex::new(REFUSED)?
-        .find(code)
-        .map(|found| found.as_str().to_owned());
+    let refused = Regex::new(REFUSED)?.find(code).map(|found| found.as_str().to_owned());
     let allowed = Regex::new(&format!(r"^::({STD_MODULES})\b"))?;
-    let mut of_std = Regex::new(r"\b(std|core|alloc)\b")?
-        .find_iter(code)
-        .collect::<Vec<_>>();
+    let mut of_std = Regex::new(r"\b(std|core|alloc)\b")?.find_iter(code).collect::<Vec<_>>();
     of_std.retain(|found| !allowed.is_match(&code[found.end()..]));
     let refused = refused.or_else(|| of_std.first().map(|found| found.as_str().to_owned()));
     match refused {
@@ -298,10 +280,7 @@ impl Log {
             "include_str!(x);",
             "#[path = \"x\"]\n    mod a;",
         ] {
-            assert!(
-                error(body).is_some_and(|error| error.contains("must not use")),
-                "{body}"
-            );
+            assert!(error(body).is_some_and(|error| error.contains("must not use")), "{body}");
         }
         assert!(graft_one("").is_err());
         let public = "fn is_ready() {\n    other()\n}\npub fn other() {\n    true\n}\n";

@@ -1,10 +1,12 @@
-//! Periods in which the voters of a shard were healthy, derived from the events of the nemesis and the nodes.
+//! Periods in which the voters of a shard were healthy, derived from the events of the nemesis and
+//! the nodes.
 //!
-//! Each event that changes something begins a state, which lasts until the next. A `links` event replaces everything
-//! that it describes. A node that recorded `stopped` is down until it records `started`. `started` itself also
-//! interrupts its health, since the node was down before. A voter's disk is intact except between `data_lost` and
-//! `repair_finished`. The time of a change is only approximate. So two states overlap by the grace period of the event
-//! between them, and members are healthy if they are so in both.
+//! Each event that changes something begins a state, which lasts until the next. A `links` event
+//! replaces everything that it describes. A node that recorded `stopped` is down until it records
+//! `started`. `started` itself also interrupts its health, since the node was down before. A
+//! voter's disk is intact except between `data_lost` and `repair_finished`. The time of a change is
+//! only approximate. So two states overlap by the grace period of the event between them, and
+//! members are healthy if they are so in both.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +43,8 @@ pub(super) struct Health {
 /// Health of the voters during a period.
 struct State {
     span: Span,
-    /// For each voter: the voters that it can work with, itself included; empty if it is not healthy itself.
+    /// For each voter: the voters that it can work with, itself included; empty if it is not
+    /// healthy itself.
     joined: Vec<Members>,
     /// The voters with intact disks.
     intact: Members,
@@ -58,8 +61,8 @@ struct Condition<'e> {
 }
 
 impl Health {
-    /// Determines the health of the voters of a shard, or returns the reason why it is unknown. Each change of the voters or of the write
-    /// quorum begins another element.
+    /// Determines the health of the voters of a shard, or returns the reason why it is unknown.
+    /// Each change of the voters or of the write quorum begins another element.
     pub(super) fn of(records: &NodeEventIndex<'_>, shard: u32) -> Result<Vec<Self>, String> {
         // Members observe a record late, but in the order of its epochs.
         let mut configurations: Vec<&Configuration<'_>> =
@@ -152,8 +155,11 @@ impl Health {
             last.span.to = event.time.saturating_add(grace_ns).max(last.span.from);
         }
         let bits = |holds: &dyn Fn(u64) -> bool| {
-            let voters = self.voters.iter().enumerate();
-            let bits = voters.map(|(bit, voter)| Members::from(holds(*voter)) << bit);
+            let bits = self
+                .voters
+                .iter()
+                .enumerate()
+                .map(|(bit, voter)| Members::from(holds(*voter)) << bit);
             bits.fold(0, |all, bit| all | bit)
         };
         let is_up = |node: u64| !links.down.contains(&node) && !condition.stopped.contains(&node);
@@ -173,10 +179,7 @@ impl Health {
             is_hidden && (up & linked(*voter)).count_ones() >= self.write_quorum
         };
         let state = State {
-            span: Span {
-                from: event.time.saturating_sub(grace_ns),
-                to: u64::MAX,
-            },
+            span: Span { from: event.time.saturating_sub(grace_ns), to: u64::MAX },
             joined: self.voters.iter().enumerate().map(joined).collect(),
             intact: bits(&|node| !condition.lost.contains(&node)),
             hides_writer: self.voters.iter().enumerate().any(can_hide),
@@ -184,7 +187,8 @@ impl Health {
         self.states.push(state);
     }
 
-    /// The periods in which the same voters were healthy and enough, each with the largest such set.
+    /// The periods in which the same voters were healthy and enough, each with the largest such
+    /// set.
     pub(super) fn periods(&self) -> BTreeMap<Span, Members> {
         let least = self.write_quorum.max(self.election_quorum);
         let all: Members = (1 << self.voters.len()) - 1;
@@ -239,8 +243,7 @@ impl Health {
 
     /// The ids of the members.
     pub(super) fn ids(&self, members: Members) -> Vec<u64> {
-        let voters = self.voters.iter().enumerate();
-        let named = voters.filter(|(bit, _)| members & (1 << bit) != 0);
+        let named = self.voters.iter().enumerate().filter(|(bit, _)| members & (1 << bit) != 0);
         named.map(|(_, voter)| *voter).collect()
     }
 }

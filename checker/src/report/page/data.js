@@ -5,7 +5,8 @@ const operations = run.operations;
 const operationCount = operations.start.length;
 const OUTCOMES = ["ok", "failed", "unknown outcome"];
 
-// The axis ends a little after the last event, so that the event stays visible. Then, the visible part of the axis.
+// The axis ends a little after the last event, so that the event stays visible. Then, the visible
+// part of the axis.
 const END = run.end * 1.02 || 1;
 const view = { from: 0, to: END };
 // 1 for each operation that the filters let through.

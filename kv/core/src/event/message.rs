@@ -8,7 +8,8 @@ use crate::{Body, Epoch, Message, NodeId};
 
 /// A message as it was recorded, without its data: one line of `messages.jsonl`.
 ///
-/// The sender and the receiver each record their own time. A message without a time of arrival was lost.
+/// The sender and the receiver each record their own time. A message without a time of arrival was
+/// lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordedMessage {
     /// Time in nanoseconds at which it was sent, on the clock of the program that recorded it.
@@ -34,22 +35,20 @@ impl RecordedMessage {
     /// Text of a heartbeat.
     pub const HEARTBEAT: &str = "Prepare";
 
-    /// Describes a message, without its times. Returns `None` for commits and confirmations, which explain no violation.
+    /// Describes a message, without its times. Returns `None` for commits and confirmations, which
+    /// explain no violation.
     #[must_use]
     pub fn new(from: NodeId, to: NodeId, message: &Message) -> Option<Self> {
         let mut entries = None;
         let text = match &message.body {
             Body::Prepare { entries, .. } if entries.is_empty() => Self::HEARTBEAT.into(),
-            Body::Prepare {
-                prev,
-                entries: sent,
-                ..
-            } => {
+            Body::Prepare { prev, entries: sent, .. } => {
                 let (first, last) = (prev.offset.0 + 1, prev.offset.0 + sent.len() as u64);
                 entries = Some((first, last));
-                match first == last {
-                    true => format!("Prepare {first}").into(),
-                    false => format!("Prepare {first} to {last}").into(),
+                if first == last {
+                    format!("Prepare {first}").into()
+                } else {
+                    format!("Prepare {first} to {last}").into()
                 }
             }
             Body::Prepared { upto, .. } => {
@@ -69,15 +68,7 @@ impl RecordedMessage {
             Body::SnapshotOffer { at, .. } => format!("SnapshotOffer {}", at.offset.0).into(),
             Body::Rollback { after } => format!("Rollback after {}", after.0).into(),
         };
-        Some(Self {
-            sent: None,
-            received: None,
-            from,
-            to,
-            epoch: message.epoch,
-            text,
-            entries,
-        })
+        Some(Self { sent: None, received: None, from, to, epoch: message.epoch, text, entries })
     }
 
     /// Converts the times to another clock.

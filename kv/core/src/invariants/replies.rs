@@ -1,4 +1,5 @@
-//! The replies of the members of all shards, compared with what writers and electors conclude from them.
+//! The replies of the members of all shards, compared with what writers and electors conclude from
+//! them.
 //!
 //! | invariant | rules |
 //! |---|---|
@@ -107,28 +108,14 @@ pub enum ReplyViolation {
 impl fmt::Display for ReplyViolation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OldReply {
-                process,
-                epoch,
-                promised,
-            } => write!(
-                f,
-                "{process} replies in {epoch} after it has promised {promised}"
-            ),
-            Self::NotVerified {
-                follower,
-                epoch,
-                version,
-            } => write!(
+            Self::OldReply { process, epoch, promised } => {
+                write!(f, "{process} replies in {epoch} after it has promised {promised}")
+            }
+            Self::NotVerified { follower, epoch, version } => write!(
                 f,
                 "{follower} reports {version} to the writer of {epoch}, which has another entry there, or none"
             ),
-            Self::NotReported {
-                writer,
-                epoch,
-                follower,
-                upto,
-            } => write!(
+            Self::NotReported { writer, epoch, follower, upto } => write!(
                 f,
                 "{writer}, the writer of {epoch}, counts the entries up to {upto} for {follower}, which has not reported them in this epoch, or holds others"
             ),
@@ -140,35 +127,19 @@ impl fmt::Display for ReplyViolation {
                 f,
                 "{writer} is the writer of {epoch}, although the session in which it was published has ended"
             ),
-            Self::Forgotten {
-                process,
-                epoch,
-                version,
-            } => write!(
+            Self::Forgotten { process, epoch, version } => write!(
                 f,
                 "{process} restarts without the promise of {epoch} or without {version}, on which others count"
             ),
-            Self::OlderRecord {
-                process,
-                revision,
-                newest,
-            } => write!(
+            Self::OlderRecord { process, revision, newest } => write!(
                 f,
                 "{process} returns to revision {revision} of the shard record after revision {newest}"
             ),
-            Self::RepairedTooEarly {
-                process,
-                synced,
-                needed,
-            } => write!(
+            Self::RepairedTooEarly { process, synced, needed } => write!(
                 f,
                 "{process} ends the repair of its disk at offset {synced}, but the disk had held committed entries up to {needed}"
             ),
-            Self::TooFewSealed {
-                epoch,
-                writer,
-                sealed,
-            } => write!(
+            Self::TooFewSealed { epoch, writer, sealed } => write!(
                 f,
                 "{writer} is published as the writer of {epoch} after only {sealed} voters were sealed"
             ),
@@ -182,7 +153,8 @@ impl std::error::Error for ReplyViolation {}
 #[derive(Debug, Default)]
 pub struct Replies {
     senders: BTreeMap<Incarnation, Sender>,
-    /// The process of each node that was observed last. It need not be the newest one: a node may outlive its copy.
+    /// The process of each node that was observed last. It need not be the newest one: a node may
+    /// outlive its copy.
     last: BTreeMap<NodeId, Incarnation>,
     reported: BTreeMap<(ShardId, Epoch, NodeId), Reported>,
 }
@@ -195,7 +167,8 @@ struct Sender {
     log: LogEpochs,
     /// The epoch in which it is the writer.
     writes: Option<Epoch>,
-    /// The highest epoch of a reply of this node, and the last entry that it has reported as synced.
+    /// The highest epoch of a reply of this node, and the last entry that it has reported as
+    /// synced.
     replied: Epoch,
     synced: Version,
     committed: Offset,
@@ -216,7 +189,8 @@ struct Reported {
 }
 
 impl Replies {
-    /// A process has recorded an event. `replica` is its state after the step that caused the event.
+    /// A process has recorded an event. `replica` is its state after the step that caused the
+    /// event.
     ///
     /// # Errors
     /// If the process counts more than others have reported.
@@ -239,11 +213,7 @@ impl Replies {
         // A member under repair reports its loss after it has promised the epoch of the record.
         let lacks_promise = !has_promise && matches!(event, Event::DataLost { .. });
         if lacks_promise || (lacks_data && !replica.is_repairing()) {
-            return Err(ReplyViolation::Forgotten {
-                process,
-                epoch: replied,
-                version: synced,
-            });
+            return Err(ReplyViolation::Forgotten { process, epoch: replied, version: synced });
         }
         if lacks_data {
             let members = self.senders.values().filter(|it| it.shard == shard);
@@ -260,11 +230,7 @@ impl Replies {
             Event::RepairFinished => {
                 let (synced, needed) = (replica.synced().offset, std::mem::take(&mut lost));
                 if synced < needed {
-                    return Err(ReplyViolation::RepairedTooEarly {
-                        process,
-                        synced,
-                        needed,
-                    });
+                    return Err(ReplyViolation::RepairedTooEarly { process, synced, needed });
                 }
             }
             _ => {}
@@ -281,17 +247,11 @@ impl Replies {
         let revision = replica.observed().map_or(0, |it| it.revision);
         let newest = std::mem::replace(&mut sender.revision, revision);
         if revision < newest {
-            return Err(ReplyViolation::OlderRecord {
-                process,
-                revision,
-                newest,
-            });
+            return Err(ReplyViolation::OlderRecord { process, revision, newest });
         }
         let published = replica.observed().map(|it| &it.record);
         if let Some(epoch) = replica.role_of()
-            && let Some(writer) = published
-                .filter(|it| it.epoch == epoch)
-                .and_then(|it| it.writer)
+            && let Some(writer) = published.filter(|it| it.epoch == epoch).and_then(|it| it.writer)
             && (writer.node, Some(writer.session)) != (process.node, replica.session())
         {
             let writer = process;
@@ -302,10 +262,7 @@ impl Replies {
                 self.check_election(shard, process, *epoch, *writer, replica)
             }
             (Event::Committed { version, .. }, Some(_)) if replica.writer_of().is_none() => {
-                Err(ReplyViolation::CommittedBeforeStart {
-                    writer: process,
-                    version: *version,
-                })
+                Err(ReplyViolation::CommittedBeforeStart { writer: process, version: *version })
             }
             (_, Some(epoch)) => self.check_progress(shard, process, epoch, replica),
             _ => Ok(()),
@@ -354,17 +311,15 @@ impl Replies {
         let repairing = voters().filter(is_repairing).count();
         // R18: members whose disks are being repaired cannot be sealed.
         let returns = repairing > 0 && sealed + repairing >= seen.record.write_quorum;
-        match sealed >= seen.record.election_quorum || returns {
-            true => Ok(()),
-            false => Err(ReplyViolation::TooFewSealed {
-                epoch,
-                writer,
-                sealed,
-            }),
+        if sealed >= seen.record.election_quorum || returns {
+            Ok(())
+        } else {
+            Err(ReplyViolation::TooFewSealed { epoch, writer, sealed })
         }
     }
 
-    /// A writer appends only entries of its own epoch. So all earlier ones that a follower may report are in the writer's log already.
+    /// A writer appends only entries of its own epoch. So all earlier ones that a follower may
+    /// report are in the writer's log already.
     fn check_verified(
         &self,
         follower: Incarnation,
@@ -379,15 +334,12 @@ impl Replies {
         if version.epoch >= epoch {
             return Ok(());
         }
-        let mut senders = self.senders.values();
-        let writer = senders.find(|it| it.shard == sender.shard && it.writes == Some(epoch));
-        match writer.is_none_or(|writer| writer.log.holds(version)) {
-            true => Ok(()),
-            false => Err(ReplyViolation::NotVerified {
-                follower,
-                epoch,
-                version,
-            }),
+        let writer =
+            self.senders.values().find(|it| it.shard == sender.shard && it.writes == Some(epoch));
+        if writer.is_none_or(|writer| writer.log.holds(version)) {
+            Ok(())
+        } else {
+            Err(ReplyViolation::NotVerified { follower, epoch, version })
         }
     }
 
@@ -424,13 +376,10 @@ impl Replies {
             _ => return Ok(()),
         }
         sender.replied = epoch.max(sender.replied);
-        match sender.promised == epoch {
-            true => Ok(()),
-            false => Err(ReplyViolation::OldReply {
-                process,
-                epoch,
-                promised: sender.promised,
-            }),
+        if sender.promised == epoch {
+            Ok(())
+        } else {
+            Err(ReplyViolation::OldReply { process, epoch, promised: sender.promised })
         }
     }
 }
@@ -527,10 +476,7 @@ mod tests {
         let record = ShardRecord {
             shard: SHARD,
             epoch: EPOCH,
-            writer: Some(WriterRecord {
-                node: NodeId(1),
-                session,
-            }),
+            writer: Some(WriterRecord { node: NodeId(1), session }),
             released_by: None,
             last_writer: None,
             voters: BTreeSet::from([1, 2, 3].map(NodeId)),
@@ -543,22 +489,11 @@ mod tests {
             replaced_disks: [].into(),
         };
         let mut writer = Replica::new(Recovered::empty(NodeId(1), Fencing::Epoch));
-        let record = Input::Record(ObservedRecord {
-            revision: 1,
-            record,
-            writer_session: Some(session),
-        });
-        let reply = Input::Message {
-            from: NodeId(2),
-            message: prepared(EPOCH, 1),
-        };
+        let record =
+            Input::Record(ObservedRecord { revision: 1, record, writer_session: Some(session) });
+        let reply = Input::Message { from: NodeId(2), message: prepared(EPOCH, 1) };
         // The promise, then the `EpochStart`.
-        for input in [
-            Input::Session(Some(session)),
-            record,
-            Input::Synced(1),
-            reply,
-        ] {
+        for input in [Input::Session(Some(session)), record, Input::Synced(1), reply] {
             writer.step(input, &mut Vec::new());
         }
         writer
@@ -576,10 +511,7 @@ mod tests {
             ..Recovered::empty(NodeId(2), Fencing::Epoch)
         });
         let follower = process(2, 0);
-        assert_eq!(
-            replies.observed(SHARD, follower, &synced(1), &other),
-            Ok(())
-        );
+        assert_eq!(replies.observed(SHARD, follower, &synced(1), &other), Ok(()));
         let reported = replies.sent(follower, &prepared(EPOCH, 1));
         assert!(matches!(reported, Err(ReplyViolation::NotVerified { .. })));
     }

@@ -32,12 +32,11 @@ pub struct EndedMigration {
 }
 
 impl ShardRecord {
-    /// R24: this record, of the source or of the target, after the end of a migration. `None` if the record does not name the migration.
+    /// R24: this record, of the source or of the target, after the end of a migration. `None` if
+    /// the record does not name the migration.
     #[must_use]
     pub fn after_end(&self, end: &EndedMigration) -> Option<Self> {
-        let Migration {
-            id, target, slots, ..
-        } = &end.migration;
+        let Migration { id, target, slots, .. } = &end.migration;
         let mut record = self.clone();
         record.migrations.retain(|known| known.id != *id);
         if record.migrations.len() == self.migrations.len() {
@@ -53,8 +52,9 @@ impl ShardRecord {
             record.slots.sort_unstable();
         } else {
             let keep = |owned: OwnedSlots| {
-                let rest = SlotRange::without(&[owned.range], slots).into_iter();
-                rest.map(move |range| OwnedSlots { range, ..owned })
+                SlotRange::without(&[owned.range], slots)
+                    .into_iter()
+                    .map(move |range| OwnedSlots { range, ..owned })
             };
             record.slots = record.slots.into_iter().flat_map(keep).collect();
         }

@@ -1,14 +1,16 @@
 //! R32: the owners of the slots after the coordination service has lost the shard records.
 //!
-//! A shard that serves a slot has it as `Owned` in its log, and no other shard has, so it stays the owner. During a migration there may be
-//! none. Then the last migration decides: its source has all data if it has not dropped the slot, and otherwise its target has.
+//! A shard that serves a slot has it as `Owned` in its log, and no other shard has, so it stays the
+//! owner. During a migration there may be none. Then the last migration decides: its source has all
+//! data if it has not dropped the slot, and otherwise its target has.
 
 use super::{SlotState, SlotTable};
 use crate::migration::MigrationId;
 use crate::{Epoch, OwnedSlots, SLOT_COUNT, ShardRecord, Slot, SlotRange};
 
-/// Returns the owner of a slot, and the epoch since which it owns the slot. Each shard is given with its new epoch and the state of the slot
-/// by its log. `None` if no shard has all data of the slot.
+/// Returns the owner of a slot, and the epoch since which it owns the slot. Each shard is given
+/// with its new epoch and the state of the slot by its log. `None` if no shard has all data of the
+/// slot.
 #[must_use]
 pub fn owner_by_logs<S>(
     shards: impl IntoIterator<Item = (S, Epoch, SlotState)>,
@@ -16,9 +18,7 @@ pub fn owner_by_logs<S>(
     let claims = shards.into_iter().filter_map(|(shard, epoch, state)| {
         let (claim, since) = match state {
             SlotState::Owned { since } => ((true, since.0, true), since),
-            SlotState::Frozen {
-                migration, since, ..
-            } => ((false, migration.0, true), since),
+            SlotState::Frozen { migration, since, .. } => ((false, migration.0, true), since),
             SlotState::Imported { migration, .. } => ((false, migration.0, false), epoch),
             SlotState::Absent | SlotState::Importing { .. } => return None,
         };
@@ -28,8 +28,9 @@ pub fn owner_by_logs<S>(
     Some((owner.1, owner.2))
 }
 
-/// Gives each slot to its owner by the logs, and removes the migrations. Each record has its new epoch, and the log is that of a member which
-/// an election could choose. Returns the slots of which no shard has all data.
+/// Gives each slot to its owner by the logs, and removes the migrations. Each record has its new
+/// epoch, and the log is that of a member which an election could choose. Returns the slots of
+/// which no shard has all data.
 #[must_use]
 pub fn restore_slots(shards: &mut [(ShardRecord, SlotTable)]) -> Vec<SlotRange> {
     let mut restored: Vec<Vec<OwnedSlots>> = vec![Vec::new(); shards.len()];
@@ -74,18 +75,11 @@ mod tests {
     const SINCE: Epoch = Epoch(3);
 
     fn frozen(migration: u64) -> SlotState {
-        SlotState::Frozen {
-            migration: MigrationId(migration),
-            since: SINCE,
-            frozen_in: Epoch(5),
-        }
+        SlotState::Frozen { migration: MigrationId(migration), since: SINCE, frozen_in: Epoch(5) }
     }
 
     fn imported(migration: u64) -> SlotState {
-        SlotState::Imported {
-            migration: MigrationId(migration),
-            frozen_in: Epoch(5),
-        }
+        SlotState::Imported { migration: MigrationId(migration), frozen_in: Epoch(5) }
     }
 
     fn owner(states: &[SlotState]) -> Option<(usize, Epoch)> {
@@ -100,10 +94,7 @@ mod tests {
         assert_eq!(owner(&[frozen(6), owned, importing]), Some((1, SINCE)));
         assert_eq!(owner(&[frozen(6), importing]), Some((0, SINCE)));
         assert_eq!(owner(&[imported(6), frozen(6)]), Some((1, SINCE)));
-        assert_eq!(
-            owner(&[frozen(5), frozen(6), imported(6)]),
-            Some((1, SINCE))
-        );
+        assert_eq!(owner(&[frozen(5), frozen(6), imported(6)]), Some((1, SINCE)));
         assert_eq!(owner(&[frozen(5), imported(6)]), Some((1, Epoch(9))));
         assert_eq!(owner(&[importing, SlotState::Absent]), None);
     }

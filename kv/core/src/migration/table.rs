@@ -6,8 +6,9 @@ use super::{MigrationId, SlotChange, SlotEntry, SlotState};
 use crate::record::OwnedSlots;
 use crate::{Epoch, Offset, ShardRecord, Slot, SlotRange, Version};
 
-/// The states of slots by a log. The log has no entry for the slots that a shard was created with. While they have no state here, they belong
-/// to the shard exactly if its record names it as their first owner: they cannot leave without a `Freeze`.
+/// The states of slots by a log. The log has no entry for the slots that a shard was created with.
+/// While they have no state here, they belong to the shard exactly if its record names it as their
+/// first owner: they cannot leave without a `Freeze`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SlotTable(Vec<(SlotRange, SlotState)>);
 
@@ -52,8 +53,7 @@ impl SlotTable {
     /// The slots that a migration has changed, with their state.
     #[must_use]
     pub fn changed_by(&self, migration: MigrationId) -> Option<(Vec<SlotRange>, SlotState)> {
-        let known = self.0.iter();
-        let changed = known.filter(|(_, state)| state.migration() == Some(migration));
+        let changed = self.0.iter().filter(|(_, state)| state.migration() == Some(migration));
         let (_, state) = changed.clone().next()?;
         Some((changed.map(|(range, _)| *range).collect(), *state))
     }
@@ -63,15 +63,14 @@ impl SlotTable {
         self.0.iter().filter_map(|(_, state)| state.migration())
     }
 
-    /// Applies an entry of an epoch. No correct writer appends one that is impossible in the present state; such an entry changes nothing.
+    /// Applies an entry of an epoch. No correct writer appends one that is impossible in the
+    /// present state; such an entry changes nothing.
     pub fn apply(&mut self, epoch: Epoch, entry: &SlotEntry) {
         let Some(first) = entry.slots.first() else {
             return;
         };
         let before = self.get(first.first()).unwrap_or(match entry.change {
-            SlotChange::Freeze => SlotState::Owned {
-                since: OwnedSlots::FIRST,
-            },
+            SlotChange::Freeze => SlotState::Owned { since: OwnedSlots::FIRST },
             _ => SlotState::Absent,
         });
         if let Some(after) = before.after(epoch, entry.migration, entry.change) {
@@ -81,13 +80,9 @@ impl SlotTable {
 
     fn set(&mut self, slots: &[SlotRange], state: SlotState) {
         let keep = |(range, state): (SlotRange, SlotState)| {
-            let rest = SlotRange::without(&[range], slots).into_iter();
-            rest.map(move |range| (range, state))
+            SlotRange::without(&[range], slots).into_iter().map(move |range| (range, state))
         };
-        let mut known: Vec<_> = std::mem::take(&mut self.0)
-            .into_iter()
-            .flat_map(keep)
-            .collect();
+        let mut known: Vec<_> = std::mem::take(&mut self.0).into_iter().flat_map(keep).collect();
         known.extend(slots.iter().map(|range| (*range, state)));
         known.sort_unstable_by_key(|(range, _)| *range);
         for (range, state) in known {
@@ -114,11 +109,7 @@ impl LogSlots {
     /// The states by a log whose entries are all committed.
     #[must_use]
     pub fn new(committed: SlotTable) -> Self {
-        Self {
-            whole: committed.clone(),
-            committed,
-            changes: Vec::new(),
-        }
+        Self { whole: committed.clone(), committed, changes: Vec::new() }
     }
 
     /// The states by the committed log.
@@ -137,11 +128,7 @@ impl LogSlots {
     pub fn append(&mut self, version: Version, entry: &SlotEntry) {
         self.whole.apply(version.epoch, entry);
         let rows = bytes::Bytes::new();
-        let entry = SlotEntry {
-            slots: entry.slots.clone(),
-            rows,
-            ..*entry
-        };
+        let entry = SlotEntry { slots: entry.slots.clone(), rows, ..*entry };
         self.changes.push((version, entry));
     }
 
@@ -190,10 +177,7 @@ mod tests {
         let version = Version::new(Epoch(3), Offset(7));
         slots.append(version, &entry(range(0, 512), SlotChange::Freeze));
         let last = Slot::new(511).unwrap();
-        assert!(matches!(
-            slots.whole().get(last),
-            Some(SlotState::Frozen { .. })
-        ));
+        assert!(matches!(slots.whole().get(last), Some(SlotState::Frozen { .. })));
         assert_eq!(slots.whole().get(Slot::new(512).unwrap()), None);
         assert_eq!(slots.committed().get(last), None);
         let mut committed = slots.clone();

@@ -1,7 +1,9 @@
-//! The plan for a cluster that has changed: nodes have come or gone, or an operator drains nodes and removes shards.
+//! The plan for a cluster that has changed: nodes have come or gone, or an operator drains nodes
+//! and removes shards.
 //!
-//! The plan is a list of changes in the order in which they are made. After each change the rest of the plan is still right, so the plan
-//! can be computed again at any time. No change takes a slot from a shard that may keep it.
+//! The plan is a list of changes in the order in which they are made. After each change the rest of
+//! the plan is still right, so the plan can be computed again at any time. No change takes a slot
+//! from a shard that may keep it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +18,8 @@ pub struct Cluster {
     pub shards: BTreeMap<ShardId, Shard>,
     /// Registered nodes that are members of no shard.
     pub idle: BTreeSet<NodeId>,
-    /// Nodes that get no role and leave their shards: an operator drains them, or they have been missing for too long.
+    /// Nodes that get no role and leave their shards: an operator drains them, or they have been
+    /// missing for too long.
     pub excluded: BTreeSet<NodeId>,
     /// Shards that an operator removes.
     pub removed: BTreeSet<ShardId>,
@@ -72,8 +75,8 @@ pub enum Change {
 
 /// Computes the plan. It is empty if nothing has to change.
 ///
-/// A shard keeps its members and its slots as far as possible. The slots are spread evenly over the shards that stay, and only the shards
-/// with too few get any. The last shard cannot be removed.
+/// A shard keeps its members and its slots as far as possible. The slots are spread evenly over the
+/// shards that stay, and only the shards with too few get any. The last shard cannot be removed.
 #[must_use]
 pub fn plan(cluster: &Cluster) -> Vec<Change> {
     let mut changes = Vec::new();
@@ -147,8 +150,7 @@ impl Cluster {
 fn members(cluster: &Cluster) -> Vec<Change> {
     let mut free = cluster.free().into_iter();
     let mut changes = Vec::new();
-    let staying = cluster.shards.iter();
-    let staying = staying.filter(|(shard, _)| !cluster.leaves(**shard));
+    let staying = cluster.shards.iter().filter(|(shard, _)| !cluster.leaves(**shard));
     for (shard, content) in staying.clone() {
         let shard = *shard;
         let leaving = content.voters.intersection(&cluster.excluded);
@@ -161,9 +163,7 @@ fn members(cluster: &Cluster) -> Vec<Change> {
     }
     for (shard, content) in staying {
         let shard = *shard;
-        let missing = cluster
-            .replication_factor
-            .saturating_sub(content.voters.len());
+        let missing = cluster.replication_factor.saturating_sub(content.voters.len());
         let added = free.by_ref().take(missing);
         changes.extend(added.map(|node| Change::AddMember { shard, node }));
     }
@@ -209,13 +209,10 @@ fn moves(cluster: &Cluster) -> Vec<Change> {
     changes
 }
 
-/// Number of slots that each shard has in the end. The shards with the most slots get those that remain of an even division.
+/// Number of slots that each shard has in the end. The shards with the most slots get those that
+/// remain of an even division.
 fn goals(cluster: &Cluster) -> BTreeMap<ShardId, u16> {
-    let owned: u16 = cluster
-        .shards
-        .values()
-        .map(|shard| SlotRange::count(&shard.slots))
-        .sum();
+    let owned: u16 = cluster.shards.values().map(|shard| SlotRange::count(&shard.slots)).sum();
     let mut staying: Vec<(ShardId, u16)> = Vec::new();
     let mut goals = BTreeMap::new();
     for (shard, content) in &cluster.shards {
@@ -282,11 +279,7 @@ mod tests {
     #[test]
     fn balanced_cluster_without_idle_nodes_stays_as_it_is() {
         assert_eq!(plan(&cluster(&[(0, 512), (512, 1024)], 0..0)), []);
-        assert_eq!(
-            plan(&cluster(&[(0, 1024)], 7..9)),
-            [],
-            "two nodes are no shard"
-        );
+        assert_eq!(plan(&cluster(&[(0, 1024)], 7..9)), [], "two nodes are no shard");
     }
 
     #[test]
@@ -296,10 +289,7 @@ mod tests {
         let shard = ShardId(2);
         assert_eq!(plan[0], Change::AddShard { shard, voters });
         let expected = [(0, 2, "342..512"), (1, 2, "853..1024")];
-        assert_eq!(
-            moved(&plan),
-            expected.map(|(from, to, slots)| (from, to, slots.to_owned()))
-        );
+        assert_eq!(moved(&plan), expected.map(|(from, to, slots)| (from, to, slots.to_owned())));
     }
 
     #[test]
@@ -322,17 +312,9 @@ mod tests {
     fn excluded_members_are_replaced_before_free_places_are_filled() {
         let mut cluster = cluster(&[(0, 512), (512, 1024)], 7..8);
         cluster.excluded.insert(NodeId(5));
-        cluster
-            .shards
-            .entry(ShardId(0))
-            .or_default()
-            .voters
-            .remove(&NodeId(3));
+        cluster.shards.entry(ShardId(0)).or_default().voters.remove(&NodeId(3));
         let (shard, node, with) = (ShardId(1), NodeId(5), NodeId(7));
-        assert_eq!(
-            plan(&cluster),
-            [Change::ReplaceMember { shard, node, with }]
-        );
+        assert_eq!(plan(&cluster), [Change::ReplaceMember { shard, node, with }]);
     }
 
     /// Clusters in which every slot has one owner.
@@ -346,9 +328,7 @@ mod tests {
             for (owner, piece) in owners.iter().zip(pieces) {
                 let shard = shards.entry(ShardId(*owner)).or_default();
                 shard.slots = SlotRange::joined([&shard.slots[..], &[piece]].concat());
-                shard.voters = (0..n as u64)
-                    .map(|place| NodeId(owner * 4 + place))
-                    .collect();
+                shard.voters = (0..n as u64).map(|place| NodeId(owner * 4 + place)).collect();
             }
             Cluster {
                 replication_factor: n,

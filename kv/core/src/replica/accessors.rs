@@ -30,14 +30,15 @@ impl Replica {
         self.writer().map(|writer| writer.epoch)
     }
 
-    /// The progress of the followers as the writer knows it: the last durable and the last committed offset of each.
+    /// The progress of the followers as the writer knows it: the last durable and the last
+    /// committed offset of each.
     pub fn followers_known(&self) -> impl Iterator<Item = (NodeId, Offset, Offset)> {
         let followers = self.writer().map(|writer| &writer.followers);
-        let followers = followers.into_iter().flatten();
-        followers.map(|(node, each)| (*node, each.matched, each.committed))
+        followers.into_iter().flatten().map(|(node, each)| (*node, each.matched, each.committed))
     }
 
-    /// The last offset that every follower is known to hold. `None` unless this member is the writer.
+    /// The last offset that every follower is known to hold. `None` unless this member is the
+    /// writer.
     #[must_use]
     pub fn min_matched(&self) -> Option<Offset> {
         let writer = self.writer().filter(|writer| writer.start.is_some())?;
@@ -114,7 +115,8 @@ impl Replica {
         self.member.repair.is_some()
     }
 
-    /// Whether messages of a node are accepted: both members are voters by the newest record that this one has read.
+    /// Whether messages of a node are accepted: both members are voters by the newest record that
+    /// this one has read.
     #[must_use]
     pub fn accepts_from(&self, from: NodeId) -> bool {
         self.member.accepts_from(from)

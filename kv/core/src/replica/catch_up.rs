@@ -1,27 +1,32 @@
-//! Catching up without the log: snapshots for members that are too far behind, and repair of members whose disk has lost data.
+//! Catching up without the log: snapshots for members that are too far behind, and repair of
+//! members whose disk has lost data.
 //!
 //! # Snapshots
 //!
-//! A writer that no longer has the entries that a follower lacks offers a snapshot. It covers everything up to a committed entry. The
-//! follower fetches and installs it beside the data that it serves from, and only then replaces its log ([`Input::Installed`]). Committed
-//! entries stay (R5), so the epoch and the sender of the offer no longer matter by then. The entries that the snapshot replaces in the
-//! follower's log were in no quorum.
+//! A writer that no longer has the entries that a follower lacks offers a snapshot. It covers
+//! everything up to a committed entry. The follower fetches and installs it beside the data that it
+//! serves from, and only then replaces its log ([`Input::Installed`]). Committed entries stay (R5),
+//! so the epoch and the sender of the offer no longer matter by then. The entries that the snapshot
+//! replaces in the follower's log were in no quorum.
 //!
 //! # Repair of a disk that may have lost synced data
 //!
-//! A damaged tail may be a write that was never synced, or entries and promises that other members count on. Such a member keeps the
-//! remaining data, and takes no part in elections until the lost part cannot matter any more (Alagappan et al., "Protocol-Aware Recovery
-//! for Consensus-Based Storage", FAST 2018; R18: a member is its disk):
+//! A damaged tail may be a write that was never synced, or entries and promises that other members
+//! count on. Such a member keeps the remaining data, and takes no part in elections until the lost
+//! part cannot matter any more (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based
+//! Storage", FAST 2018; R18: a member is its disk):
 //!
-//! 1. *Promises.* The record had every epoch before the member promised it (R9, R12). So the member reads the record, under a new session,
-//!    and promises its epoch before it accepts any message.
-//! 2. *Votes.* It tells the writer that its earlier replies no longer count (`RepairRequest`), and the writer replies with the end of its
-//!    own log (`RepairTarget`). All committed entries, and all entries for which this writer may have counted the member, lie at or below
-//!    that end.
-//! 3. *Elections.* It answers no seal, runs no election and confirms no epoch until it holds the writer's log up to that end, synced. An
-//!    election without it needs E others, as if it were down, so no committed entry can be missed.
+//! 1. *Promises.* The record had every epoch before the member promised it (R9, R12). So the member
+//!    reads the record, under a new session, and promises its epoch before it accepts any message.
+//! 2. *Votes.* It tells the writer that its earlier replies no longer count (`RepairRequest`), and
+//!    the writer replies with the end of its own log (`RepairTarget`). All committed entries, and
+//!    all entries for which this writer may have counted the member, lie at or below that end.
+//! 3. *Elections.* It answers no seal, runs no election and confirms no epoch until it holds the
+//!    writer's log up to that end, synced. An election without it needs E others, as if it were
+//!    down, so no committed entry can be missed.
 //!
-//! The entries that it verifies and syncs meanwhile count as those of any member: it does hold them.
+//! The entries that it verifies and syncs meanwhile count as those of any member: it does hold
+//! them.
 //!
 //! [`Input::Installed`]: crate::Input::Installed
 
@@ -34,9 +39,11 @@ use crate::{Body, Epoch, NodeId, Offset, SessionId, Version};
 /// Repair of a disk that may have lost synced data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Repair {
-    /// The record was read in this incarnation: no earlier incarnation can have promised a higher epoch.
+    /// The record was read in this incarnation: no earlier incarnation can have promised a higher
+    /// epoch.
     is_fenced: bool,
-    /// The epoch of a writer and the end of its log. All data that may be missing lies at or below that end.
+    /// The epoch of a writer and the end of its log. All data that may be missing lies at or below
+    /// that end.
     target: Option<(Epoch, Offset)>,
     /// Whether an operator has accepted the loss.
     is_accepted: bool,
@@ -49,15 +56,17 @@ impl Member {
         repair.is_some_and(|repair| !repair.is_fenced)
     }
 
-    /// Starts a repair: the node starts, or joins again, on a disk that lacks data that an earlier one had synced (R18).
+    /// Starts a repair: the node starts, or joins again, on a disk that lacks data that an earlier
+    /// one had synced (R18).
     pub(super) fn on_data_lost(&mut self) {
         if self.fencing.repairs_disks() {
             self.repair = Some(Repair::default());
         }
     }
 
-    /// Tells the writer that earlier replies of this member no longer count. This is repeated until the writer has sent the end of its log,
-    /// and whenever the writer assumes entries that the member lacks: an old reply may have arrived late.
+    /// Tells the writer that earlier replies of this member no longer count. This is repeated until
+    /// the writer has sent the end of its log, and whenever the writer assumes entries that the
+    /// member lacks: an old reply may have arrived late.
     pub(super) fn report_loss(
         &self,
         writer: NodeId,
@@ -124,7 +133,8 @@ impl Follower {
         effects: &mut Vec<Effect>,
     ) {
         if member.session != Some(session) {
-            return; // The reply to an earlier incarnation does not cover later actions of that incarnation.
+            // The reply to an earlier incarnation does not cover later actions of that incarnation.
+            return;
         }
         if let Some(repair) = &mut member.repair {
             repair.target = Some((self.epoch, end));
@@ -136,9 +146,7 @@ impl Follower {
     pub(super) fn finish_repair(&self, member: &mut Member, effects: &mut Vec<Effect>) {
         let Some(repair) = &member.repair else { return };
         let held = self.verified.min(member.durability.log);
-        let is_held = repair
-            .target
-            .is_some_and(|(epoch, end)| self.epoch == epoch && held >= end);
+        let is_held = repair.target.is_some_and(|(epoch, end)| self.epoch == epoch && held >= end);
         let is_over = is_held || (repair.is_accepted && repair.is_fenced);
         if is_over && member.is_promise_synced() {
             member.end_repair(effects);
@@ -164,12 +172,7 @@ impl Follower {
         }
         let epoch = self.epoch;
         member.report_loss(from, epoch, false, effects);
-        effects.push(Effect::Fetch {
-            from,
-            epoch,
-            at,
-            bytes,
-        });
+        effects.push(Effect::Fetch { from, epoch, at, bytes });
     }
 
     /// The engine holds a snapshot up to the end of this log. All its entries are committed.

@@ -1,7 +1,8 @@
 //! The durable state of this member, and the replies that wait for it (R3, R4, R6).
 //!
-//! `Append`, `Truncate` and `Promise` are durable effects. The driver performs them in order and reports by [`Input::Synced`] how many more
-//! are durable. Messages that depend on durability are sent only after that.
+//! `Append`, `Truncate` and `Promise` are durable effects. The driver performs them in order and
+//! reports by [`Input::Synced`] how many more are durable. Messages that depend on durability are
+//! sent only after that.
 //!
 //! [`Input::Synced`]: crate::Input::Synced
 
@@ -26,8 +27,9 @@ pub(super) struct Durability {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Pending {
-    /// An append or a truncation. Once it is durable, so is the present log up to `upto`. A later truncation lowers `upto`: the same entry
-    /// may be appended again, and until then the disk holds another one.
+    /// An append or a truncation. Once it is durable, so is the present log up to `upto`. A later
+    /// truncation lowers `upto`: the same entry may be appended again, and until then the disk
+    /// holds another one.
     Log {
         upto: Offset,
     },
@@ -47,12 +49,7 @@ pub(super) enum DeferredReply {
 
 impl Durability {
     pub(super) fn recovered(promised: Epoch, log: Offset) -> Self {
-        Self {
-            promised,
-            log,
-            pending: VecDeque::new(),
-            deferred: Vec::new(),
-        }
+        Self { promised, log, pending: VecDeque::new(), deferred: Vec::new() }
     }
 
     /// Whether all durable effects are on disk.
@@ -60,7 +57,8 @@ impl Durability {
         self.pending.is_empty()
     }
 
-    /// The log was replaced by one that the engine holds durably up to `upto`. Effects in flight belong to the old one.
+    /// The log was replaced by one that the engine holds durably up to `upto`. Effects in flight
+    /// belong to the old one.
     pub(super) fn restarted(&mut self, upto: Offset) {
         self.truncated(Offset::ZERO);
         self.log = upto;
@@ -119,7 +117,8 @@ impl Member {
         self.send_deferred(effects);
     }
 
-    /// Sends a reply once the promise is on disk, and only once however often it was requested until then.
+    /// Sends a reply once the promise is on disk, and only once however often it was requested
+    /// until then.
     pub(super) fn defer_reply(
         &mut self,
         to: NodeId,
@@ -151,7 +150,8 @@ impl Member {
                     let end = self.synced();
                     Body::Sealed { end, session }
                 }
-                // Without a session this member could not be published. The elector repeats the seal.
+                // Without a session this member could not be published. The elector repeats the
+                // seal.
                 (DeferredReply::Sealed, None) => continue,
             };
             effects.push(send(to, epoch, body));

@@ -6,8 +6,9 @@
 //!                                             └──────────────────────┴───────────────────────────────────┘
 //! ```
 //!
-//! Any member may run one. The lock only keeps elections from disturbing each other: the conditional set and the seals make them safe. If
-//! an election takes too long, the elector releases the lock, so that a member that reaches more voters can try.
+//! Any member may run one. The lock only keeps elections from disturbing each other: the
+//! conditional set and the seals make them safe. If an election takes too long, the elector
+//! releases the lock, so that a member that reaches more voters can try.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +37,8 @@ pub(super) enum Election {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Sealing {
     pub(super) epoch: Epoch,
-    /// The sealed voters: the end of each one's synced log, and the session under which it can be published.
+    /// The sealed voters: the end of each one's synced log, and the session under which it can be
+    /// published.
     pub(super) sealed: BTreeMap<NodeId, (Version, SessionId)>,
     /// The voters that replied that their disks are being repaired.
     pub(super) repairing: BTreeSet<NodeId>,
@@ -129,7 +131,8 @@ impl Member {
         }
     }
 
-    /// A conditional set failed, or its result is unknown (R12). The record that is read next decides how a running election continues.
+    /// A conditional set failed, or its result is unknown (R12). The record that is read next
+    /// decides how a running election continues.
     pub(super) fn read_again(&mut self, effects: &mut Vec<Effect>) {
         match self.election {
             Election::Raising | Election::Publishing => self.election = Election::Reading,
@@ -148,7 +151,8 @@ impl Member {
         effects.extend(silent.map(|voter| send(*voter, sealing.epoch, Body::Seal)));
     }
 
-    /// The voter's part (R13): replies once the promise is on disk. A repeated seal is answered again, since replies may be lost.
+    /// The voter's part (R13): replies once the promise is on disk. A repeated seal is answered
+    /// again, since replies may be lost.
     pub(super) fn on_seal(&mut self, from: NodeId, epoch: Epoch, effects: &mut Vec<Effect>) {
         if self.repair.is_none() {
             return self.defer_reply(from, epoch, DeferredReply::Sealed, effects);
@@ -192,9 +196,10 @@ impl Member {
         let (Election::Sealing(sealing), Some(seen)) = (&mut self.election, &self.observed) else {
             return;
         };
-        let is_overtaken = match self.fencing.raises_epoch_first() {
-            true => self.promised != sealing.epoch || seen.record.epoch != sealing.epoch,
-            false => seen.record.epoch.next() != sealing.epoch,
+        let is_overtaken = if self.fencing.raises_epoch_first() {
+            self.promised != sealing.epoch || seen.record.epoch != sealing.epoch
+        } else {
+            seen.record.epoch.next() != sealing.epoch
         };
         if is_overtaken {
             return self.give_up_election(effects); // Another election has begun.
@@ -205,7 +210,8 @@ impl Member {
             sealing.sealed.insert(self.id, (own_end, session));
         }
         if self.proposal.is_some() {
-            return; // An earlier conditional set is still in flight. The next seal timer tries again.
+            // An earlier conditional set is still in flight. The next seal timer tries again.
+            return;
         }
         if let Some(node) = self.fencing.choose(sealing, &seen.record, &self.ended) {
             let (_, session) = sealing.sealed[&node];

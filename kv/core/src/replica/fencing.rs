@@ -10,7 +10,8 @@
 //! | Writes are rolled back | in a new epoch (R9), `fail` when that is committed (R10) | by a message, `fail` at once |
 //! | A `lease` read needs | the lease (R16) | nothing |
 //!
-//! Everything else is the same code. Each entry of the right column can lose a write or cause a stale read, and a scenario demonstrates it.
+//! Everything else is the same code. Each entry of the right column can lose a write or cause a
+//! stale read, and a scenario demonstrates it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,8 +53,9 @@ impl Fencing {
         self == Self::Epoch
     }
 
-    /// R16: the level at which a writer answers a read at once. Without one, Q voters have to confirm the writer first. This also holds for
-    /// a `lease` read without a lease: it becomes slower, but stays linearizable.
+    /// R16: the level at which a writer answers a read at once. Without one, Q voters have to
+    /// confirm the writer first. This also holds for a `lease` read without a lease: it becomes
+    /// slower, but stays linearizable.
     pub(super) fn serves_at_once(self, level: Level, lease: bool) -> Option<Level> {
         match (self, level) {
             (_, Level::Local) | (Self::None, Level::Lease) => Some(Level::Local),
@@ -67,7 +69,8 @@ impl Fencing {
         self == Self::Epoch
     }
 
-    /// R18, R22: members repair disks that have lost data, and install snapshots. The unfenced protocol keeps the whole log instead.
+    /// R18, R22: members repair disks that have lost data, and install snapshots. The unfenced
+    /// protocol keeps the whole log instead.
     pub(super) fn repairs_disks(self) -> bool {
         self == Self::Epoch
     }
@@ -93,10 +96,11 @@ impl Fencing {
         }
     }
 
-    /// R14, R17: the writer that the elector publishes, if enough voters have replied. A candidate needs E sealed voters whose logs do not
-    /// end above its own. A member whose session is in `ended` is not chosen: it still replies, but could not serve. The writer that
-    /// released the role last is chosen only if the others do not suffice and no further replies are expected. The unfenced protocol waits
-    /// for all voters in the same way.
+    /// R14, R17: the writer that the elector publishes, if enough voters have replied. A candidate
+    /// needs E sealed voters whose logs do not end above its own. A member whose session is in
+    /// `ended` is not chosen: it still replies, but could not serve. The writer that released the
+    /// role last is chosen only if the others do not suffice and no further replies are expected.
+    /// The unfenced protocol waits for all voters in the same way.
     pub(super) fn choose(
         self,
         sealing: &Sealing,
@@ -123,16 +127,18 @@ impl Fencing {
     }
 }
 
-/// R14: whether E sealed voters have logs that do not end above that of the candidate. The candidate is one of them.
+/// R14: whether E sealed voters have logs that do not end above that of the candidate. The
+/// candidate is one of them.
 fn has_enough(sealed: &Ends, candidate: NodeId, election_quorum: usize) -> bool {
     let (candidate_end, _) = sealed[&candidate];
     let below = sealed.values().filter(|(end, _)| *end <= candidate_end);
     below.count() >= election_quorum
 }
 
-/// R18: the last writer, if fewer than E voters are intact. This requires replies of Q voters, of which some are being repaired. No other
-/// writer was published since, and the disk of a writer holds all that it has committed (R6). So its log is complete, and no other log has
-/// to confirm that. With fewer than Q voters it could not write, and would only block other elections.
+/// R18: the last writer, if fewer than E voters are intact. This requires replies of Q voters, of
+/// which some are being repaired. No other writer was published since, and the disk of a writer
+/// holds all that it has committed (R6). So its log is complete, and no other log has to confirm
+/// that. With fewer than Q voters it could not write, and would only block other elections.
 fn returning_writer(fit: &Ends, sealing: &Sealing, record: &ShardRecord) -> Option<NodeId> {
     let returning = record.last_writer.filter(|node| fit.contains_key(node))?;
     let replied = sealing.sealed.keys().chain(&sealing.repairing);
@@ -141,15 +147,11 @@ fn returning_writer(fit: &Ends, sealing: &Sealing, record: &ShardRecord) -> Opti
 }
 
 fn best_by_version(ends: &Ends) -> Option<NodeId> {
-    let best = ends
-        .iter()
-        .max_by_key(|(node, (end, _))| (*end, Reverse(**node)));
+    let best = ends.iter().max_by_key(|(node, (end, _))| (*end, Reverse(**node)));
     best.map(|(node, _)| *node)
 }
 
 fn best_by_offset(ends: &Ends) -> Option<NodeId> {
-    let best = ends
-        .iter()
-        .max_by_key(|(node, (end, _))| (end.offset, Reverse(**node)));
+    let best = ends.iter().max_by_key(|(node, (end, _))| (end.offset, Reverse(**node)));
     best.map(|(node, _)| *node)
 }

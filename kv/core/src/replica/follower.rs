@@ -1,4 +1,5 @@
-//! The follower's part of a write: verify, append, sync, reply (R4); learn the commit offset (R5, R7).
+//! The follower's part of a write: verify, append, sync, reply (R4); learn the commit offset (R5,
+//! R7).
 
 use super::durability::DeferredReply;
 use super::{Member, send};
@@ -13,7 +14,8 @@ pub(super) struct Follower {
     pub(super) epoch: Epoch,
     /// The writer, once a message of it has arrived.
     pub(super) writer: Option<NodeId>,
-    /// The last offset that `Prepare`s of this epoch verified. Up to it the log equals the writer's.
+    /// The last offset that `Prepare`s of this epoch verified. Up to it the log equals the
+    /// writer's.
     pub(super) verified: Offset,
     /// The writer's commit offset, as far as this follower knows it.
     learned: Offset,
@@ -48,11 +50,9 @@ impl Follower {
             return;
         }
         match body {
-            Body::Prepare {
-                prev,
-                entries,
-                committed,
-            } => self.on_prepare(member, from, prev, entries, committed, effects),
+            Body::Prepare { prev, entries, committed } => {
+                self.on_prepare(member, from, prev, entries, committed, effects)
+            }
             Body::Commit { upto } => self.on_commit(member, from, upto, effects),
             Body::Rollback { after } => self.on_rollback(member, after, effects),
             Body::SnapshotOffer { at, bytes } => {
@@ -65,19 +65,17 @@ impl Follower {
         }
     }
 
-    /// Follows the writer of this epoch. Returns false if this member follows another writer in this epoch: then a message of one of the
-    /// two is forged.
+    /// Follows the writer of this epoch. Returns false if this member follows another writer in
+    /// this epoch: then a message of one of the two is forged.
     fn follow(&mut self, fencing: Fencing, from: NodeId, epoch: Epoch) -> bool {
         if self.epoch != epoch || (!fencing.has_promises() && self.writer != Some(from)) {
-            *self = Self {
-                epoch,
-                ..Self::default()
-            };
+            *self = Self { epoch, ..Self::default() };
         }
         *self.writer.get_or_insert(from) == from
     }
 
-    /// R4: verifies that the log holds `prev`, removes a suffix only on a conflict, and appends the missing entries.
+    /// R4: verifies that the log holds `prev`, removes a suffix only on a conflict, and appends the
+    /// missing entries.
     pub(super) fn on_prepare(
         &mut self,
         member: &mut Member,
@@ -94,8 +92,7 @@ impl Follower {
             return member.defer_reply(from, self.epoch, rejected, effects);
         }
         let last = entries.last().map_or(prev, |entry| entry.version).offset;
-        let held = entries.iter();
-        let held = held.take_while(|entry| member.log.holds(entry.version));
+        let held = entries.iter().take_while(|entry| member.log.holds(entry.version));
         let held = held.count();
         entries.drain(..held);
         if let Some(first) = entries.first() {
@@ -122,7 +119,8 @@ impl Follower {
         self.finish_repair(member, effects);
     }
 
-    /// Commits the entries that are known to be committed. Then answers a `Prepare` with the last verified and synced offset.
+    /// Commits the entries that are known to be committed. Then answers a `Prepare` with the last
+    /// verified and synced offset.
     fn acknowledge_prepare(&mut self, member: &mut Member, effects: &mut Vec<Effect>) {
         let Some(writer) = self.writer else { return };
         if !self.reply_pending || !member.is_promise_synced() {
@@ -139,7 +137,8 @@ impl Follower {
         effects.push(send(writer, self.epoch, Body::Prepared { upto, committed }));
     }
 
-    /// R7: commits up to the smaller of the writer's commit offset and the last offset verified and synced in this epoch.
+    /// R7: commits up to the smaller of the writer's commit offset and the last offset verified and
+    /// synced in this epoch.
     fn on_commit(
         &mut self,
         member: &mut Member,
@@ -149,7 +148,9 @@ impl Follower {
     ) {
         self.learned = self.learned.max(upto);
         if !member.is_promise_synced() {
-            return; // R3: no reply before the promise is synced. The pending `Prepared` will report the offset.
+            // R3: no reply before the promise is synced. The pending `Prepared` will report the
+            // offset.
+            return;
         }
         let upto = self.learned.min(self.verified).min(member.durability.log);
         member.commit(upto, effects);
@@ -171,15 +172,12 @@ impl Follower {
 
     /// Resets the progress after the log was replaced: no entry of the new one is verified.
     pub(super) fn forget_log(&mut self) {
-        *self = Self {
-            epoch: self.epoch,
-            writer: self.writer,
-            ..Self::default()
-        };
+        *self = Self { epoch: self.epoch, writer: self.writer, ..Self::default() };
     }
 
-    /// Refusal of a request for the writer. It names the one that this member follows, or the one in the record, whichever is newer. The
-    /// record still names this member itself if it has released the role and cannot reach the coordination service.
+    /// Refusal of a request for the writer. It names the one that this member follows, or the one
+    /// in the record, whichever is newer. The record still names this member itself if it has
+    /// released the role and cannot reach the coordination service.
     pub(super) fn redirect(&self, member: &Member) -> Refusal {
         let followed = self.writer.filter(|_| self.epoch >= member.record_epoch());
         let recorded = || Some(member.observed.as_ref()?.record.writer?.node);

@@ -60,7 +60,8 @@ impl Member {
 
     // The shard record.
 
-    /// Whether messages of a node are accepted. If one of the two is not a member by the known record, they are stale or forged.
+    /// Whether messages of a node are accepted. If one of the two is not a member by the known
+    /// record, they are stale or forged.
     pub(super) fn accepts_from(&self, from: NodeId) -> bool {
         let are_members = from != self.id && self.is_member(from) && self.is_member(self.id);
         // R3: a promise may be lost. The record will show the highest possible one.
@@ -75,29 +76,21 @@ impl Member {
 
     /// Whether a node is a voter by the newest record (R18: the record lists the voters).
     pub(super) fn is_voter(&self, node: NodeId) -> bool {
-        self.observed
-            .as_ref()
-            .is_some_and(|seen| seen.record.voters.contains(&node))
+        self.observed.as_ref().is_some_and(|seen| seen.record.voters.contains(&node))
     }
 
     pub(super) fn record_epoch(&self) -> Epoch {
-        self.observed
-            .as_ref()
-            .map_or(Epoch(0), |seen| seen.record.epoch)
+        self.observed.as_ref().map_or(Epoch(0), |seen| seen.record.epoch)
     }
 
     /// R11: whether the record names this member, in this session, as the writer.
     pub(super) fn is_named_writer(&self) -> bool {
-        self.observed
-            .as_ref()
-            .is_some_and(|seen| self.fencing.names(seen, self.id, self.session))
+        self.observed.as_ref().is_some_and(|seen| self.fencing.names(seen, self.id, self.session))
     }
 
     /// Whether this member has seen a newer record than that of a revision.
     pub(super) fn has_seen_newer(&self, revision: u64) -> bool {
-        self.observed
-            .as_ref()
-            .is_some_and(|known| known.revision > revision)
+        self.observed.as_ref().is_some_and(|known| known.revision > revision)
     }
 
     /// Stores a record that was read, with the sessions that it shows to have ended.
@@ -109,16 +102,16 @@ impl Member {
             if seen.writer_session != Some(writer.session) {
                 self.ended.insert(writer.node, writer.session);
             } else if self.has_ended(writer) {
-                seen.writer_session = None; // An older reading arrived later: an ended session stays ended.
+                // An older reading arrived later: an ended session stays ended.
+                seen.writer_session = None;
             }
         }
-        self.unresolved
-            .take_if(|(revision, _)| seen.revision > *revision);
+        self.unresolved.take_if(|(revision, _)| seen.revision > *revision);
         self.observed = Some(seen);
     }
 
-    /// Whether the session of a writer is known to have ended. Of this member's own sessions, all but the present one have: a node is
-    /// registered under one session only.
+    /// Whether the session of a writer is known to have ended. Of this member's own sessions, all
+    /// but the present one have: a node is registered under one session only.
     fn has_ended(&self, writer: WriterRecord) -> bool {
         let is_own_past = self.fencing.binds_sessions()
             && writer.node == self.id
@@ -126,7 +119,8 @@ impl Member {
         is_own_past || self.ended.get(&writer.node) == Some(&writer.session)
     }
 
-    /// The writer before the election that has just begun. Its session has ended (R12), unless it released the role.
+    /// The writer before the election that has just begun. Its session has ended (R12), unless it
+    /// released the role.
     fn ended_by_election(&self, seen: &ObservedRecord) -> Option<WriterRecord> {
         let known = &self.observed.as_ref()?.record;
         let begins = seen.record.writer.is_none() && seen.record.epoch == known.epoch.next();
@@ -166,15 +160,8 @@ impl Member {
         if kind == ProposalKind::Members {
             self.unresolved = Some((revision, record.clone()));
         }
-        self.proposal = Some(Proposal {
-            kind,
-            record: record.clone(),
-        });
-        effects.push(Effect::SetRecord {
-            revision,
-            record: Box::new(record),
-            ends,
-        });
+        self.proposal = Some(Proposal { kind, record: record.clone() });
+        effects.push(Effect::SetRecord { revision, record: Box::new(record), ends });
     }
 
     /// R17: proposes a record without a writer, if it names this member.
@@ -205,10 +192,7 @@ impl Member {
     /// Removes all entries above `after` from the log.
     pub(super) fn truncate(&mut self, after: Offset, effects: &mut Vec<Effect>) {
         if after < self.committed {
-            assert!(
-                !self.fencing.keeps_committed(),
-                "R5: no truncation at or below committed"
-            );
+            assert!(!self.fencing.keeps_committed(), "R5: no truncation at or below committed");
             self.committed = after;
             effects.push(Effect::Rewind { after });
             effects.push(Effect::Emit(Event::CommittedTruncated { after }));
@@ -222,9 +206,7 @@ impl Member {
 
     /// The version of an entry that must be in the log.
     pub(super) fn version_at(&self, offset: Offset) -> Version {
-        self.log
-            .version_at(offset)
-            .expect("the offset lies within the log")
+        self.log.version_at(offset).expect("the offset lies within the log")
     }
 
     /// The last entry that is known to be on the disk.

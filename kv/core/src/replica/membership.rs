@@ -5,8 +5,9 @@
 //!     ──▶ n4 copies the log, and does not count ──▶ the writer proposes a new epoch with the new voters
 //! ```
 //!
-//! The writer proposes the new voters when Q of them hold everything that an election must find, and every joining node has caught up. The
-//! old voters need not agree, so a dead voter can be replaced even if Q = N. While the result is unknown, every vote counts by both configurations.
+//! The writer proposes the new voters when Q of them hold everything that an election must find,
+//! and every joining node has caught up. The old voters need not agree, so a dead voter can be
+//! replaced even if Q = N. While the result is unknown, every vote counts by both configurations.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,8 @@ use crate::step::Effect;
 use crate::{NodeId, Offset, ShardRecord, election_quorum};
 
 impl Writer {
-    /// Takes the next step towards the requested members. This is repeated until the record shows them.
+    /// Takes the next step towards the requested members. This is repeated until the record shows
+    /// them.
     pub(super) fn change_members(&mut self, member: &mut Member, effects: &mut Vec<Effect>) {
         let Some(seen) = &member.observed else { return };
         if seen.record.requested.is_none() {
@@ -28,7 +30,8 @@ impl Writer {
             return;
         }
         if let Some((_, proposed)) = &member.unresolved {
-            // An unchanged record does not show whether the earlier proposal can still take effect. The same one again forces a new revision.
+            // An unchanged record does not show whether the earlier proposal can still take effect.
+            // The same one again forces a new revision.
             let record = proposed.clone();
             return member.propose(ProposalKind::Members, record, effects);
         }
@@ -42,7 +45,8 @@ impl Writer {
         }
     }
 
-    /// Whether enough of the new voters hold the log, and the joining ones have caught up with the commit offset of the last heartbeat.
+    /// Whether enough of the new voters hold the log, and the joining ones have caught up with the
+    /// commit offset of the last heartbeat.
     fn can_take_effect(
         &self,
         member: &Member,
@@ -58,17 +62,20 @@ impl Writer {
         joining.all(has_joined) && self.holds_quorum(member, new)
     }
 
-    /// Whether Q of the record's voters, this writer included, hold its log up to its own `EpochStart` and up to all that is committed.
+    /// Whether Q of the record's voters, this writer included, hold its log up to its own
+    /// `EpochStart` and up to all that is committed.
     fn holds_quorum(&self, member: &Member, record: &ShardRecord) -> bool {
         let needed = self.start.max(Some(member.committed)).unwrap_or_default();
-        let followers = self.followers.iter();
-        let caught_up = followers
+        let caught_up = self
+            .followers
+            .iter()
             .filter(|(node, progress)| record.voters.contains(node) && progress.matched >= needed);
         let is_own_synced = member.durability.log >= needed;
         is_own_synced && caught_up.count() + 1 >= record.write_quorum
     }
 
-    /// Lists the members by the newest record as followers. Those that were followers before keep their progress.
+    /// Lists the members by the newest record as followers. Those that were followers before keep
+    /// their progress.
     pub(super) fn update_followers(&mut self, member: &Member) {
         let Some(seen) = &member.observed else { return };
         let next = member.log.end().offset.next();
@@ -82,8 +89,8 @@ impl Writer {
     }
 }
 
-/// The next record on the way to the requested members. A writer that is to leave stays a voter until another one has its role: `None` if it
-/// has to step down now.
+/// The next record on the way to the requested members. A writer that is to leave stays a voter
+/// until another one has its role: `None` if it has to step down now.
 fn next_record(record: &ShardRecord, writer: NodeId) -> Option<ShardRecord> {
     let requested = record.requested.as_ref()?;
     let is_leaving = !requested.voters.contains(&writer);
@@ -105,7 +112,8 @@ fn next_record(record: &ShardRecord, writer: NodeId) -> Option<ShardRecord> {
 }
 
 impl Member {
-    /// The configurations by which votes count: that of the newest record, and one that was proposed and may have taken effect.
+    /// The configurations by which votes count: that of the newest record, and one that was
+    /// proposed and may have taken effect.
     pub(super) fn configurations(&self) -> impl Iterator<Item = &ShardRecord> {
         let observed = self.observed.iter().map(|seen| &seen.record);
         observed.chain(self.unresolved.iter().map(|(_, proposed)| proposed))

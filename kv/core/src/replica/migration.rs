@@ -1,7 +1,8 @@
 //! Migrations of slots between shards: the steps of the writers of both (R23 to R29).
 //!
-//! `crate::migration` has the rules. This module follows them for each migration that the shard's record or its log names: it appends the
-//! entry that comes next, and ends the migration in the records of both shards.
+//! `crate::migration` has the rules. This module follows them for each migration that the shard's
+//! record or its log names: it appends the entry that comes next, and ends the migration in the
+//! records of both shards.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,8 @@ use crate::{Entry, Operation, RequestId, ShardRecord, Slot, SlotRange, Version, 
 pub(super) struct Migrations {
     /// Whether the timeout for frozen slots runs (R29).
     is_timed: bool,
-    /// The revision of the record on which the writer has proposed the end of a migration. It waits for a newer one, or for a heartbeat.
+    /// The revision of the record on which the writer has proposed the end of a migration. It waits
+    /// for a newer one, or for a heartbeat.
     proposed_on: Option<u64>,
 }
 
@@ -31,7 +33,8 @@ struct Step {
 }
 
 impl Replica {
-    /// Takes the steps of the shard's migrations that are due. It is called after each input, and usually there is none.
+    /// Takes the steps of the shard's migrations that are due. It is called after each input, and
+    /// usually there is none.
     pub(super) fn move_slots(&mut self, effects: &mut Vec<Effect>) {
         if let Role::Writer(writer) = &mut self.role
             && self.member.has_migrations()
@@ -40,7 +43,8 @@ impl Replica {
         }
     }
 
-    /// R23: the state of a slot by the committed log. A read is admitted or refused by it when the value is read.
+    /// R23: the state of a slot by the committed log. A read is admitted or refused by it when the
+    /// value is read.
     #[must_use]
     pub fn slot_state(&self, slot: Slot) -> SlotState {
         let committed = self.member.slots.committed();
@@ -65,8 +69,11 @@ impl Replica {
         if seen.record.migrations.is_empty() || writer.start.is_none() {
             return Vec::new();
         }
-        let steps = self.member.migration_steps(&seen.record).into_iter();
-        let imports = steps.filter(|step| matches!(step.next, NextStep::Import(_)));
+        let imports = self
+            .member
+            .migration_steps(&seen.record)
+            .into_iter()
+            .filter(|step| matches!(step.next, NextStep::Import(_)));
         let of_record = |step: Step| {
             let mut known = seen.record.migrations.iter();
             Some((known.find(|known| known.id == step.migration)?, step.state))
@@ -98,9 +105,10 @@ impl Writer {
         }
         if is_frozen != self.migrations.is_timed {
             self.migrations.is_timed = is_frozen;
-            effects.push(match is_frozen {
-                true => Effect::SetTimer(Timer::Freeze),
-                false => Effect::CancelTimer(Timer::Freeze),
+            effects.push(if is_frozen {
+                Effect::SetTimer(Timer::Freeze)
+            } else {
+                Effect::CancelTimer(Timer::Freeze)
             });
         }
     }
@@ -118,7 +126,8 @@ impl Writer {
         }
     }
 
-    /// Data has arrived from the source. It is dropped unless it is the next that the log needs (R25).
+    /// Data has arrived from the source. It is dropped unless it is the next that the log needs
+    /// (R25).
     pub(super) fn on_copied(
         &mut self,
         member: &mut Member,
@@ -145,9 +154,7 @@ impl Writer {
         effects: &mut Vec<Effect>,
     ) {
         assert!(
-            step.state
-                .after(self.epoch, step.migration, change)
-                .is_some(),
+            step.state.after(self.epoch, step.migration, change).is_some(),
             "R23: the log shows a possible history of the slots"
         );
         if let (SlotChange::Adopt { since }, Some(seen)) = (change, &member.observed) {
@@ -189,12 +196,7 @@ impl Writer {
             return;
         };
         let is_committed = |(_, committed): (_, SlotState)| committed == state;
-        if !member
-            .slots
-            .committed()
-            .changed_by(id)
-            .is_some_and(is_committed)
-        {
+        if !member.slots.committed().changed_by(id).is_some_and(is_committed) {
             return;
         }
         let since = epoch_after_flip(seen.record.epoch, frozen_in);
@@ -205,14 +207,17 @@ impl Writer {
     pub(super) fn abort_frozen(&mut self, member: &mut Member, effects: &mut Vec<Effect>) {
         self.migrations = Migrations::default(); // The timer starts again while slots are frozen.
         let Some(seen) = &member.observed else { return };
-        let steps = member.migration_steps(&seen.record).into_iter();
-        let mut frozen = steps.filter(|step| matches!(step.next, NextStep::AwaitFlip(_)));
+        let mut frozen = member
+            .migration_steps(&seen.record)
+            .into_iter()
+            .filter(|step| matches!(step.next, NextStep::AwaitFlip(_)));
         if let Some(step) = frozen.next() {
             self.end_migration(member, step.migration, None, effects);
         }
     }
 
-    /// R24: proposes the end of a migration. It is repeated at heartbeats, since the outcome may be unknown.
+    /// R24: proposes the end of a migration. It is repeated at heartbeats, since the outcome may be
+    /// unknown.
     fn end_migration(
         &mut self,
         member: &mut Member,
@@ -245,8 +250,8 @@ impl Member {
             || self.slots.whole().migrations().next().is_some()
     }
 
-    /// The migrations that the record or the log names, with the next step of each. A migration waits while the log has other states for its
-    /// slots (R25).
+    /// The migrations that the record or the log names, with the next step of each. A migration
+    /// waits while the log has other states for its slots (R25).
     fn migration_steps(&self, record: &ShardRecord) -> Vec<Step> {
         let whole = self.slots.whole();
         let listed = record.migrations.iter().map(|migration| migration.id);
@@ -262,17 +267,13 @@ impl Member {
             // The record lists the slots as the log does, unless the log has joined ranges.
             let slots = listed().map_or(slots, |listed| listed.slots.clone());
             let next = state.next_step(record.slot(slots.first()?.first()));
-            Some(Step {
-                migration,
-                slots,
-                state,
-                next,
-            })
+            Some(Step { migration, slots, state, next })
         };
         known.into_iter().filter_map(step).collect()
     }
 
-    /// R23: refuses the writes to slots that the shard does not serve by its whole log, and returns the others.
+    /// R23: refuses the writes to slots that the shard does not serve by its whole log, and returns
+    /// the others.
     pub(super) fn admit(
         &self,
         writes: Vec<(RequestId, Operation)>,

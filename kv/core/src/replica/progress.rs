@@ -21,19 +21,15 @@ pub(super) struct Progress {
     pub(super) committed: Offset,
     /// The next offset to send. While probing: the first offset at which the logs may differ.
     pub(super) next: Offset,
-    /// Whether the writer sends only one `Prepare` at a time, until a reply shows where the logs match.
+    /// Whether the writer sends only one `Prepare` at a time, until a reply shows where the logs
+    /// match.
     pub(super) probing: bool,
 }
 
 impl Progress {
     /// The progress before the first reply. The first `Prepare` begins at `next`.
     pub(super) fn new(next: Offset) -> Self {
-        Self {
-            matched: Offset::ZERO,
-            committed: Offset::ZERO,
-            next,
-            probing: true,
-        }
+        Self { matched: Offset::ZERO, committed: Offset::ZERO, next, probing: true }
     }
 
     /// The follower holds the writer's log up to `upto`.
@@ -46,8 +42,8 @@ impl Progress {
         }
     }
 
-    /// R4: the follower does not hold `prev`. Steps back to `shared`, the last entry that both logs may have, and probes there. Returns
-    /// false if the reply is outdated.
+    /// R4: the follower does not hold `prev`. Steps back to `shared`, the last entry that both logs
+    /// may have, and probes there. Returns false if the reply is outdated.
     pub(super) fn on_rejected(&mut self, prev: Version, hint: Version, shared: Offset) -> bool {
         let is_current = prev.offset == self.next.previous();
         let is_outdated = (self.probing || prev.offset <= self.matched) && !is_current;
@@ -55,7 +51,8 @@ impl Progress {
             return false;
         }
         if prev.offset <= self.matched {
-            self.forget_replies(); // The follower had reported `prev` as synced. Its disk has lost data since.
+            // The follower had reported `prev` as synced. Its disk has lost data since.
+            self.forget_replies();
         }
         self.next = shared.max(self.matched).next();
         self.probing = true;
@@ -83,31 +80,21 @@ impl Progress {
         }
         let prev = self.next.previous();
         if prev.0 - self.matched.0 > IN_FLIGHT_ENTRIES_MAX {
-            self.probing = true; // It has not replied for a long time: start again after its last matching entry.
+            // It has not replied for a long time: start again after its last matching entry.
+            self.probing = true;
             self.next = self.matched.next();
             return None;
         }
         let last = batch_end(prev, end);
         self.next = last.next();
-        Some(Batch {
-            prev,
-            last,
-            is_probe: false,
-        })
+        Some(Batch { prev, last, is_probe: false })
     }
 
     /// The entries of a heartbeat: the probe again, or none.
     pub(super) fn heartbeat(&self, end: Offset) -> Batch {
         let prev = self.next.previous();
-        let last = match self.probing {
-            true => batch_end(prev, end),
-            false => prev,
-        };
-        Batch {
-            prev,
-            last,
-            is_probe: self.probing,
-        }
+        let last = if self.probing { batch_end(prev, end) } else { prev };
+        Batch { prev, last, is_probe: self.probing }
     }
 }
 

@@ -1,4 +1,5 @@
-//! Reads: at the writer by lease (R16) or after confirmation by Q voters, at any member by session token.
+//! Reads: at the writer by lease (R16) or after confirmation by Q voters, at any member by session
+//! token.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,8 @@ use crate::{Body, Epoch, Level, NodeId, Refusal, RequestId, Version};
 /// The `quorum` reads of a writer: one batch is being confirmed while the next one collects reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct QuorumReads {
-    /// Reads that arrived after the batch was sent. The confirmations of that batch do not count for them.
+    /// Reads that arrived after the batch was sent. The confirmations of that batch do not count
+    /// for them.
     next: Vec<RequestId>,
     /// The reads of the batch that is being confirmed.
     batch: Vec<RequestId>,
@@ -105,10 +107,9 @@ impl Writer {
 
     fn serve_confirmed(&mut self, member: &Member, effects: &mut Vec<Effect>) {
         let batch = std::mem::take(&mut self.reads.batch);
-        effects.extend(batch.into_iter().map(|request| Effect::Read {
-            request,
-            level: Level::Quorum,
-        }));
+        effects.extend(
+            batch.into_iter().map(|request| Effect::Read { request, level: Level::Quorum }),
+        );
         self.confirm_reads(member, effects);
     }
 }
@@ -124,10 +125,8 @@ impl Member {
     ) {
         let promised = self.promised;
         if self.repair.is_none() {
-            let reply = match promised > epoch {
-                true => Body::Stale { promised },
-                false => Body::Confirmed { round },
-            };
+            let reply =
+                if promised > epoch { Body::Stale { promised } } else { Body::Confirmed { round } };
             effects.push(send(from, epoch, reply));
         }
     }
@@ -153,9 +152,7 @@ impl Member {
             return;
         }
         let applied = self.applied();
-        let served = self
-            .waiting_reads
-            .extract_if(.., |_, token| *token <= applied);
+        let served = self.waiting_reads.extract_if(.., |_, token| *token <= applied);
         effects.extend(served.map(|(request, _)| replica_read(request)));
     }
 }

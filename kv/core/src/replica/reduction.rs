@@ -1,5 +1,6 @@
-//! Removal of state that no longer makes a difference, so that the model checker recognizes equivalent states. The model checker, which
-//! sees the whole cluster, decides whether it makes a difference.
+//! Removal of state that no longer makes a difference, so that the model checker recognizes
+//! equivalent states. The model checker, which sees the whole cluster, decides whether it makes a
+//! difference.
 
 use super::{Election, Replica, Role};
 use crate::{NodeId, SessionId};
@@ -7,8 +8,7 @@ use crate::{NodeId, SessionId};
 impl Replica {
     /// The sessions that this member knows to have ended.
     pub fn ended(&self) -> impl Iterator<Item = (NodeId, SessionId)> + '_ {
-        let ended = self.member.ended.iter();
-        ended.map(|(node, session)| (*node, *session))
+        self.member.ended.iter().map(|(node, session)| (*node, *session))
     }
 
     /// Whether this member's election has a reply that was given in that session.
@@ -20,14 +20,12 @@ impl Replica {
         }
     }
 
-    /// This member without the knowledge that these sessions have ended. Sound if no member can meet them again: neither in the record nor
-    /// in a reply to an election.
+    /// This member without the knowledge that these sessions have ended. Sound if no member can
+    /// meet them again: neither in the record nor in a reply to an election.
     #[must_use]
     pub fn forgetting(&self, sessions: &[SessionId]) -> Self {
         let mut it = self.clone();
-        it.member
-            .ended
-            .retain(|_, session| !sessions.contains(session));
+        it.member.ended.retain(|_, session| !sessions.contains(session));
         it
     }
 
@@ -35,13 +33,15 @@ impl Replica {
     pub fn unsent(&self) -> impl Iterator<Item = NodeId> + '_ {
         let end = self.member.log.end().offset.next();
         let followers = self.writer().map(|writer| &writer.followers);
-        let followers = followers.into_iter().flatten();
-        let unsent = followers.filter(move |(_, each)| each.probing || each.next != end);
+        let unsent = followers
+            .into_iter()
+            .flatten()
+            .filter(move |(_, each)| each.probing || each.next != end);
         unsent.map(|(node, _)| *node)
     }
 
-    /// This writer as if it had sent its whole log to these followers and did not probe them. Sound if such a `Prepare` is in flight from
-    /// an offset that the follower holds.
+    /// This writer as if it had sent its whole log to these followers and did not probe them. Sound
+    /// if such a `Prepare` is in flight from an offset that the follower holds.
     #[must_use]
     pub fn having_sent(&self, followers: &[NodeId]) -> Self {
         let mut it = self.clone();

@@ -1,5 +1,5 @@
-//! Changes of the role. The shard record names the writer (R11, R15). A higher epoch (R3), another session (R11) or a timeout (R17) ends its
-//! role.
+//! Changes of the role. The shard record names the writer (R11, R15). A higher epoch (R3), another
+//! session (R11) or a timeout (R17) ends its role.
 
 use super::follower::Follower;
 use super::member::{Proposal, ProposalKind};
@@ -9,8 +9,8 @@ use crate::step::{Effect, Event, SetResult, Timer};
 use crate::{Body, Epoch, NodeId, ObservedRecord, SessionId};
 
 impl Replica {
-    /// R3: whether a message of this epoch is accepted that others may count on. A higher epoch raises the promise. A lower one is refused,
-    /// and the sender is informed.
+    /// R3: whether a message of this epoch is accepted that others may count on. A higher epoch
+    /// raises the promise. A lower one is refused, and the sender is informed.
     pub(super) fn accept_epoch(
         &mut self,
         from: NodeId,
@@ -28,7 +28,8 @@ impl Replica {
         }
         if epoch > promised {
             if let Role::Writer(_) = self.role {
-                effects.push(Effect::ReadRecord); // The record shows whether an election is running.
+                // The record shows whether an election is running.
+                effects.push(Effect::ReadRecord);
             }
             self.become_follower(effects);
             self.member.promise(epoch, effects);
@@ -36,7 +37,8 @@ impl Replica {
         true
     }
 
-    /// R11: the record treats another session as another member. The end of a session demotes the writer.
+    /// R11: the record treats another session as another member. The end of a session demotes the
+    /// writer.
     pub(super) fn on_session(&mut self, session: Option<SessionId>, effects: &mut Vec<Effect>) {
         let member = &mut self.member;
         if session == member.session {
@@ -48,7 +50,9 @@ impl Replica {
         member.session = session;
         member.lease = false;
         if member.election != Election::Idle {
-            member.end_election(effects); // The lock ended with the session. If the new session already got one, it is released, too.
+            // The lock ended with the session. If the new session already got one, it is released,
+            // too.
+            member.end_election(effects);
         }
         if member.fencing.binds_sessions() {
             self.become_follower(effects);
@@ -57,7 +61,8 @@ impl Replica {
             return;
         }
         if self.member.may_have_promised_more() {
-            effects.push(Effect::ReadRecord); // It shows the highest epoch that this member can have promised.
+            // It shows the highest epoch that this member can have promised.
+            effects.push(Effect::ReadRecord);
         }
         self.apply_record(effects);
         self.member.consider_election(effects);
@@ -130,8 +135,8 @@ impl Replica {
     /// Becomes the writer of the record's epoch, unless that epoch is over.
     fn become_writer(&mut self, epoch: Epoch, effects: &mut Vec<Effect>) {
         let member = &mut self.member;
-        // A later election has sealed this member, or a later writer has reached it. If neither exists, an election can begin only after a
-        // conditional set of this record.
+        // A later election has sealed this member, or a later writer has reached it. If neither
+        // exists, an election can begin only after a conditional set of this record.
         let is_outdated = epoch < member.promised.max(member.log.end().epoch);
         let was_left = epoch <= member.written; // R1, R11: never resume an epoch that was left.
         if member.fencing.binds_sessions() && (is_outdated || was_left) {
@@ -140,11 +145,13 @@ impl Replica {
         if is_outdated {
             return;
         }
-        // No election chooses a member under repair. So this is the first writer of a new shard, whose members can have lost nothing.
+        // No election chooses a member under repair. So this is the first writer of a new shard,
+        // whose members can have lost nothing.
         member.end_repair(effects);
         member.written = epoch;
         effects.push(Effect::Emit(Event::Promoted(epoch)));
-        // Only replies of Q voters restart it. A rollback does not: otherwise a writer with busy clients would never release the role.
+        // Only replies of Q voters restart it. A rollback does not: otherwise a writer with busy
+        // clients would never release the role.
         effects.push(Effect::SetTimer(Timer::Release));
         if member.fencing.has_promises() {
             member.promise(epoch, effects);
@@ -162,8 +169,9 @@ impl Replica {
         }
     }
 
-    /// R17: a writer that was asked to step down does so once all accepted writes are answered. So no write is lost. The others elect at
-    /// once, since the record shows that the role is free. A writer that is not ready stays: maybe no other member has its entries.
+    /// R17: a writer that was asked to step down does so once all accepted writes are answered. So
+    /// no write is lost. The others elect at once, since the record shows that the role is free. A
+    /// writer that is not ready stays: maybe no other member has its entries.
     pub(super) fn step_down_when_idle(&mut self, effects: &mut Vec<Effect>) {
         if let Role::Writer(writer) = &self.role
             && writer.is_stepping_down
@@ -175,12 +183,13 @@ impl Replica {
         }
     }
 
-    /// R17: a fenced writer stops before it releases the role, so that no lease outlives the role. An unfenced one serves until the record
-    /// names another writer.
+    /// R17: a fenced writer stops before it releases the role, so that no lease outlives the role.
+    /// An unfenced one serves until the record names another writer.
     pub(super) fn step_down(&mut self, effects: &mut Vec<Effect>) {
         if self.member.fencing.binds_sessions() {
             self.become_follower(effects);
-            // A rollback that is in flight could make this member the writer of another epoch. That epoch counts as left, too.
+            // A rollback that is in flight could make this member the writer of another epoch. That
+            // epoch counts as left, too.
             let member = &mut self.member;
             if let Some(proposal) = &member.proposal {
                 member.written = member.written.max(proposal.record.epoch);

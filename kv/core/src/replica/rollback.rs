@@ -1,4 +1,5 @@
-//! Rollback of writes that cannot be prepared on Q voters (R9), and the replies to their clients (R10).
+//! Rollback of writes that cannot be prepared on Q voters (R9), and the replies to their clients
+//! (R10).
 
 use super::member::ProposalKind;
 use super::{Member, Writer, refuse_all, send};
@@ -12,16 +13,18 @@ impl Writer {
         uncommitted.next().is_some()
     }
 
-    /// Restarts the timeout for the oldest write that still waits for Q voters. Every commit does this.
+    /// Restarts the timeout for the oldest write that still waits for Q voters. Every commit does
+    /// this.
     pub(super) fn set_rollback_timer(&self, member: &Member, effects: &mut Vec<Effect>) {
-        effects.push(match self.has_uncommitted_writes(member) {
-            true => Effect::SetTimer(Timer::Rollback),
-            false => Effect::CancelTimer(Timer::Rollback),
+        effects.push(if self.has_uncommitted_writes(member) {
+            Effect::SetTimer(Timer::Rollback)
+        } else {
+            Effect::CancelTimer(Timer::Rollback)
         });
     }
 
-    /// A write has waited for too long. A fenced writer proposes a new epoch of its own. An unfenced one sends a message to the followers
-    /// and is done.
+    /// A write has waited for too long. A fenced writer proposes a new epoch of its own. An
+    /// unfenced one sends a message to the followers and is done.
     pub(super) fn on_rollback_timer(&mut self, member: &mut Member, effects: &mut Vec<Effect>) {
         if !self.has_uncommitted_writes(member) {
             return;
@@ -29,16 +32,18 @@ impl Writer {
         if !member.fencing.rolls_back_by_epoch() {
             return self.roll_back_by_message(member, effects);
         }
-        effects.push(Effect::SetTimer(Timer::Rollback)); // The set may be refused, or another one may be in flight.
+        // The set may be refused, or another one may be in flight.
+        effects.push(Effect::SetTimer(Timer::Rollback));
         if self.start.is_some() && member.proposal.is_none() {
             self.is_rolling_back = true;
             member.propose_rollback(effects);
         }
     }
 
-    /// R9: the record has the new epoch and still names this writer. In a rollback, the entries above `committed` and above the epoch's
-    /// `EpochStart` are removed. This is decided now, not when the epoch was proposed. The truncation is durable before a message of the new
-    /// epoch is sent. After a change of members (R18) all entries stay.
+    /// R9: the record has the new epoch and still names this writer. In a rollback, the entries
+    /// above `committed` and above the epoch's `EpochStart` are removed. This is decided now, not
+    /// when the epoch was proposed. The truncation is durable before a message of the new epoch is
+    /// sent. After a change of members (R18) all entries stay.
     pub(super) fn enter_epoch(
         &mut self,
         member: &mut Member,
@@ -48,10 +53,7 @@ impl Writer {
         let end = member.log.end().offset;
         let start = self.start.filter(|_| self.is_rolling_back);
         let after = start.map_or(end, |start| start.max(member.committed));
-        assert!(
-            after >= member.committed,
-            "R9: nothing that is committed is given up"
-        );
+        assert!(after >= member.committed, "R9: nothing that is committed is given up");
         self.epoch = epoch;
         self.start = None;
         self.is_rolling_back = false;
@@ -71,8 +73,8 @@ impl Writer {
         self.open_when_durable(member, effects);
     }
 
-    /// R10: an `EpochStart` of this writer was committed after the rollback, so every later election finds it. The writes that were rolled
-    /// back have definitely failed.
+    /// R10: an `EpochStart` of this writer was committed after the rollback, so every later
+    /// election finds it. The writes that were rolled back have definitely failed.
     pub(super) fn refuse_rolled_back(&mut self, member: &Member, effects: &mut Vec<Effect>) {
         assert!(
             self.rolled_back.is_empty() || self.is_ready(member),
@@ -82,7 +84,8 @@ impl Writer {
         effects.extend(refuse_all(rolled_back, Refusal::RolledBack));
     }
 
-    /// Rollback of the unfenced protocol: sends a message to the followers and `fail` to the clients, whether the message arrives or not.
+    /// Rollback of the unfenced protocol: sends a message to the followers and `fail` to the
+    /// clients, whether the message arrives or not.
     fn roll_back_by_message(&mut self, member: &mut Member, effects: &mut Vec<Effect>) {
         let (epoch, after) = (self.epoch, member.committed);
         let rolled_back = self.pending.split_off(&after.next());

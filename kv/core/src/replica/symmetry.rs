@@ -1,4 +1,5 @@
-//! Renaming of nodes and sessions, so that the model checker recognizes states that differ only in identifiers.
+//! Renaming of nodes and sessions, so that the model checker recognizes states that differ only in
+//! identifiers.
 
 use std::collections::BTreeSet;
 
@@ -65,8 +66,8 @@ impl Renaming<'_> {
 }
 
 impl Replica {
-    /// This replica after the renaming. The protocol treats all ids alike, with one exception: an elector breaks ties between equal logs by
-    /// id.
+    /// This replica after the renaming. The protocol treats all ids alike, with one exception: an
+    /// elector breaks ties between equal logs by id.
     #[must_use]
     pub fn renamed(&self, renaming: &Renaming<'_>) -> Self {
         let Renaming { node, session } = *renaming;
@@ -89,16 +90,18 @@ impl Replica {
         }
         deferred.sort_by_key(|(to, ..)| *to);
         if let Election::Sealing(sealing) = &mut member.election {
-            let sealed = std::mem::take(&mut sealing.sealed).into_iter();
-            let sealed = sealed.map(|(id, (end, of))| (node(id), (end, session(of))));
+            let sealed = std::mem::take(&mut sealing.sealed)
+                .into_iter()
+                .map(|(id, (end, of))| (node(id), (end, session(of))));
             sealing.sealed = sealed.collect();
             rename_all(&mut sealing.repairing, node);
         }
         match &mut it.role {
             Role::Follower(follower) => follower.writer = follower.writer.map(node),
             Role::Writer(writer) => {
-                let followers = std::mem::take(&mut writer.followers).into_iter();
-                let followers = followers.map(|(id, progress)| (node(id), progress));
+                let followers = std::mem::take(&mut writer.followers)
+                    .into_iter()
+                    .map(|(id, progress)| (node(id), progress));
                 writer.followers = followers.collect();
                 rename_all(&mut writer.replied, node);
                 rename_all(&mut writer.reads.confirmed, node);

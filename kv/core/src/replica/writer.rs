@@ -1,4 +1,5 @@
-//! The writer's part of a write: assign an offset (R1), bring the followers up to date (R4), count votes (R6), acknowledge (R8).
+//! The writer's part of a write: assign an offset (R1), bring the followers up to date (R4), count
+//! votes (R6), acknowledge (R8).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,8 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Writer {
     pub(super) epoch: Epoch,
-    /// The offset of this epoch's `EpochStart`. `None` until the promise, and the truncation of a rollback, are durable.
+    /// The offset of this epoch's `EpochStart`. `None` until the promise, and the truncation of a
+    /// rollback, are durable.
     pub(super) start: Option<Offset>,
     pub(super) followers: BTreeMap<NodeId, Progress>,
     /// The writes that are not acknowledged yet, by offset.
@@ -30,7 +32,8 @@ pub(super) struct Writer {
     /// The followers that have replied since the last time that Q voters had (R17).
     pub(super) replied: BTreeSet<NodeId>,
     pub(super) reads: QuorumReads,
-    /// Whether the writer steps down. It accepts no new writes, and releases the role when all accepted ones are answered (R17).
+    /// Whether the writer steps down. It accepts no new writes, and releases the role when all
+    /// accepted ones are answered (R17).
     pub(super) is_stepping_down: bool,
     pub(super) migrations: Migrations,
 }
@@ -66,10 +69,8 @@ impl Writer {
                 "R9: the promise is durable before a message leaves"
             );
             self.start = Some(next);
-            let start = Entry {
-                version: Version::new(self.epoch, next),
-                operation: Operation::EpochStart,
-            };
+            let start =
+                Entry { version: Version::new(self.epoch, next), operation: Operation::EpochStart };
             member.append(vec![start], effects);
         } else {
             self.start = Some(Offset::ZERO);
@@ -78,12 +79,14 @@ impl Writer {
         self.confirm_reads(member, effects);
     }
 
-    /// R15: whether the writer may serve reads and acknowledge writes: its `EpochStart` is committed.
+    /// R15: whether the writer may serve reads and acknowledge writes: its `EpochStart` is
+    /// committed.
     pub(super) fn is_ready(&self, member: &Member) -> bool {
         self.start.is_some_and(|start| member.committed >= start)
     }
 
-    /// Assigns offsets to a batch of operations (R1), appends them, and sends them to the followers.
+    /// Assigns offsets to a batch of operations (R1), appends them, and sends them to the
+    /// followers.
     pub(super) fn on_write(
         &mut self,
         member: &mut Member,
@@ -126,7 +129,8 @@ impl Writer {
             return;
         };
         match body {
-            // Beyond the end it is invalid: the follower cannot have verified an entry that was never sent.
+            // Beyond the end it is invalid: the follower cannot have verified an entry that was
+            // never sent.
             Body::Prepared { upto, committed } if upto.max(committed) <= end => {
                 progress.on_prepared(upto, committed);
                 self.note_reply(member, from, effects);
@@ -157,10 +161,7 @@ impl Writer {
 
     /// The progress of a follower. R2: a reply counts only in the epoch of its request.
     pub(super) fn progress_of(&mut self, from: NodeId, epoch: Epoch) -> Option<&mut Progress> {
-        match self.epoch == epoch {
-            true => self.followers.get_mut(&from),
-            false => None,
-        }
+        if self.epoch == epoch { self.followers.get_mut(&from) } else { None }
     }
 
     /// R17: records that a follower has replied. When Q voters have, the timeout restarts.
@@ -172,7 +173,8 @@ impl Writer {
         }
     }
 
-    /// A voter has promised a higher epoch. The record has changed, or the message is forged: the writer reads the record.
+    /// A voter has promised a higher epoch. The record has changed, or the message is forged: the
+    /// writer reads the record.
     pub(super) fn on_stale(&self, epoch: Epoch, promised: Epoch, effects: &mut Vec<Effect>) {
         if self.epoch == epoch && promised > epoch {
             effects.push(Effect::ReadRecord);
@@ -185,8 +187,9 @@ impl Writer {
         self.advance_commit(member, effects);
     }
 
-    /// R6: commits up to the highest offset that Q voters hold synced in this epoch, but nothing before the epoch's `EpochStart`. The
-    /// writer must be one of them: it applies only entries on its own disk, or its engine could be ahead of its log after a crash.
+    /// R6: commits up to the highest offset that Q voters hold synced in this epoch, but nothing
+    /// before the epoch's `EpochStart`. The writer must be one of them: it applies only entries on
+    /// its own disk, or its engine could be ahead of its log after a crash.
     fn advance_commit(&mut self, member: &mut Member, effects: &mut Vec<Effect>) {
         let Some(start) = self.start else { return };
         let own = member.durability.log;
@@ -216,8 +219,7 @@ impl Writer {
         {
             let (offset, request) = write.remove_entry();
             let version = member.version_at(offset);
-            let followers = self.followers.iter();
-            let counted = followers.filter(|(_, each)| each.committed >= offset);
+            let counted = self.followers.iter().filter(|(_, each)| each.committed >= offset);
             let members = std::iter::once(member.id).chain(counted.map(|(node, _)| *node));
             let members = members.collect();
             effects.push(Effect::Emit(Event::Acknowledged { version, members }));
@@ -234,8 +236,7 @@ impl Writer {
         reached: impl Fn(&Progress) -> Offset,
     ) -> Offset {
         let reached_by = |record: &ShardRecord| {
-            let followers = self.followers.iter();
-            let voters = followers.filter(|(node, _)| record.voters.contains(node));
+            let voters = self.followers.iter().filter(|(node, _)| record.voters.contains(node));
             let mut offsets: Vec<_> = voters.map(|(_, progress)| reached(progress)).collect();
             offsets.push(own);
             offsets.sort_unstable();
@@ -246,7 +247,8 @@ impl Writer {
         reached.min().unwrap_or_default()
     }
 
-    /// Sends every follower the probe again, or an empty `Prepare`, from which an idle member learns the commit offset (R7).
+    /// Sends every follower the probe again, or an empty `Prepare`, from which an idle member
+    /// learns the commit offset (R7).
     pub(super) fn on_heartbeat_timer(&mut self, member: &Member, effects: &mut Vec<Effect>) {
         effects.push(Effect::SetTimer(Timer::Heartbeat));
         let end = member.log.end().offset;
@@ -287,17 +289,10 @@ impl Writer {
     /// The role has ended. Unfinished writes end as `info` (R8, R10), and reads are refused.
     pub(super) fn stop(mut self, effects: &mut Vec<Effect>) {
         let unknown = self.pending.into_values().chain(self.rolled_back);
-        effects.extend(unknown.map(|request| Effect::Reply {
-            request,
-            outcome: Outcome::Info(()),
-        }));
+        effects
+            .extend(unknown.map(|request| Effect::Reply { request, outcome: Outcome::Info(()) }));
         effects.extend(refuse_all(self.reads.take_all(), Refusal::NotReady));
-        for timer in [
-            Timer::Heartbeat,
-            Timer::Release,
-            Timer::Rollback,
-            Timer::Freeze,
-        ] {
+        for timer in [Timer::Heartbeat, Timer::Release, Timer::Rollback, Timer::Freeze] {
             effects.push(Effect::CancelTimer(timer));
         }
         effects.push(Effect::Emit(Event::Demoted(self.epoch)));

@@ -1,8 +1,10 @@
-//! A cluster in memory: replicas, disks, a network and a coordination service, all controlled by the test.
+//! A cluster in memory: replicas, disks, a network and a coordination service, all controlled by
+//! the test.
 //!
-//! It performs the effects as the crate's documentation requires of a driver. Nothing happens by itself: a test (or a seeded generator)
-//! delivers, drops and duplicates messages, syncs disks, fires timers, answers coordination requests and crashes nodes. Every event is
-//! checked at once, and the first error is kept.
+//! It performs the effects as the crate's documentation requires of a driver. Nothing happens by
+//! itself: a test (or a seeded generator) delivers, drops and duplicates messages, syncs disks,
+//! fires timers, answers coordination requests and crashes nodes. Every event is checked at once,
+//! and the first error is kept.
 
 pub(crate) mod ledger;
 pub(crate) mod network;
@@ -160,18 +162,12 @@ impl Cluster {
     pub(crate) fn read(&mut self, id: NodeId, level: Level, token: Option<Version>) -> RequestId {
         let to = self.nodes[&id].process();
         let request = self.ledger.open(to, Some(level));
-        self.input(
-            id,
-            Input::Read {
-                request,
-                level,
-                token,
-            },
-        );
+        self.input(id, Input::Read { request, level, token });
         request
     }
 
-    /// A node has fetched a complete snapshot, and installs it. Returns whether the node had fetched one and could use it.
+    /// A node has fetched a complete snapshot, and installs it. Returns whether the node had
+    /// fetched one and could use it.
     pub(crate) fn install(&mut self, id: NodeId) -> bool {
         if !self.is_up(id) {
             return false;
@@ -188,7 +184,8 @@ impl Cluster {
 
     // Faults.
 
-    /// The disk of a node that is down loses synced entries above `kept` and promises above `promised`. The node will detect the damage.
+    /// The disk of a node that is down loses synced entries above `kept` and promises above
+    /// `promised`. The node will detect the damage.
     pub(crate) fn rot(&mut self, id: NodeId, kept: usize, promised: Epoch) {
         assert!(!self.is_up(id), "what is lost is found out at the start");
         self.note(|| {
@@ -258,10 +255,7 @@ impl Cluster {
     /// An operator requests these members (R18).
     pub(crate) fn request_members(&mut self, voters: BTreeSet<NodeId>, write_quorum: usize) {
         self.change_record(|record| {
-            record.requested = Some(kv_core::Membership {
-                voters,
-                write_quorum,
-            });
+            record.requested = Some(kv_core::Membership { voters, write_quorum });
         });
     }
 
@@ -353,14 +347,7 @@ impl Cluster {
                 self.told(id, message.epoch, &message.body);
                 self.network.send(id, to, message);
             }
-            Effect::SendEntries {
-                to,
-                epoch,
-                prev,
-                last,
-                committed,
-                ..
-            } => {
+            Effect::SendEntries { to, epoch, prev, last, committed, .. } => {
                 let node = &self.nodes[&id];
                 if prev.offset < node.trimmed && prev.offset < last {
                     let at = node.disk.checkpoint.last().unwrap().version;
@@ -368,8 +355,7 @@ impl Cluster {
                     self.network.send(id, to, Message { epoch, body });
                 } else {
                     let entries = &node.entries;
-                    self.network
-                        .ship((id, to), epoch, prev, last, committed, entries);
+                    self.network.ship((id, to), epoch, prev, last, committed, entries);
                 }
             }
             Effect::ResetLog(log) => {
@@ -381,9 +367,7 @@ impl Cluster {
                 self.observe(id, Event::Installed { version, chain });
             }
             Effect::FinishRepair => self.node(id).disk.suspect = false,
-            Effect::Fetch {
-                from, at, epoch, ..
-            } => {
+            Effect::Fetch { from, at, epoch, .. } => {
                 let covered = usize::try_from(at.offset.0).unwrap();
                 let entries = self.nodes[&from].disk.checkpoint.get(..covered);
                 if let Some(entries) = entries.filter(|it| it.last().unwrap().version == at) {
@@ -421,9 +405,7 @@ impl Cluster {
                 self.grant(granted);
             }
             Effect::ReadRecord => self.service.ask(id, Question::Record),
-            Effect::SetRecord {
-                revision, record, ..
-            } => {
+            Effect::SetRecord { revision, record, .. } => {
                 let record = *record;
                 self.service.ask(id, Question::Set { revision, record });
             }
@@ -440,11 +422,7 @@ impl Cluster {
         };
         let value = node.engine.values.get(&b"k"[..]);
         let value = value.and_then(|(_, value)| value.clone());
-        let answer = Answer::Served {
-            level,
-            applied: last,
-            value,
-        };
+        let answer = Answer::Served { level, applied: last, value };
         self.answered(id, request, answer);
     }
 
@@ -467,9 +445,7 @@ impl Cluster {
         if counts && self.is_strict() {
             self.invariants.sealed(SHARD, id, epoch);
             if self.nodes[&id].disk.promised < epoch {
-                self.check(Err(format!(
-                    "{id} answers in {epoch} before its promise is synced"
-                )));
+                self.check(Err(format!("{id} answers in {epoch} before its promise is synced")));
             }
         }
         if let Body::Prepared { upto, .. } = body
@@ -478,9 +454,7 @@ impl Cluster {
             let node = &self.nodes[&id];
             let upto = usize::try_from(upto.0).unwrap();
             if node.disk.log().get(..upto) != node.entries.get(..upto) {
-                self.check(Err(format!(
-                    "{id} says that it holds {upto}, which is not synced"
-                )));
+                self.check(Err(format!("{id} says that it holds {upto}, which is not synced")));
             }
         }
     }
@@ -492,9 +466,7 @@ impl Cluster {
             let node = &self.nodes[&id];
             let entry = node.entry(Offset(offset)).clone();
             let hash = node.engine.chains[usize::try_from(offset).unwrap() - 1];
-            let agreed = self
-                .invariants
-                .committed(SHARD, process, entry.version, hash);
+            let agreed = self.invariants.committed(SHARD, process, entry.version, hash);
             if strict {
                 self.check(agreed);
             }

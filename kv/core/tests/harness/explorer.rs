@@ -1,5 +1,5 @@
-//! Random runs: a seed determines a cluster, the weight of each kind of event, and the events. At the end all faults are healed, and the
-//! guarantees of the protocol are checked.
+//! Random runs: a seed determines a cluster, the weight of each kind of event, and the events. At
+//! the end all faults are healed, and the guarantees of the protocol are checked.
 
 use std::collections::BTreeSet;
 
@@ -14,18 +14,8 @@ use crate::harness::{Cluster, SHARD};
 const RECOVERY_ROUNDS_MAX: usize = 60;
 const EVENTS_MAX: usize = 400;
 /// Numbers of voters and write quorums; the more interesting ones occur more often.
-const SHAPES: [(u64, usize); 10] = [
-    (3, 2),
-    (3, 2),
-    (3, 2),
-    (4, 3),
-    (4, 3),
-    (4, 2),
-    (3, 3),
-    (3, 1),
-    (2, 2),
-    (1, 1),
-];
+const SHAPES: [(u64, usize); 10] =
+    [(3, 2), (3, 2), (3, 2), (4, 3), (4, 3), (4, 2), (3, 3), (3, 1), (2, 2), (1, 1)];
 
 /// Result of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -83,7 +73,8 @@ impl Weights {
         for (index, weight) in weights.iter_mut().enumerate() {
             *weight = match index {
                 0..=1 | 9 => *weight,
-                4..=6 => *weight / [1, 1, 4, 8][chance.below(4)], // Without these, nothing would happen at all.
+                // Without these, nothing would happen at all.
+                4..=6 => *weight / [1, 1, 4, 8][chance.below(4)],
                 _ => *weight * [0, 1, 1, 3][chance.below(4)],
             };
         }
@@ -183,12 +174,11 @@ impl Run {
     fn tally(&self) -> Tally {
         let ledger = &self.cluster.ledger;
         let writer = self.cluster.writer();
-        let lost = writer.map_or(0, |writer| {
-            ledger.lost(&self.cluster.nodes[&writer].entries).len()
-        });
+        let lost =
+            writer.map_or(0, |writer| ledger.lost(&self.cluster.nodes[&writer].entries).len());
         let count = |length: usize| u64::try_from(length).unwrap();
-        let events = self.cluster.events.iter();
-        let installed = events.filter(|(_, it)| matches!(it, Event::Installed { .. }));
+        let installed =
+            self.cluster.events.iter().filter(|(_, it)| matches!(it, Event::Installed { .. }));
         Tally {
             acknowledged_count: count(ledger.acknowledged.len()),
             rolled_back_count: ledger.rolled_back_count,
@@ -203,7 +193,8 @@ impl Run {
         }
     }
 
-    /// Liveness: once all faults are healed, the requested members take effect and a write is acknowledged within a bounded number of rounds.
+    /// Liveness: once all faults are healed, the requested members take effect and a write is
+    /// acknowledged within a bounded number of rounds.
     fn recover(&mut self) -> Result<(), String> {
         let mut asked: Option<RequestId> = None;
         for _ in 0..RECOVERY_ROUNDS_MAX {
@@ -241,13 +232,11 @@ impl Run {
                 return Err(format!("{id} has not applied all up to {end}"));
             }
         }
-        let lost = self
-            .cluster
-            .ledger
-            .lost(&self.cluster.nodes[&writer].entries);
-        match lost.is_empty() {
-            true => Ok(()),
-            false => Err(format!("acknowledged, but not in the final log: {lost:?}")),
+        let lost = self.cluster.ledger.lost(&self.cluster.nodes[&writer].entries);
+        if lost.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("acknowledged, but not in the final log: {lost:?}"))
         }
     }
 
@@ -338,10 +327,7 @@ impl Run {
             !network.links.contains_key(&(flight.from, flight.to))
         };
         let movable: Vec<_> = (0..network.flights.len()).filter(moves).collect();
-        let index = match oldest {
-            true => movable.first(),
-            false => self.chance.pick(&movable),
-        };
+        let index = if oldest { movable.first() } else { self.chance.pick(&movable) };
         if let Some(index) = index {
             self.cluster.deliver(*index);
         }
@@ -350,9 +336,10 @@ impl Run {
     fn sync(&mut self, id: NodeId) {
         let unsynced_count = self.cluster.nodes[&id].unsynced.len();
         if unsynced_count > 0 {
-            let count = match self.chance.percent(50) {
-                true => unsynced_count,
-                false => 1 + self.chance.below(unsynced_count),
+            let count = if self.chance.percent(50) {
+                unsynced_count
+            } else {
+                1 + self.chance.below(unsynced_count)
             };
             self.cluster.sync(id, count);
         }
@@ -364,9 +351,10 @@ impl Run {
         let open: Vec<_> = (0..service.questions.len()).filter(reaches).collect();
         if let Some(index) = self.chance.pick(&open).copied() {
             let is_set = matches!(service.questions[index].1, Question::Set { .. });
-            let fate = match is_set && self.chance.percent(25) {
-                true => [Fate::AnswerLost, Fate::Lost, Fate::Late][self.chance.below(3)],
-                false => Fate::Answered,
+            let fate = if is_set && self.chance.percent(25) {
+                [Fate::AnswerLost, Fate::Lost, Fate::Late][self.chance.below(3)]
+            } else {
+                Fate::Answered
             };
             self.cluster.serve_question(index, fate);
         }
@@ -393,9 +381,10 @@ impl Run {
             self.cluster.is_up(**id) && self.cluster.replica(**id).role_of().is_some()
         };
         let writers: Vec<_> = ids.iter().filter(has_role).copied().collect();
-        let id = match self.chance.percent(95) {
-            true => self.chance.pick(&writers).copied(),
-            false => self.chance.pick(&ids).copied(),
+        let id = if self.chance.percent(95) {
+            self.chance.pick(&writers).copied()
+        } else {
+            self.chance.pick(&ids).copied()
         };
         if let Some(id) = id
             && self.cluster.is_up(id)
@@ -415,13 +404,7 @@ impl Run {
         if !self.cluster.is_up(to) {
             return;
         }
-        let level = [
-            Level::Quorum,
-            Level::Quorum,
-            Level::Lease,
-            Level::Local,
-            Level::Replica,
-        ];
+        let level = [Level::Quorum, Level::Quorum, Level::Lease, Level::Local, Level::Replica];
         let level = level[self.chance.below(level.len())];
         let token = self.cluster.ledger.acknowledged.keys().next_back().copied();
         self.cluster.read(to, level, token);
@@ -459,8 +442,8 @@ impl Run {
         }
     }
 
-    /// Deposes a writer that reaches at most one other node while another node is cut off. The election continues until shortly after a
-    /// node is promoted. This makes the logs differ.
+    /// Deposes a writer that reaches at most one other node while another node is cut off. The
+    /// election continues until shortly after a node is promoted. This makes the logs differ.
     fn churn(&mut self) {
         let ids = self.cluster.ids();
         let has_role = |id: &&NodeId| {
@@ -542,7 +525,8 @@ impl Run {
         self.rot_count += 1;
     }
 
-    /// An operator sometimes requests other members, even while an earlier request is not in effect yet.
+    /// An operator sometimes requests other members, even while an earlier request is not in effect
+    /// yet.
     fn change_members(&mut self) {
         let is_requested = self.cluster.service.record.requested.is_some();
         self.change_count += u64::from(self.is_requested && !is_requested);

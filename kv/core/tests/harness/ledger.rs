@@ -49,15 +49,7 @@ impl Ledger {
     pub(crate) fn open(&mut self, to: Incarnation, level: Option<Level>) -> RequestId {
         let request = RequestId(u64::try_from(self.requests.len()).unwrap() + 1);
         let floor = self.floor;
-        self.requests.insert(
-            request,
-            Request {
-                to,
-                level,
-                floor,
-                answer: None,
-            },
-        );
+        self.requests.insert(request, Request { to, level, floor, answer: None });
         request
     }
 
@@ -84,10 +76,7 @@ impl Ledger {
         answer: Answer,
         strict: bool,
     ) -> Result<(), String> {
-        let request = self
-            .requests
-            .get_mut(&id)
-            .ok_or(format!("{id} is unknown"))?;
+        let request = self.requests.get_mut(&id).ok_or(format!("{id} is unknown"))?;
         if let Some(first) = request.answer.replace(answer.clone()) {
             return Err(format!("{id} was answered twice: {first:?}, {answer:?}"));
         }
@@ -98,9 +87,7 @@ impl Ledger {
                 if let Some(other) = self.acknowledged.insert(version, id)
                     && strict
                 {
-                    return Err(format!(
-                        "{other} and {id} are both acknowledged as {version}"
-                    ));
+                    return Err(format!("{other} and {id} are both acknowledged as {version}"));
                 }
                 if strict && self.committed.get(&Self::value(id)) != Some(&version) {
                     return Err(format!(
@@ -141,16 +128,9 @@ impl Ledger {
             return Ok(());
         }
         if known.is_some_and(|known| known != entry.version) {
-            return Err(format!(
-                "{id} is committed twice: {known:?}, {}",
-                entry.version
-            ));
+            return Err(format!("{id} is committed twice: {known:?}, {}", entry.version));
         }
-        match self
-            .requests
-            .get(&id)
-            .and_then(|request| request.answer.as_ref())
-        {
+        match self.requests.get(&id).and_then(|request| request.answer.as_ref()) {
             Some(Answer::Reply(Outcome::Fail(why))) => {
                 Err(format!("{id} was refused ({why:?}) and is committed now"))
             }

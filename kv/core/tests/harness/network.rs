@@ -1,4 +1,5 @@
-//! The network: an unordered set of messages. Each may be delivered in any order, several times, or never.
+//! The network: an unordered set of messages. Each may be delivered in any order, several times, or
+//! never.
 
 use std::collections::BTreeMap;
 
@@ -51,11 +52,7 @@ impl Network {
         let mut rest = &entries[index(prev.offset)..index(last)];
         loop {
             let (batch, others) = rest.split_at(rest.len().min(self.batch.unwrap_or(rest.len())));
-            let body = Body::Prepare {
-                prev,
-                entries: batch.to_vec(),
-                committed,
-            };
+            let body = Body::Prepare { prev, entries: batch.to_vec(), committed };
             self.send(from, to, Message { epoch, body });
             prev = batch.last().map_or(prev, |entry| entry.version);
             rest = others;
@@ -73,8 +70,7 @@ impl Network {
 
     /// The messages in flight over a link.
     pub(crate) fn on_link(&self, from: NodeId, to: NodeId) -> Vec<Message> {
-        let flights = self.flights.iter();
-        let flights = flights.filter(|flight| (flight.from, flight.to) == (from, to));
+        let flights = self.flights.iter().filter(|flight| (flight.from, flight.to) == (from, to));
         flights.map(|flight| flight.message.clone()).collect()
     }
 

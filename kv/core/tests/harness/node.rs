@@ -1,7 +1,7 @@
 //! One simulated node: a replica, its disk and its engine.
 //!
-//! *Synced* data survives a crash; all durable effects after the last sync are lost. Effects change `entries`, the present log, at once,
-//! since `SendEntries` reads it.
+//! *Synced* data survives a crash; all durable effects after the last sync are lost. Effects change
+//! `entries`, the present log, at once, since `SendEntries` reads it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,7 +28,8 @@ pub(crate) enum Durable {
 pub(crate) struct Disk {
     pub(crate) promised: Epoch,
     pub(crate) entries: Vec<Entry>,
-    /// The entries that the engine had applied at its last checkpoint, or installed from a snapshot.
+    /// The entries that the engine had applied at its last checkpoint, or installed from a
+    /// snapshot.
     pub(crate) checkpoint: Vec<Entry>,
     /// Whether it may have lost synced data.
     pub(crate) suspect: bool,
@@ -37,10 +38,7 @@ pub(crate) struct Disk {
 impl Disk {
     /// The log that a start would find: that of the engine, if the WAL has another one.
     pub(crate) fn log(&self) -> &[Entry] {
-        match self.entries.starts_with(&self.checkpoint) {
-            true => &self.entries,
-            false => &self.checkpoint,
-        }
+        if self.entries.starts_with(&self.checkpoint) { &self.entries } else { &self.checkpoint }
     }
 }
 
@@ -62,7 +60,8 @@ pub(crate) struct Node {
     pub(crate) unsynced: VecDeque<Durable>,
     pub(crate) entries: Vec<Entry>,
     pub(crate) engine: Engine,
-    /// The last offset that cannot be sent to other members, since only the engine has these entries.
+    /// The last offset that cannot be sent to other members, since only the engine has these
+    /// entries.
     pub(crate) trimmed: Offset,
     /// A snapshot that is being fetched.
     pub(crate) fetched: Option<Vec<Entry>>,
@@ -159,10 +158,7 @@ impl Node {
     }
 
     pub(crate) fn process(&self) -> Incarnation {
-        Incarnation {
-            node: self.id,
-            incarnation: self.incarnation,
-        }
+        Incarnation { node: self.id, incarnation: self.incarnation }
     }
 
     pub(crate) fn applied(&self) -> Offset {
@@ -227,9 +223,7 @@ impl Node {
 
     /// Under `Fencing::None`: the engine goes back without undoing any entry.
     pub(crate) fn rewind(&mut self, after: Offset) {
-        self.engine
-            .chains
-            .truncate(usize::try_from(after.0).unwrap());
+        self.engine.chains.truncate(usize::try_from(after.0).unwrap());
     }
 }
 

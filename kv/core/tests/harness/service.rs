@@ -1,7 +1,8 @@
 //! The coordination service: one shard record with a revision, sessions, and a lock.
 //!
-//! Possible faults: a conditional set may take effect or not while its result is lost, and it may take effect long after that. A read may
-//! be answered late. A session may end at any time, and its node may learn of it much later.
+//! Possible faults: a conditional set may take effect or not while its result is lost, and it may
+//! take effect long after that. A read may be answered late. A session may end at any time, and its
+//! node may learn of it much later.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -143,7 +144,8 @@ impl Service {
         }
     }
 
-    /// Handles a crash of the node: its requests get no replies, but its sets may still take effect.
+    /// Handles a crash of the node: its requests get no replies, but its sets may still take
+    /// effect.
     pub(crate) fn forget(&mut self, node: NodeId) {
         for (from, question) in std::mem::take(&mut self.questions) {
             match question {

@@ -61,20 +61,13 @@ pub(crate) fn message(epoch: u64, body: Body) -> Message {
 pub(crate) fn entry(epoch: u64, offset: u64, value: &'static str) -> Entry {
     let key = Bytes::from_static(b"k");
     let value = Bytes::from_static(value.as_bytes());
-    Entry {
-        version: version(epoch, offset),
-        operation: Operation::Set { key, value },
-    }
+    Entry { version: version(epoch, offset), operation: Operation::Set { key, value } }
 }
 
 /// A `Prepare` of these entries, or an empty one.
 pub(crate) fn prepare(epoch: u64, prev: Version, entries: Vec<Entry>, committed: u64) -> Message {
     let committed = Offset(committed);
-    let body = Body::Prepare {
-        prev,
-        entries,
-        committed,
-    };
+    let body = Body::Prepare { prev, entries, committed };
     message(epoch, body)
 }
 
@@ -274,8 +267,7 @@ impl Cluster {
     }
 
     pub(crate) fn has_emitted(&self, id: NodeId, what: impl Fn(&Event) -> bool) -> bool {
-        let events = self.events.iter();
-        let mut own = events.filter(|(node, _)| *node == id);
+        let mut own = self.events.iter().filter(|(node, _)| *node == id);
         own.any(|(_, event)| what(event))
     }
 

@@ -24,11 +24,7 @@ fn entry(entry: &Entry) -> String {
 /// A message.
 pub(crate) fn message(message: &Message) -> String {
     let body = match &message.body {
-        Body::Prepare {
-            prev,
-            entries,
-            committed,
-        } => {
+        Body::Prepare { prev, entries, committed } => {
             let entries: Vec<_> = entries.iter().map(entry).collect();
             format!(
                 "Prepare prev={} [{}] committed={}",
@@ -41,11 +37,7 @@ pub(crate) fn message(message: &Message) -> String {
             format!("Prepared upto={} committed={}", upto.0, committed.0)
         }
         Body::PrepareRejected { prev, hint } => {
-            format!(
-                "PrepareRejected prev={} hint={}",
-                short(*prev),
-                short(*hint)
-            )
+            format!("PrepareRejected prev={} hint={}", short(*prev), short(*hint))
         }
         Body::Stale { promised } => format!("Stale promised={promised}"),
         Body::Commit { upto } => format!("Commit upto={}", upto.0),
@@ -68,27 +60,22 @@ pub(crate) fn message(message: &Message) -> String {
 
 /// A shard record.
 pub(crate) fn record(seen: &ObservedRecord) -> String {
-    let writer = seen.record.writer.map_or("none".to_owned(), |writer| {
-        format!("{} in {}", writer.node, writer.session)
-    });
+    let writer = seen
+        .record
+        .writer
+        .map_or("none".to_owned(), |writer| format!("{} in {}", writer.node, writer.session));
     let lives = match (seen.record.writer, seen.writer_session) {
         (Some(writer), Some(session)) if writer.session == session => "",
         (Some(_), _) => " (gone)",
         (None, _) => "",
     };
-    format!(
-        "record {}: {}, writer {writer}{lives}",
-        seen.revision, seen.record.epoch
-    )
+    format!("record {}: {}, writer {writer}{lives}", seen.revision, seen.record.epoch)
 }
 
 /// An input.
 pub(crate) fn input(to: NodeId, input: &Input) -> String {
     match input {
-        Input::Message {
-            from,
-            message: sent,
-        } => format!("{from} -> {to} {}", message(sent)),
+        Input::Message { from, message: sent } => format!("{from} -> {to} {}", message(sent)),
         Input::Synced(count) => format!("{to} synced {count}"),
         Input::Write(writes) => {
             let ids: Vec<_> = writes.iter().map(|(id, _)| id.to_string()).collect();
@@ -141,7 +128,5 @@ pub(crate) fn answer(of: NodeId, request: RequestId, answer: &Answer) -> String 
 pub(crate) fn log(entries: &[Entry], committed: usize) -> String {
     let all: Vec<_> = entries.iter().map(entry).collect();
     let (committed, rest) = all.split_at(committed);
-    format!("{} | {}", committed.join(" "), rest.join(" "))
-        .trim()
-        .to_owned()
+    format!("{} | {}", committed.join(" "), rest.join(" ")).trim().to_owned()
 }

@@ -6,7 +6,8 @@ use crate::harness::Cluster;
 use crate::harness::network::Link;
 use crate::harness::story::{cluster, entry, message, n, prepare, version};
 
-/// The disk of a node loses its promises and all but the first `kept` entries. The node starts again under a new session.
+/// The disk of a node loses its promises and all but the first `kept` entries. The node starts
+/// again under a new session.
 fn lose_and_return(cluster: &mut Cluster, id: kv_core::NodeId, kept: usize) {
     cluster.crash(id);
     cluster.rot(id, kept, Epoch(0));
@@ -75,11 +76,7 @@ fn a_snapshot_leaves_what_stands_above_it_in_a_log_that_holds_it() {
     let held = cluster.nodes[&n(2)].entries[..2].to_vec();
     cluster.node(n(2)).fetched = Some(held);
     cluster.install(n(2));
-    assert_eq!(
-        cluster.end_at(n(2)),
-        version(1, 3),
-        "n1 counts on 1.3 at n2"
-    );
+    assert_eq!(cluster.end_at(n(2)), version(1, 3), "n1 counts on 1.3 at n2");
     assert_eq!(cluster.committed_at(n(2)), Offset(2));
     cluster.assert_fine();
 }
@@ -94,11 +91,7 @@ fn r18_a_suspect_answers_no_seal_until_it_holds_what_it_can_have_lost() {
     cluster.rejoin(n(3));
     cluster.end_session(n(1));
     cluster.pass_rounds(30);
-    assert_eq!(
-        cluster.writer(),
-        None,
-        "n2 and n3 would forget an acknowledged write"
-    );
+    assert_eq!(cluster.writer(), None, "n2 and n3 would forget an acknowledged write");
     cluster.start(n(1));
     cluster.open_session(n(1));
     cluster.pass_rounds(30);
@@ -110,7 +103,8 @@ fn r18_a_suspect_answers_no_seal_until_it_holds_what_it_can_have_lost() {
     cluster.assert_fine();
 }
 
-/// Both replicas were down for so long that the writer released the role. They return with replaced disks; only the writer has all data.
+/// Both replicas were down for so long that the writer released the role. They return with replaced
+/// disks; only the writer has all data.
 #[test]
 fn r18_released_writer_returns_where_the_other_disks_are_being_repaired() {
     let mut cluster = cluster(3, 2);
@@ -173,10 +167,7 @@ fn r18_a_suspect_is_repaired_by_a_writer_that_had_counted_it_in_the_same_epoch()
     cluster.must_write(n(1));
     cluster.must_write(n(1));
     lose_and_return(&mut cluster, n(2), 1);
-    let late = Body::Prepared {
-        upto: Offset(3),
-        committed: Offset(3),
-    };
+    let late = Body::Prepared { upto: Offset(3), committed: Offset(3) };
     cluster.pass_round();
     cluster.inject(n(2), n(1), message(1, late)); // A reply that n2 sent before the loss.
     cluster.pass_rounds(3);

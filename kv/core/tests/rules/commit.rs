@@ -1,4 +1,5 @@
-//! R6, R7, R8, R19: when an entry is committed, which members learn of it, and what a client may conclude.
+//! R6, R7, R8, R19: when an entry is committed, which members learn of it, and what a client may
+//! conclude.
 
 use kv_core::{Body, Input, Offset, Outcome, Refusal, Timer, Version};
 
@@ -12,11 +13,7 @@ fn r6_the_writer_counts_once_its_own_disk_has_synced() {
     cluster.network.set(n(1), n(3), Link::Cut);
     let request = cluster.write_one(n(1));
     cluster.settle();
-    assert_eq!(
-        cluster.committed_at(n(1)),
-        Offset(1),
-        "one copy is on a disk, that of n2"
-    );
+    assert_eq!(cluster.committed_at(n(1)), Offset(1), "one copy is on a disk, that of n2");
     cluster.sync(n(1), 1);
     cluster.settle();
     assert!(cluster.is_written(request));
@@ -62,11 +59,7 @@ fn r6_entries_of_an_older_epoch_are_not_committed_by_counting() {
     cluster.network.heal(n(2), n(3));
     cluster.fire(n(2), Timer::Heartbeat);
     cluster.settle();
-    assert_eq!(
-        cluster.committed_at(n(2)),
-        Offset(3),
-        "with 2.3, all below is committed"
-    );
+    assert_eq!(cluster.committed_at(n(2)), Offset(3), "with 2.3, all below is committed");
     cluster.assert_fine();
 }
 
@@ -80,11 +73,7 @@ fn r7_a_commit_that_overtakes_its_prepare_commits_only_what_is_verified_and_sync
     cluster.slow_disks.insert(n(3));
     cluster.network.heal(n(1), n(3));
     cluster.settle();
-    assert_eq!(
-        cluster.committed_at(n(3)),
-        Offset(1),
-        "its disk does not have it"
-    );
+    assert_eq!(cluster.committed_at(n(3)), Offset(1), "its disk does not have it");
     cluster.sync(n(3), 1);
     assert_eq!(cluster.committed_at(n(3)), Offset(2));
 }
@@ -141,11 +130,7 @@ fn r8_too_late_is_info_and_stays_so() {
     cluster.rejoin(n(1));
     cluster.fire(n(1), Timer::Heartbeat);
     cluster.settle();
-    assert_eq!(
-        cluster.committed_at(n(1)),
-        Offset(2),
-        "it happened after all"
-    );
+    assert_eq!(cluster.committed_at(n(1)), Offset(2), "it happened after all");
     cluster.assert_fine();
 }
 
@@ -154,9 +139,6 @@ fn r19_only_what_was_definitely_refused_may_be_sent_again() {
     let may_retry = |outcome: Outcome<Version>| outcome.may_retry();
     assert!(may_retry(Outcome::Fail(Refusal::NotReady)));
     assert!(may_retry(Outcome::Fail(Refusal::RolledBack)));
-    assert!(
-        !may_retry(Outcome::Info(())),
-        "it may happen yet, and then twice"
-    );
+    assert!(!may_retry(Outcome::Info(())), "it may happen yet, and then twice");
     assert!(!may_retry(Outcome::Ok(version(1, 1))));
 }

@@ -19,11 +19,7 @@ fn r11_another_session_of_the_same_node_is_no_writer() {
     cluster.take_session_news(n(1));
     assert_eq!(cluster.role_at(n(1)), None, "Expired demotes");
     cluster.take_session_news(n(1));
-    assert_eq!(
-        cluster.role_at(n(1)),
-        None,
-        "the record names the old session"
-    );
+    assert_eq!(cluster.role_at(n(1)), None, "the record names the old session");
     cluster.settle();
     assert_eq!(cluster.service.record.epoch, Epoch(2));
     cluster.assert_fine();
@@ -39,17 +35,11 @@ fn r12_nobody_raises_the_epoch_while_the_writers_session_lives() {
     assert_eq!(cluster.service.record.epoch, Epoch(1));
 }
 
-/// Regression: one incorrect member ended a shard permanently, since two nodes had promised an epoch that no election could reach.
+/// Regression: one incorrect member ended a shard permanently, since two nodes had promised an
+/// epoch that no election could reach.
 #[test]
 fn r3_promise_that_the_record_does_not_explain_is_refused_or_overcome() {
-    for epoch in [
-        2,
-        3,
-        1000,
-        EPOCHS_AHEAD_MAX,
-        EPOCHS_AHEAD_MAX + 2,
-        (1 << 62) - 1,
-    ] {
+    for epoch in [2, 3, 1000, EPOCHS_AHEAD_MAX, EPOCHS_AHEAD_MAX + 2, (1 << 62) - 1] {
         let mut cluster = cluster(3, 2);
         for id in [n(1), n(2)] {
             let (from, message) = (n(3), message(epoch, Body::Seal));
@@ -76,8 +66,11 @@ fn r12_of_two_electors_one_gets_the_epoch() {
         cluster.input(id, Input::Lock(true)); // The lock is not needed for safety.
         cluster.input(id, Input::Record(cluster.service.observe()));
     }
-    let sets = cluster.service.questions.iter();
-    let sets = sets.filter(|(_, question)| matches!(question, Question::Set { .. }));
+    let sets = cluster
+        .service
+        .questions
+        .iter()
+        .filter(|(_, question)| matches!(question, Question::Set { .. }));
     assert_eq!(sets.count(), 2, "both have asked for epoch 2");
     cluster.slow_disks.clear();
     cluster.settle();
@@ -107,9 +100,8 @@ fn r12_an_epoch_whose_set_has_an_unknown_outcome_is_not_taken_for_granted() {
 fn serve_until_set(cluster: &mut Cluster) -> usize {
     loop {
         let questions = &cluster.service.questions;
-        let set = questions
-            .iter()
-            .position(|(_, question)| matches!(question, Question::Set { .. }));
+        let set =
+            questions.iter().position(|(_, question)| matches!(question, Question::Set { .. }));
         if let Some(set) = set {
             return set;
         }
@@ -147,10 +139,7 @@ fn r12_an_elector_that_was_overtaken_does_not_seal_the_epoch_of_another() {
     cluster.settle();
     cluster.pass_rounds(20);
     cluster.assert_fine();
-    assert!(
-        cluster.service.record.epoch > Epoch(3),
-        "epoch 3 has its writer"
-    );
+    assert!(cluster.service.record.epoch > Epoch(3), "epoch 3 has its writer");
 }
 
 #[test]
@@ -206,11 +195,7 @@ fn r14_with_fewer_than_e_sealed_there_is_no_choice() {
     cluster.isolate(n(3), Link::Cut);
     cluster.depose(n(1));
     cluster.pass_rounds(20);
-    assert_eq!(
-        recorded_writer(&cluster),
-        None,
-        "n2 alone may have missed what n1 and n3 have"
-    );
+    assert_eq!(recorded_writer(&cluster), None, "n2 alone may have missed what n1 and n3 have");
     cluster.rejoin(n(3));
     cluster.pass_rounds(20);
     assert!(cluster.writer().is_some());
@@ -225,18 +210,11 @@ fn r15_a_new_writer_serves_and_acknowledges_nothing_before_its_start_is_committe
     while cluster.role_at(n(2)).is_none() && cluster.role_at(n(3)).is_none() {
         cluster.settle_one();
     }
-    let writer = [n(2), n(3)]
-        .into_iter()
-        .find(|id| cluster.role_at(*id).is_some())
-        .unwrap();
+    let writer = [n(2), n(3)].into_iter().find(|id| cluster.role_at(*id).is_some()).unwrap();
     cluster.isolate(writer, Link::Cut);
     cluster.network.flights.clear();
     cluster.settle();
-    for level in [
-        kv_core::Level::Local,
-        kv_core::Level::Lease,
-        kv_core::Level::Quorum,
-    ] {
+    for level in [kv_core::Level::Local, kv_core::Level::Lease, kv_core::Level::Quorum] {
         let read = cluster.read(writer, level, None);
         assert_eq!(cluster.reply(read), Some(Outcome::Fail(Refusal::NotReady)));
     }
@@ -257,10 +235,7 @@ fn r15_what_the_election_found_is_rolled_forward() {
     cluster.depose(n(1));
     assert_eq!(cluster.writer(), Some(n(2)), "it alone has 1.2");
     assert_eq!(cluster.end_at(n(3)), version(2, 3));
-    assert_eq!(
-        cluster.replica(n(3)).log().version_at(Offset(2)),
-        Some(version(1, 2))
-    );
+    assert_eq!(cluster.replica(n(3)).log().version_at(Offset(2)), Some(version(1, 2)));
     cluster.assert_fine();
 }
 

@@ -38,10 +38,7 @@ fn a_writer_that_goes_serves_no_read_afterwards() {
     cluster.set_lease(n(1), true);
     cluster.input(n(1), Input::StepDown);
     let read = cluster.read(n(1), Level::Lease, None);
-    assert!(
-        cluster.served(read).is_none(),
-        "its lease has not ended, its role has"
-    );
+    assert!(cluster.served(read).is_none(), "its lease has not ended, its role has");
     cluster.settle();
     cluster.assert_fine();
 }
@@ -55,10 +52,7 @@ fn a_writer_whose_writes_cannot_be_committed_does_not_go() {
     cluster.settle();
     assert!(cluster.role_at(n(1)).is_some());
     cluster.input(n(1), Input::DeadlineExceeded(stuck));
-    assert!(
-        cluster.role_at(n(1)).is_none(),
-        "no client waits for that write any more"
-    );
+    assert!(cluster.role_at(n(1)).is_none(), "no client waits for that write any more");
     cluster.rejoin(n(1));
     cluster.settle();
     assert!(cluster.writer().is_some());
@@ -85,7 +79,8 @@ fn whoever_is_no_writer_has_nothing_to_hand_over() {
     assert_eq!(cluster.service.record.epoch.0, 1);
 }
 
-/// As when all members are stopped at once: no other one can take the role, and the last would release it again and again.
+/// As when all members are stopped at once: no other one can take the role, and the last would
+/// release it again and again.
 #[test]
 fn a_writer_without_a_quorum_does_not_release_the_role_because_it_is_asked_to_go() {
     let mut cluster = cluster(2, 2);

@@ -1,4 +1,5 @@
-//! States from which the protocol must recover. It once failed to recover from each of them, or seemed likely to fail.
+//! States from which the protocol must recover. It once failed to recover from each of them, or
+//! seemed likely to fail.
 
 use kv_core::{Input, Level, NodeId, Outcome, Refusal, Timer};
 
@@ -13,10 +14,7 @@ fn a_member_whose_session_is_over_is_not_elected_again_and_again() {
     cluster.end_session(n(1));
     cluster.settle();
     cluster.assert_writer_in(&[n(2), n(3)]);
-    assert!(
-        cluster.service.record.epoch.0 <= 3,
-        "without a long row of elections"
-    );
+    assert!(cluster.service.record.epoch.0 <= 3, "without a long row of elections");
     cluster.assert_fine();
 }
 
@@ -28,10 +26,7 @@ fn an_abandoned_batch_of_reads_does_not_hold_up_the_next_one() {
     let second = cluster.read(n(1), Level::Quorum, None);
     cluster.rejoin(n(1));
     cluster.input(n(1), Input::DeadlineExceeded(first));
-    assert_eq!(
-        cluster.reply(first),
-        Some(Outcome::Fail(Refusal::Unconfirmed))
-    );
+    assert_eq!(cluster.reply(first), Some(Outcome::Fail(Refusal::Unconfirmed)));
     cluster.pass_round();
     assert!(cluster.served(second).is_some());
 }
@@ -46,18 +41,10 @@ fn the_lock_that_a_new_session_got_for_an_old_election_is_given_back() {
     cluster.open_session(n(2)); // The driver has a new session; the replica does not know it.
     cluster.input(n(2), Input::Record(cluster.service.observe()));
     cluster.take_news(n(2), 0);
-    assert_eq!(
-        cluster.service.lock,
-        Some(n(2)),
-        "it is the new session that holds it"
-    );
+    assert_eq!(cluster.service.lock, Some(n(2)), "it is the new session that holds it");
     cluster.settle();
     cluster.pass_rounds(20);
-    assert_eq!(
-        cluster.writer(),
-        Some(n(2)),
-        "n2 did not wait for its own lock"
-    );
+    assert_eq!(cluster.writer(), Some(n(2)), "n2 did not wait for its own lock");
     cluster.assert_fine();
 }
 
@@ -68,23 +55,19 @@ fn a_rollback_that_was_refused_is_tried_again() {
     let request = cluster.write_one(n(1));
     cluster.settle();
     cluster.fire(n(1), Timer::Rollback);
-    let questions = cluster.service.questions.iter();
-    let set = questions
+    let set = cluster
+        .service
+        .questions
+        .iter()
         .clone()
         .position(|(_, question)| matches!(question, Question::Set { .. }));
     cluster.serve_question(set.unwrap(), Fate::Lost);
     cluster.settle();
-    assert!(
-        cluster.nodes[&n(1)].timers.contains_key(&Timer::Rollback),
-        "it still waits"
-    );
+    assert!(cluster.nodes[&n(1)].timers.contains_key(&Timer::Rollback), "it still waits");
     cluster.fire(n(1), Timer::Rollback);
     cluster.rejoin(n(1));
     cluster.settle();
-    assert_eq!(
-        cluster.reply(request),
-        Some(Outcome::Fail(Refusal::RolledBack))
-    );
+    assert_eq!(cluster.reply(request), Some(Outcome::Fail(Refusal::RolledBack)));
 }
 
 #[test]
@@ -96,8 +79,10 @@ fn a_writer_that_stepped_down_while_the_record_still_names_it_releases_the_role(
     cluster.fire(n(1), Timer::Rollback); // A set is in flight...
     cluster.fire(n(1), Timer::Release); // ...so that the role cannot be released now.
     assert_eq!(cluster.role_at(n(1)), None);
-    let questions = cluster.service.questions.iter();
-    let set = questions
+    let set = cluster
+        .service
+        .questions
+        .iter()
         .clone()
         .position(|(_, question)| matches!(question, Question::Set { .. }));
     cluster.serve_question(set.unwrap(), Fate::Lost);
@@ -160,13 +145,11 @@ fn an_elector_that_published_a_member_whose_session_ended_meanwhile_elects_again
         }
         assert!(cluster.settle_one());
     };
-    assert_eq!(
-        cluster.service.record.writer.map(|writer| writer.node),
-        Some(n(1))
-    );
+    assert_eq!(cluster.service.record.writer.map(|writer| writer.node), Some(n(1)));
     cluster.end_session(n(1));
     let seen = cluster.service.observe();
-    cluster.input(n(2), Input::Record(seen)); // The news that this session has ended overtakes the reply.
+    // The news that this session has ended overtakes the reply.
+    cluster.input(n(2), Input::Record(seen));
     cluster.service.questions.clear();
     cluster.input(n(2), done);
     cluster.pass_rounds(20);
@@ -189,8 +172,9 @@ fn an_older_look_at_a_session_that_has_ended_does_not_revive_it() {
     cluster.assert_fine();
 }
 
-/// A member that did not see the end of a session learns of it from the election that followed. Otherwise a reply to a seal from before the
-/// end would get a member published in a session in which it cannot serve.
+/// A member that did not see the end of a session learns of it from the election that followed.
+/// Otherwise a reply to a seal from before the end would get a member published in a session in
+/// which it cannot serve.
 #[test]
 fn an_election_tells_that_the_session_of_the_writer_before_it_has_ended() {
     let mut cluster = cluster(3, 2);
@@ -203,7 +187,8 @@ fn an_election_tells_that_the_session_of_the_writer_before_it_has_ended() {
     cluster.input(n(3), Input::Record(raised.clone()));
     raised.revision += 1;
     raised.record.writer = Some(ended);
-    raised.writer_session = Some(ended.session); // An older reading of the session, with a newer record.
+    // An older reading of the session, with a newer record.
+    raised.writer_session = Some(ended.session);
     cluster.input(n(3), Input::Record(raised));
     let seen = cluster.replica(n(3)).observed().unwrap();
     assert_eq!(seen.writer_session, None);

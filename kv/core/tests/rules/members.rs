@@ -59,11 +59,7 @@ fn r18_joining_member_does_not_count() {
     cluster.fire(n(1), Timer::Heartbeat);
     cluster.settle();
     assert_eq!(cluster.service.record.voters, nodes(&[1, 2, 3]));
-    assert_eq!(
-        cluster.end_at(n(4)),
-        cluster.end_at(n(1)),
-        "it copies the log"
-    );
+    assert_eq!(cluster.end_at(n(4)), cluster.end_at(n(1)), "it copies the log");
     for silent in [2, 3] {
         cluster.isolate(n(silent), Link::Cut);
     }
@@ -97,7 +93,8 @@ fn r18_votes_count_by_both_configurations_while_the_result_is_unknown() {
     cluster.fire(n(1), Timer::Heartbeat); // n4 copies the log.
     cluster.settle();
     cluster.fire(n(1), Timer::Heartbeat);
-    cluster.serve_question(0, Fate::Late); // The record may have n1 and n4 as its voters at any time.
+    // The record may have n1 and n4 as its voters at any time.
+    cluster.serve_question(0, Fate::Late);
     cluster.settle();
     assert_eq!(cluster.service.record.voters, nodes(&[1, 2, 3]));
     cluster.isolate(n(4), Link::Cut);

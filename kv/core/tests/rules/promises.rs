@@ -1,4 +1,5 @@
-//! R2 and R3: messages count in their epoch, and a promise is durable before another member learns of it.
+//! R2 and R3: messages count in their epoch, and a promise is durable before another member learns
+//! of it.
 
 use kv_core::{Body, Epoch, Offset, Timer};
 
@@ -16,18 +17,11 @@ fn r2_an_answer_of_an_older_epoch_does_not_count() {
     cluster.fire(n(1), Timer::Rollback);
     cluster.settle();
     assert_eq!(cluster.end_at(n(1)), version(2, 2));
-    let claim = Body::Prepared {
-        upto: Offset(2),
-        committed: Offset(1),
-    };
+    let claim = Body::Prepared { upto: Offset(2), committed: Offset(1) };
     assert!(cluster.is_sent(n(2), n(1), |body| *body == claim));
     cluster.network.heal(n(2), n(1));
     cluster.settle();
-    assert_eq!(
-        cluster.committed_at(n(1)),
-        Offset(1),
-        "n2 has 1.2 at that place, not 2.2"
-    );
+    assert_eq!(cluster.committed_at(n(1)), Offset(1), "n2 has 1.2 at that place, not 2.2");
     cluster.assert_fine();
 }
 
@@ -50,10 +44,7 @@ fn r3_a_seal_is_answered_when_the_promise_is_synced_and_not_before() {
     let mut cluster = cluster(3, 2);
     cluster.slow_disks.insert(n(2));
     cluster.inject(n(3), n(2), message(2, Body::Seal));
-    assert!(
-        cluster.network.on_link(n(2), n(3)).is_empty(),
-        "a crash would forget the promise"
-    );
+    assert!(cluster.network.on_link(n(2), n(3)).is_empty(), "a crash would forget the promise");
     cluster.sync(n(2), 1);
     let sealed = |body: &Body| matches!(body, Body::Sealed { .. });
     assert!(cluster.is_sent(n(2), n(3), sealed));
@@ -68,11 +59,7 @@ fn r3_what_is_below_the_promise_is_refused_even_after_a_crash() {
     cluster.crash(n(2));
     cluster.start(n(2));
     cluster.settle();
-    cluster.inject(
-        n(1),
-        n(2),
-        prepare(1, version(1, 1), vec![entry(1, 2, "2")], 1),
-    );
+    cluster.inject(n(1), n(2), prepare(1, version(1, 1), vec![entry(1, 2, "2")], 1));
     assert_eq!(cluster.end_at(n(2)), version(1, 1));
     let stale = Body::Stale { promised: Epoch(2) };
     assert!(cluster.is_sent(n(2), n(1), |body| *body == stale));
@@ -112,9 +99,5 @@ fn r3_a_writer_that_promises_a_higher_epoch_is_a_writer_no_longer() {
     cluster.inject(n(3), n(1), message(2, Body::Seal));
     assert_eq!(cluster.role_at(n(1)), None);
     let request = cluster.write_one(n(1));
-    assert!(
-        cluster
-            .reply(request)
-            .is_some_and(|outcome| outcome.may_retry())
-    );
+    assert!(cluster.reply(request).is_some_and(|outcome| outcome.may_retry()));
 }

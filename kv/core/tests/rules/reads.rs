@@ -81,11 +81,7 @@ fn r16_a_writer_that_was_deposed_without_knowing_serves_no_quorum_read() {
     cluster.rejoin(n(1));
     let read = cluster.read(n(1), Level::Quorum, None);
     cluster.settle();
-    assert_eq!(
-        cluster.served(read),
-        None,
-        "n2 and n3 have promised a higher epoch"
-    );
+    assert_eq!(cluster.served(read), None, "n2 and n3 have promised a higher epoch");
     cluster.assert_fine();
 }
 
@@ -97,11 +93,7 @@ fn r16_a_confirmation_of_an_earlier_batch_proves_nothing() {
     cluster.inject(n(2), n(1), message(1, Body::Confirmed { round: 1 }));
     assert!(cluster.served(first).is_some());
     cluster.inject(n(3), n(1), message(1, Body::Confirmed { round: 1 }));
-    assert_eq!(
-        cluster.served(later),
-        None,
-        "n3 may have promised since it said that"
-    );
+    assert_eq!(cluster.served(later), None, "n3 may have promised since it said that");
     cluster.settle();
     assert!(cluster.served(later).is_some());
 }
@@ -116,11 +108,7 @@ fn r16_a_quorum_read_that_waits_through_a_rollback_is_asked_again_in_the_new_epo
     cluster.fire(n(1), Timer::Rollback);
     cluster.settle();
     cluster.inject(n(2), n(1), message(1, Body::Confirmed { round: 1 }));
-    assert_eq!(
-        cluster.served(read),
-        None,
-        "it was confirmed in an epoch that is over"
-    );
+    assert_eq!(cluster.served(read), None, "it was confirmed in an epoch that is over");
     cluster.rejoin(n(1));
     cluster.settle();
     assert_eq!(cluster.served(read), Some((Level::Quorum, version(2, 2))));
@@ -136,10 +124,7 @@ fn a_replica_read_with_a_token_waits_until_that_is_applied() {
     let read = cluster.read(n(3), Level::Replica, token);
     let impatient = cluster.read(n(3), Level::Replica, token);
     cluster.input(n(3), Input::DeadlineExceeded(impatient));
-    assert_eq!(
-        cluster.reply(impatient),
-        Some(Outcome::Fail(Refusal::Behind))
-    );
+    assert_eq!(cluster.reply(impatient), Some(Outcome::Fail(Refusal::Behind)));
     assert_eq!(cluster.served(read), None);
     cluster.network.heal(n(1), n(3));
     cluster.settle();

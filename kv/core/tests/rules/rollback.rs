@@ -27,18 +27,12 @@ fn r9_what_is_committed_by_the_time_of_truncating_is_not_given_up() {
     cluster.fire(n(1), Timer::Rollback); // The new epoch is proposed while 1.2 waits...
     cluster.rejoin(n(1));
     cluster.settle();
-    assert!(
-        cluster.is_written(request),
-        "...and is acknowledged before the answer is there"
-    );
+    assert!(cluster.is_written(request), "...and is acknowledged before the answer is there");
     cluster.cut_off.clear();
     cluster.settle();
     assert_eq!(cluster.role_at(n(1)), Some(Epoch(2)));
     assert_eq!(cluster.end_at(n(1)), version(2, 3));
-    assert_eq!(
-        cluster.replica(n(1)).log().version_at(Offset(2)),
-        Some(version(1, 2))
-    );
+    assert_eq!(cluster.replica(n(1)).log().version_at(Offset(2)), Some(version(1, 2)));
     cluster.assert_fine();
 }
 
@@ -52,11 +46,7 @@ fn r9_the_epoch_start_of_the_own_epoch_stays() {
     cluster.fire(n(1), Timer::Rollback);
     cluster.settle();
     let log = cluster.replica(n(1)).log();
-    assert_eq!(
-        log.version_at(Offset(2)),
-        Some(version(2, 2)),
-        "others may have it already"
-    );
+    assert_eq!(log.version_at(Offset(2)), Some(version(2, 2)), "others may have it already");
     assert_eq!(log.end(), version(3, 3));
     cluster.assert_fine();
 }
@@ -74,11 +64,7 @@ fn r9_no_message_of_the_new_epoch_leaves_before_the_promise_and_the_truncation_a
     assert_eq!(heard(&cluster), Epoch(1));
     cluster.sync(n(1), 1); // The promise; the truncation is not on the disk yet.
     cluster.settle();
-    assert_eq!(
-        heard(&cluster),
-        Epoch(1),
-        "after a crash n1 would hold 1.2 below the new epoch"
-    );
+    assert_eq!(heard(&cluster), Epoch(1), "after a crash n1 would hold 1.2 below the new epoch");
     cluster.sync(n(1), 1);
     cluster.settle();
     assert_eq!(heard(&cluster), Epoch(2));
@@ -88,8 +74,7 @@ fn r9_no_message_of_the_new_epoch_leaves_before_the_promise_and_the_truncation_a
 #[test]
 fn r9_a_rollback_whose_session_is_over_makes_nobody_the_writer() {
     let (mut cluster, request) = rolling_back();
-    let set = cluster.service.questions.iter();
-    let set = set.clone().position(|(id, _)| *id == n(1)).unwrap();
+    let set = cluster.service.questions.iter().clone().position(|(id, _)| *id == n(1)).unwrap();
     cluster.serve_question(set, Fate::Late);
     cluster.end_session(n(1));
     cluster.set_late(0); // The record now names the old session in epoch 2.
@@ -112,10 +97,7 @@ fn r9_replicas_drop_the_old_suffix_when_the_new_epoch_reaches_them() {
     cluster.rejoin(n(1));
     cluster.settle();
     assert_eq!(cluster.end_at(n(2)), version(2, 2));
-    assert_eq!(
-        cluster.reply(request),
-        Some(Outcome::Fail(Refusal::RolledBack))
-    );
+    assert_eq!(cluster.reply(request), Some(Outcome::Fail(Refusal::RolledBack)));
     cluster.assert_fine();
 }
 
@@ -124,18 +106,11 @@ fn r10_fail_is_told_when_the_epoch_start_of_the_rollback_is_committed_and_not_be
     let (mut cluster, request) = rolling_back();
     cluster.settle();
     assert!(cluster.has_emitted(n(1), |event| matches!(event, Event::RolledBack { .. })));
-    assert_eq!(
-        cluster.reply(request),
-        None,
-        "another member may still hold 1.2, and win"
-    );
+    assert_eq!(cluster.reply(request), None, "another member may still hold 1.2, and win");
     cluster.rejoin(n(1));
     cluster.fire(n(1), Timer::Heartbeat);
     cluster.settle();
-    assert_eq!(
-        cluster.reply(request),
-        Some(Outcome::Fail(Refusal::RolledBack))
-    );
+    assert_eq!(cluster.reply(request), Some(Outcome::Fail(Refusal::RolledBack)));
     cluster.assert_fine();
 }
 
@@ -147,11 +122,7 @@ fn r10_promises_of_q_voters_are_not_enough() {
         let (upto, committed) = (Offset(1), Offset(1));
         let prepared = kv_core::Body::Prepared { upto, committed };
         cluster.inject(from, n(1), crate::harness::story::message(2, prepared));
-        assert_eq!(
-            cluster.reply(request),
-            None,
-            "n{number} has promised, and not the start"
-        );
+        assert_eq!(cluster.reply(request), None, "n{number} has promised, and not the start");
     }
 }
 
@@ -170,20 +141,13 @@ fn r10_an_earlier_rollback_proves_nothing_for_a_later_one() {
     cluster.settle();
     cluster.network.heal(n(2), n(1));
     cluster.settle();
-    assert_eq!(
-        cluster.reply(second),
-        None,
-        "2.2 is on two disks, 3.3 is not"
-    );
+    assert_eq!(cluster.reply(second), None, "2.2 is on two disks, 3.3 is not");
     assert_eq!(cluster.reply(first), None);
     cluster.rejoin(n(1));
     cluster.fire(n(1), Timer::Heartbeat);
     cluster.settle();
     let rolled_back = Some(Outcome::Fail(Refusal::RolledBack));
-    assert_eq!(
-        (cluster.reply(first), cluster.reply(second)),
-        (rolled_back, rolled_back)
-    );
+    assert_eq!((cluster.reply(first), cluster.reply(second)), (rolled_back, rolled_back));
     cluster.assert_fine();
 }
 

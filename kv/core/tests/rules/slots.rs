@@ -1,4 +1,5 @@
-//! R23 to R31: migrations of slots, at the writers of both shards. `migration.rs` has tests of the rules for a single slot.
+//! R23 to R31: migrations of slots, at the writers of both shards. `migration.rs` has tests of the
+//! rules for a single slot.
 
 use bytes::Bytes;
 use kv_core::migration::{Migration, MigrationId, SlotChange, SlotEntry, SlotState};
@@ -25,13 +26,7 @@ fn slot() -> Slot {
 }
 
 fn migration(source: ShardId, target: ShardId) -> Migration {
-    Migration {
-        id: M,
-        source,
-        target,
-        slots: all(),
-        since: Epoch(1),
-    }
+    Migration { id: M, source, target, slots: all(), since: Epoch(1) }
 }
 
 /// The slots leave, and the target has caught up.
@@ -116,12 +111,7 @@ fn r28_source_drops_the_slots_only_after_the_flip() {
 }
 
 fn copied(change: SlotChange) -> Input {
-    Input::Copied(SlotEntry {
-        migration: M,
-        slots: all(),
-        change,
-        rows: Bytes::new(),
-    })
+    Input::Copied(SlotEntry { migration: M, slots: all(), change, rows: Bytes::new() })
 }
 
 /// A shard without slots, which gets some.
@@ -141,11 +131,9 @@ fn r27_r28_target_serves_after_the_flip_in_a_higher_epoch() {
     assert_eq!(cluster.replica(n(1)).imports().len(), 1);
     let (at, upto, is_last) = (Offset(4), Offset(9), true);
     let frozen_in = Epoch(7);
-    for change in [
-        SlotChange::Begin { at },
-        SlotChange::Part { at, is_last },
-        SlotChange::Copy { upto },
-    ] {
+    for change in
+        [SlotChange::Begin { at }, SlotChange::Part { at, is_last }, SlotChange::Copy { upto }]
+    {
         cluster.input(n(1), copied(change));
         cluster.settle();
         assert_refused(&mut cluster, n(1), Refusal::NotReady);

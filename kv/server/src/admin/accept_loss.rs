@@ -1,12 +1,14 @@
 //! Lets a shard continue without data that is permanently lost.
 //!
-//! An election needs E members whose disks hold all that they had synced (R13, R18). With fewer, a shard waits for the others: they may
-//! have writes that were acknowledged. Only an operator can know that their disks will never return.
+//! An election needs E members whose disks hold all that they had synced (R13, R18). With fewer, a
+//! shard waits for the others: they may have writes that were acknowledged. Only an operator can
+//! know that their disks will never return.
 //!
-//! An accepted loss is an element of the list `losses/<shard>`. The same transaction writes the new number of losses to the disk records of
-//! all running members. They see it with their next lease write, and count as intact again, whatever entries they lack. A disk that returns
-//! later may hold writes that the shard has given up. Its node finds a lower number of losses on it, moves the data aside, and is repaired
-//! from nothing (`agent/disk.rs`).
+//! An accepted loss is an element of the list `losses/<shard>`. The same transaction writes the new
+//! number of losses to the disk records of all running members. They see it with their next lease
+//! write, and count as intact again, whatever entries they lack. A disk that returns later may hold
+//! writes that the shard has given up. Its node finds a lower number of losses on it, moves the
+//! data aside, and is repaired from nothing (`agent/disk.rs`).
 
 use std::collections::BTreeSet;
 
@@ -26,30 +28,19 @@ pub enum AcceptLossError {
         "shard {shard} can elect a writer without a loss: {needed} members with intact disks are enough, and it has {}; wait for the election",
         names(intact)
     )]
-    CanElect {
-        shard: ShardId,
-        intact: BTreeSet<NodeId>,
-        needed: usize,
-    },
+    CanElect { shard: ShardId, intact: BTreeSet<NodeId>, needed: usize },
     /// The operator named other nodes than those whose data would be given up.
     #[error(
         "this would give up the data of {}, but --lost names {}; name exactly the nodes whose data is permanently lost",
         names(lost),
         names(named)
     )]
-    OtherNodes {
-        lost: BTreeSet<NodeId>,
-        named: BTreeSet<NodeId>,
-    },
+    OtherNodes { lost: BTreeSet<NodeId>, named: BTreeSet<NodeId> },
     #[error(
         "an election in shard {shard} needs {needed} running members, and it has {}; start another one first, with an empty directory if its data is lost",
         names(running)
     )]
-    TooFew {
-        shard: ShardId,
-        running: BTreeSet<NodeId>,
-        needed: usize,
-    },
+    TooFew { shard: ShardId, running: BTreeSet<NodeId>, needed: usize },
     #[error(transparent)]
     Coordination(#[from] CoordinationError),
 }
@@ -76,8 +67,9 @@ impl Voter {
     }
 }
 
-/// Gives up the data of `lost`, the members that do not run or whose disks were replaced, so that the running ones can elect a writer.
-/// With `is_dry_run`, only finds out whether that is possible. `at` is the present time in seconds since 1970.
+/// Gives up the data of `lost`, the members that do not run or whose disks were replaced, so that
+/// the running ones can elect a writer. With `is_dry_run`, only finds out whether that is possible.
+/// `at` is the present time in seconds since 1970.
 ///
 /// # Errors
 /// If the loss cannot be accepted. Nothing has changed then, unless the service did not answer.
@@ -105,28 +97,17 @@ pub async fn accept_loss(
     let (intact, running) = (those(&Voter::is_intact), those(&|voter| voter.is_running));
     let needed = record.election_quorum;
     if intact.len() >= needed {
-        return Err(AcceptLossError::CanElect {
-            shard,
-            intact,
-            needed,
-        });
+        return Err(AcceptLossError::CanElect { shard, intact, needed });
     }
     if running.len() < needed {
-        return Err(AcceptLossError::TooFew {
-            shard,
-            running,
-            needed,
-        });
+        return Err(AcceptLossError::TooFew { shard, running, needed });
     }
     let given_up = those(&|voter| !voter.is_intact());
     if given_up != *lost {
         let (lost, named) = (given_up, lost.clone());
         return Err(AcceptLossError::OtherNodes { lost, named });
     }
-    let accepted = AcceptedLoss {
-        lost: given_up,
-        kept: running,
-    };
+    let accepted = AcceptedLoss { lost: given_up, kept: running };
     if !is_dry_run {
         write(session, revision, &record, &voters, &accepted, at).await?;
     }
@@ -148,8 +129,8 @@ async fn voters(
     Ok(voters)
 }
 
-/// Adds the loss to the list, and writes the new number of losses to the records of the kept disks. Changes nothing if the shard record or
-/// a disk record has changed meanwhile.
+/// Adds the loss to the list, and writes the new number of losses to the records of the kept disks.
+/// Changes nothing if the shard record or a disk record has changed meanwhile.
 async fn write(
     session: &dyn Session,
     revision: u64,
@@ -160,25 +141,15 @@ async fn write(
 ) -> Result<(), CoordinationError> {
     let (version, mut losses) = registry::losses(session, record.shard).await?;
     let ids = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect();
-    losses.push(LossRecord {
-        at,
-        lost: ids(&accepted.lost),
-        kept: ids(&accepted.kept),
-    });
+    losses.push(LossRecord { at, lost: ids(&accepted.lost), kept: ids(&accepted.kept) });
     let list = registry::set_losses(record.shard, version, &losses);
-    // Cleared, so that R18 does not choose the last writer: its disk may have been replaced, and still counts as intact from now on.
-    let record = ShardRecord {
-        last_writer: None,
-        ..record.clone()
-    };
+    // Cleared, so that R18 does not choose the last writer: its disk may have been replaced, and
+    // still counts as intact from now on.
+    let record = ShardRecord { last_writer: None, ..record.clone() };
     let mut changes = vec![list, registry::change_shard(revision, &record)];
     for voter in voters.iter().filter(|voter| voter.is_running) {
         if let Some((version, disk)) = voter.disk {
-            let disk = DiskRecord {
-                losses: losses.len() as u64,
-                is_repairing: false,
-                ..disk
-            };
+            let disk = DiskRecord { losses: losses.len() as u64, is_repairing: false, ..disk };
             changes.push(registry::set_disk(voter.node, Some(version), &disk));
         }
     }

@@ -4,13 +4,15 @@
 //! Handshake ──spoke the protocol──▶ Unauthenticated ──first request that was admitted──▶ Client or Peer
 //! ```
 //!
-//! A connection with a certificate skips the second class. Each class has its own limit, so unauthenticated callers cannot use the places
-//! of clients, nor clients those of members. When a class is full, a further connection replaces another one:
+//! A connection with a certificate skips the second class. Each class has its own limit, so
+//! unauthenticated callers cannot use the places of clients, nor clients those of members. When a
+//! class is full, a further connection replaces another one:
 //!
-//! - Of those that have not authenticated, a random one of the source address that has most of them. The newer half of these is
-//!   spared, so that a flood leaves others the time for their handshake.
-//! - Of clients and members, the one that has made no request for the longest time, if that is long enough. Otherwise the further
-//!   connection is refused.
+//! - Of those that have not authenticated, a random one of the source address that has most of
+//!   them. The newer half of these is spared, so that a flood leaves others the time for their
+//!   handshake.
+//! - Of clients and members, the one that has made no request for the longest time, if that is long
+//!   enough. Otherwise the further connection is refused.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -82,10 +84,7 @@ impl Connections {
             limits.connections,
             limits.peer_connections,
         ];
-        Arc::new(Self {
-            counters,
-            classes: Mutex::new(limits.map(Class::new)),
-        })
+        Arc::new(Self { counters, classes: Mutex::new(limits.map(Class::new)) })
     }
 
     /// A place for a new connection. `number` rises from one to the next.
@@ -109,7 +108,8 @@ impl Connections {
         self.classes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a connection to a class, in the place of another one if the class is full. Returns whether there is a place.
+    /// Adds a connection to a class, in the place of another one if the class is full. Returns
+    /// whether there is a place.
     fn make_room(
         &self,
         classes: &mut [Class; 4],
@@ -164,22 +164,21 @@ impl Class {
         let (newest, _) = self.connections.last_key_value()?;
         let older_half = count.div_ceil(2) as u64;
         let chosen = self.random.hash_one(newest) % older_half;
-        let of_source = self.connections.iter();
-        let mut of_source = of_source.filter(|(_, entry)| entry.source == *source);
+        let mut of_source = self.connections.iter().filter(|(_, entry)| entry.source == *source);
         let chosen = of_source.nth(usize::try_from(chosen).ok()?);
         chosen.map(|(number, _)| *number)
     }
 
     fn longest_idle(&self) -> Option<u64> {
-        let connections = self.connections.iter();
-        let longest = connections.min_by_key(|(_, entry)| entry.last_request);
+        let longest = self.connections.iter().min_by_key(|(_, entry)| entry.last_request);
         let longest = longest.filter(|(_, entry)| entry.last_request.elapsed() >= IDLE_TIME);
         longest.map(|(number, _)| *number)
     }
 }
 
 impl ConnectionPermit {
-    /// Notes a request, by which the connection belongs to at least that class. Returns whether it has a place there.
+    /// Notes a request, by which the connection belongs to at least that class. Returns whether it
+    /// has a place there.
     pub(crate) fn request(&self, class: ConnectionClass) -> bool {
         let mut classes = self.connections.lock();
         let mut known = classes.iter_mut().enumerate().rev();
@@ -195,8 +194,7 @@ impl ConnectionPermit {
             return true;
         }
         classes[index].remove(self.number);
-        self.connections
-            .make_room(&mut classes, class, self.number, entry)
+        self.connections.make_room(&mut classes, class, self.number, entry)
     }
 
     /// A permit for a request that needs no authentication.
@@ -213,7 +211,8 @@ impl Drop for ConnectionPermit {
     }
 }
 
-/// Source by which connections are counted: an IPv4 address, or a /64 network of IPv6, because a host has all addresses of its network.
+/// Source by which connections are counted: an IPv4 address, or a /64 network of IPv6, because a
+/// host has all addresses of its network.
 fn source_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) if !address.is_loopback() => {
@@ -228,11 +227,7 @@ mod tests {
     use super::*;
 
     fn limits(handshakes: usize, connections: usize) -> Limits {
-        Limits {
-            handshakes,
-            connections,
-            ..Limits::default()
-        }
+        Limits { handshakes, connections, ..Limits::default() }
     }
 
     fn address(last: u8) -> IpAddr {
@@ -241,9 +236,7 @@ mod tests {
 
     fn holds(permit: &ConnectionPermit, class: ConnectionClass) -> bool {
         let classes = permit.connections.lock();
-        classes[class as usize]
-            .connections
-            .contains_key(&permit.number)
+        classes[class as usize].connections.contains_key(&permit.number)
     }
 
     #[tokio::test]
@@ -251,9 +244,8 @@ mod tests {
         let counters = Arc::<Counters>::default();
         let connections = Connections::new(&limits(100, 1), counters.clone());
         let other = connections.accept(0, address(1));
-        let flood: Vec<_> = (1..=10_000)
-            .map(|number| connections.accept(number, address(2)))
-            .collect();
+        let flood: Vec<_> =
+            (1..=10_000).map(|number| connections.accept(number, address(2))).collect();
         assert!(holds(&other, ConnectionClass::Handshake));
         let newest = &flood[flood.len() - 49..];
         let handshake = ConnectionClass::Handshake;
@@ -264,9 +256,7 @@ mod tests {
     #[tokio::test]
     async fn replaced_connection_is_random() {
         let connections = Connections::new(&limits(100, 1), Arc::default());
-        let flood: Vec<_> = (0..200)
-            .map(|number| connections.accept(number, address(1)))
-            .collect();
+        let flood: Vec<_> = (0..200).map(|number| connections.accept(number, address(1))).collect();
         let old = flood.iter().take(100);
         let kept = old.filter(|permit| holds(permit, ConnectionClass::Handshake));
         let kept = kept.count();

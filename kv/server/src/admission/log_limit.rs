@@ -1,4 +1,5 @@
-//! Rate limit for log lines that outside callers can cause. Each line states how many were suppressed before it.
+//! Rate limit for log lines that outside callers can cause. Each line states how many were
+//! suppressed before it.
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,10 +21,7 @@ pub(crate) struct LogLimit {
 impl Default for LogLimit {
     fn default() -> Self {
         let quota = Quota::with_period(INTERVAL).expect("the interval is not 0");
-        Self {
-            lines: RateLimiter::direct(quota.allow_burst(BURST)),
-            suppressed: AtomicU64::new(0),
-        }
+        Self { lines: RateLimiter::direct(quota.allow_burst(BURST)), suppressed: AtomicU64::new(0) }
     }
 }
 

@@ -22,7 +22,8 @@ use serde_json::json;
 use super::arguments::{self, seed};
 use super::{Exit, data, print};
 
-/// Change the shards, their slots and their replicas, or recover a cluster that cannot recover by itself.
+/// Change the shards, their slots and their replicas, or recover a cluster that cannot recover by
+/// itself.
 #[derive(Debug, Args)]
 pub(super) struct Admin {
     #[command(subcommand)]
@@ -114,12 +115,7 @@ struct AcceptLoss {
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     shard: u64,
     /// Give up the data of these nodes: all members that do not run or run on a replaced disk.
-    #[arg(
-        long,
-        value_name = "NUMBER[,NUMBER...]",
-        value_delimiter = ',',
-        required = true
-    )]
+    #[arg(long, value_name = "NUMBER[,NUMBER...]", value_delimiter = ',', required = true)]
     lost: Vec<u64>,
     /// Print what would be given up, and change nothing.
     #[arg(long)]
@@ -138,23 +134,21 @@ impl AcceptLoss {
         let accepted = accept_loss(session.as_ref(), shard, &lost, at, self.dry_run).await;
         session.close().await;
         let AcceptedLoss { lost, kept } = accepted?;
-        print(&match self.service.json {
-            true => json!({
+        print(&if self.service.json {
+            json!({
                 "shard": shard.0,
                 "lost": numbers(&lost),
                 "kept": numbers(&kept),
                 "dry_run": self.dry_run,
             })
-            .to_string(),
-            false => format!(
+            .to_string()
+        } else {
+            format!(
                 "{} the data of {}; shard {shard} continues with the data of {}",
-                match self.dry_run {
-                    true => "would give up",
-                    false => "gave up",
-                },
+                if self.dry_run { "would give up" } else { "gave up" },
                 names(&lost),
                 names(&kept)
-            ),
+            )
         });
         Ok(Exit::Done)
     }
@@ -174,7 +168,8 @@ struct RestoreRecords {
     /// Data directories of stopped nodes, as given to `kv serve --data`.
     #[arg(value_name = "DIR", required = true)]
     directories: Vec<PathBuf>,
-    /// Restore the shards even if too few of their members are known. Use this only if the others are lost for good.
+    /// Restore the shards even if too few of their members are known. Use this only if the others
+    /// are lost for good.
     #[arg(long)]
     others_are_lost: bool,
     #[command(flatten)]
@@ -190,9 +185,10 @@ impl RestoreRecords {
             restore_records(session.as_ref(), &directories, self.others_are_lost, seed()).await;
         session.close().await;
         let restored = restored?;
-        print(&match self.service.json {
-            true => restored_as_json(&restored),
-            false => restored_as_text(&restored),
+        print(&if self.service.json {
+            restored_as_json(&restored)
+        } else {
+            restored_as_text(&restored)
         });
         Ok(Exit::Done)
     }

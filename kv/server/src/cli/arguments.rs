@@ -21,7 +21,8 @@ use super::usage;
 /// Nodes to connect to, the timeout, and the form of the result.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Target {
-    /// Connect to this node of the cluster. Repeat the option to name alternatives for when one of them is down.
+    /// Connect to this node of the cluster. Repeat the option to name alternatives for when one of
+    /// them is down.
     #[arg(long = "node", value_name = "HOST:PORT", value_parser = address, default_value = "127.0.0.1:7001")]
     pub(super) nodes: Vec<String>,
     /// Wait at most this long for the result, such as `5s` or `300ms`.
@@ -74,10 +75,7 @@ impl Target {
         replica: ReplicaChoice,
         access: &Credentials,
     ) -> Result<Client, ClientError> {
-        let config = ClientConfig {
-            replica,
-            ..self.config(access)
-        };
+        let config = ClientConfig { replica, ..self.config(access) };
         Client::connect(self.nodes.clone(), config).await
     }
 
@@ -131,9 +129,10 @@ pub(super) fn value(text: &str) -> Result<Bytes, WireError> {
 
 /// Reads `HOST:PORT`.
 pub(super) fn address(text: &str) -> Result<String, &'static str> {
-    match is_address(text) {
-        true => Ok(text.to_owned()),
-        false => Err("expected HOST:PORT, such as 127.0.0.1:7001"),
+    if is_address(text) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected HOST:PORT, such as 127.0.0.1:7001")
     }
 }
 
@@ -155,7 +154,8 @@ pub(super) fn node_id(text: &str) -> Result<NodeId, String> {
     }
 }
 
-/// A seed that differs from run to run: the standard library seeds its hashers from the operating system.
+/// A seed that differs from run to run: the standard library seeds its hashers from the operating
+/// system.
 pub(super) fn seed() -> u64 {
     std::hash::RandomState::new().build_hasher().finish()
 }
@@ -166,25 +166,12 @@ mod tests {
 
     #[test]
     fn addresses_need_a_host_and_a_port() {
-        for good in [
-            "127.0.0.1:7001",
-            "localhost:1",
-            "[::1]:7001",
-            "my-node.lan:65535",
-        ] {
+        for good in ["127.0.0.1:7001", "localhost:1", "[::1]:7001", "my-node.lan:65535"] {
             assert_eq!(address(good), Ok(good.to_owned()));
         }
-        for bad in [
-            "",
-            "7001",
-            "localhost",
-            ":7001",
-            "a:0",
-            "a:65536",
-            "a:b",
-            "http://a:1",
-            "a b:1",
-        ] {
+        for bad in
+            ["", "7001", "localhost", ":7001", "a:0", "a:65536", "a:b", "http://a:1", "a b:1"]
+        {
             assert!(address(bad).is_err(), "{bad}");
         }
     }
@@ -194,16 +181,7 @@ mod tests {
         assert_eq!(duration("300ms"), Ok(Duration::from_millis(300)));
         assert_eq!(duration("5s"), Ok(Duration::from_secs(5)));
         assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
-        for bad in [
-            "",
-            "5",
-            "0s",
-            "s",
-            "-1s",
-            "2h",
-            "61m",
-            "99999999999999999999s",
-        ] {
+        for bad in ["", "5", "0s", "s", "-1s", "2h", "61m", "99999999999999999999s"] {
             assert!(duration(bad).is_err(), "{bad}");
         }
     }

@@ -1,7 +1,9 @@
-//! `kv certs`: certificates for tests of TLS: a CA for nodes, a CA for clients, and the certificates that they issue.
+//! `kv certs`: certificates for tests of TLS: a CA for nodes, a CA for clients, and the
+//! certificates that they issue.
 //!
-//! There are two CAs, so that a client's certificate is never accepted as that of a node. The private keys of the CAs are stored beside the
-//! certificates. That is acceptable for a test cluster only.
+//! There are two CAs, so that a client's certificate is never accepted as that of a node. The
+//! private keys of the CAs are stored beside the certificates. That is acceptable for a test
+//! cluster only.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -40,11 +42,12 @@ and as a client:
 
   kv get greeting --tls-ca certs/peer-ca.pem --tls-cert certs/client.pem --tls-key certs/client.key")]
 pub(super) struct Certs {
-    /// Write the files to this directory, which is created if it does not exist. No file in it is overwritten.
+    /// Write the files to this directory, which is created if it does not exist. No file in it is
+    /// overwritten.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// Create a certificate for a node with these host names and addresses. Repeat the option for each node; they are numbered from 1. Each
-    /// certificate is also valid for localhost.
+    /// Create a certificate for a node with these host names and addresses. Repeat the option for
+    /// each node; they are numbered from 1. Each certificate is also valid for localhost.
     #[arg(long = "node", value_name = "HOST,..", default_value = "localhost")]
     nodes: Vec<String>,
     /// Set the number of days that the certificates are valid.
@@ -60,7 +63,8 @@ impl Certs {
         let files = self.files().context("cannot create the certificates")?;
         let out = self.out.display();
         std::fs::create_dir_all(&self.out).with_context(|| format!("cannot create {out}"))?;
-        // All names are checked before the first file is written, so that no directory gets a part of the files.
+        // All names are checked before the first file is written, so that no directory gets a part
+        // of the files.
         if let Some((name, ..)) = files.iter().find(|(name, ..)| self.out.join(name).exists()) {
             bail!(
                 "{out} already has a file {name}, which is not overwritten; choose another directory"
@@ -82,10 +86,8 @@ impl Certs {
             let name = format!("node-{number}");
             let mut params = self.params(&name);
             params.subject_alt_names = node_names(NodeId(number), hosts)?;
-            params.extended_key_usages = vec![
-                ExtendedKeyUsagePurpose::ServerAuth,
-                ExtendedKeyUsagePurpose::ClientAuth,
-            ];
+            params.extended_key_usages =
+                vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
             issue(&name, &params, &peers, &mut files)?;
         }
         let mut params = self.params("client");
@@ -147,9 +149,7 @@ fn node_names(node: NodeId, hosts: &str) -> anyhow::Result<Vec<SanType>> {
     ];
     for host in hosts.split(',').chain(["localhost"]) {
         let is_name = !host.is_empty()
-            && host
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
+            && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
         let name = match host.parse() {
             Ok(address) => SanType::IpAddress(address),
             Err(_) if is_name => SanType::DnsName(host.try_into()?),

@@ -88,7 +88,8 @@ impl Cluster {
             tokio::spawn(async move {
                 let error = node.stopped().await;
                 drop(node); // This stops the node. The others continue.
-                let _ = stopped.send((config.id, error)); // The receiver is gone when the program ends.
+                // The receiver is gone when the program ends.
+                let _ = stopped.send((config.id, error));
             });
         }
         drop(stopped);
@@ -227,9 +228,9 @@ fn change(shard: ShardId, before: Option<&ShardView>, now: &ShardView) -> Option
         (Some(old), None) => Some(format!(
             "shard {shard}: {old} is no longer the writer; an election has started (epoch {epoch})"
         )),
-        (old, Some(new)) if old != Some(new) => Some(format!(
-            "shard {shard}: {new} is the writer now (epoch {epoch})"
-        )),
+        (old, Some(new)) if old != Some(new) => {
+            Some(format!("shard {shard}: {new} is the writer now (epoch {epoch})"))
+        }
         _ => None,
     }
 }

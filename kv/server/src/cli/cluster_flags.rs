@@ -6,10 +6,12 @@ use serde::{Deserialize, Serialize};
 /// Parameters of every shard.
 #[derive(Clone, Debug, Args)]
 pub(super) struct ClusterFlags {
-    /// Set N, the number of members of a shard, the writer included [default: 3; 1 for a node that runs alone].
+    /// Set N, the number of members of a shard, the writer included [default: 3; 1 for a node that
+    /// runs alone].
     #[arg(long, value_name = "NUMBER")]
     pub(super) replication_factor: Option<usize>,
-    /// Set Q, the number of members that must have a write before it is acknowledged [default: a majority].
+    /// Set Q, the number of members that must have a write before it is acknowledged [default: a
+    /// majority].
     #[arg(long, value_name = "NUMBER")]
     pub(super) write_quorum: Option<usize>,
     /// Run this protocol in the shards [default: epoch].

@@ -1,8 +1,8 @@
 //! Config of `kv serve`: the file `kv.toml`.
 //!
-//! Keys that are missing have their defaults, and flags override the file. [`ConfigFile`] is the config as written,
-//! [`check::CheckedConfig`] its checked form. An invalid file is refused before anything starts. The error is one line with the key, the
-//! value, and the allowed values.
+//! Keys that are missing have their defaults, and flags override the file. [`ConfigFile`] is the
+//! config as written, [`check::CheckedConfig`] its checked form. An invalid file is refused before
+//! anything starts. The error is one line with the key, the value, and the allowed values.
 
 use std::path::Path;
 
@@ -65,7 +65,8 @@ impl ConfigFile {
     }
 }
 
-/// Error of the TOML library in one line. Of the invalid line it shows only the key, because the value may be a secret.
+/// Error of the TOML library in one line. Of the invalid line it shows only the key, because the
+/// value may be a secret.
 fn in_one_line(text: &str, error: &toml::de::Error) -> anyhow::Error {
     let at = error.span().map_or(0, |span| span.start.min(text.len()));
     let before = text.get(..at).unwrap_or("");

@@ -39,7 +39,8 @@ enum Command {
     Stat(Dir),
     /// Move the data to another engine
     Migrate {
-        /// Store the data in this engine: memory, redb, sled, or rocksdb if the program was built with it.
+        /// Store the data in this engine: memory, redb, sled, or rocksdb if the program was built
+        /// with it.
         #[arg(long, value_name = "ENGINE")]
         to: EngineKind,
         #[command(flatten)]
@@ -94,8 +95,8 @@ async fn stat(dir: &Dir) -> anyhow::Result<Exit> {
     let replayed = log.end.offset.0.saturating_sub(checkpoint.offset.0);
     let (kind, log_files) = (generation.kind, log.files.len());
     let needs_repair = log.suspect.is_some() || log.damaged.is_some();
-    print(&match dir.json {
-        true => json!({
+    print(&if dir.json {
+        json!({
             "node": node.0,
             "engine": kind.name(),
             "engine_bytes": engine_bytes,
@@ -108,8 +109,9 @@ async fn stat(dir: &Dir) -> anyhow::Result<Exit> {
             "promised": log.promised.0,
             "suspect": needs_repair,
         })
-        .to_string(),
-        false => format!(
+        .to_string()
+    } else {
+        format!(
             "node        {node}\n\
              engine      {kind}, {engine_bytes} bytes\n\
              checkpoint  {checkpoint}\n\
@@ -123,7 +125,7 @@ async fn stat(dir: &Dir) -> anyhow::Result<Exit> {
                     "\nrepair      the disk may have lost synced data; the node takes part in no election until the repair has finished",
                 false => "",
             }
-        ),
+        )
     });
     Ok(Exit::Done)
 }
@@ -133,9 +135,10 @@ async fn migrate(to: EngineKind, dir: &Dir) -> anyhow::Result<Exit> {
     let (_lock, _) = data_dir::claim_as_owner(files.as_ref()).await?;
     let current = integrity::check(files.as_ref())?.context(NO_ENGINE)?;
     if current.kind == to {
-        print(&match dir.json {
-            true => json!({ "engine": to.name(), "pairs": 0 }).to_string(),
-            false => format!("the directory already has the engine {to}"),
+        print(&if dir.json {
+            json!({ "engine": to.name(), "pairs": 0 }).to_string()
+        } else {
+            format!("the directory already has the engine {to}")
         });
         return Ok(Exit::Done);
     }
@@ -145,12 +148,13 @@ async fn migrate(to: EngineKind, dir: &Dir) -> anyhow::Result<Exit> {
     let log = inspect(files.as_ref(), &mut |_, _, _| {})?;
     let checkpoint = position.names.end().offset.0;
     let in_log = log.end.offset.0.saturating_sub(checkpoint);
-    print(&match dir.json {
-        true => json!({ "engine": to.name(), "pairs": done.pairs, "in_log": in_log }).to_string(),
-        false => format!(
+    print(&if dir.json {
+        json!({ "engine": to.name(), "pairs": done.pairs, "in_log": in_log }).to_string()
+    } else {
+        format!(
             "copied {} pairs from {} to {to}; {in_log} entries are in the log, and are applied at the next start; start the node with `--engine {to}`",
             done.pairs, done.from.kind
-        ),
+        )
     });
     Ok(Exit::Done)
 }
@@ -197,32 +201,24 @@ impl Repair {
         };
         let config = EngineConfig::default();
         let done = repair(&files, &source, self.node_id, self.engine, config).await?;
-        let Repaired {
-            node,
-            shard,
-            at,
-            bytes,
-            aside,
-        } = done;
-        print(&match self.dir.json {
-            true => json!({
+        let Repaired { node, shard, at, bytes, aside } = done;
+        print(&if self.dir.json {
+            json!({
                 "node": node.0,
                 "shard": shard.0,
                 "at": output::version(at),
                 "bytes": bytes,
                 "aside": aside,
             })
-            .to_string(),
-            false => format!(
+            .to_string()
+        } else {
+            format!(
                 "{node} has all entries up to {at} from {} ({bytes} bytes)\n\
                  kept the old files: {}\n\
                  start the node: the writer of its shard sends it the rest, and until then it takes part in no election",
                 self.from,
-                match aside.is_empty() {
-                    true => "none".to_owned(),
-                    false => aside.join(", "),
-                }
-            ),
+                if aside.is_empty() { "none".to_owned() } else { aside.join(", ") }
+            )
         });
         Ok(Exit::Done)
     }

@@ -1,4 +1,5 @@
-//! Environment of real nodes: the operating system's files, sockets and clock, and a coordination service.
+//! Environment of real nodes: the operating system's files, sockets and clock, and a coordination
+//! service.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -83,7 +84,8 @@ pub(super) fn open(dir: &Path) -> anyhow::Result<OsFileSystem> {
     OsFileSystem::open(dir).context("cannot use the data directory")
 }
 
-/// Time since the machine's start. It also advances while the machine is suspended, so that a lease ends meanwhile (R16).
+/// Time since the machine's start. It also advances while the machine is suspended, so that a lease
+/// ends meanwhile (R16).
 struct BootClock;
 
 impl Clock for BootClock {

@@ -1,7 +1,9 @@
-//! Files with every event of a node, for a checker, and with its messages, for the diagram of a run. Both have one JSON object a line.
+//! Files with every event of a node, for a checker, and with its messages, for the diagram of a
+//! run. Both have one JSON object a line.
 //!
-//! Each line is handed to the operating system before the node continues, so a process that is killed loses none of its events. If a
-//! file can no longer be written, the node continues without it. Without events, the checker's result is unknown.
+//! Each line is handed to the operating system before the node continues, so a process that is
+//! killed loses none of its events. If a file can no longer be written, the node continues without
+//! it. Without events, the checker's result is unknown.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -16,7 +18,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tracing::{error, warn};
 
-/// Number of bytes that are read from the end of the file to find its last line. No event is longer.
+/// Number of bytes that are read from the end of the file to find its last line. No event is
+/// longer.
 const LINE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Maximum size of a message file in bytes, about a million messages.
@@ -44,11 +47,7 @@ impl JsonLines {
         if tail.last().is_some_and(|last| *last != b'\n') {
             file.write_all(b"\n")?; // The machine stopped in the middle of a line.
         }
-        let lines = Self {
-            path: path.to_owned(),
-            file: Some(file),
-            length,
-        };
+        let lines = Self { path: path.to_owned(), file: Some(file), length };
         Ok((lines, tail))
     }
 
@@ -97,11 +96,7 @@ impl EventFile {
         Ok(Self {
             node,
             incarnation: incarnations.next().unwrap_or(0) + 1,
-            state: Mutex::new(State {
-                lines,
-                time: 0,
-                sequence: 0,
-            }),
+            state: Mutex::new(State { lines, time: 0, sequence: 0 }),
         })
     }
 }
@@ -109,11 +104,7 @@ impl EventFile {
 impl Events for EventFile {
     fn record(&self, event: ShardEvent, _replica: &Replica) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let State {
-            lines,
-            time,
-            sequence,
-        } = &mut *state;
+        let State { lines, time, sequence } = &mut *state;
         *time = monotonic().max(*time + 1);
         let event = RecordedEvent {
             index: *time, // The files of all nodes of one machine merge by it.
@@ -162,18 +153,16 @@ impl MessageFile {
 impl Messages for MessageFile {
     fn sent(&self, to: NodeId, message: &Message) {
         let recorded = RecordedMessage::new(self.node, to, message);
-        self.write(recorded.map(|recorded| RecordedMessage {
-            sent: Some(monotonic()),
-            ..recorded
-        }));
+        self.write(
+            recorded.map(|recorded| RecordedMessage { sent: Some(monotonic()), ..recorded }),
+        );
     }
 
     fn received(&self, from: NodeId, message: &Message) {
         let recorded = RecordedMessage::new(from, self.node, message);
-        self.write(recorded.map(|recorded| RecordedMessage {
-            received: Some(monotonic()),
-            ..recorded
-        }));
+        self.write(
+            recorded.map(|recorded| RecordedMessage { received: Some(monotonic()), ..recorded }),
+        );
     }
 }
 
@@ -193,9 +182,7 @@ mod tests {
     fn written(path: &Path) -> Vec<Value> {
         let text = std::fs::read_to_string(path).unwrap();
         let lines = text.lines().filter(|line| !line.is_empty());
-        lines
-            .map(|line| serde_json::from_str(line).unwrap_or_default())
-            .collect()
+        lines.map(|line| serde_json::from_str(line).unwrap_or_default()).collect()
     }
 
     #[test]
@@ -223,22 +210,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("messages.jsonl");
         let (sender, receiver) = (NodeId(1), NodeId(2));
-        let seal = Message {
-            epoch: Epoch(3),
-            body: Body::Seal,
-        };
+        let seal = Message { epoch: Epoch(3), body: Body::Seal };
         let record = |node| MessageFile::open(&path, node).unwrap();
         record(sender).sent(receiver, &seal);
         record(receiver).received(sender, &seal);
-        let confirm = Message {
-            epoch: Epoch(3),
-            body: Body::Confirm { round: 1 },
-        };
+        let confirm = Message { epoch: Epoch(3), body: Body::Confirm { round: 1 } };
         record(sender).sent(receiver, &confirm);
-        let lines: Vec<RecordedMessage> = written(&path)
-            .into_iter()
-            .map(|line| serde_json::from_value(line).unwrap())
-            .collect();
+        let lines: Vec<RecordedMessage> =
+            written(&path).into_iter().map(|line| serde_json::from_value(line).unwrap()).collect();
         let [sent, received] = &lines[..] else {
             panic!("{lines:?}");
         };
@@ -251,12 +230,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("events.jsonl");
         stop(&EventFile::open(&path, NodeId(3)).unwrap(), "one");
-        OpenOptions::new()
-            .append(true)
-            .open(&path)
-            .unwrap()
-            .write_all(b"{\"index\":7")
-            .unwrap();
+        OpenOptions::new().append(true).open(&path).unwrap().write_all(b"{\"index\":7").unwrap();
         stop(&EventFile::open(&path, NodeId(3)).unwrap(), "two");
         let lines = written(&path);
         assert_eq!(lines.len(), 3, "{lines:?}");

@@ -82,8 +82,8 @@ The first node that answers supplies the map of the cluster. Every node in the m
 pub(super) struct Info {
     #[command(flatten)]
     target: Target,
-    /// Also request a digest of all data from every node, which reads everything for it. Nodes that authenticate clients require an
-    /// operator's credentials.
+    /// Also request a digest of all data from every node, which reads everything for it. Nodes that
+    /// authenticate clients require an operator's credentials.
     #[arg(long)]
     digest: bool,
 }
@@ -142,17 +142,8 @@ pub(super) fn describe(map: &ClusterMap, nodes: &[Seen], json: bool) -> String {
     }
     let rows = nodes.iter().map(|node| node_row(map, &lags, node));
     let rows: Vec<_> = rows.collect();
-    let headings = [
-        "NODE",
-        "ADDRESS",
-        "SHARD",
-        "ROLE",
-        "HEALTH",
-        "PROMISED",
-        "LOG END",
-        "COMMITTED",
-        "LAG",
-    ];
+    let headings =
+        ["NODE", "ADDRESS", "SHARD", "ROLE", "HEALTH", "PROMISED", "LOG END", "COMMITTED", "LAG"];
     let mut parts = vec![output::table(&headings, &rows), shard_table(map)];
     parts.extend(migrations(map, nodes));
     parts.extend(missing_disks(map, nodes));
@@ -164,8 +155,7 @@ fn migrations(map: &ClusterMap, nodes: &[Seen]) -> Option<String> {
     let imports = nodes.iter().filter_map(|node| node.status.as_ref());
     let imports: Vec<&ImportProgress> = imports.flat_map(|status| &status.imports).collect();
     let targets = map.shards.iter().flat_map(|(shard, view)| {
-        let migrations = view.migrations.iter();
-        migrations.filter(move |migration| migration.target == *shard)
+        view.migrations.iter().filter(move |migration| migration.target == *shard)
     });
     let lines: Vec<String> = targets
         .map(|migration| {
@@ -181,22 +171,18 @@ fn migrations(map: &ClusterMap, nodes: &[Seen]) -> Option<String> {
 
 /// The copied part, the rate and the time that is left.
 fn progress_of(import: &ImportProgress, slots: u16) -> String {
-    let ImportProgress {
-        slots_copied,
-        bytes,
-        elapsed_ms,
-        ..
-    } = *import;
+    let ImportProgress { slots_copied, bytes, elapsed_ms, .. } = *import;
     let (copied, elapsed_ms) = (u64::from(slots_copied), elapsed_ms.max(1));
     let rate = ByteSize(bytes * 1000 / elapsed_ms / 1024 * 1024);
     let left = u64::from(slots).saturating_sub(copied) * elapsed_ms;
-    let left = left.checked_div(copied).map_or_else(String::new, |left| {
-        format!(", about {} s left", left.div_ceil(1000))
-    });
+    let left = left
+        .checked_div(copied)
+        .map_or_else(String::new, |left| format!(", about {} s left", left.div_ceil(1000)));
     format!(", {copied} copied at {rate} per second{left}")
 }
 
-/// Message about shards that cannot elect a writer because too few of their members have intact disks.
+/// Message about shards that cannot elect a writer because too few of their members have intact
+/// disks.
 fn missing_disks(map: &ClusterMap, nodes: &[Seen]) -> Option<String> {
     let state = |voter: &NodeId| {
         let node = nodes.iter().find(|node| node.id == *voter);
@@ -234,9 +220,7 @@ fn missing_disks(map: &ClusterMap, nodes: &[Seen]) -> Option<String> {
 
 /// Table of a map's shards.
 pub(super) fn shard_table(map: &ClusterMap) -> String {
-    let headings = [
-        "SHARD", "EPOCH", "WRITER", "VOTERS", "QUORUM", "SLOTS", "FENCING",
-    ];
+    let headings = ["SHARD", "EPOCH", "WRITER", "VOTERS", "QUORUM", "SLOTS", "FENCING"];
     let rows: Vec<Vec<String>> = map
         .shards
         .iter()
@@ -245,13 +229,10 @@ pub(super) fn shard_table(map: &ClusterMap) -> String {
                 id.to_string(),
                 view.epoch.to_string(),
                 view.writer.map_or("none".to_owned(), |w| w.to_string()),
-                match view.joining.is_empty() {
-                    true => join(view.voters.iter()),
-                    false => format!(
-                        "{} (joining: {})",
-                        join(view.voters.iter()),
-                        join(view.joining.iter())
-                    ),
+                if view.joining.is_empty() {
+                    join(view.voters.iter())
+                } else {
+                    format!("{} (joining: {})", join(view.voters.iter()), join(view.joining.iter()))
                 },
                 format!("{} of {}", view.write_quorum, view.voters.len()),
                 join(view.slots.iter().map(|owned| owned.range)),
@@ -264,8 +245,7 @@ pub(super) fn shard_table(map: &ClusterMap) -> String {
 
 /// Role of a node as it reports it. Without a report, the map decides.
 fn role(map: &ClusterMap, node: &Seen) -> &'static str {
-    let mut shards = map.shards.values();
-    let member = shards.any(|view| view.voters.contains(&node.id));
+    let member = map.shards.values().any(|view| view.voters.contains(&node.id));
     let joins = |view: &ShardView| view.joining.contains(&node.id);
     match &node.status {
         _ if !node.answers => "not answering",
@@ -297,8 +277,7 @@ fn lags(nodes: &[Seen]) -> BTreeMap<NodeId, u64> {
     let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
     let writers = statuses.filter(|status| status.writer_of.is_some());
     let of_each = writers.flat_map(|status| {
-        let followers = status.gauges.followers.iter();
-        followers.map(|each| (each.node, status.lag(each)))
+        status.gauges.followers.iter().map(|each| (each.node, status.lag(each)))
     });
     of_each.collect()
 }
@@ -309,9 +288,7 @@ fn node_row(map: &ClusterMap, lags: &BTreeMap<NodeId, u64>, node: &Seen) -> Vec<
     vec![
         node.id.to_string(),
         node.address.clone(),
-        status
-            .and_then(|status| status.shard)
-            .map_or_else(dash, |shard| shard.to_string()),
+        status.and_then(|status| status.shard).map_or_else(dash, |shard| shard.to_string()),
         role(map, node).to_owned(),
         health(map, node).to_owned(),
         status.map_or_else(dash, |status| status.promised.to_string()),
@@ -345,10 +322,7 @@ fn node_json(map: &ClusterMap, lags: &BTreeMap<NodeId, u64>, node: &Seen) -> Val
 }
 
 fn join<T: ToString>(items: impl Iterator<Item = T>) -> String {
-    items
-        .map(|item| item.to_string())
-        .collect::<Vec<_>>()
-        .join(" ")
+    items.map(|item| item.to_string()).collect::<Vec<_>>().join(" ")
 }
 
 /// Stop one node, to test how the others react.

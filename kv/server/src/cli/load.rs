@@ -1,8 +1,8 @@
 //! `kv load`: puts a cluster under load and measures rates and latencies.
 //!
-//! Many clients run concurrently, each with its own session, over few connections. Their operations are drawn from one seed
-//! (`load/plan.rs`), and the loop decides when they start (`load/pace.rs`). A history of them can be recorded for the checker
-//! (`load/record.rs`).
+//! Many clients run concurrently, each with its own session, over few connections. Their operations
+//! are drawn from one seed (`load/plan.rs`), and the loop decides when they start (`load/pace.rs`).
+//! A history of them can be recorded for the checker (`load/record.rs`).
 
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
@@ -60,10 +60,12 @@ pub(super) struct Load {
     /// Open this many connections to each node.
     #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1024))]
     connections: u32,
-    /// Send every request as a separate call, as the other commands do, instead of over one stream per connection.
+    /// Send every request as a separate call, as the other commands do, instead of over one stream
+    /// per connection.
     #[arg(long)]
     unary: bool,
-    /// Start this many operations per second (open loop) [default: each client waits for its reply, then starts the next operation].
+    /// Start this many operations per second (open loop) [default: each client waits for its reply,
+    /// then starts the next operation].
     #[arg(long, value_name = "NUMBER", value_parser = |text: &str| number(text, 0.01, 10_000_000.0))]
     rate: Option<f64>,
     /// Measure for this long, such as `30s`.
@@ -93,7 +95,8 @@ pub(super) struct Load {
     /// Draw all random choices from this seed [default: a new one for each run; it is printed].
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
-    /// Write a history for the checker to this file. All keys are deleted first, and read once at the end.
+    /// Write a history for the checker to this file. All keys are deleted first, and read once at
+    /// the end.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
     /// Write the latencies to this file as a log of HdrHistogram, in microseconds.
@@ -164,10 +167,7 @@ impl Load {
         let access = self.target.credentials.load()?;
         let mut connected = Vec::new();
         for _ in 0..self.connections.min(self.clients) {
-            let config = ClientConfig {
-                streams: !self.unary,
-                ..self.target.config(&access)
-            };
+            let config = ClientConfig { streams: !self.unary, ..self.target.config(&access) };
             let nodes = self.target.nodes.clone();
             connected.push(Client::connect(nodes, config).await?);
         }
@@ -200,8 +200,8 @@ impl Load {
         }
     }
 
-    /// Performs one operation on every key. At the start of a history, this gives every key a known value. At its end, it reveals lost
-    /// writes that were acknowledged.
+    /// Performs one operation on every key. At the start of a history, this gives every key a known
+    /// value. At its end, it reveals lost writes that were acknowledged.
     async fn visit_all(&self, sessions: Vec<Session>, kind: Kind) -> anyhow::Result<Vec<Session>> {
         let step = sessions.len();
         let visiting = sessions.into_iter().zip(0..).map(|(session, first)| {
@@ -233,13 +233,12 @@ impl Load {
     /// Prints the results, and writes the histograms if they are requested.
     fn print_report(&self, report: &Report) -> anyhow::Result<Exit> {
         if let Some(path) = &self.histogram {
-            report
-                .write_histograms(path)
-                .with_context(|| cannot_write(path))?;
+            report.write_histograms(path).with_context(|| cannot_write(path))?;
         }
-        match self.target.json {
-            true => print(&report.json().to_string()),
-            false => print(&report.text()),
+        if self.target.json {
+            print(&report.json().to_string())
+        } else {
+            print(&report.text())
         }
         match report.stats.total().ok {
             0 => bail!("no operation succeeded; `kv info` shows the state of the cluster"),
@@ -248,7 +247,8 @@ impl Load {
     }
 }
 
-/// Waits for the clients, with a progress line. After Ctrl-C, clients start no further operations. Also returns the end of the run.
+/// Waits for the clients, with a progress line. After Ctrl-C, clients start no further operations.
+/// Also returns the end of the run.
 async fn watch<T>(
     asking: impl Future<Output = T>,
     schedule: &Schedule,
@@ -305,10 +305,7 @@ fn cannot_write(path: &Path) -> String {
 }
 
 fn number(text: &str, least: f64, most: f64) -> Result<f64, String> {
-    let number = text
-        .parse()
-        .ok()
-        .filter(|number| (least..=most).contains(number));
+    let number = text.parse().ok().filter(|number| (least..=most).contains(number));
     number.ok_or_else(|| format!("expected a number from {least} to {most}"))
 }
 

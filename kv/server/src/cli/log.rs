@@ -1,6 +1,8 @@
-//! Log of a running node on stderr: its events, and the state of its session with the coordination service.
+//! Log of a running node on stderr: its events, and the state of its session with the coordination
+//! service.
 //!
-//! Every line is an event with fields, as text or as JSON. No line contains keys, values or secrets.
+//! Every line is an event with fields, as text or as JSON. No line contains keys, values or
+//! secrets.
 
 use std::io::IsTerminal as _;
 use std::sync::Arc;
@@ -23,7 +25,8 @@ use super::config::LogFormat;
 
 /// Starts the log, which ends when the guard is dropped. `RUST_LOG` overrides the config.
 ///
-/// A node does not wait for the reader of its log. Lines that do not fit into the queue are dropped.
+/// A node does not wait for the reader of its log. Lines that do not fit into the queue are
+/// dropped.
 pub(super) fn start(filter: EnvFilter, format: LogFormat) -> WorkerGuard {
     let filter = EnvFilter::try_from_default_env().unwrap_or(filter);
     let (writer, guard) = tracing_appender::non_blocking(std::io::stderr());
@@ -62,10 +65,7 @@ fn log_event(recorded: &ShardEvent, replica: &Replica) {
         Event::Started { cut, suspect } => {
             info!(node, event = name, end = %replica.log().end(), "recovered the log");
             if let Some((file, byte)) = cut {
-                warn!(
-                    node,
-                    file, byte, "removed a torn tail that was never synced"
-                );
+                warn!(node, file, byte, "removed a torn tail that was never synced");
             }
             if let Some((file, byte)) = suspect {
                 let message = "the tail of the log is damaged, and may have been synced; the node takes part in no election until its repair has finished";
@@ -85,10 +85,7 @@ fn log_event(recorded: &ShardEvent, replica: &Replica) {
             SlotChange::Freeze => (Level::INFO, "stopped writes to slots that move away"),
             SlotChange::Finish { .. } => (Level::INFO, "imported slots completely"),
             SlotChange::Adopt { .. } => (Level::INFO, "took over slots"),
-            SlotChange::Thaw => (
-                Level::WARN,
-                "serves slots again: their migration was aborted",
-            ),
+            SlotChange::Thaw => (Level::WARN, "serves slots again: their migration was aborted"),
             SlotChange::Drop => (Level::INFO, "removed the data of slots of another shard"),
         },
         Event::RolledBack { .. } => (Level::WARN, "rolled back writes: no quorum"),
@@ -150,16 +147,11 @@ pub(super) async fn follow_agent(node: NodeId, mut state: watch::Receiver<AgentS
                 node,
                 "registering; this takes until an earlier session of this node has ended"
             ),
-            AgentState::Registered(session) => info!(
-                node,
-                session = session.0,
-                "registered with the coordination service"
-            ),
+            AgentState::Registered(session) => {
+                info!(node, session = session.0, "registered with the coordination service")
+            }
             AgentState::Disconnected(_) => {
-                warn!(
-                    node,
-                    "lost contact with the coordination service; reconnecting"
-                );
+                warn!(node, "lost contact with the coordination service; reconnecting");
             }
             // These states end the node, whose error names the reason.
             AgentState::OtherCluster { .. }
@@ -174,7 +166,8 @@ pub(super) async fn follow_agent(node: NodeId, mut state: watch::Receiver<AgentS
     }
 }
 
-/// Warns if the node's config differs from that of its shard. A shard keeps the config with which it was created.
+/// Warns if the node's config differs from that of its shard. A shard keeps the config with which
+/// it was created.
 pub(super) async fn warn_on_config_mismatch(
     node: NodeId,
     mut map: watch::Receiver<ClusterMap>,
@@ -192,11 +185,7 @@ pub(super) async fn warn_on_config_mismatch(
         return;
     };
     let kept = (view.voters.len(), view.write_quorum, view.fencing);
-    let set = (
-        config.replication_factor,
-        config.write_quorum,
-        config.fencing,
-    );
+    let set = (config.replication_factor, config.write_quorum, config.fencing);
     if kept != set {
         let text = |(n, q, fencing): (usize, usize, Fencing)| {
             format!("N = {n}, Q = {q}, fencing = {}", fencing.name())

@@ -87,9 +87,7 @@ pub(super) fn write(key: &[u8], outcome: Outcome<Reply>, json: bool) -> Exit {
         );
     } else {
         let (version, shard, node) = (written.token, written.shard, written.node);
-        print(&format!(
-            "ok: version {version} of shard {shard}, written by {node}"
-        ));
+        print(&format!("ok: version {version} of shard {shard}, written by {node}"));
     }
     Exit::Done
 }
@@ -167,7 +165,8 @@ pub(super) fn version(version: Version) -> Value {
     json!({ "epoch": version.epoch.0, "offset": version.offset.0 })
 }
 
-/// Adds a value to a line. A value that is not text is added in hexadecimal under another name, to prevent confusion with text.
+/// Adds a value to a line. A value that is not text is added in hexadecimal under another name, to
+/// prevent confusion with text.
 fn put_value(line: &mut Value, value: Option<&[u8]>) {
     match value.map(|value| (value, std::str::from_utf8(value))) {
         None => line["value"] = Value::Null,
@@ -181,10 +180,7 @@ fn put_value(line: &mut Value, value: Option<&[u8]>) {
 
 /// Formats rows as a table with aligned columns.
 pub(super) fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
-    let headings: Vec<String> = headings
-        .iter()
-        .map(|heading| (*heading).to_owned())
-        .collect();
+    let headings: Vec<String> = headings.iter().map(|heading| (*heading).to_owned()).collect();
     let lines: Vec<&Vec<String>> = std::iter::once(&headings).chain(rows).collect();
     let width = |column: usize| {
         let cells = lines.iter().filter_map(|line| line.get(column));
@@ -212,14 +208,8 @@ mod tests {
 
     #[test]
     fn columns_line_up() {
-        let rows = [
-            vec!["n1".to_owned(), "up".to_owned()],
-            vec!["n10".to_owned(), String::new()],
-        ];
-        assert_eq!(
-            table(&["NODE", "STATE"], &rows),
-            "NODE  STATE\nn1    up\nn10"
-        );
+        let rows = [vec!["n1".to_owned(), "up".to_owned()], vec!["n10".to_owned(), String::new()]];
+        assert_eq!(table(&["NODE", "STATE"], &rows), "NODE  STATE\nn1    up\nn10");
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The process of a node: the file handles that it needs, and the access of other users to its files.
+//! The process of a node: the file handles that it needs, and the access of other users to its
+//! files.
 
 use std::path::Path;
 
@@ -16,17 +17,14 @@ const DIRS: [&str; 2] = ["node", "coordination"];
 pub(super) fn prepare() {
     umask(Mode::RWXG | Mode::RWXO);
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: maximum,
-        maximum,
-    };
+    let raised = Rlimit { current: maximum, maximum };
     if let Err(error) = setrlimit(Resource::Nofile, raised) {
         warn!(%error, "cannot raise the limit on open files; connections may be refused (see `ulimit -n`)");
     }
 }
 
-/// Removes the access of other users to a data directory. A directory with other files in it is left unchanged: the node's data is in
-/// subdirectories that only the node's user can enter.
+/// Removes the access of other users to a data directory. A directory with other files in it is
+/// left unchanged: the node's data is in subdirectories that only the node's user can enter.
 pub(super) fn make_private(data: &Path) -> anyhow::Result<()> {
     let files = open(data)?;
     let names = files.list("")?;

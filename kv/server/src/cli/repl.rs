@@ -1,4 +1,5 @@
-//! `kv repl`: an interactive session with one client, which keeps its session token between commands.
+//! `kv repl`: an interactive session with one client, which keeps its session token between
+//! commands.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -32,9 +33,8 @@ exit                end the session, as Ctrl-D does
 
 Tab completes commands. The arrow keys select earlier lines, and Ctrl-R searches them.";
 
-const COMMANDS: [&str; 9] = [
-    "get", "set", "delete", "level", "slot", "info", "kill", "help", "exit",
-];
+const COMMANDS: [&str; 9] =
+    ["get", "set", "delete", "level", "slot", "info", "kill", "help", "exit"];
 
 /// Run commands interactively, with history and completion.
 #[derive(Debug, Args)]
@@ -82,10 +82,7 @@ impl Repl {
         if let Some(path) = &history
             && let Err(error) = save(&mut editor, path)
         {
-            eprintln!(
-                "note: cannot write the history to {}: {error}",
-                path.display()
-            );
+            eprintln!("note: cannot write the history to {}: {error}", path.display());
         }
         Ok(Exit::Done)
     }
@@ -132,20 +129,16 @@ impl Session {
                 Some((key, value)) => self.set(key, value.trim_start()).await,
                 None => print_error("`set` needs a key and a value", Some("set greeting hello")),
             },
-            _ => print_error(
-                &format!("there is no command `{command}`"),
-                Some("`help` lists them"),
-            ),
+            _ => {
+                print_error(&format!("there is no command `{command}`"), Some("`help` lists them"))
+            }
         }
         Some(())
     }
 
     async fn on_key(&mut self, command: &str, text: &str) {
         if text.contains(char::is_whitespace) {
-            print_error(
-                "a key must not contain spaces here",
-                Some("use `kv get` or `kv delete`"),
-            );
+            print_error("a key must not contain spaces here", Some("use `kv get` or `kv delete`"));
             return;
         }
         let key = match arguments::key(text) {
@@ -157,10 +150,7 @@ impl Session {
         match command {
             "get" => {
                 let outcome = self.client.get(key.clone(), self.level.into()).await;
-                let form = match self.json {
-                    true => ValueForm::Json,
-                    false => ValueForm::Text,
-                };
+                let form = if self.json { ValueForm::Json } else { ValueForm::Text };
                 // It fails only if the value is written to a file.
                 let _ = output::read(&key, outcome, &form, !self.json);
             }
@@ -247,28 +237,16 @@ impl Completer for Words {
 /// Completions at a position of a line: commands for the first word, levels after `level`.
 fn complete(line: &str, position: usize) -> (usize, Vec<Pair>) {
     let before = line.get(..position).unwrap_or(line);
-    let start = before
-        .rfind(char::is_whitespace)
-        .map_or(0, |space| space + 1);
+    let start = before.rfind(char::is_whitespace).map_or(0, |space| space + 1);
     let (earlier, word) = before.split_at(start);
     let words: Vec<String> = match earlier.trim() {
-        "" => COMMANDS
-            .iter()
-            .map(|command| (*command).to_owned())
-            .collect(),
-        "level" => Level::value_variants()
-            .iter()
-            .map(|level| level_name(*level))
-            .collect(),
+        "" => COMMANDS.iter().map(|command| (*command).to_owned()).collect(),
+        "level" => Level::value_variants().iter().map(|level| level_name(*level)).collect(),
         _ => Vec::new(),
     };
-    let fitting = words
-        .into_iter()
-        .filter(|candidate| candidate.starts_with(word));
-    let pairs = fitting.map(|candidate| Pair {
-        replacement: format!("{candidate} "),
-        display: candidate,
-    });
+    let fitting = words.into_iter().filter(|candidate| candidate.starts_with(word));
+    let pairs =
+        fitting.map(|candidate| Pair { replacement: format!("{candidate} "), display: candidate });
     (start, pairs.collect())
 }
 
@@ -300,10 +278,7 @@ mod tests {
     #[test]
     fn the_help_names_every_command() {
         for command in COMMANDS {
-            assert!(
-                HELP.lines().any(|line| line.starts_with(command)),
-                "{command}"
-            );
+            assert!(HELP.lines().any(|line| line.starts_with(command)), "{command}");
         }
     }
 }

@@ -145,12 +145,14 @@ impl Delete {
     }
 }
 
-/// Reads a value, but at most 64 times the maximum size. So the error for a value that is too large usually states its true size.
+/// Reads a value, but at most 64 times the maximum size. So the error for a value that is too large
+/// usually states its true size.
 fn read_file(path: &Path) -> anyhow::Result<Bytes> {
     let read = || {
-        let input: Box<dyn Read> = match path.as_os_str() == "-" {
-            true => Box::new(io::stdin()),
-            false => Box::new(File::open(path)?),
+        let input: Box<dyn Read> = if path.as_os_str() == "-" {
+            Box::new(io::stdin())
+        } else {
+            Box::new(File::open(path)?)
         };
         let mut value = Vec::new();
         let limit = 64 * VALUE_BYTES_MAX as u64;

@@ -35,8 +35,9 @@ use super::environment::{Service, environment_for_serve};
 use super::events::{EventFile, MessageFile};
 use super::{Exit, log, print, process, shutdown_requested, usage};
 
-/// Time that a node waits during a graceful shutdown for another one to take over the writer role. With a quorum this takes about 0.3 s. No
-/// accepted write waits longer than the rollback timeout, 1 s by default. Without a quorum, waiting longer would not help.
+/// Time that a node waits during a graceful shutdown for another one to take over the writer role.
+/// With a quorum this takes about 0.3 s. No accepted write waits longer than the rollback timeout,
+/// 1 s by default. Without a quorum, waiting longer would not help.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Maximum time for the last replies over HTTP.
@@ -75,7 +76,8 @@ pub(super) struct Serve {
     /// Serve gRPC on this address [default: 127.0.0.1:7001].
     #[arg(long, value_name = "HOST:PORT", value_parser = arguments::address)]
     listen: Option<String>,
-    /// Announce this address to clients and other nodes [default: the address that the node listens on].
+    /// Announce this address to clients and other nodes [default: the address that the node listens
+    /// on].
     #[arg(long, value_name = "HOST:PORT", value_parser = arguments::address)]
     advertise: Option<String>,
     /// Connect to other nodes from this local address [default: chosen by the system].
@@ -87,11 +89,12 @@ pub(super) struct Serve {
     /// Coordinate the cluster through these ZooKeeper servers, under this path.
     #[arg(long, value_name = "HOST:PORT[,HOST:PORT...][/CHROOT]")]
     zookeeper: Option<ZooKeeperAddress>,
-    /// Authenticate to ZooKeeper with the user in this file: one line, USER:PASSWORD. Only this user can then read and change the
-    /// cluster's records.
+    /// Authenticate to ZooKeeper with the user in this file: one line, USER:PASSWORD. Only this
+    /// user can then read and change the cluster's records.
     #[arg(long, value_name = "FILE")]
     zookeeper_auth_file: Option<PathBuf>,
-    /// Set the session timeout of ZooKeeper [default: 4s]. A dead writer is replaced after about this time.
+    /// Set the session timeout of ZooKeeper [default: 4s]. A dead writer is replaced after about
+    /// this time.
     #[arg(long, value_name = "TIME", value_parser = arguments::duration)]
     session_timeout: Option<Duration>,
     /// Create the cluster with this many shards [default: 1].
@@ -102,17 +105,19 @@ pub(super) struct Serve {
     /// Start a new segment of the write-ahead log at this size, in MiB: 1 to 1024 [default: 64].
     #[arg(long, value_name = "MIB", value_parser = mebibytes)]
     wal_segment_mib: Option<ByteSize>,
-    /// Store the data in this engine: memory, redb, sled, or rocksdb if the program was built with it [default: redb]. A directory keeps
-    /// its engine; `kv data migrate` changes it.
+    /// Store the data in this engine: memory, redb, sled, or rocksdb if the program was built with
+    /// it [default: redb]. A directory keeps its engine; `kv data migrate` changes it.
     #[arg(long, value_name = "ENGINE")]
     engine: Option<EngineKind>,
     /// Limit the engine's cache to this size, in MiB [default: 64].
     #[arg(long, value_name = "MIB", value_parser = mebibytes)]
     engine_cache_mib: Option<ByteSize>,
-    /// Apply at most this much log between two checkpoints, in MiB [default: 32]. A restart replays at most about twice as much.
+    /// Apply at most this much log between two checkpoints, in MiB [default: 32]. A restart replays
+    /// at most about twice as much.
     #[arg(long, value_name = "MIB", value_parser = mebibytes)]
     checkpoint_mib: Option<ByteSize>,
-    /// Keep this much log for members that lack it, in MiB [default: 64]. Members that lack more get a snapshot.
+    /// Keep this much log for members that lack it, in MiB [default: 64]. Members that lack more
+    /// get a snapshot.
     #[arg(long, value_name = "MIB", value_parser = mebibytes)]
     log_retain_mib: Option<ByteSize>,
     /// Serve HTTP on this address: keys, health and metrics [default: no HTTP].
@@ -147,18 +152,10 @@ impl Serve {
             print(toml::to_string(&config)?.trim_end());
             return Ok(Exit::Done);
         }
-        let CheckedConfig {
-            data,
-            node,
-            zookeeper,
-            log: level,
-        } = checked;
+        let CheckedConfig { data, node, zookeeper, log: level } = checked;
         let _log = log::start(level, config.log.format);
         process::prepare();
-        let files = SecurityFiles {
-            tls: config.tls,
-            auth: config.auth,
-        };
+        let files = SecurityFiles { tls: config.tls, auth: config.auth };
         let is_alone = zookeeper.is_none();
         let loaded = Security::load(&files, node.id, is_alone).map_err(usage)?;
         for warning in &loaded.warnings {
@@ -282,13 +279,7 @@ struct Process {
 impl Process {
     /// Runs a node from its start to its end.
     async fn run(&self) -> anyhow::Result<Exit> {
-        let Self {
-            config,
-            admission,
-            service,
-            access,
-            ..
-        } = self;
+        let Self { config, admission, service, access, .. } = self;
         let (dir, events) = (self.data.join("node"), Arc::clone(&self.events));
         let mut environment =
             environment_for_serve(&dir, config, service, access.clone(), events, seed())?;
@@ -299,11 +290,7 @@ impl Process {
         let mut node = start_node(config.clone(), environment, admission.clone()).await?;
         tokio::spawn(log::follow_agent(config.id, node.agent_state()));
         let map = node.handle().watch_cluster();
-        tokio::spawn(log::warn_on_config_mismatch(
-            config.id,
-            map,
-            config.cluster.clone(),
-        ));
+        tokio::spawn(log::warn_on_config_mismatch(config.id, map, config.cluster.clone()));
         let (id, address, data) = (config.id, &config.advertise, self.data.display());
         let http = match &self.http {
             Some(listen) => {
@@ -314,9 +301,7 @@ impl Process {
             }
             None => None,
         };
-        print(&format!(
-            "{id} serves on {address}, with its data in {data}"
-        ));
+        print(&format!("{id} serves on {address}, with its data in {data}"));
         if let Some(http) = &http {
             print(&format!("{id} serves HTTP on {}", http.address()));
         }
@@ -359,8 +344,8 @@ impl Process {
     }
 }
 
-/// Flags with which a client reaches a node that has these files, each with a leading space. `FILE` stands for a file that the node does
-/// not know.
+/// Flags with which a client reaches a node that has these files, each with a leading space. `FILE`
+/// stands for a file that the node does not know.
 fn client_flags(files: &SecurityFiles) -> String {
     let mut flags = Vec::new();
     let (tls, auth) = (&files.tls, &files.auth);
@@ -376,10 +361,7 @@ fn client_flags(files: &SecurityFiles) -> String {
             flags.push((flag, if file.exists() { file } else { "FILE".into() }));
         }
     }
-    let flags = flags.into_iter();
-    flags
-        .map(|(flag, file)| format!(" {flag} {}", file.display()))
-        .collect()
+    flags.into_iter().map(|(flag, file)| format!(" {flag} {}", file.display())).collect()
 }
 
 /// Starts the HTTP API of a node. It forwards requests that another node serves.
@@ -391,11 +373,7 @@ async fn serve_http(
     access: Credentials,
     hosts: KnownHosts,
 ) -> anyhow::Result<HttpServer> {
-    let config = ClientConfig {
-        seed: seed(),
-        access,
-        ..ClientConfig::default()
-    };
+    let config = ClientConfig { seed: seed(), access, ..ClientConfig::default() };
     let client = Client::new(vec![address.to_owned()], config);
     let (handle, agent) = (node.handle().clone(), node.agent_state());
     Ok(HttpServer::start(listen, admission, handle, agent, client, hosts).await?)

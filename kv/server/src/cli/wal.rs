@@ -42,13 +42,12 @@ impl Wal {
             records += u64::from(matches!(part, Part::Record(_)));
             if is_dump {
                 let (mut fields, text) = describe(&part);
-                let line = match dir.json {
-                    true => {
-                        fields["file"] = json!(file);
-                        fields["byte"] = json!(byte);
-                        fields.to_string()
-                    }
-                    false => format!("{file} {byte:>10}  {text}"),
+                let line = if dir.json {
+                    fields["file"] = json!(file);
+                    fields["byte"] = json!(byte);
+                    fields.to_string()
+                } else {
+                    format!("{file} {byte:>10}  {text}")
                 };
                 // A reader that has gone away (`| head`) is no error.
                 let _ = writeln!(out, "{line}");
@@ -57,9 +56,10 @@ impl Wal {
         let _ = out.flush();
         drop(out);
         let found = found?;
-        print(&match dir.json {
-            true => summary_as_json(&found, records).to_string(),
-            false => summary(&found, records),
+        print(&if dir.json {
+            summary_as_json(&found, records).to_string()
+        } else {
+            summary(&found, records)
         });
         match found.damaged {
             None => Ok(Exit::Done),
@@ -71,15 +71,11 @@ impl Wal {
 /// Describes a part of the log, as JSON and as text.
 fn describe(part: &Part<'_>) -> (Value, String) {
     let (mut fields, text) = match part {
-        Part::Start {
-            is_restart,
-            end,
-            promised,
-            suspect,
-        } => {
-            let (name, start) = match is_restart {
-                true => ("restart", "the log was reset, and continues"),
-                false => ("start", "the log continues"),
+        Part::Start { is_restart, end, promised, suspect } => {
+            let (name, start) = if is_restart {
+                ("restart", "the log was reset, and continues")
+            } else {
+                ("start", "the log continues")
             };
             let fields = json!({
                 "record": name,
@@ -177,8 +173,7 @@ fn summary(found: &Inspection, records: u64) -> String {
 }
 
 fn summary_as_json(found: &Inspection, records: u64) -> Value {
-    let files = found.files.iter();
-    let files = files.map(|(file, bytes)| json!({ "file": file, "bytes": bytes }));
+    let files = found.files.iter().map(|(file, bytes)| json!({ "file": file, "bytes": bytes }));
     json!({
         "outcome": if found.damaged.is_none() { "whole" } else { "damaged" },
         "records": records,

@@ -78,8 +78,8 @@ impl Watch {
 /// Minimum time that a node has for its status report.
 const MIN_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Text of one update. If no node has answered, it contains the last map and a note. With JSON the note is left out, so that it stays one
-/// line.
+/// Text of one update. If no node has answered, it contains the last map and a note. With JSON the
+/// note is left out, so that it stays one line.
 fn frame(fail: Option<&ClientError>, shown: &str, is_json: bool, clears: bool) -> String {
     let clear = if clears { CLEAR } else { "" };
     let note = match fail {

@@ -19,7 +19,8 @@ pub(super) async fn health(State(state): State<HttpState>) -> Response {
     }
 }
 
-/// Reports whether the node is registered, not in repair, not shutting down, and its shard, if it has one, has a writer that serves.
+/// Reports whether the node is registered, not in repair, not shutting down, and its shard, if it
+/// has one, has a writer that serves.
 pub(super) async fn readiness(State(state): State<HttpState>) -> Response {
     let agent = *state.agent.borrow();
     // A node without contact to the service continues with the state that it knows.
@@ -40,15 +41,10 @@ fn not_ready(why: &str) -> Response {
 pub(super) async fn metrics(State(state): State<HttpState>, headers: HeaderMap) -> Response {
     let accepted = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
     let metrics = state.node.metrics().await;
-    let (kind, text) = match accepted.is_some_and(|kinds| kinds.contains("openmetrics-text")) {
-        true => (
-            "application/openmetrics-text; version=1.0.0; charset=utf-8",
-            metrics,
-        ),
-        false => (
-            "text/plain; version=0.0.4; charset=utf-8",
-            as_prometheus_text(&metrics),
-        ),
+    let (kind, text) = if accepted.is_some_and(|kinds| kinds.contains("openmetrics-text")) {
+        ("application/openmetrics-text; version=1.0.0; charset=utf-8", metrics)
+    } else {
+        ("text/plain; version=0.0.4; charset=utf-8", as_prometheus_text(&metrics))
     };
     ([("content-type", kind)], text).into_response()
 }
@@ -63,8 +59,9 @@ pub(super) async fn info(State(state): State<HttpState>) -> Response {
 }
 
 fn cluster(map: &ClusterMap) -> Value {
-    let nodes = map.nodes.iter();
-    let nodes: Vec<Value> = nodes
+    let nodes: Vec<Value> = map
+        .nodes
+        .iter()
         .map(|(node, address)| json!({ "node": node.0, "address": address }))
         .collect();
     json!({ "nodes": nodes, "shards": map.shards_as_json() })

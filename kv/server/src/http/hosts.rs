@@ -1,7 +1,8 @@
 //! The hosts that a request may name.
 //!
-//! A web page can make a browser send requests to this node: its own host name then resolves to the node's address (DNS rebinding).
-//! To the browser these are requests of the page to its own server. They still name the page's host, so the node refuses them.
+//! A web page can make a browser send requests to this node: its own host name then resolves to the
+//! node's address (DNS rebinding). To the browser these are requests of the page to its own server.
+//! They still name the page's host, so the node refuses them.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -29,7 +30,8 @@ impl KnownHosts {
         Self(names.map(|name| host_of(name).to_lowercase()).collect())
     }
 
-    /// Whether a request to this host may be meant for the node. `local` is the address that the connection has reached.
+    /// Whether a request to this host may be meant for the node. `local` is the address that the
+    /// connection has reached.
     fn contain(&self, host: &str, local: IpAddr) -> bool {
         let host = host_of(host).to_lowercase();
         let is_own = |address: IpAddr| address.is_loopback() || address.to_canonical() == local;
@@ -55,8 +57,7 @@ pub(super) async fn check(
     request: Request,
     next: Next,
 ) -> Response {
-    let in_headers = request.headers().get_all(HOST).into_iter();
-    let in_headers = in_headers.map(HeaderValue::as_bytes);
+    let in_headers = request.headers().get_all(HOST).into_iter().map(HeaderValue::as_bytes);
     let in_uri = request.uri().authority().map(Authority::as_str);
     let named = in_headers.chain(in_uri.map(str::as_bytes));
     let unknown = named.map(String::from_utf8_lossy);

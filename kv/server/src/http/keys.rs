@@ -1,4 +1,5 @@
-//! `/kv/{key}`: the key is the path after `/kv/`, percent-decoded: any bytes, slashes included. The value is the unchanged body.
+//! `/kv/{key}`: the key is the path after `/kv/`, percent-decoded: any bytes, slashes included. The
+//! value is the unchanged body.
 //!
 //! | query parameter, header | meaning |
 //! |---|---|
@@ -107,14 +108,10 @@ pub(super) async fn delete(State(state): State<HttpState>, request: KeyRequest) 
 }
 
 impl HttpState {
-    /// Reads from this node, or else from the node that serves the key. The reply may need a permit until it has been sent.
+    /// Reads from this node, or else from the node that serves the key. The reply may need a permit
+    /// until it has been sent.
     async fn read(&self, request: KeyRequest) -> (Outcome<Reply>, Option<ReplyPermit>) {
-        let KeyRequest {
-            key,
-            level,
-            token: session,
-            deadline,
-        } = request;
+        let KeyRequest { key, level, token: session, deadline } = request;
         let request = Request::Get {
             key: key.clone(),
             level,
@@ -122,7 +119,8 @@ impl HttpState {
             since: Epoch(0),
         };
         let (outcome, permit) = self.node.request(request, deadline).await;
-        // The key may have moved since the session got its token (R30). A token of another shard does not apply to the replicas of this one.
+        // The key may have moved since the session got its token (R30). A token of another shard
+        // does not apply to the replicas of this one.
         let is_of_session = |reply: &Reply| {
             level != Level::Replica || session.is_none_or(|(shard, _)| shard == reply.shard)
         };
@@ -137,11 +135,7 @@ impl HttpState {
         }
         if reply.is_none() {
             let outcome = client.get(key.clone(), level).await;
-            if outcome
-                .clone()
-                .ok()
-                .is_none_or(|reply| is_of_session(&reply))
-            {
+            if outcome.clone().ok().is_none_or(|reply| is_of_session(&reply)) {
                 return self.node.forward(outcome);
             }
         }
@@ -152,10 +146,7 @@ impl HttpState {
     async fn write(&self, request: KeyRequest, value: Option<Bytes>) -> Outcome<Reply> {
         let KeyRequest { key, deadline, .. } = request;
         let request = match value.clone() {
-            Some(value) => Request::Set {
-                key: key.clone(),
-                value,
-            },
+            Some(value) => Request::Set { key: key.clone(), value },
             None => Request::Delete { key: key.clone() },
         };
         let (outcome, _) = self.node.request(request, deadline).await;
@@ -220,10 +211,9 @@ fn level_named(name: &str) -> Result<Level, BadRequest> {
 fn token_of(text: &str) -> Result<(ShardId, Version), BadRequest> {
     let parts: Option<Vec<u64>> = text.split(':').map(|part| part.parse().ok()).collect();
     match parts.as_deref() {
-        Some([shard, epoch, offset]) => Ok((
-            ShardId(*shard),
-            Version::new(Epoch(*epoch), Offset(*offset)),
-        )),
+        Some([shard, epoch, offset]) => {
+            Ok((ShardId(*shard), Version::new(Epoch(*epoch), Offset(*offset))))
+        }
         _ => Err(BadRequest(format!(
             "the token `{text}` is invalid; expected SHARD:EPOCH:OFFSET, such as 0:3:117"
         ))),
@@ -276,12 +266,7 @@ fn found(read: Reply) -> Response {
 }
 
 fn written(written: Reply) -> Response {
-    let Reply {
-        token: version,
-        shard,
-        node,
-        ..
-    } = written;
+    let Reply { token: version, shard, node, .. } = written;
     let body = json!({
         "outcome": "ok",
         "version": { "epoch": version.epoch.0, "offset": version.offset.0 },

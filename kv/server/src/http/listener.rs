@@ -1,7 +1,7 @@
 //! Serves HTTP/1.1 and HTTP/2 on admitted connections.
 //!
-//! An HTTP/1.1 connection is closed if the head of a request takes longer than the handshake timeout. The same timeout applies while the
-//! connection is kept open without requests.
+//! An HTTP/1.1 connection is closed if the head of a request takes longer than the handshake
+//! timeout. The same timeout applies while the connection is kept open without requests.
 
 use std::time::Duration;
 
@@ -23,7 +23,8 @@ const HEAD_BYTES_MAX: u32 = 16 * 1024;
 /// Buffer of a connection of HTTP/1.1. A head must fit into it.
 const HTTP1_BUFFER_BYTES: usize = 64 * 1024;
 
-/// Serves connections until `stop` is set and the requests in flight have been answered. Aborting the task closes all connections.
+/// Serves connections until `stop` is set and the requests in flight have been answered. Aborting
+/// the task closes all connections.
 pub(super) async fn serve(
     mut listener: Listener,
     head_time_max: Duration,

@@ -69,12 +69,9 @@ pub(super) async fn change(
 }
 
 fn failed(error: &CommandError) -> Response {
-    match error.is_unreachable() {
-        true => refused(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "not-ready",
-            &error.to_string(),
-        ),
-        false => refused(StatusCode::CONFLICT, "not-possible", &error.to_string()),
+    if error.is_unreachable() {
+        refused(StatusCode::SERVICE_UNAVAILABLE, "not-ready", &error.to_string())
+    } else {
+        refused(StatusCode::CONFLICT, "not-possible", &error.to_string())
     }
 }

@@ -1,4 +1,5 @@
-//! Admits requests to a service: authentication, the place of the connection, and the time and the bytes of the request.
+//! Admits requests to a service: authentication, the place of the connection, and the time and the
+//! bytes of the request.
 //!
 //! The head of a request decides, before anything of its body has been read.
 
@@ -48,9 +49,10 @@ pub(crate) fn admit(
             (AllowedCallers::Peers, _) | (_, Caller::Peer(_)) => ConnectionClass::Peer,
             (AllowedCallers::Clients, _) => ConnectionClass::Client,
         };
-        match info.is_none_or(|info| info.permit.request(class)) {
-            true => Ok(caller),
-            false => Err(AuthError::TooManyConnections),
+        if info.is_none_or(|info| info.permit.request(class)) {
+            Ok(caller)
+        } else {
+            Err(AuthError::TooManyConnections)
         }
     });
     let caller = admitted.inspect_err(|denied| {
@@ -76,14 +78,7 @@ pub(crate) fn count_reply<B>(
     let permit = reply.extensions_mut().remove::<ReplyPermit>();
     let Some(info) = info else { return reply };
     let connection = Arc::clone(&info.permit.stop);
-    reply.map(|body| {
-        body_of(ReplyBody::new(
-            body,
-            permit,
-            &admission.requests,
-            connection,
-        ))
-    })
+    reply.map(|body| body_of(ReplyBody::new(body, permit, &admission.requests, connection)))
 }
 
 /// A service that only the allowed callers can use.
@@ -98,7 +93,8 @@ pub struct AuthService<S> {
 }
 
 impl<S> AuthService<S> {
-    /// A service whose requests end within the timeout. Without one, a request may last as long as its connection.
+    /// A service whose requests end within the timeout. Without one, a request may last as long as
+    /// its connection.
     pub fn new(
         service: S,
         admission: &Admission,
@@ -150,15 +146,10 @@ where
             return std::future::ready(Ok(Status::from(denied).into_http())).boxed();
         }
         let Some(timeout) = self.timeout else {
-            return self
-                .service
-                .call(http::Request::from_parts(parts, body))
-                .boxed();
+            return self.service.call(http::Request::from_parts(parts, body)).boxed();
         };
         // A caller that has not authenticated gets few requests at a time.
-        let open = info
-            .as_ref()
-            .filter(|_| self.allowed == AllowedCallers::Anyone);
+        let open = info.as_ref().filter(|_| self.allowed == AllowedCallers::Anyone);
         let open = open.map(|info| info.permit.open_request()).transpose();
         let Ok(open) = open else {
             self.admission.requests.count(AdmissionResult::Busy);

@@ -1,4 +1,5 @@
-//! Bodies of requests and replies, which count their bytes while these are in memory (`admission/limiter.rs`).
+//! Bodies of requests and replies, which count their bytes while these are in memory
+//! (`admission/limiter.rs`).
 
 use std::future::Future as _;
 use std::pin::Pin;
@@ -41,10 +42,7 @@ pub(crate) enum Unfinished {
 
 impl Unfinished {
     pub(crate) fn grpc() -> Self {
-        Self::Grpc {
-            head: Vec::with_capacity(MESSAGE_HEAD_BYTES),
-            arrived: 0,
-        }
+        Self::Grpc { head: Vec::with_capacity(MESSAGE_HEAD_BYTES), arrived: 0 }
     }
 
     /// Adds more bytes. Returns the size of the unfinished message so far.
@@ -61,9 +59,8 @@ impl Unfinished {
             let (more, rest) = data.split_at(missing.min(data.len()));
             head.extend(more);
             data = rest;
-            let Some((_, length)) = head
-                .split_last_chunk::<4>()
-                .filter(|(flag, _)| !flag.is_empty())
+            let Some((_, length)) =
+                head.split_last_chunk::<4>().filter(|(flag, _)| !flag.is_empty())
             else {
                 return head.len() as u64;
             };
@@ -82,7 +79,8 @@ impl Unfinished {
     }
 }
 
-/// The body of a request. It fails when a message takes too long to arrive, and when there is no room for its bytes.
+/// The body of a request. It fails when a message takes too long to arrive, and when there is no
+/// room for its bytes.
 pub(crate) struct RequestBody<B> {
     body: B,
     unfinished: Unfinished,
@@ -111,8 +109,7 @@ impl<B> RequestBody<B> {
             (self.share, self.deadline) = (None, None);
             return true;
         }
-        self.deadline
-            .get_or_insert_with(|| Box::pin(tokio::time::sleep(MESSAGE_TIMEOUT)));
+        self.deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(MESSAGE_TIMEOUT)));
         if self.share.is_none() && unfinished <= SMALL_BYTES as u64 {
             return true;
         }
@@ -170,8 +167,8 @@ where
     }
 }
 
-/// The body of a reply. Its bytes count until the connection has sent them. A connection that does not read them is closed when others
-/// need them.
+/// The body of a reply. Its bytes count until the connection has sent them. A connection that does
+/// not read them is closed when others need them.
 pub(crate) struct ReplyBody<B> {
     body: B,
     /// Counts the value until it is in the body.
@@ -202,14 +199,7 @@ impl<B> ReplyBody<B> {
         limiter: &RequestLimiter,
         connection: Arc<StopSignal>,
     ) -> Self {
-        Self {
-            body,
-            permit,
-            limiter: limiter.clone(),
-            connection,
-            rest: Bytes::new(),
-            share: None,
-        }
+        Self { body, permit, limiter: limiter.clone(), connection, rest: Bytes::new(), share: None }
     }
 
     /// The next piece of the last frame.
@@ -220,10 +210,7 @@ impl<B> ReplyBody<B> {
         if self.rest.is_empty() {
             self.share = None;
         }
-        let piece = Piece {
-            bytes,
-            _share: share,
-        };
+        let piece = Piece { bytes, _share: share };
         Some(Frame::data(Bytes::from_owner(piece)))
     }
 }
@@ -278,12 +265,7 @@ mod tests {
 
     #[test]
     fn unfinished_message_is_what_follows_the_last_whole_one() {
-        let body = [
-            &[0, 0, 0, 0, 3][..],
-            b"abc",
-            &[0, 0, 0, 0, 0, 0, 0, 0, 0, 4],
-            b"defg",
-        ];
+        let body = [&[0, 0, 0, 0, 3][..], b"abc", &[0, 0, 0, 0, 0, 0, 0, 0, 0, 4], b"defg"];
         let body = body.concat();
         let whole = [0, 8, 13, 22];
         for size in 1..=body.len() {
@@ -292,11 +274,7 @@ mod tests {
             for data in body.chunks(size) {
                 end += data.len();
                 let last = whole.iter().rfind(|whole| **whole <= end).unwrap();
-                assert_eq!(
-                    unfinished.advance(data),
-                    (end - last) as u64,
-                    "{size}, {end}"
-                );
+                assert_eq!(unfinished.advance(data), (end - last) as u64, "{size}, {end}");
             }
         }
     }

@@ -20,7 +20,8 @@ pub(super) trait Stream: AsyncRead + AsyncWrite + Debug + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Debug + Send + Unpin> Stream for T {}
 
-/// A connection that is served. It ends when another connection takes its place, and when a certificate expires.
+/// A connection that is served. It ends when another connection takes its place, and when a
+/// certificate expires.
 #[derive(Debug)]
 pub struct Connection {
     pub(super) stream: Box<dyn Stream>,

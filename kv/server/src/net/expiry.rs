@@ -21,10 +21,7 @@ pub(super) struct Expiry {
 
 impl Expiry {
     pub(super) fn new(at: u64) -> Self {
-        Self {
-            at,
-            timer: Box::pin(tokio::time::sleep(remaining(at))),
-        }
+        Self { at, timer: Box::pin(tokio::time::sleep(remaining(at))) }
     }
 
     /// Whether the moment has come. If not, the task is woken when it has.

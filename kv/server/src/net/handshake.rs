@@ -1,7 +1,7 @@
 //! The handshake of a connection: TLS, if the node uses it, and the first bytes of the protocol.
 //!
-//! A caller that sends something else is disconnected before any other part of the node sees its bytes. The listener sets one
-//! deadline for all of it.
+//! A caller that sends something else is disconnected before any other part of the node sees its
+//! bytes. The listener sets one deadline for all of it.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ use crate::security::Security;
 /// Connection preface of an HTTP/2 client (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Reply to an HTTP/1.1 client at the gRPC port. Without it, the client would not learn why the connection is closed.
+/// Reply to an HTTP/1.1 client at the gRPC port. Without it, the client would not learn why the
+/// connection is closed.
 const NO_GRPC: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: 74\r\n\
     connection: close\r\n\r\nthis port serves gRPC only; send HTTP requests to the port of http.listen\n";
@@ -64,11 +65,7 @@ pub(super) struct HandshakeResult {
 impl Handshake {
     pub(super) fn new(protocol: Protocol, security: Arc<Security>) -> Self {
         let tls = security.server_config(protocol.names());
-        Self {
-            protocol,
-            tls: tls.map(TlsAcceptor::from),
-            security,
-        }
+        Self { protocol, tls: tls.map(TlsAcceptor::from), security }
     }
 
     /// Does a handshake. Returns nothing if the caller's bytes are invalid.
@@ -92,12 +89,7 @@ impl Handshake {
             Protocol::Grpc => preface(&mut *stream).await?,
             Protocol::Http => Bytes::new(),
         };
-        Some(HandshakeResult {
-            stream,
-            first,
-            caller,
-            expires,
-        })
+        Some(HandshakeResult { stream, first, caller, expires })
     }
 }
 
@@ -122,12 +114,8 @@ async fn preface(stream: &mut dyn Stream) -> Option<Bytes> {
 }
 
 fn looks_like_http(first: &[u8]) -> bool {
-    let methods = [
-        "GET ", "HEAD ", "POST ", "PUT ", "DELETE ", "OPTIONS ", "PATCH ",
-    ];
-    methods
-        .iter()
-        .any(|method| first.starts_with(method.as_bytes()))
+    let methods = ["GET ", "HEAD ", "POST ", "PUT ", "DELETE ", "OPTIONS ", "PATCH "];
+    methods.iter().any(|method| first.starts_with(method.as_bytes()))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Accepts the connections of a port, within the limits of its admission control.
 //!
-//! Each handshake runs in a task of its own (`handshake.rs`). `admission/connections.rs` decides which connection loses its place
-//! when there are too many.
+//! Each handshake runs in a task of its own (`handshake.rs`). `admission/connections.rs` decides
+//! which connection loses its place when there are too many.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,7 +21,8 @@ use crate::admission::connections::{ConnectionClass, ConnectionPermit, Connectio
 /// Connections that wait for the server to take them.
 const READY_MAX: usize = 16;
 
-/// Pause after the operating system has refused a connection: most likely the process has no file handle left.
+/// Pause after the operating system has refused a connection: most likely the process has no file
+/// handle left.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// A port on which the node listens. Dropping it closes the port.
@@ -70,11 +71,7 @@ impl Listener {
                 }
             }
         });
-        Ok(Self {
-            ready,
-            address,
-            task: task.abort_handle(),
-        })
+        Ok(Self { ready, address, task: task.abort_handle() })
     }
 
     /// The address that it listens on.
@@ -115,10 +112,7 @@ impl Acceptor {
         let handshake = tokio::time::timeout(timeout, self.handshake.run(tcp));
         let result = tokio::select! {
             biased;
-            () = std::future::poll_fn(|context| match permit.stop.poll(context) {
-                true => std::task::Poll::Ready(()),
-                false => std::task::Poll::Pending,
-            }) => return,
+            () = std::future::poll_fn(|context| if permit.stop.poll(context) { std::task::Poll::Ready(()) } else { std::task::Poll::Pending }) => return,
             result = handshake => result,
         };
         let result = match result {

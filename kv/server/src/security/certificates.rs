@@ -30,9 +30,12 @@ pub fn node_uri(node: NodeId) -> String {
 
 /// Reads a file with certificates, keys or tokens.
 pub(crate) fn read_file(path: &Path) -> anyhow::Result<Vec<u8>> {
-    let bytes = || match std::fs::metadata(path)?.len() > FILE_BYTES_MAX {
-        true => Err(io::ErrorKind::FileTooLarge.into()),
-        false => std::fs::read(path),
+    let bytes = || {
+        if std::fs::metadata(path)?.len() > FILE_BYTES_MAX {
+            Err(io::ErrorKind::FileTooLarge.into())
+        } else {
+            std::fs::read(path)
+        }
     };
     bytes().with_context(|| format!("cannot read {}", path.display()))
 }
@@ -48,7 +51,8 @@ pub(super) fn warn_if_others_can_read(path: &Path, warnings: &mut Vec<String>) {
     }
 }
 
-/// Reads the certificates of a file, in their order: at least one. Also returns the content of the file.
+/// Reads the certificates of a file, in their order: at least one. Also returns the content of the
+/// file.
 pub(super) fn read_certificates(
     path: &Path,
 ) -> anyhow::Result<(Vec<u8>, Vec<CertificateDer<'static>>)> {
@@ -64,16 +68,13 @@ fn no_pem(what: &str, path: &Path) -> String {
     format!("{file} has no {what} in PEM format; `kv certs` creates certificates for tests")
 }
 
-/// Reads a certificate that is valid now, with its private key. Returns both in the forms of a client and of a server.
+/// Reads a certificate that is valid now, with its private key. Returns both in the forms of a
+/// client and of a server.
 pub(super) fn read_identity(
     cert: &Path,
     key: &Path,
     warnings: &mut Vec<String>,
-) -> anyhow::Result<(
-    Identity,
-    Vec<CertificateDer<'static>>,
-    PrivateKeyDer<'static>,
-)> {
+) -> anyhow::Result<(Identity, Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
     let (cert_pem, chain) = read_certificates(cert)?;
     let key_pem = read_file(key)?;
     warn_if_others_can_read(key, warnings);
@@ -134,8 +135,7 @@ fn uris(certificate: &CertificateDer<'_>) -> Vec<String> {
     let Ok(Some(names)) = parsed.subject_alternative_name() else {
         return Vec::new();
     };
-    let names = names.value.general_names.iter();
-    let uris = names.filter_map(|name| match name {
+    let uris = names.value.general_names.iter().filter_map(|name| match name {
         GeneralName::URI(uri) => Some((*uri).to_owned()),
         _ => None,
     });

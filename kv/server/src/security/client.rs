@@ -28,10 +28,8 @@ pub struct ClientFiles {
 pub fn client_access(files: &ClientFiles) -> anyhow::Result<(Credentials, Vec<String>)> {
     let mut warnings = Vec::new();
     let tokens = Tokens::read(files.token.as_deref(), &mut warnings)?;
-    let mut access = Credentials {
-        token: tokens.as_ref().map(Tokens::bearer),
-        ..Credentials::default()
-    };
+    let mut access =
+        Credentials { token: tokens.as_ref().map(Tokens::bearer), ..Credentials::default() };
     if let Some(ca) = &files.ca {
         let (pem, _) = read_certificates(ca)?;
         let mut tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem));

@@ -59,16 +59,11 @@ impl Connector for SourceConnector {
     }
 }
 
-/// The same credentials, for connections from this address of the machine. Without an address, the operating system chooses one.
+/// The same credentials, for connections from this address of the machine. Without an address, the
+/// operating system chooses one.
 #[must_use]
 pub fn from_source(access: Credentials, source: Option<IpAddr>) -> Credentials {
     let Some(source) = source else { return access };
-    let connector = SourceConnector {
-        access: access.clone(),
-        source,
-    };
-    Credentials {
-        connector: Some(Arc::new(connector)),
-        ..access
-    }
+    let connector = SourceConnector { access: access.clone(), source };
+    Credentials { connector: Some(Arc::new(connector)), ..access }
 }

@@ -71,15 +71,14 @@ pub(super) fn load(
     if let Some(ca) = &files.peer_ca {
         tls = tls.ca_certificate(Certificate::from_pem(read_file(ca)?));
     }
-    let access = Credentials {
-        connector: Some(Arc::new(TlsConnector(tls))),
-        ..Credentials::default()
-    };
+    let access =
+        Credentials { connector: Some(Arc::new(TlsConnector(tls))), ..Credentials::default() };
     Ok((Some(server), access))
 }
 
-/// Verifies that a CA of one of these files has issued a certificate. Returns `None` without files. A caller without a certificate can
-/// still connect, because the permissions are checked for each request.
+/// Verifies that a CA of one of these files has issued a certificate. Returns `None` without files.
+/// A caller without a certificate can still connect, because the permissions are checked for each
+/// request.
 fn verifier(files: &[&Option<PathBuf>]) -> anyhow::Result<Option<Arc<dyn ClientCertVerifier>>> {
     let mut roots = RootCertStore::empty();
     for file in files.iter().copied().flatten() {

@@ -1,7 +1,8 @@
 //! Tokens: secrets with which callers authenticate.
 //!
-//! A file has one token on each line. Empty lines and lines that begin with `#` are skipped. Several tokens allow a replacement without
-//! downtime: add the new one everywhere before you remove the old one.
+//! A file has one token on each line. Empty lines and lines that begin with `#` are skipped.
+//! Several tokens allow a replacement without downtime: add the new one everywhere before you
+//! remove the old one.
 
 use std::path::Path;
 
@@ -54,7 +55,8 @@ impl Tokens {
         Ok(Some(Self { tokens, bearer }))
     }
 
-    /// Whether a token is one of these. The time that this takes does not reveal how much of the token is right.
+    /// Whether a token is one of these. The time that this takes does not reveal how much of the
+    /// token is right.
     pub(super) fn hold(&self, token: &[u8]) -> bool {
         let mut found = subtle::Choice::from(0);
         for known in &self.tokens {
@@ -85,13 +87,7 @@ mod tests {
         let known = "# ours\n\n  0123456789abcdef  \nfedcba9876543210\r\n";
         let known = tokens(known).unwrap().unwrap();
         assert!(known.hold(b"0123456789abcdef") && known.hold(b"fedcba9876543210"));
-        for other in [
-            "",
-            "# ours",
-            "0123456789abcde",
-            "0123456789abcdefg",
-            "0123456789abcdeF",
-        ] {
+        for other in ["", "# ours", "0123456789abcde", "0123456789abcdefg", "0123456789abcdeF"] {
             assert!(!known.hold(other.as_bytes()), "{other}");
         }
     }

@@ -1,4 +1,5 @@
-//! Address of the ensemble, path of the cluster in it, and identity of this node. They are checked when they are read.
+//! Address of the ensemble, path of the cluster in it, and identity of this node. They are checked
+//! when they are read.
 
 use std::fmt;
 use std::path::Path;
@@ -74,7 +75,8 @@ impl Identity {
     /// Reads `USER:PASSWORD` from the only line of a file.
     ///
     /// # Errors
-    /// If the file cannot be read or has another form. The error never contains what the file holds.
+    /// If the file cannot be read or has another form. The error never contains what the file
+    /// holds.
     pub fn from_file(path: &Path) -> anyhow::Result<Self> {
         let text = String::from_utf8(read_file(path)?).unwrap_or_default();
         Self::parse(&text).with_context(|| {
@@ -88,9 +90,7 @@ impl Identity {
         let line = lines.next()?;
         let (user, password) = line.split_once(':')?;
         let is_valid = !user.is_empty() && !password.is_empty() && lines.next().is_none();
-        is_valid.then(|| Self {
-            secret: line.to_owned(),
-        })
+        is_valid.then(|| Self { secret: line.to_owned() })
     }
 
     pub(super) fn secret(&self) -> &[u8] {
@@ -142,21 +142,12 @@ mod tests {
             let refused = refused.to_string();
             assert!(refused.contains("is not HOST:PORT"), "{bad}: {refused}");
         }
-        for bad in [
-            "a:1//",
-            "a:1/x/",
-            "a:1/x//y",
-            "a:1/..",
-            "a:1/x y",
-            "a:1/zookeeper/x",
-            "a:1/x,b:2",
-        ] {
+        for bad in
+            ["a:1//", "a:1/x/", "a:1/x//y", "a:1/..", "a:1/x y", "a:1/zookeeper/x", "a:1/x,b:2"]
+        {
             let refused = bad.parse::<ZooKeeperAddress>().unwrap_err();
             let refused = refused.to_string();
-            assert!(
-                refused.contains("is not a valid chroot"),
-                "{bad}: {refused}"
-            );
+            assert!(refused.contains("is not a valid chroot"), "{bad}: {refused}");
         }
     }
 

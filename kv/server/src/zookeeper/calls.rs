@@ -7,12 +7,14 @@ use zookeeper_client::{CreateMode as ZkMode, Error, MultiWriteError, MultiWriteR
 
 use super::watches::{Kind, Watches};
 
-/// Converts an id bit by bit. ZooKeeper's ids are signed, and their highest bits are the number of a server.
+/// Converts an id bit by bit. ZooKeeper's ids are signed, and their highest bits are the number of
+/// a server.
 pub(super) fn session_id(id: zk::SessionId) -> SessionId {
     SessionId(u64::from_ne_bytes(id.0.to_ne_bytes()))
 }
 
-/// Meaning of an error for the caller. It is `Unknown` if the call may have taken effect; other errors are refusals of a server.
+/// Meaning of an error for the caller. It is `Unknown` if the call may have taken effect; other
+/// errors are refusals of a server.
 pub(super) fn meaning(error: Error) -> CoordinationError {
     match error {
         Error::NoNode
@@ -24,7 +26,8 @@ pub(super) fn meaning(error: Error) -> CoordinationError {
             CoordinationError::Forbidden
         }
         Error::NotReadOnly | Error::Throttled => CoordinationError::Unreachable,
-        // The session may still be alive although the crate reports its end: `session.rs` checks this with a server.
+        // The session may still be alive although the crate reports its end: `session.rs` checks
+        // this with a server.
         _ => CoordinationError::Unknown,
     }
 }
@@ -60,7 +63,8 @@ pub(super) async fn read(
     }
 }
 
-/// Lists the children of a znode and watches the list. A znode that does not exist has no children, and its creation is watched.
+/// Lists the children of a znode and watches the list. A znode that does not exist has no children,
+/// and its creation is watched.
 pub(super) async fn children(
     client: &zk::Client,
     watches: &Watches,
@@ -90,10 +94,7 @@ async fn watch_absent(
     path: &str,
     kind: Kind,
 ) -> Result<bool, CoordinationError> {
-    let (stat, watcher) = client
-        .check_and_watch_stat(&absolute(path))
-        .await
-        .map_err(meaning)?;
+    let (stat, watcher) = client.check_and_watch_stat(&absolute(path)).await.map_err(meaning)?;
     let is_absent = stat.is_none();
     if is_absent {
         watches.arm(path, kind, watcher);
@@ -101,7 +102,8 @@ async fn watch_absent(
     Ok(is_absent)
 }
 
-/// Performs all changes or none. Missing parents are created first, so they remain if the changes fail.
+/// Performs all changes or none. Missing parents are created first, so they remain if the changes
+/// fail.
 pub(super) async fn multi(
     client: &zk::Client,
     acls: zk::Acls<'static>,
@@ -114,10 +116,9 @@ pub(super) async fn multi(
             Err(refused) => refused,
         };
         let parent = match &refused {
-            MultiWriteError::OperationFailed {
-                index,
-                source: Error::NoNode,
-            } => parent_of(&changes[*index]),
+            MultiWriteError::OperationFailed { index, source: Error::NoNode } => {
+                parent_of(&changes[*index])
+            }
             _ => None,
         };
         let Some(parent) = parent else {
@@ -154,11 +155,9 @@ async fn write(
                 };
                 writer.add_create(&absolute(path), data, &mode.with_acls(acls))?;
             }
-            Change::Set {
-                path,
-                data,
-                version,
-            } => writer.add_set_data(&absolute(path), data, expected(*version)?)?,
+            Change::Set { path, data, version } => {
+                writer.add_set_data(&absolute(path), data, expected(*version)?)?
+            }
             Change::Delete { path, version } => {
                 writer.add_delete(&absolute(path), expected(*version)?)?;
             }
@@ -180,18 +179,13 @@ fn version(stat: zk::Stat) -> u64 {
 fn outcome(changes: &[Change], results: Vec<MultiWriteResult>) -> Vec<Changed> {
     assert_eq!(changes.len(), results.len(), "every change has its result");
     let changed = |(change, result): (&Change, MultiWriteResult)| match (change, result) {
-        (Change::Create { .. }, MultiWriteResult::Create { path, .. }) => Changed {
-            path: path.trim_start_matches('/').to_owned(),
-            version: 0,
-        },
-        (Change::Set { path, .. }, MultiWriteResult::SetData { stat }) => Changed {
-            path: path.clone(),
-            version: version(stat),
-        },
-        (Change::Delete { path, .. }, _) => Changed {
-            path: path.clone(),
-            version: 0,
-        },
+        (Change::Create { .. }, MultiWriteResult::Create { path, .. }) => {
+            Changed { path: path.trim_start_matches('/').to_owned(), version: 0 }
+        }
+        (Change::Set { path, .. }, MultiWriteResult::SetData { stat }) => {
+            Changed { path: path.clone(), version: version(stat) }
+        }
+        (Change::Delete { path, .. }, _) => Changed { path: path.clone(), version: 0 },
         (change, result) => panic!("{result:?} is no result of {change:?}"),
     };
     changes.iter().zip(results).map(changed).collect()

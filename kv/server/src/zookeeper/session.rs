@@ -1,5 +1,5 @@
-//! A session, with one client of the crate at a time. A task follows the client's state. When the crate has given the session up by its own
-//! clock, the task resumes it with a new client.
+//! A session, with one client of the crate at a time. A task follows the client's state. When the
+//! crate has given the session up by its own clock, the task resumes it with a new client.
 //!
 //! ```text
 //! Connected ◄──────────────────────────────────────┐
@@ -24,9 +24,11 @@ use zookeeper_client as zk;
 use super::watches::Watches;
 use super::{ZooKeeper, calls};
 
-/// A call waits for its reply for the session timeout divided by this. The crate gives a silent connection up earlier.
+/// A call waits for its reply for the session timeout divided by this. The crate gives a silent
+/// connection up earlier.
 const CALLS_PER_TIMEOUT: u32 = 2;
-/// An attempt to resume the session may take the session timeout divided by this. The crate's pauses grow within an attempt.
+/// An attempt to resume the session may take the session timeout divided by this. The crate's
+/// pauses grow within an attempt.
 const ATTEMPTS_PER_TIMEOUT: u32 = 2;
 /// The pause after an attempt that was refused immediately is the session timeout divided by this.
 const PAUSES_PER_TIMEOUT: u32 = 20;
@@ -69,11 +71,7 @@ impl ZooKeeperSession {
             watches: Watches::default(),
         });
         let task = tokio::spawn(keep(link.clone(), events));
-        Self {
-            link,
-            events: tokio::sync::Mutex::new(incoming),
-            task: task.abort_handle(),
-        }
+        Self { link, events: tokio::sync::Mutex::new(incoming), task: task.abort_handle() }
     }
 }
 
@@ -111,12 +109,11 @@ impl Link {
         }
     }
 
-    /// Follows the state of the client until it has given up. Holds no client meanwhile, because `close` must drop the last one.
+    /// Follows the state of the client until it has given up. Holds no client meanwhile, because
+    /// `close` must drop the last one.
     async fn follow(&self, events: &mpsc::UnboundedSender<SessionEvent>) {
-        let watching = self
-            .client()
-            .as_ref()
-            .map(|client| (client.state_watcher(), client.state()));
+        let watching =
+            self.client().as_ref().map(|client| (client.state_watcher(), client.state()));
         let Some((mut states, mut state)) = watching else {
             return;
         };
@@ -132,14 +129,16 @@ impl Link {
         }
     }
 
-    /// Resumes the session with a new client, however long that takes. Returns false if a server reports that the session has expired.
+    /// Resumes the session with a new client, however long that takes. Returns false if a server
+    /// reports that the session has expired.
     async fn resume(&self) -> bool {
         loop {
             let connector = self.service.connector().with_detached();
             let connector = connector.with_session(self.info.clone());
             let resuming = async {
                 let client = self.service.reach(connector).await?;
-                // The new client does not know what this session has seen, and its server may be behind that.
+                // The new client does not know what this session has seen, and its server may be
+                // behind that.
                 client.sync("/").await?;
                 Ok::<zk::Client, zk::Error>(client)
             };
@@ -177,7 +176,8 @@ impl Link {
         ended.unwrap_or(Err(CoordinationError::Unknown))
     }
 
-    /// Ends the session at the servers: a client that is not detached resumes it, and ends it when it is dropped.
+    /// Ends the session at the servers: a client that is not detached resumes it, and ends it when
+    /// it is dropped.
     async fn close(&self) -> Result<(), zk::Error> {
         let connector = self.service.connector();
         let connector = connector.with_session(self.info.clone());

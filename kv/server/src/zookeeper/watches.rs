@@ -1,10 +1,12 @@
 //! Watches of one session: the watched paths, and those that have changed.
 //!
-//! Each call that watches returns its own watcher, and one change fires all watchers of a path. The contract requires one event, so a path
-//! has at most one watcher for its data and one for its children: the newest.
+//! Each call that watches returns its own watcher, and one change fires all watchers of a path. The
+//! contract requires one event, so a path has at most one watcher for its data and one for its
+//! children: the newest.
 //!
-//! Replacing an older watcher loses no event. The crate notifies watchers and answers calls in the order in which the server sent both. So
-//! if the older watcher has not fired when the reply with the newer one arrives, any later change fires the newer one, too.
+//! Replacing an older watcher loses no event. The crate notifies watchers and answers calls in the
+//! order in which the server sent both. So if the older watcher has not fired when the reply with
+//! the newer one arrives, any later change fires the newer one, too.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::Pin;
@@ -68,7 +70,8 @@ impl Watches {
         }
     }
 
-    /// Reports all watched paths as changed: the session continues with a new client, which has no watches yet.
+    /// Reports all watched paths as changed: the session continues with a new client, which has no
+    /// watches yet.
     pub(super) fn doubt_all(&self) {
         let mut state = self.state();
         let armed = std::mem::take(&mut state.armed).into_keys();
@@ -88,9 +91,7 @@ impl Watches {
 
 impl State {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<String> {
-        let Self {
-            armed, fired, lost, ..
-        } = self;
+        let Self { armed, fired, lost, .. } = self;
         armed.retain(|path, slots| {
             for event in slots.poll(context) {
                 match event {
@@ -119,7 +120,8 @@ impl Armed {
         }
     }
 
-    /// Events that have occurred. The creation or deletion of a znode fires both watchers, but one event is enough.
+    /// Events that have occurred. The creation or deletion of a znode fires both watchers, but one
+    /// event is enough.
     fn poll(&mut self, context: &mut Context<'_>) -> Vec<EventType> {
         let mut events = Vec::new();
         for kind in [Kind::Data, Kind::Children] {
@@ -131,10 +133,7 @@ impl Armed {
             };
             *self.slot(kind) = None;
             events.push(event.event_type);
-            if matches!(
-                event.event_type,
-                EventType::NodeCreated | EventType::NodeDeleted
-            ) {
+            if matches!(event.event_type, EventType::NodeCreated | EventType::NodeDeleted) {
                 *self = Self::default();
             }
         }

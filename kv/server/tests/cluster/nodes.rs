@@ -25,11 +25,7 @@ impl Clock for TestClock {
 
 pub(crate) fn timing() -> Timing {
     let ms = Duration::from_millis;
-    Timing {
-        session_timeout: ms(600),
-        heartbeat_interval: ms(50),
-        ..Timing::default()
-    }
+    Timing { session_timeout: ms(600), heartbeat_interval: ms(50), ..Timing::default() }
 }
 
 pub(crate) async fn start(
@@ -53,9 +49,7 @@ pub(crate) async fn start_on(
     let config = config(number, address, cluster, timing());
     let transport = GrpcTransport::new(config.id, number);
     let environment = environment(file_system, number, service, transport);
-    start_node(config, environment, Admission::default())
-        .await
-        .unwrap()
+    start_node(config, environment, Admission::default()).await.unwrap()
 }
 
 /// Config of a node with in-memory storage.

@@ -110,7 +110,8 @@ impl Clients {
     }
 }
 
-/// Session of one client. After an operation with an unknown outcome, it continues as another process.
+/// Session of one client. After an operation with an unknown outcome, it continues as another
+/// process.
 struct Session {
     number: u64,
     process: u64,
@@ -149,25 +150,13 @@ impl Session {
     async fn write(&mut self, key: u64) {
         self.values += 1;
         let number = self.number * 1_000_000 + self.values;
-        self.record(
-            EventKind::Invoke,
-            Function::Write,
-            key,
-            number.into(),
-            |_| {},
-        );
+        self.record(EventKind::Invoke, Function::Write, key, number.into(), |_| {});
         let outcome = self.client.set(name(key), value(number)).await;
         self.end(Function::Write, key, number.into(), outcome);
     }
 
     async fn delete(&mut self, key: u64) {
-        self.record(
-            EventKind::Invoke,
-            Function::Delete,
-            key,
-            Value::Null,
-            |_| {},
-        );
+        self.record(EventKind::Invoke, Function::Delete, key, Value::Null, |_| {});
         let outcome = self.client.delete(name(key)).await;
         self.end(Function::Delete, key, Value::Null, outcome);
     }

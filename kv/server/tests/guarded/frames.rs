@@ -1,5 +1,5 @@
-//! HTTP/2 written manually, for input that no library would send: RFC 9113 frames, with headers as literals that are never
-//! indexed (RFC 7541).
+//! HTTP/2 written manually, for input that no library would send: RFC 9113 frames, with headers as
+//! literals that are never indexed (RFC 7541).
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -72,7 +72,8 @@ impl Raw {
         self.data(stream, &framed(message));
     }
 
-    /// Reads until `until` is received, or until the peer closes the connection. Returns whether it was received.
+    /// Reads until `until` is received, or until the peer closes the connection. Returns whether it
+    /// was received.
     pub(crate) fn hears(&mut self, until: &[u8]) -> bool {
         let mut heard: Vec<u8> = Vec::new();
         let mut part = [0; 16 * 1024];

@@ -46,9 +46,7 @@ impl Certs {
         let dir = tempfile::tempdir().unwrap();
         let certs = Self { dir };
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_kv"));
-        command.args([
-            "certs", "--node", "a.test", "--node", "b.test", "--node", "c.test",
-        ]);
+        command.args(["certs", "--node", "a.test", "--node", "b.test", "--node", "c.test"]);
         let made = command.arg("--out").arg(certs.dir.path()).output();
         assert!(made.unwrap().status.success());
         certs
@@ -74,10 +72,7 @@ impl Certs {
     pub(crate) fn access(&self, name: &str) -> Credentials {
         let files = ClientFiles {
             ca: Some(self.path("peer-ca.pem")),
-            identity: Some((
-                self.path(&format!("{name}.pem")),
-                self.path(&format!("{name}.key")),
-            )),
+            identity: Some((self.path(&format!("{name}.pem")), self.path(&format!("{name}.key")))),
             token: None,
         };
         client_access(&files).unwrap().0
@@ -86,10 +81,7 @@ impl Certs {
     #[allow(dead_code, reason = "not every test needs it")]
     /// Issues another certificate from a CA, valid through these years.
     pub(crate) fn issue(&self, ca: &str, name: &str, uri: Option<&str>, years: (i32, i32)) {
-        let times = (
-            rcgen::date_time_ymd(years.0, 1, 1),
-            rcgen::date_time_ymd(years.1, 1, 1),
-        );
+        let times = (rcgen::date_time_ymd(years.0, 1, 1), rcgen::date_time_ymd(years.1, 1, 1));
         self.issue_between(ca, name, uri, times);
     }
 
@@ -116,10 +108,8 @@ impl Certs {
         let uri = uri.map(|uri| SanType::URI(uri.try_into().unwrap()));
         params.subject_alt_names.extend(uri);
         (params.not_before, params.not_after) = times;
-        params.extended_key_usages = vec![
-            ExtendedKeyUsagePurpose::ServerAuth,
-            ExtendedKeyUsagePurpose::ClientAuth,
-        ];
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &issuer).unwrap();
         write(&self.path(&format!("{name}.pem")), &certificate.pem());
@@ -152,14 +142,8 @@ impl Guarded {
 pub(crate) async fn start(files: &[SecurityFiles], limits: &Limits) -> Vec<Guarded> {
     let service = Embedded::in_memory(timing().session_timeout);
     let count = files.len();
-    let cluster = ClusterConfig::new(
-        1,
-        count,
-        ClusterConfig::majority(count),
-        None,
-        Fencing::Epoch,
-    )
-    .unwrap();
+    let cluster =
+        ClusterConfig::new(1, count, ClusterConfig::majority(count), None, Fencing::Epoch).unwrap();
     let mut nodes = Vec::new();
     for ((number, files), address) in (1..).zip(files).zip(free_addresses(count as u16)) {
         let id = NodeId(number);
@@ -170,11 +154,7 @@ pub(crate) async fn start(files: &[SecurityFiles], limits: &Limits) -> Vec<Guard
         let disk = Arc::new(MemoryFileSystem::default());
         let environment = open::environment(disk, number, &service, transport);
         let node = start_node(config, environment, admission.clone());
-        nodes.push(Guarded {
-            node: node.await.unwrap(),
-            address,
-            admission,
-        });
+        nodes.push(Guarded { node: node.await.unwrap(), address, admission });
     }
     nodes
 }
@@ -182,11 +162,7 @@ pub(crate) async fn start(files: &[SecurityFiles], limits: &Limits) -> Vec<Guard
 /// Creates a client of these nodes, with these credentials.
 pub(crate) fn client(nodes: &[Guarded], access: Credentials, timeout: Duration) -> Client {
     let addresses = nodes.iter().map(|node| node.address.clone()).collect();
-    let options = ClientConfig {
-        timeout,
-        access,
-        ..ClientConfig::default()
-    };
+    let options = ClientConfig { timeout, access, ..ClientConfig::default() };
     Client::new(addresses, options)
 }
 

@@ -1,4 +1,5 @@
-//! gRPC calls with manual flow control of HTTP/2: the caller sends as much as the node accepts, and reads nothing.
+//! gRPC calls with manual flow control of HTTP/2: the caller sends as much as the node accepts, and
+//! reads nothing.
 
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
@@ -33,15 +34,14 @@ impl Connection {
             request = request.header("authorization", format!("Bearer {token}"));
         }
         let mut requests = self.requests.clone().ready().await.ok()?;
-        let (reply, body) = requests
-            .send_request(request.body(()).unwrap(), false)
-            .ok()?;
+        let (reply, body) = requests.send_request(request.body(()).unwrap(), false).ok()?;
         Some(Call { reply, body })
     }
 }
 
 impl Call {
-    /// Sends the header of a message of that length, followed by `count` bytes of it, as far as the node accepts them.
+    /// Sends the header of a message of that length, followed by `count` bytes of it, as far as the
+    /// node accepts them.
     pub(crate) async fn send(&mut self, length: u32, mut count: usize) {
         let head = [&[0][..], &length.to_be_bytes()].concat();
         if self.body.send_data(head.into(), false).is_err() {
@@ -65,10 +65,12 @@ impl Call {
     pub(crate) fn finish(&mut self, message: &[u8]) {
         let length = u32::try_from(message.len()).unwrap().to_be_bytes();
         let message = [&[0][..], &length, message].concat();
-        let _ = self.body.send_data(message.into(), true); // The node may have closed the connection.
+        // The node may have closed the connection.
+        let _ = self.body.send_data(message.into(), true);
     }
 
-    /// Waits for the headers of the reply, and leaves its body unread. Returns `None` if the node has ended the call.
+    /// Waits for the headers of the reply, and leaves its body unread. Returns `None` if the node
+    /// has ended the call.
     pub(crate) async fn reply(self) -> Option<RecvStream> {
         self.reply.await.ok().map(|reply| reply.into_body())
     }

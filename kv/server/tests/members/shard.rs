@@ -55,7 +55,8 @@ pub(crate) fn timing() -> Timing {
     let ms = Duration::from_millis;
     Timing {
         session_timeout: ms(1000),
-        heartbeat_interval: ms(10), // Shorter than most jobs, so that a snapshot is offered again while it is being loaded.
+        // Shorter than most jobs, so that a snapshot is offered again while it is being loaded.
+        heartbeat_interval: ms(10),
         ..Timing::default()
     }
 }
@@ -114,10 +115,7 @@ impl Shard {
             advertise: address,
             cluster: ClusterConfig::new(1, 3, 2, None, Fencing::Epoch).unwrap(),
             timing: timing(),
-            wal: wal::WalConfig {
-                segment_bytes: 8 * 1024,
-                ..wal::WalConfig::default()
-            },
+            wal: wal::WalConfig { segment_bytes: 8 * 1024, ..wal::WalConfig::default() },
             log_retain_bytes: 16 * 1024,
             engine: self.kind,
             store: store::StoreConfig {
@@ -149,10 +147,7 @@ impl Shard {
     }
 
     pub(crate) fn client(&self) -> Client {
-        let options = ClientConfig {
-            timeout: Duration::from_secs(5),
-            ..ClientConfig::default()
-        };
+        let options = ClientConfig { timeout: Duration::from_secs(5), ..ClientConfig::default() };
         Client::new(self.addresses.clone(), options)
     }
 
@@ -165,11 +160,7 @@ impl Shard {
     }
 
     pub(crate) async fn status(&self, index: usize) -> Option<Status> {
-        self.nodes[index]
-            .as_ref()?
-            .handle()
-            .status_with_digest()
-            .await
+        self.nodes[index].as_ref()?.handle().status_with_digest().await
     }
 
     /// Waits until the first three nodes have the same data, and none is repairing.
@@ -196,7 +187,8 @@ impl Shard {
         }
     }
 
-    /// Replaces the disk of a stopped node by an empty one. Returns the directory with the old content.
+    /// Replaces the disk of a stopped node by an empty one. Returns the directory with the old
+    /// content.
     pub(crate) fn replace_disk(&self, index: usize) -> std::path::PathBuf {
         let disk = self.dir.path().join(index.to_string());
         let old = self.dir.path().join(format!("old-{index}"));

@@ -5,7 +5,8 @@ use std::net::TcpListener;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// No system assigns these to outgoing connections. Such a connection could take the port of a stopped server, or connect to itself.
+/// No system assigns these to outgoing connections. Such a connection could take the port of a
+/// stopped server, or connect to itself.
 const PORTS: Range<u32> = 10_000..30_000;
 
 /// Returns consecutive ports without listeners. Each call of a process returns other ports.
@@ -17,10 +18,7 @@ pub(crate) fn free_ports(count: u16) -> Range<u16> {
         let spread = begin.wrapping_add(given) % (PORTS.end - PORTS.start);
         let first = u16::try_from(PORTS.start + spread).expect("it is below 30,000");
         let ports = first..first + count;
-        if ports
-            .clone()
-            .all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok())
-        {
+        if ports.clone().all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
             return ports;
         }
     }

@@ -1,4 +1,5 @@
-//! `kv serve` in its own process. It can be killed at any moment, and restarted on the same directory and port.
+//! `kv serve` in its own process. It can be killed at any moment, and restarted on the same
+//! directory and port.
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::Path;
@@ -112,17 +113,13 @@ pub(crate) fn data(action: &[&str], dir: &Path) -> Output {
     kv().arg("data").args(action).arg(dir).output().unwrap()
 }
 
-/// Checks that a command was refused, with a nonzero exit code and one line after `error: `. Returns that line.
+/// Checks that a command was refused, with a nonzero exit code and one line after `error: `.
+/// Returns that line.
 #[allow(dead_code, reason = "not every test has refusals")]
 pub(crate) fn refusal(code: Option<i32>, stderr: &str) -> String {
     assert!(code.is_some_and(|code| code != 0), "{code:?}: {stderr}");
-    let errors: Vec<_> = stderr
-        .lines()
-        .filter_map(|line| line.strip_prefix("error: "))
-        .collect();
-    let [error] = errors[..] else {
-        panic!("not one line: {stderr}")
-    };
+    let errors: Vec<_> = stderr.lines().filter_map(|line| line.strip_prefix("error: ")).collect();
+    let [error] = errors[..] else { panic!("not one line: {stderr}") };
     assert!(!stderr.contains("panicked"), "{stderr}");
     error.to_owned()
 }

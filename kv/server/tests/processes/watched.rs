@@ -37,11 +37,7 @@ impl Watched {
         command.arg("--config").arg(config);
         command.arg("--data").arg(data.path().join("data"));
         let process = Served::run(&mut command).wait();
-        let node = Self {
-            process,
-            address,
-            data,
-        };
+        let node = Self { process, address, data };
         assert!(node.ask(&["set", "kept", "precious"]).is_some());
         node
     }
@@ -63,21 +59,15 @@ impl Watched {
     /// Credentials of a client.
     #[allow(dead_code, reason = "not every test has clients of its own")]
     pub(crate) fn access(&self) -> Credentials {
-        let files = ClientFiles {
-            token: Some(self.data.path().join("token")),
-            ..ClientFiles::default()
-        };
+        let files =
+            ClientFiles { token: Some(self.data.path().join("token")), ..ClientFiles::default() };
         client_access(&files).unwrap().0
     }
 
     /// Creates a client that connects to the node through this address.
     #[allow(dead_code, reason = "not every test has clients of its own")]
     pub(crate) fn client(&self, address: &str, timeout: Duration) -> Client {
-        let options = ClientConfig {
-            access: self.access(),
-            timeout,
-            ..ClientConfig::default()
-        };
+        let options = ClientConfig { access: self.access(), timeout, ..ClientConfig::default() };
         Client::new(vec![address.to_owned()], options)
     }
 
@@ -86,13 +76,7 @@ impl Watched {
         let path = format!("/proc/{}/status", self.process.id());
         let status = std::fs::read_to_string(path).unwrap();
         let line = status.lines().find(|line| line.starts_with("VmHWM:"));
-        let kib: u64 = line
-            .unwrap()
-            .split_whitespace()
-            .nth(1)
-            .unwrap()
-            .parse()
-            .unwrap();
+        let kib: u64 = line.unwrap().split_whitespace().nth(1).unwrap().parse().unwrap();
         kib / 1024
     }
 

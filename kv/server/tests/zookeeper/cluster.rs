@@ -1,4 +1,5 @@
-//! Three `kv serve` processes over a real ZooKeeper, and clients that record their history. The writer is killed and restarted.
+//! Three `kv serve` processes over a real ZooKeeper, and clients that record their history. The
+//! writer is killed and restarted.
 #![allow(dead_code, reason = "not every test does everything")]
 
 use std::path::Path;
@@ -47,10 +48,7 @@ impl Cluster {
             session_timeout: session_timeout.to_owned(),
             seed,
             clients: Clients::start(&addresses, seed),
-            runtime: tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()
-                .unwrap(),
+            runtime: tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap(),
             addresses,
         };
         for index in 0..NODES {
@@ -125,7 +123,8 @@ impl Cluster {
         }
     }
 
-    /// Kills the writer, and waits until a write is acknowledged again. Returns the killed node, and the time until then.
+    /// Kills the writer, and waits until a write is acknowledged again. Returns the killed node,
+    /// and the time until then.
     pub(crate) fn kill_writer(&mut self) -> (usize, Duration) {
         let writer = self.writer();
         let killed_at = Instant::now();
@@ -161,9 +160,7 @@ impl Cluster {
     /// Waits until that many more writes are acknowledged.
     pub(crate) fn wait_for_writes(&self, count: usize) {
         let before = self.clients.acknowledged();
-        wait("a write is acknowledged", || {
-            self.clients.acknowledged() >= before + count
-        });
+        wait("a write is acknowledged", || self.clients.acknowledged() >= before + count);
     }
 
     pub(crate) fn acknowledged(&self) -> usize {
@@ -173,12 +170,7 @@ impl Cluster {
     fn info(&self, index: usize) -> Option<Info> {
         self.nodes[index].as_ref()?;
         let access = Credentials::default();
-        let info = Client::info(
-            &self.addresses[index],
-            Duration::from_secs(1),
-            false,
-            &access,
-        );
+        let info = Client::info(&self.addresses[index], Duration::from_secs(1), false, &access);
         self.runtime.block_on(info).ok()
     }
 
@@ -215,23 +207,19 @@ impl Cluster {
         });
     }
 
-    /// Stops the clients and checks their history. If it violates a guarantee, it is kept in a file.
+    /// Stops the clients and checks their history. If it violates a guarantee, it is kept in a
+    /// file.
     pub(crate) fn judge(self) {
         let events = self.clients.finish();
         let name = format!("zookeeper-cluster-{}.jsonl", self.seed);
         let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-        let lines = events
-            .iter()
-            .map(|it| serde_json::to_string(it).unwrap() + "\n");
+        let lines = events.iter().map(|it| serde_json::to_string(it).unwrap() + "\n");
         std::fs::write(&file, lines.collect::<String>()).unwrap();
         let history = History::from_events(events).unwrap();
         let verdicts = checker::check_all(&history, &[], &GUARANTEES, &Limits::default());
         for (guarantee, verdict) in verdicts {
             let (name, file) = (guarantee.name(), file.display());
-            assert!(
-                verdict.holds(),
-                "{name}: {verdict} (what the clients saw is in {file})"
-            );
+            assert!(verdict.holds(), "{name}: {verdict} (what the clients saw is in {file})");
         }
         std::fs::remove_file(file).unwrap();
     }

@@ -1,5 +1,5 @@
-//! TCP proxy that can stop forwarding, like a broken cable. Connections stay open, and new ones are accepted, but no data
-//! arrives until the link is healed. Then all of it does.
+//! TCP proxy that can stop forwarding, like a broken cable. Connections stay open, and new ones are
+//! accepted, but no data arrives until the link is healed. Then all of it does.
 
 use std::net::SocketAddr;
 
@@ -25,11 +25,7 @@ impl Proxy {
                 tokio::spawn(connect(client, target.clone(), cut.clone()));
             }
         });
-        Self {
-            address,
-            is_cut,
-            task,
-        }
+        Self { address, is_cut, task }
     }
 
     pub(crate) fn address(&self) -> String {

@@ -1,5 +1,6 @@
-//! Real ZooKeeper server (Debian's package `zookeeper`) on a free loopback port, with its own directory. Several servers can
-//! form an ensemble. A server can be paused, killed and restarted. It stops when its handle is dropped, also after a panic.
+//! Real ZooKeeper server (Debian's package `zookeeper`) on a free loopback port, with its own
+//! directory. Several servers can form an ensemble. A server can be paused, killed and restarted.
+//! It stops when its handle is dropped, also after a panic.
 //!
 //! Any test may include this file by its path.
 #![allow(dead_code, reason = "not every test does everything")]
@@ -19,11 +20,8 @@ const LIBRARY: &str = "/usr/share/java/zookeeper.jar";
 
 /// Reason why ZooKeeper cannot run on this machine, if there is one.
 pub(crate) fn missing() -> Option<&'static str> {
-    let java = Command::new("java")
-        .arg("-version")
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status();
+    let java =
+        Command::new("java").arg("-version").stdout(Stdio::null()).stderr(Stdio::null()).status();
     if !java.is_ok_and(|status| status.success()) {
         return Some("java is not installed: apt-get install default-jre-headless");
     }
@@ -33,7 +31,8 @@ pub(crate) fn missing() -> Option<&'static str> {
     None
 }
 
-/// Whether ZooKeeper is available. If not, this prints a message and the test is skipped. In CI, it panics instead.
+/// Whether ZooKeeper is available. If not, this prints a message and the test is skipped. In CI, it
+/// panics instead.
 pub(crate) fn is_there() -> bool {
     let Some(missing) = missing() else {
         return true;
@@ -78,7 +77,8 @@ impl Server {
         let mut number = 0;
         let mut servers = ports.map(|[port, ..]| {
             number += 1;
-            // On a busy machine, servers need some time to start and to elect a leader. A session must survive that time.
+            // On a busy machine, servers need some time to start and to elect a leader. A session
+            // must survive that time.
             let mut server = Self::make(memory_dir(), TICK * 5, port, &members);
             std::fs::write(server.dir.path().join("data/myid"), number.to_string())
                 .expect("the directory can be written");
@@ -99,11 +99,7 @@ impl Server {
             data = path.join("data").display(),
         );
         std::fs::write(path.join("zoo.cfg"), config).expect("the directory can be written");
-        Self {
-            port,
-            dir,
-            process: None,
-        }
+        Self { port, dir, process: None }
     }
 
     /// Starts the process without waiting for it.
@@ -188,9 +184,8 @@ impl Server {
 
     fn signal(&self, name: &str) {
         let process = self.process.as_ref().expect("it runs");
-        let status = Command::new("kill")
-            .args([format!("-{name}"), process.id().to_string()])
-            .status();
+        let status =
+            Command::new("kill").args([format!("-{name}"), process.id().to_string()]).status();
         assert!(status.is_ok_and(|status| status.success()), "kill -{name}");
     }
 }
@@ -207,7 +202,8 @@ impl Drop for Server {
     }
 }
 
-/// Directory in memory, if the system has one. On a busy disk, one sync can take longer than the session timeout of a test.
+/// Directory in memory, if the system has one. On a busy disk, one sync can take longer than the
+/// session timeout of a test.
 fn memory_dir() -> tempfile::TempDir {
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
     dir.expect("a directory can be made")
@@ -224,12 +220,13 @@ pub(crate) fn free_port() -> u16 {
     crate::ports::free_ports(1).start
 }
 
-/// Ends a session at its server, as an administrator may: takes it over and closes it. The password of a session follows from
-/// its id (`SessionTrackerImpl` and `ZooKeeperServer` draw it from `java.util.Random` with a fixed secret).
+/// Ends a session at its server, as an administrator may: takes it over and closes it. The password
+/// of a session follows from its id (`SessionTrackerImpl` and `ZooKeeperServer` draw it from
+/// `java.util.Random` with a fixed secret).
 pub(crate) fn end_session(port: u16, session: u64) {
     let started = Instant::now();
-    // The owner may take the session back in between, which ends this connection. So it is repeated until the server does not
-    // know the session any more.
+    // The owner may take the session back in between, which ends this connection. So it is repeated
+    // until the server does not know the session any more.
     while !matches!(take_over_and_close(port, session), Ok(false)) {
         assert!(started.elapsed() < TIMEOUT, "the session does not end");
     }

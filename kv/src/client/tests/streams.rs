@@ -1,14 +1,12 @@
-//! Many clients over one stream: each gets its own reply. If the stream breaks, the outcome of all pending requests is unknown.
+//! Many clients over one stream: each gets its own reply. If the stream breaks, the outcome of all
+//! pending requests is unknown.
 
 use futures::future::join_all;
 
 use super::*;
 
 fn over_a_stream(timeout_ms: u64) -> ClientConfig {
-    ClientConfig {
-        streams: true,
-        ..config(timeout_ms)
-    }
+    ClientConfig { streams: true, ..config(timeout_ms) }
 }
 
 /// Answers a set with the number in its key.
@@ -61,12 +59,7 @@ async fn writes_whose_server_stops_under_them_are_info_and_are_not_repeated() {
     let first = Client::connect(vec![address], over_a_stream(5000));
     let first = first.await.unwrap();
     let (mut one, mut two) = (first.new_session(1), first.new_session(2));
-    let MockNode {
-        server,
-        arrived,
-        cluster,
-        ..
-    } = node;
+    let MockNode { server, arrived, cluster, .. } = node;
     let stop = async {
         while arrived.lock().unwrap().len() < 2 {
             tokio::task::yield_now().await;
@@ -75,10 +68,7 @@ async fn writes_whose_server_stops_under_them_are_info_and_are_not_repeated() {
     };
     let (first, second, ()) = tokio::join!(one.delete(key()), two.delete(key()), stop);
     for outcome in [first, second] {
-        assert!(
-            matches!(outcome, Outcome::Info(Indeterminate::Broken { .. })),
-            "{outcome:?}"
-        );
+        assert!(matches!(outcome, Outcome::Info(Indeterminate::Broken { .. })), "{outcome:?}");
     }
     assert_eq!(arrived.lock().unwrap().len(), 2);
     drop(cluster);

@@ -6,13 +6,15 @@
 //!  | 8 bytes | u64    | u64    | u32   | u64    | u32   |
 //! ```
 //!
-//! A torn write and a flipped bit look alike, so the bytes alone do not show whether an invalid frame was once durable. So a batch takes
-//! two syncs: one for its frame, and one for the *seal*, the position up to which all batches are durable. An invalid frame behind the seal
-//! was never acknowledged, and is cut. One before the seal is damage, which is an error. There are two copies of the seal, which are
-//! written alternately. If one is torn, the other seals one batch less, whose frame is intact.
+//! A torn write and a flipped bit look alike, so the bytes alone do not show whether an invalid
+//! frame was once durable. So a batch takes two syncs: one for its frame, and one for the *seal*,
+//! the position up to which all batches are durable. An invalid frame behind the seal was never
+//! acknowledged, and is cut. One before the seal is damage, which is an error. There are two copies
+//! of the seal, which are written alternately. If one is torn, the other seals one batch less,
+//! whose frame is intact.
 //!
-//! A file is written under a temporary name, synced and renamed, so a file with its final name has a complete header and complete first
-//! batches.
+//! A file is written under a temporary name, synced and renamed, so a file with its final name has
+//! a complete header and complete first batches.
 
 use std::io;
 use std::sync::Arc;
@@ -73,14 +75,11 @@ impl BatchFile {
         file.sync_now()?;
         file_system.rename(&unfinished, name)?;
         file_system.sync_names_now()?;
-        Ok(Self {
-            file,
-            len,
-            next_seal: 0,
-        })
+        Ok(Self { file, len, next_seal: 0 })
     }
 
-    /// Opens the file and calls `each` for all changes in order. Returns `None` if there is no file.
+    /// Opens the file and calls `each` for all changes in order. Returns `None` if there is no
+    /// file.
     pub(super) fn open(
         file_system: &dyn FileSystem,
         name: &str,
@@ -107,11 +106,7 @@ impl BatchFile {
         if end < sealed {
             return Err(reader.damaged(end, "a batch does not match its checksum"));
         }
-        let mut opened = Self {
-            file: Arc::clone(&file),
-            len: end,
-            next_seal,
-        };
+        let mut opened = Self { file: Arc::clone(&file), len: end, next_seal };
         if reader.len > end || end > sealed {
             let settled = opened.settle(sealed);
             settled.context("cut the unfinished end of the engine's file")?;
@@ -119,8 +114,9 @@ impl BatchFile {
         Ok(Some(opened))
     }
 
-    /// Cuts the bytes behind the last intact batch, and makes the batches behind the seal durable. These are rewritten: after a failed sync
-    /// the kernel may treat their pages as clean although the disk lacks them.
+    /// Cuts the bytes behind the last intact batch, and makes the batches behind the seal durable.
+    /// These are rewritten: after a failed sync the kernel may treat their pages as clean although
+    /// the disk lacks them.
     fn settle(&mut self, sealed: u64) -> io::Result<()> {
         self.file.set_len(self.len)?;
         let file = self.file.as_ref();
@@ -166,22 +162,21 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn damaged(&self, byte: u64, why: &'static str) -> EngineError {
-        EngineError::Damaged {
-            file: self.name.to_owned(),
-            found: format!("at byte {byte}, {why}"),
-        }
+        EngineError::Damaged { file: self.name.to_owned(), found: format!("at byte {byte}, {why}") }
     }
 
     fn read(&self, position: u64, buffer: &mut [u8]) -> Result<(), EngineError> {
         let count = self.file.read_at(position, buffer);
         let count = count.context("read the engine's file")?;
-        match count < buffer.len() {
-            true => Err(self.damaged(position + count as u64, "the file ends in its header")),
-            false => Ok(()),
+        if count < buffer.len() {
+            Err(self.damaged(position + count as u64, "the file ends in its header"))
+        } else {
+            Ok(())
         }
     }
 
-    /// The position up to which the file was certainly durable, and the index of the seal that is written next.
+    /// The position up to which the file was certainly durable, and the index of the seal that is
+    /// written next.
     fn sealed(&self) -> Result<(u64, usize), EngineError> {
         let mut head = [0; SEALS[0] as usize];
         self.read(0, &mut head)?;
@@ -191,11 +186,7 @@ impl Reader<'_> {
         }
         let format = format.get_u64_le();
         if format != FORMAT {
-            return Err(EngineError::Newer {
-                file: self.name.to_owned(),
-                format,
-                known: FORMAT,
-            });
+            return Err(EngineError::Newer { file: self.name.to_owned(), format, known: FORMAT });
         }
         let mut seals = [None; 2];
         for (found, position) in seals.iter_mut().zip(SEALS) {
@@ -207,13 +198,15 @@ impl Reader<'_> {
         let newest = usize::from(seals[1] > seals[0]);
         let sealed = seals[newest];
         let sealed = sealed.ok_or_else(|| self.damaged(SEALS[0], "both seals are invalid"))?;
-        match sealed > self.len {
-            true => Err(self.damaged(self.len, "the file ends before its last durable batch")),
-            false => Ok((sealed, 1 - newest)),
+        if sealed > self.len {
+            Err(self.damaged(self.len, "the file ends before its last durable batch"))
+        } else {
+            Ok((sealed, 1 - newest))
         }
     }
 
-    /// The batch at a position, and the position of the next one; `None` if there is no intact batch.
+    /// The batch at a position, and the position of the next one; `None` if there is no intact
+    /// batch.
     fn frame(&self, position: u64) -> Result<Option<(Vec<Change>, u64)>, EngineError> {
         let body_at = position + frame::HEADER_BYTES as u64;
         if body_at > self.len {

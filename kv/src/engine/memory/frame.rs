@@ -81,10 +81,8 @@ mod tests {
 
     #[test]
     fn a_flipped_bit_is_refused() {
-        let change = Change {
-            key: Bytes::from_static(b"key"),
-            value: Some(Bytes::from_static(b"value")),
-        };
+        let change =
+            Change { key: Bytes::from_static(b"key"), value: Some(Bytes::from_static(b"value")) };
         let frame = encode(&[change]);
         for bit in 64..frame.len() * 8 {
             let mut flipped = frame.clone();

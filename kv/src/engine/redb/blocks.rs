@@ -6,12 +6,14 @@
 //!  logical           0      1            1023          1024           as redb sees them
 //! ```
 //!
-//! A block of *sums* has a checksum for each of the 1024 data blocks behind it: a `u32`, which is zero for a block that was never written
-//! and is all zeros. redb writes a page to free space, and reads it only once its commit is durable. The sums are synced together with the
-//! pages, so a torn page is never read.
+//! A block of *sums* has a checksum for each of the 1024 data blocks behind it: a `u32`, which is
+//! zero for a block that was never written and is all zeros. redb writes a page to free space, and
+//! reads it only once its commit is durable. The sums are synced together with the pages, so a torn
+//! page is never read.
 //!
-//! Block 0 is the exception. It holds redb's header, which redb writes in place and checks itself. The header has two slots and a byte that
-//! selects the current one. That byte is the only one without a checksum.
+//! Block 0 is the exception. It holds redb's header, which redb writes in place and checks itself.
+//! The header has two slots and a byte that selects the current one. That byte is the only one
+//! without a checksum.
 //!
 //! After a failed call the file is not used any more: the kernel may have dropped the pages.
 
@@ -98,11 +100,7 @@ impl Blocks {
                 *sum = bytes.try_into().map(u32::from_le_bytes).unwrap_or_default();
             }
         }
-        Ok(Self {
-            file,
-            failure: Arc::default(),
-            sums: Mutex::new(sums),
-        })
+        Ok(Self { file, failure: Arc::default(), sums: Mutex::new(sums) })
     }
 
     /// Locks the checksums, even if the lock is poisoned: no code panics while it holds the lock.
@@ -110,7 +108,8 @@ impl Blocks {
         self.sums.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The first error. redb reports it to one caller only; the others learn just that there was one.
+    /// The first error. redb reports it to one caller only; the others learn just that there was
+    /// one.
     pub(super) fn failure(&self) -> Arc<OnceLock<String>> {
         Arc::clone(&self.failure)
     }
@@ -157,10 +156,7 @@ impl Sums {
         let blocks = blocks as usize;
         if blocks < self.of_blocks.len() {
             let group = blocks / GROUP as usize;
-            self.changed
-                .iter_mut()
-                .skip(group)
-                .for_each(|changed| *changed = true);
+            self.changed.iter_mut().skip(group).for_each(|changed| *changed = true);
         }
         self.of_blocks.resize(blocks, 0);
         self.changed.resize(blocks.div_ceil(GROUP as usize), false);
@@ -281,9 +277,7 @@ mod tests {
         let file = file();
         let blocks = Blocks::open(Arc::clone(&file)).unwrap();
         blocks.set_len(2100 * BLOCK_BYTES).unwrap();
-        let content: Vec<u8> = (0..8 * BLOCK_BYTES)
-            .map(|byte| (byte % 251) as u8)
-            .collect();
+        let content: Vec<u8> = (0..8 * BLOCK_BYTES).map(|byte| (byte % 251) as u8).collect();
         let position = 1020 * BLOCK_BYTES;
         blocks.write(position, &content).unwrap();
         blocks.sync_data().unwrap();

@@ -27,7 +27,8 @@ fn import(store: &mut Store, moved: SlotEntry) {
     apply(store, vec![entry(1, offset, operation)], 0);
 }
 
-/// R25: the parts of a snapshot are read while the source continues, and the entries since the first part complete it.
+/// R25: the parts of a snapshot are read while the source continues, and the entries since the
+/// first part complete it.
 #[tokio::test]
 async fn target_has_the_rows_of_the_source_in_the_end() {
     for kind in kinds() {
@@ -49,11 +50,7 @@ async fn target_has_the_rows_of_the_source_in_the_end() {
         checkpoint(&mut source);
         (90..130).for_each(|number| write(&mut source, number));
         // Old rows of the target, which the import replaces.
-        apply(
-            &mut target,
-            vec![set(1, 1, "k1", "old"), set(1, 2, "old", "old")],
-            0,
-        );
+        apply(&mut target, vec![set(1, 1, "k1", "old"), set(1, 2, "old", "old")], 0);
         checkpoint(&mut target);
 
         let first = source.applied().version.offset;
@@ -63,10 +60,8 @@ async fn target_has_the_rows_of_the_source_in_the_end() {
             let at = source.applied().version.offset;
             let begins = after.is_empty();
             is_last = part.is_last && !begins;
-            let moved = match begins {
-                true => SlotChange::Begin { at },
-                false => SlotChange::Part { at, is_last },
-            };
+            let moved =
+                if begins { SlotChange::Begin { at } } else { SlotChange::Part { at, is_last } };
             import(&mut target, change(0, 512, moved, part.rows));
             (after, parts) = (part.last, parts + 1);
             (parts * 100..parts * 100 + 5).for_each(|number| write(&mut source, number));
@@ -86,15 +81,8 @@ async fn target_has_the_rows_of_the_source_in_the_end() {
             let key = key(number);
             let expected = source.get(key.as_bytes()).unwrap();
             let expected = expected.filter(|_| slot_of(key.as_bytes()).number() < 512);
-            let expected = expected.map(|found| StoredValue {
-                shard: Some(SOURCE),
-                ..found
-            });
-            assert_eq!(
-                target.get(key.as_bytes()).unwrap(),
-                expected,
-                "{kind}: {key}"
-            );
+            let expected = expected.map(|found| StoredValue { shard: Some(SOURCE), ..found });
+            assert_eq!(target.get(key.as_bytes()).unwrap(), expected, "{kind}: {key}");
         }
         let is_moved = slot_of(b"old").number() < 512;
         assert_eq!(target.get(b"old").unwrap().is_none(), is_moved);
@@ -117,10 +105,7 @@ async fn dropped_slots_have_no_rows_before_and_after_the_checkpoint() {
         let freeze = change(100, 1024, SlotChange::Freeze, Bytes::new());
         import(&mut store, freeze);
         let flush = store.begin_checkpoint(names(41)).unwrap();
-        import(
-            &mut store,
-            change(100, 1024, SlotChange::Drop, Bytes::new()),
-        );
+        import(&mut store, change(100, 1024, SlotChange::Drop, Bytes::new()));
         let stays = |key: &String| slot_of(key.as_bytes()).number() < 100;
         let check = |store: &Store, when: &str| {
             for key in &keys {
@@ -134,9 +119,7 @@ async fn dropped_slots_have_no_rows_before_and_after_the_checkpoint() {
         assert_eq!(check(&store, "in memory"), digest);
         checkpoint(&mut store);
         assert_eq!(check(&store, "in the engine"), digest);
-        let deleted = (1..)
-            .zip(&keys)
-            .filter(|(offset, key)| offset % 5 == 0 && stays(key));
+        let deleted = (1..).zip(&keys).filter(|(offset, key)| offset % 5 == 0 && stays(key));
         assert_eq!(store.durable().tombstones, deleted.count() as u64);
         let slots = store.durable().slots.clone();
         drop(store);

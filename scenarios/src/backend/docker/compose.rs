@@ -1,5 +1,5 @@
-//! Compose file of one cluster: the services of `docker-compose.yml` with fixed addresses, and as many nodes as a
-//! scenario needs.
+//! Compose file of one cluster: the services of `docker-compose.yml` with fixed addresses, and as
+//! many nodes as a scenario needs.
 //!
 //! The file is JSON, which is also valid YAML.
 
@@ -65,8 +65,7 @@ pub(super) fn container(project: &str, service: &str) -> String {
 
 /// Project names of all sandboxes that have containers.
 pub(super) fn sites(sites: &Path) -> impl Iterator<Item = String> {
-    let found = Found::all(sites).into_iter();
-    found.filter_map(|sandbox| sandbox.project().map(str::to_owned))
+    Found::all(sites).into_iter().filter_map(|sandbox| sandbox.project().map(str::to_owned))
 }
 
 /// Text of the compose file.
@@ -95,16 +94,10 @@ pub(super) fn file(
     let mount = |from: &Path, to: &str| format!("{}:{to}", from.display());
     let mut services = Map::new();
     let zookeeper = dir.join(super::ZOOKEEPER);
-    let volumes = vec![
-        mount(&zookeeper.join("conf"), "/conf"),
-        mount(&zookeeper.join("data"), "/data"),
-    ];
-    let service_of_zookeeper = service(
-        super::ZOOKEEPER,
-        &images.zookeeper,
-        subnet.zookeeper(),
-        volumes,
-    );
+    let volumes =
+        vec![mount(&zookeeper.join("conf"), "/conf"), mount(&zookeeper.join("data"), "/data")];
+    let service_of_zookeeper =
+        service(super::ZOOKEEPER, &images.zookeeper, subnet.zookeeper(), volumes);
     services.insert(super::ZOOKEEPER.to_owned(), service_of_zookeeper);
     for node in nodes {
         let name = format!("n{node}");
@@ -133,18 +126,9 @@ mod tests {
 
     #[test]
     fn every_service_has_an_address_and_a_label_of_its_site() {
-        let images = Images {
-            kv: "store".to_owned(),
-            zookeeper: "service".to_owned(),
-        };
+        let images = Images { kv: "store".to_owned(), zookeeper: "service".to_owned() };
         let nodes = [1, 2, 3];
-        let text = file(
-            &images,
-            "splitbrain-9",
-            Subnet(9),
-            Path::new("/site"),
-            &nodes,
-        );
+        let text = file(&images, "splitbrain-9", Subnet(9), Path::new("/site"), &nodes);
         let file: Value = serde_json::from_str(&text).unwrap();
         let services = file["services"].as_object().unwrap();
         assert_eq!(services.len(), 4);

@@ -1,5 +1,5 @@
-//! Docker, used through its command line, so that contexts, permissions and remote engines work as the user has
-//! configured them.
+//! Docker, used through its command line, so that contexts, permissions and remote engines work as
+//! the user has configured them.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -26,28 +26,25 @@ impl Docker {
     /// # Errors
     /// If there is none, it does not answer, or the user may not use it.
     pub fn find() -> Result<Self, BackendError> {
-        let asked = Command::new("docker")
-            .args(["version", "--format", "{{.Server.Version}}"])
-            .output();
-        let docker = |what: &str, remedy| BackendError::Docker {
-            what: what.to_owned(),
-            remedy,
-        };
+        let asked =
+            Command::new("docker").args(["version", "--format", "{{.Server.Version}}"]).output();
+        let docker = |what: &str, remedy| BackendError::Docker { what: what.to_owned(), remedy };
         let output = asked.map_err(|_| {
             let remedy = "run `apt-get install docker.io docker-compose`, or see docs.docker.com/engine/install";
             docker("Docker is not installed", remedy)
         })?;
         if !output.status.success() {
             let said = said(&output);
-            return Err(match said.contains("permission denied") {
-                true => docker(
+            return Err(if said.contains("permission denied") {
+                docker(
                     "you have no permission to use the Docker engine",
                     "become a member of the group `docker` and log in again, or run it as root",
-                ),
-                false => docker(
+                )
+            } else {
+                docker(
                     &format!("no Docker engine answers ({said})"),
                     "start it with `systemctl start docker`",
-                ),
+                )
             });
         }
         let works = |program: &&&[&str]| run(program, &["version"]).is_ok();
@@ -82,10 +79,7 @@ impl Docker {
         let containers = docker(&["ps", "--all", "--filter", &filter, "--format", &value])?;
         let networks = docker(&["network", "ls", "--filter", &filter, "--format", &value])?;
         let lines = containers.lines().chain(networks.lines());
-        Ok(lines
-            .map(str::to_owned)
-            .filter(|line| !line.is_empty())
-            .collect())
+        Ok(lines.map(str::to_owned).filter(|line| !line.is_empty()).collect())
     }
 
     /// Starts all services of a compose file.
@@ -115,10 +109,7 @@ impl Docker {
     /// Sends a signal, such as KILL. It is no error if the container has ended by itself.
     pub(super) async fn signal(self, signal: &str, container: &str) -> Result<(), BackendError> {
         let sent = in_background(&["kill", "--signal", signal, container]).await;
-        match self.is_up(container) {
-            true => sent,
-            false => Ok(()),
-        }
+        if self.is_up(container) { sent } else { Ok(()) }
     }
 
     pub(super) async fn start(self, container: &str) -> Result<(), BackendError> {
@@ -155,10 +146,7 @@ impl Docker {
     /// Complete log of a container.
     pub(super) fn log(self, container: &str) -> Vec<u8> {
         let output = Command::new("docker").args(["logs", container]).output();
-        output.map_or_else(
-            |_| Vec::new(),
-            |output| [output.stdout, output.stderr].concat(),
-        )
+        output.map_or_else(|_| Vec::new(), |output| [output.stdout, output.stderr].concat())
     }
 
     /// Last line of a container's log that is not empty.
@@ -187,20 +175,13 @@ fn docker(arguments: &[&str]) -> Result<String, BackendError> {
 pub(super) fn run(program: &[&str], arguments: &[&str]) -> Result<String, BackendError> {
     let (name, first) = program.split_first().expect("a program has a name");
     let output = Command::new(name).args(first).args(arguments).output();
-    let output = output.map_err(|source| BackendError::NotStarted {
-        program: (*name).to_owned(),
-        source,
-    })?;
+    let output = output
+        .map_err(|source| BackendError::NotStarted { program: (*name).to_owned(), source })?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     Err(BackendError::Docker {
-        what: format!(
-            "`{} {}` failed: {}",
-            program.join(" "),
-            arguments.join(" "),
-            said(&output)
-        ),
+        what: format!("`{} {}` failed: {}", program.join(" "), arguments.join(" "), said(&output)),
         remedy: "see `docker info`, and run `cargo scenarios down` to remove any remains",
     })
 }

@@ -1,8 +1,9 @@
-//! Cut links between containers: packet filter rules in the containers' own network namespaces, entered from the host.
+//! Cut links between containers: packet filter rules in the containers' own network namespaces,
+//! entered from the host.
 //!
-//! Each cut direction has two rules, one at the sender and one at the receiver. A restarted container has a new
-//! namespace without rules, and gets its rules again. Until then, the rules at the other ends keep its links cut. The
-//! host itself is never changed.
+//! Each cut direction has two rules, one at the sender and one at the receiver. A restarted
+//! container has a new namespace without rules, and gets its rules again. Until then, the rules at
+//! the other ends keep its links cut. The host itself is never changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -36,8 +37,7 @@ pub(super) fn missing() -> Option<String> {
         return Some(why.to_owned());
     }
     let is_there = |program: &str| Command::new(program).arg("--version").output().is_ok();
-    let mut programs = ["iptables", "nsenter"].into_iter();
-    let missing = programs.find(|program| !is_there(program))?;
+    let missing = ["iptables", "nsenter"].into_iter().find(|program| !is_there(program))?;
     Some(format!(
         "links of containers are cut with iptables and nsenter, and there is no {missing}; run `apt-get install iptables util-linux`, or use the backend local"
     ))
@@ -46,16 +46,10 @@ pub(super) fn missing() -> Option<String> {
 impl Firewall {
     /// Creates the links of these containers, which must be up.
     pub(super) fn new(docker: Docker, containers: &[(Endpoint, String)], subnet: Subnet) -> Self {
-        let pids = containers.iter();
-        let pids = pids.filter_map(|(endpoint, name)| Some((*endpoint, docker.pid(name)?)));
-        let state = State {
-            cut: BTreeMap::new(),
-            pids: pids.collect(),
-        };
-        Self {
-            subnet,
-            state: Mutex::new(state),
-        }
+        let pids =
+            containers.iter().filter_map(|(endpoint, name)| Some((*endpoint, docker.pid(name)?)));
+        let state = State { cut: BTreeMap::new(), pids: pids.collect() };
+        Self { subnet, state: Mutex::new(state) }
     }
 
     /// Cuts a link from one endpoint to the other, for this reason. There may be several.
@@ -69,10 +63,7 @@ impl Firewall {
         let reasons = state.cut.entry((from, to)).or_default();
         let is_first = reasons.is_empty();
         reasons.insert(reason);
-        match is_first {
-            true => self.at_both_ends(&state, "-A", from, to).await,
-            false => Ok(()),
-        }
+        if is_first { self.at_both_ends(&state, "-A", from, to).await } else { Ok(()) }
     }
 
     /// Removes a reason for a cut. The link heals when no reason is left.
@@ -109,12 +100,10 @@ impl Firewall {
         state.pids.extend(pid.map(|pid| (endpoint, pid)));
         for (from, to) in state.cut.keys() {
             if *from == endpoint {
-                self.rule(&state, "-A", (*from, "OUTPUT"), ("-d", *to))
-                    .await?;
+                self.rule(&state, "-A", (*from, "OUTPUT"), ("-d", *to)).await?;
             }
             if *to == endpoint {
-                self.rule(&state, "-A", (*to, "INPUT"), ("-s", *from))
-                    .await?;
+                self.rule(&state, "-A", (*to, "INPUT"), ("-s", *from)).await?;
             }
         }
         Ok(())
@@ -132,8 +121,8 @@ impl Firewall {
         here.and(there)
     }
 
-    /// Adds or removes one rule at an endpoint. Does nothing for the host, which has no rules, and for a container that
-    /// is down, which gets its rules when it starts.
+    /// Adds or removes one rule at an endpoint. Does nothing for the host, which has no rules, and
+    /// for a container that is down, which gets its rules when it starts.
     async fn rule(
         &self,
         state: &State,
@@ -145,9 +134,7 @@ impl Firewall {
             return Ok(());
         };
         let address = self.address(other).to_string();
-        let rule = [
-            "--target", pid, "--net", "iptables", "--wait", change, chain, side, &address,
-        ];
+        let rule = ["--target", pid, "--net", "iptables", "--wait", change, chain, side, &address];
         let rule: Vec<String> = rule.iter().map(|word| (*word).to_owned()).collect();
         let done = tokio::task::spawn_blocking(move || {
             let rule: Vec<&str> = rule.iter().map(String::as_str).collect();

@@ -1,5 +1,6 @@
-//! Faults of a node's data. A disk that can be filled is a small file system in memory, with a file that takes all the
-//! remaining space. To replace a disk, another directory takes the place of the node's data directory.
+//! Faults of a node's data. A disk that can be filled is a small file system in memory, with a file
+//! that takes all the remaining space. To replace a disk, another directory takes the place of the
+//! node's data directory.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -43,16 +44,13 @@ pub(super) fn missing(sites: &Path) -> Option<String> {
 fn mount(dir: &Path) -> io::Result<()> {
     let size = format!("size={DISK_MIB}m");
     let mut command = Command::new("mount");
-    command
-        .args(["-t", "tmpfs", "-o", &size, "splitbrain"])
-        .arg(dir);
+    command.args(["-t", "tmpfs", "-o", &size, "splitbrain"]).arg(dir);
     let output = command.output()?;
-    match output.status.success() {
-        true => Ok(()),
-        false => {
-            let said = String::from_utf8_lossy(&output.stderr);
-            Err(io::Error::other(said.trim().replace('\n', " ")))
-        }
+    if output.status.success() {
+        Ok(())
+    } else {
+        let said = String::from_utf8_lossy(&output.stderr);
+        Err(io::Error::other(said.trim().replace('\n', " ")))
     }
 }
 
@@ -63,18 +61,16 @@ pub(super) fn copy(from: &Path, to: &Path) -> Result<(), BackendError> {
         for entry in fs::read_dir(from)? {
             let entry = entry?;
             let to = to.join(entry.file_name());
-            match entry.file_type()?.is_dir() {
-                true => copy_all(&entry.path(), &to)?,
-                false => drop(fs::copy(entry.path(), to)?),
+            if entry.file_type()?.is_dir() {
+                copy_all(&entry.path(), &to)?
+            } else {
+                drop(fs::copy(entry.path(), to)?)
             }
         }
         Ok(())
     }
     let copied = remove(to).and_then(|()| copy_all(from, to));
-    copied.map_err(|source| BackendError::Unusable {
-        path: to.to_owned(),
-        source,
-    })
+    copied.map_err(|source| BackendError::Unusable { path: to.to_owned(), source })
 }
 
 /// Replaces a directory by a copy, or by an empty directory.
@@ -83,10 +79,7 @@ pub(super) fn replace(dir: &Path, by: Option<&Path>) -> Result<(), BackendError>
         Some(copy) => self::copy(copy, dir),
         None => remove(dir)
             .and_then(|()| fs::create_dir(dir))
-            .map_err(|source| BackendError::Unusable {
-                path: dir.to_owned(),
-                source,
-            }),
+            .map_err(|source| BackendError::Unusable { path: dir.to_owned(), source }),
     }
 }
 
@@ -101,14 +94,9 @@ impl SmallDisk {
     /// Mounts a small disk at that path.
     pub(super) fn mount(sandbox: &Sandbox, path: &Path) -> Result<Self, BackendError> {
         let made = fs::create_dir(path).and_then(|()| mount(path));
-        made.map_err(|source| BackendError::Unusable {
-            path: path.to_owned(),
-            source,
-        })?;
+        made.map_err(|source| BackendError::Unusable { path: path.to_owned(), source })?;
         sandbox.add_mount(path)?;
-        Ok(Self {
-            path: path.to_owned(),
-        })
+        Ok(Self { path: path.to_owned() })
     }
 
     pub(super) fn path(&self) -> &Path {

@@ -43,16 +43,12 @@ struct State {
 impl Links {
     /// Creates links without faults. All randomness comes from the seed.
     pub(super) fn new(seed: u64) -> Arc<Self> {
-        let state = State {
-            links: BTreeMap::new(),
-            rng: stream(seed, "links", 0),
-        };
-        Arc::new(Self {
-            state: Mutex::new(state),
-        })
+        let state = State { links: BTreeMap::new(), rng: stream(seed, "links", 0) };
+        Arc::new(Self { state: Mutex::new(state) })
     }
 
-    /// Returns a receiver for the state of a link from one endpoint to the other, which sees every change.
+    /// Returns a receiver for the state of a link from one endpoint to the other, which sees every
+    /// change.
     pub(super) fn watch(&self, from: Endpoint, to: Endpoint) -> watch::Receiver<LinkState> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.links.entry((from, to)).or_default().subscribe()

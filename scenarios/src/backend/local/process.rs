@@ -20,7 +20,8 @@ const WORDS_BYTES_MAX: u64 = 64 * 1024;
 pub(super) struct Process {
     child: Mutex<Child>,
     log: PathBuf,
-    /// Size of the log when this process started. What comes before is output of earlier incarnations.
+    /// Size of the log when this process started. What comes before is output of earlier
+    /// incarnations.
     said_before: u64,
 }
 
@@ -34,10 +35,7 @@ impl Process {
         log: &Path,
         sandbox: &Sandbox,
     ) -> Result<Self, BackendError> {
-        let unusable = |source| BackendError::Unusable {
-            path: log.to_owned(),
-            source,
-        };
+        let unusable = |source| BackendError::Unusable { path: log.to_owned(), source };
         let mut open = OpenOptions::new();
         let words = open.append(true).create(true).open(log).map_err(unusable)?;
         let said_before = words.metadata().map_err(unusable)?.len();
@@ -48,11 +46,7 @@ impl Process {
             program: format!("{what} ({})", command.get_program().display()),
             source,
         })?;
-        let process = Self {
-            child: Mutex::new(child),
-            log: log.to_owned(),
-            said_before,
-        };
+        let process = Self { child: Mutex::new(child), log: log.to_owned(), said_before };
         sandbox.add_process(process.id())?;
         Ok(process)
     }
@@ -104,13 +98,11 @@ impl Process {
     pub(super) fn last_words(&self) -> String {
         let said = self.words().unwrap_or_default();
         let last = said.lines().rev().find(|line| !line.trim().is_empty());
-        let ended = self
-            .ended()
-            .map(|status| match (status.code(), status.signal()) {
-                (Some(code), _) => format!("exit code {code}"),
-                (None, Some(signal)) => format!("signal {signal}"),
-                (None, None) => "it ended".to_owned(),
-            });
+        let ended = self.ended().map(|status| match (status.code(), status.signal()) {
+            (Some(code), _) => format!("exit code {code}"),
+            (None, Some(signal)) => format!("signal {signal}"),
+            (None, None) => "it ended".to_owned(),
+        });
         let last = last.unwrap_or("no output").trim();
         match ended {
             Some(how) => format!("{last} ({how})"),

@@ -5,9 +5,10 @@
 //!         ◄── write ◄── queue ◄── read ◄──
 //! ```
 //!
-//! While a direction is cut, nothing is written in it. The queue fills, then the buffers of the kernel, and then the
-//! sender waits. The end of a connection does not get through either. If either direction is cut when a connection is
-//! opened, the connection hangs until both are open, since a handshake needs both.
+//! While a direction is cut, nothing is written in it. The queue fills, then the buffers of the
+//! kernel, and then the sender waits. The end of a connection does not get through either. If
+//! either direction is cut when a connection is opened, the connection hangs until both are open,
+//! since a handshake needs both.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -34,8 +35,8 @@ const PIECE_BYTES_MAX: usize = 16 * 1024;
 /// Function that finds the caller's endpoint by its source address.
 pub(super) type CallerLookup = Box<dyn Fn(IpAddr) -> Endpoint + Send + Sync>;
 
-/// Forwards connections from `front` to `target`, until the runtime ends. Connections to the target have the source
-/// address of the caller. Returns the address on which the proxy listens.
+/// Forwards connections from `front` to `target`, until the runtime ends. Connections to the target
+/// have the source address of the caller. Returns the address on which the proxy listens.
 pub(super) async fn start(
     front: &str,
     target: &str,
@@ -43,10 +44,7 @@ pub(super) async fn start(
     to: Endpoint,
     links: &Arc<Links>,
 ) -> Result<SocketAddr, BackendError> {
-    let no_address = |source| BackendError::NoAddress {
-        address: front.to_owned(),
-        source,
-    };
+    let no_address = |source| BackendError::NoAddress { address: front.to_owned(), source };
     let listener = TcpListener::bind(front).await.map_err(no_address)?;
     let address = listener.local_addr().map_err(no_address)?;
     let target: SocketAddr = target.parse().expect("addresses of ours are numbers");
@@ -135,8 +133,8 @@ async fn pump(
         let mut rng = StdRng::seed_from_u64(seed);
         let mut due = Instant::now();
         let mut piece = vec![0; PIECE_BYTES_MAX];
-        // A broken connection ends here like a closed one: the other end notices it after it has received all sent
-        // data.
+        // A broken connection ends here like a closed one: the other end notices it after it has
+        // received all sent data.
         while let Ok(count @ 1..) = from.read(&mut piece).await {
             let (delay, loss) = {
                 let conditions = now.borrow_and_update().conditions;
@@ -145,9 +143,10 @@ async fn pump(
             if loss > 0.0 && rng.random_bool(loss) {
                 return Err(Broken::Lost);
             }
-            let late = match delay.is_zero() {
-                true => Duration::ZERO,
-                false => delay.mul_f64(rng.random_range(0.0..=1.0)),
+            let late = if delay.is_zero() {
+                Duration::ZERO
+            } else {
+                delay.mul_f64(rng.random_range(0.0..=1.0))
             };
             due = due.max(Instant::now() + late); // A stream keeps its order.
             if queue.send((due, piece[..count].to_vec())).await.is_err() {
@@ -195,11 +194,7 @@ mod tests {
             let who = Box::new(|_| CALLER);
             let front = start("127.0.0.1:0", &target, who, CALLEE, &links).await;
             let front = front.unwrap();
-            Self {
-                links,
-                listener,
-                front,
-            }
+            Self { links, listener, front }
         }
 
         async fn connect(&self) -> (TcpStream, TcpStream) {
@@ -270,19 +265,13 @@ mod tests {
     async fn a_lost_piece_takes_its_connection_down_and_a_delayed_one_comes_later() {
         let line = Line::new().await;
         let (mut caller, mut callee) = line.connect().await;
-        let late = LinkConditions {
-            delay: Duration::from_secs(3600),
-            ..LinkConditions::default()
-        };
+        let late = LinkConditions { delay: Duration::from_secs(3600), ..LinkConditions::default() };
         line.links.set_conditions(CALLER, CALLEE, late);
         caller.write_u8(1).await.unwrap();
         assert_eq!(hears(&mut callee).await, None, "it is late");
         callee.write_u8(2).await.unwrap();
         assert_eq!(hears(&mut caller).await, Some(2), "the other way is quick");
-        let lossy = LinkConditions {
-            loss: 1.0,
-            ..LinkConditions::default()
-        };
+        let lossy = LinkConditions { loss: 1.0, ..LinkConditions::default() };
         line.links.set_conditions(CALLEE, CALLER, lossy);
         callee.write_u8(3).await.unwrap();
         let end = timeout(A_WHILE, caller.read_u8()).await;

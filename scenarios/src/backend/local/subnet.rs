@@ -5,7 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use crate::backend::Endpoint;
 use crate::backend::error::BackendError;
 
-/// Ports of the nodes themselves, of the proxies in front of them, of their HTTP APIs, and of ZooKeeper.
+/// Ports of the nodes themselves, of the proxies in front of them, of their HTTP APIs, and of
+/// ZooKeeper.
 pub(super) const DIRECT_PORT: u16 = 17000;
 pub(super) const FRONT_PORT: u16 = 17001;
 pub(super) const HTTP_PORT: u16 = 18001;
@@ -69,17 +70,10 @@ mod tests {
     fn a_caller_is_known_by_its_address() {
         let subnet = Subnet(3);
         let node = 12;
-        assert_eq!(
-            subnet.caller(subnet.node(node).into()),
-            Endpoint::Node(node)
-        );
+        assert_eq!(subnet.caller(subnet.node(node).into()), Endpoint::Node(node));
         assert_eq!(subnet.caller(subnet.clients().into()), Endpoint::Clients);
         let elsewhere = [Subnet(4).node(node), Ipv4Addr::LOCALHOST];
-        assert!(
-            elsewhere
-                .iter()
-                .all(|it| subnet.caller((*it).into()) == Endpoint::Clients)
-        );
+        assert!(elsewhere.iter().all(|it| subnet.caller((*it).into()) == Endpoint::Clients));
     }
 
     #[test]
@@ -90,10 +84,7 @@ mod tests {
         let address = format!("{}:{FRONT_PORT}", subnet.zookeeper());
         let taken = TcpListener::bind(&address).unwrap();
         let message = Subnet::is_free(251).unwrap_err().to_string();
-        assert!(
-            message.contains(&address) && message.contains("ss -ltnp"),
-            "{message}"
-        );
+        assert!(message.contains(&address) && message.contains("ss -ltnp"), "{message}");
         drop(taken);
     }
 }

@@ -16,7 +16,8 @@ use crate::backend::real::zookeeper::serves;
 pub(super) const LOG: &str = "zookeeper.log";
 /// Directory in which Debian installs the jars.
 const DEBIAN: &str = "/usr/share/java";
-/// ZooKeeper's tick in milliseconds. A session lasts at least two ticks, and its end is noticed at most one tick late.
+/// ZooKeeper's tick in milliseconds. A session lasts at least two ticks, and its end is noticed at
+/// most one tick late.
 const TICK_MS: u32 = 500;
 /// Time within which ZooKeeper must answer.
 const UP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,8 +36,11 @@ impl Jars {
             return Err(missing("no java".to_owned()));
         }
         let path = dir.unwrap_or(Path::new(DEBIAN));
-        let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
-        let mut names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
+        let mut names = std::fs::read_dir(path)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.file_name().to_string_lossy().into_owned());
         let is_it = |name: String| name.starts_with("zookeeper") && name.ends_with(".jar");
         if !names.any(is_it) {
             return Err(missing(format!("no zookeeper.jar in {}", path.display())));
@@ -44,7 +48,8 @@ impl Jars {
         let all = format!("{}/*", path.display());
         Ok(Self(match dir {
             Some(_) => all,
-            // Debian has several libraries that write logs. The first one counts, so the simplest comes first.
+            // Debian has several libraries that write logs. The first one counts, so the simplest
+            // comes first.
             None => format!("{DEBIAN}/slf4j-simple.jar:{all}"),
         }))
     }
@@ -75,16 +80,8 @@ impl ZooKeeper {
             data.display()
         );
         let written = std::fs::create_dir(&data).and_then(|()| std::fs::write(&config, text));
-        written.map_err(|source| BackendError::Unusable {
-            path: config.clone(),
-            source,
-        })?;
-        let mut zookeeper = Self {
-            jars,
-            config,
-            log: sandbox.dir().join(LOG),
-            process: None,
-        };
+        written.map_err(|source| BackendError::Unusable { path: config.clone(), source })?;
+        let mut zookeeper = Self { jars, config, log: sandbox.dir().join(LOG), process: None };
         zookeeper.restart(sandbox)?;
         zookeeper.wait(address).await?;
         Ok(zookeeper)

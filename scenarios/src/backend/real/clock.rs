@@ -17,10 +17,7 @@ impl RunClock {
     #[must_use]
     pub fn start() -> Self {
         let start = monotonic();
-        Self {
-            start,
-            last: Mutex::new(start),
-        }
+        Self { start, last: Mutex::new(start) }
     }
 
     /// The time since the run began.

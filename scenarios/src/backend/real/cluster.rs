@@ -1,5 +1,5 @@
-//! Test cluster of real processes. Every kind of process is observed in the same way, and controlled through
-//! [`ClusterControl`].
+//! Test cluster of real processes. Every kind of process is observed in the same way, and
+//! controlled through [`ClusterControl`].
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -103,11 +103,8 @@ impl<H: ClusterControl> RealCluster<H> {
             (Endpoint::Node(node), Endpoint::Coordination),
             (Endpoint::Coordination, Endpoint::Node(node)),
         ];
-        let (control, fault_log, clock) = (
-            self.control.clone(),
-            self.fault_log.clone(),
-            self.observer.clock().clone(),
-        );
+        let (control, fault_log, clock) =
+            (self.control.clone(), self.fault_log.clone(), self.observer.clock().clone());
         let began = clock.now();
         let mut done = Ok(());
         for (from, to) in both_ways {
@@ -117,9 +114,7 @@ impl<H: ClusterControl> RealCluster<H> {
         let expiry_timeout = 4 * self.session_timeout;
         tokio::spawn(async move {
             let ended = timeout(expiry_timeout, registry.ended(session)).await;
-            let late = ended
-                .is_err()
-                .then(|| "it did not expire in time".to_owned());
+            let late = ended.is_err().then(|| "it did not expire in time".to_owned());
             let mut healed = Ok(());
             for (from, to) in both_ways {
                 healed = healed.and(control.reconnect(from, to, Reason::LostSession).await);
@@ -207,7 +202,8 @@ impl<H: ClusterControl> TestCluster for RealCluster<H> {
                     sleep(POLL_INTERVAL).await;
                 }
             };
-            // If ZooKeeper does not come back, the run fails because too few writes are acknowledged.
+            // If ZooKeeper does not come back, the run fails because too few writes are
+            // acknowledged.
             let _ = timeout(COORDINATION_UP_TIMEOUT, answers).await;
         }
     }
@@ -240,10 +236,7 @@ impl<H: ClusterControl> TestCluster for RealCluster<H> {
         let logs = self.control.logs().await.into_iter();
         let logs = logs.map(|(name, log)| (format!("logs/{name}.log"), log));
         let others = [
-            (
-                "faults.jsonl".to_owned(),
-                self.fault_log.take().into_bytes(),
-            ),
+            ("faults.jsonl".to_owned(), self.fault_log.take().into_bytes()),
             ("statuses.txt".to_owned(), statuses.into_bytes()),
         ];
         logs.chain(others).collect()
@@ -252,8 +245,5 @@ impl<H: ClusterControl> TestCluster for RealCluster<H> {
 
 /// The operator's request was refused.
 fn refused(fault: &Fault<Endpoint>, why: String) -> BackendError {
-    BackendError::NotUp {
-        what: format!("the operator's request ({})", fault.kind()),
-        why,
-    }
+    BackendError::NotUp { what: format!("the operator's request ({})", fault.kind()), why }
 }

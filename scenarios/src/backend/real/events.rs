@@ -20,18 +20,15 @@ impl EventTail {
     /// Creates a reader for the file at that path, which need not exist yet.
     #[must_use]
     pub fn new(path: PathBuf) -> Self {
-        Self {
-            path,
-            read: 0,
-            rest: Vec::new(),
-        }
+        Self { path, read: 0, rest: Vec::new() }
     }
 
-    /// Returns the events that were written since the last call. Skips lines that are not JSON, such as one that was cut
-    /// off when a machine stopped.
+    /// Returns the events that were written since the last call. Skips lines that are not JSON,
+    /// such as one that was cut off when a machine stopped.
     ///
     /// # Panics
-    /// If a line is JSON, but not an event that the checker reads. The node's program is then of another version.
+    /// If a line is JSON, but not an event that the checker reads. The node's program is then of
+    /// another version.
     pub fn new_events(&mut self) -> Vec<NodeEvent> {
         let grown = self.read_on();
         if grown.is_none() {

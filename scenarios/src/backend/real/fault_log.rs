@@ -16,7 +16,8 @@ struct Noted {
 }
 
 impl FaultLog {
-    /// Records an action with its start and end since the beginning of the run, and its error if it failed.
+    /// Records an action with its start and end since the beginning of the run, and its error if it
+    /// failed.
     pub fn note(&self, action: String, began: Duration, ended: Duration, error: Option<String>) {
         let nanoseconds = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let mut line = json!({

@@ -70,15 +70,10 @@ impl Observer {
         zookeeper: ZooKeeperAddress,
         access: Credentials,
     ) -> Self {
-        let tails = nodes
-            .values()
-            .map(|node| EventTail::new(node.dir.join(EVENTS)));
+        let tails = nodes.values().map(|node| EventTail::new(node.dir.join(EVENTS)));
         Self {
             clock: Arc::new(RunClock::start()),
-            registry: Arc::new(ZooKeeperView::follow(
-                zookeeper,
-                scenario.shards().collect(),
-            )),
+            registry: Arc::new(ZooKeeperView::follow(zookeeper, scenario.shards().collect())),
             fronts: nodes.values().map(|node| node.front.clone()).collect(),
             seed,
             workload: scenario.workload.clone(),
@@ -110,7 +105,8 @@ impl Observer {
         &self.registry
     }
 
-    /// Returns the events of the nodes since the last call. Times count from the beginning of the run.
+    /// Returns the events of the nodes since the last call. Times count from the beginning of the
+    /// run.
     #[must_use]
     pub fn drain(&self) -> Vec<NodeEvent> {
         let mut state = self.look();
@@ -121,7 +117,8 @@ impl Observer {
         events
     }
 
-    /// Returns the messages that the nodes have recorded, in the order of their times, which count from the beginning of the run.
+    /// Returns the messages that the nodes have recorded, in the order of their times, which count
+    /// from the beginning of the run.
     #[must_use]
     pub fn messages(&self) -> Vec<RecordedMessage> {
         let mut messages: Vec<RecordedMessage> = Vec::new();
@@ -152,12 +149,11 @@ impl Observer {
     /// Status reports of the nodes that answer in time.
     pub async fn statuses(&self) -> BTreeMap<u64, NodeStatus> {
         let infos = self.infos().await.into_iter();
-        infos
-            .filter_map(|(node, info)| Some((node, status(info.status?))))
-            .collect()
+        infos.filter_map(|(node, info)| Some((node, status(info.status?)))).collect()
     }
 
-    /// Final reports of the nodes as text: their view of the cluster, their progress, and their queues.
+    /// Final reports of the nodes as text: their view of the cluster, their progress, and their
+    /// queues.
     pub async fn last_words(&self) -> String {
         let infos = self.infos().await.into_iter();
         let lines = infos.map(|(node, info)| format!("n{node}: {info:#?}\n"));
@@ -176,10 +172,7 @@ impl Observer {
     /// Client of a session.
     #[must_use]
     pub fn client(&self, session: u64) -> StoreClient {
-        let config = ClientConfig {
-            access: self.access.clone(),
-            ..ClientConfig::default()
-        };
+        let config = ClientConfig { access: self.access.clone(), ..ClientConfig::default() };
         let base = kv::client::Client::new(self.fronts.clone(), config);
         StoreClient::new(&base, &self.workload, (self.seed, session))
     }
@@ -201,9 +194,7 @@ impl Observer {
 fn learn(records: &mut BTreeMap<u32, Configuration>, event: &NodeEvent) {
     if let Some(Event::ShardRecord(published)) = event.kind.node_event()
         && let Some(shard) = event.kind.shard()
-        && records
-            .get(&shard)
-            .is_none_or(|known| known.order() <= published.order())
+        && records.get(&shard).is_none_or(|known| known.order() <= published.order())
     {
         records.insert(shard, published.clone());
     }

@@ -1,8 +1,8 @@
-//! State of ZooKeeper, observed from outside of the cluster: the registered nodes, and the holders of the election
-//! locks.
+//! State of ZooKeeper, observed from outside of the cluster: the registered nodes, and the holders
+//! of the election locks.
 //!
-//! Watches keep it up to date, over a connection that no fault cuts. While ZooKeeper is down or paused, the last known
-//! state counts.
+//! Watches keep it up to date, over a connection that no fault cuts. While ZooKeeper is down or
+//! paused, the last known state counts.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -49,11 +49,7 @@ impl ZooKeeperView {
         let seen = Arc::<Mutex<Seen>>::default();
         let zookeeper = ZooKeeper::new(address, None, SESSION_TIMEOUT);
         let task = tokio::spawn(follow(zookeeper.clone(), shards, seen.clone()));
-        Self {
-            zookeeper,
-            seen,
-            task,
-        }
+        Self { zookeeper, seen, task }
     }
 
     /// Session under which a node is registered.
@@ -69,7 +65,8 @@ impl ZooKeeperView {
         }
     }
 
-    /// Replaces a member by an idle node, as `kv admin replace` does. Returns the reason if that is not possible.
+    /// Replaces a member by an idle node, as `kv admin replace` does. Returns the reason if that is
+    /// not possible.
     pub async fn replace_member(&self, node: NodeId) -> Result<(), String> {
         let session = self.connect().await?;
         let result = replace_by_idle(session.as_ref(), node).await;
@@ -109,8 +106,7 @@ impl ZooKeeperView {
     pub fn elector(&self, shard: u32) -> Option<u64> {
         let seen = self.seen();
         let holder = (*seen.locks.get(&shard)?)?;
-        let mut sessions = seen.sessions.iter();
-        sessions.find_map(|(node, session)| (*session == holder).then_some(*node))
+        seen.sessions.iter().find_map(|(node, session)| (*session == holder).then_some(*node))
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {
@@ -139,10 +135,8 @@ async fn watch(
     shards: &[u32],
     seen: &Mutex<Seen>,
 ) -> Result<(), CoordinationError> {
-    let locks: BTreeMap<String, u32> = shards
-        .iter()
-        .map(|shard| (shard_lock(ShardId(u64::from(*shard))), *shard))
-        .collect();
+    let locks: BTreeMap<String, u32> =
+        shards.iter().map(|shard| (shard_lock(ShardId(u64::from(*shard))), *shard)).collect();
     look_at_nodes(session, seen).await?;
     for (path, shard) in &locks {
         look_at_lock(session, path, *shard, seen).await?;

@@ -1,9 +1,11 @@
-//! Sandbox: the directory of a running cluster, with a list of everything that has to be removed with it.
+//! Sandbox: the directory of a running cluster, with a list of everything that has to be removed
+//! with it.
 //!
-//! `runs/.sites/local-7/` has the data and the logs of the nodes, and `sandbox.json`. That file lists the owner, and
-//! the processes and mounts that belong to the sandbox. Each process is recorded as soon as it is started, so that
-//! `scenarios down` finds it even if the runner was killed. A process is identified by its id and its start time, so
-//! that no other process with the same id is ever killed.
+//! `runs/.sites/local-7/` has the data and the logs of the nodes, and `sandbox.json`. That file
+//! lists the owner, and the processes and mounts that belong to the sandbox. Each process is
+//! recorded as soon as it is started, so that `scenarios down` finds it even if the runner was
+//! killed. A process is identified by its id and its start time, so that no other process with the
+//! same id is ever killed.
 
 use std::fs;
 use std::io;
@@ -104,7 +106,8 @@ const LIST: &str = "sandbox.json";
 const OLD_LIST: &str = "site.json";
 
 impl Sandbox {
-    /// Claims the first free number. `is_free` checks whether the rest of the machine leaves it free.
+    /// Claims the first free number. `is_free` checks whether the rest of the machine leaves it
+    /// free.
     ///
     /// # Errors
     /// If no number is free, or the directory cannot be created.
@@ -114,10 +117,7 @@ impl Sandbox {
         purpose: Purpose,
         is_free: impl Fn(u8) -> Result<(), BackendError>,
     ) -> Result<Self, BackendError> {
-        let unusable = |source| BackendError::Unusable {
-            path: sites.to_owned(),
-            source,
-        };
+        let unusable = |source| BackendError::Unusable { path: sites.to_owned(), source };
         fs::create_dir_all(sites).map_err(unusable)?;
         let me = Known::me();
         let list = List {
@@ -135,26 +135,21 @@ impl Sandbox {
                 continue;
             }
             let dir = sites.join(format!("{backend}-{number}"));
-            // The directory has its list before it gets its name, so that other processes never take it for a leftover.
+            // The directory has its list before it gets its name, so that other processes never
+            // take it for a leftover.
             let unfinished = sites.join(format!(".new-{}-{backend}-{number}", me.pid));
             match fs::create_dir(&unfinished) {
                 // Another run of this process is about to claim this number.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
                 made => made.map_err(unusable)?,
             }
-            let sandbox = Self {
-                dir: unfinished.clone(),
-                number,
-                list: Mutex::new(list.clone()),
-            };
+            let sandbox = Self { dir: unfinished.clone(), number, list: Mutex::new(list.clone()) };
             sandbox.change(|_| {})?;
             if fs::rename(&unfinished, &dir).is_ok() {
                 return Ok(sandbox.at(dir));
             } // Else the number is taken, and `sandbox` removes the unfinished directory.
         }
-        Err(error.unwrap_or(BackendError::Leftover {
-            what: sites.display().to_string(),
-        }))
+        Err(error.unwrap_or(BackendError::Leftover { what: sites.display().to_string() }))
     }
 
     fn at(mut self, dir: PathBuf) -> Self {
@@ -232,8 +227,8 @@ impl Found {
     /// Finds all sandboxes in a directory.
     #[must_use]
     pub fn all(sites: &Path) -> Vec<Self> {
-        let entries = fs::read_dir(sites).into_iter().flatten().flatten();
-        let mut dirs: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+        let mut dirs: Vec<PathBuf> =
+            fs::read_dir(sites).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
         dirs.sort();
         let found = dirs.into_iter().filter(|dir| dir.is_dir());
         found.map(Self::at).collect()
@@ -256,8 +251,7 @@ impl Found {
     pub fn backend(&self) -> String {
         let name = self.dir.file_name().unwrap_or_default();
         let name = name.to_string_lossy();
-        name.rsplit_once('-')
-            .map_or(name.to_string(), |(backend, _)| backend.to_owned())
+        name.rsplit_once('-').map_or(name.to_string(), |(backend, _)| backend.to_owned())
     }
 
     /// Project name of its containers, if it has any.
@@ -281,10 +275,7 @@ impl Found {
     /// Process that removes the sandbox, if it is alive.
     #[must_use]
     pub fn owner(&self) -> Option<&Known> {
-        self.list
-            .as_ref()
-            .map(|list| &list.owner)
-            .filter(|owner| owner.lives())
+        self.list.as_ref().map(|list| &list.owner).filter(|owner| owner.lives())
     }
 
     /// Kills all of its processes, and removes all of its files.
@@ -295,16 +286,11 @@ impl Found {
         let removed = match &self.list {
             Some(list) => remove(&self.dir, list),
             None if self.dir.join(OLD_LIST).exists() => {
-                return Err(BackendError::OldSandbox {
-                    path: self.dir.join(OLD_LIST),
-                });
+                return Err(BackendError::OldSandbox { path: self.dir.join(OLD_LIST) });
             }
             None => fs::remove_dir_all(&self.dir),
         };
-        removed.map_err(|source| BackendError::Unusable {
-            path: self.dir.clone(),
-            source,
-        })
+        removed.map_err(|source| BackendError::Unusable { path: self.dir.clone(), source })
     }
 }
 
@@ -312,11 +298,9 @@ fn remove(dir: &Path, list: &List) -> io::Result<()> {
     list.processes.iter().for_each(Known::kill);
     for mount in &list.mounts {
         let path = mount.as_os_str();
-        // It may be unmounted already. A lazy unmount also works while a dying process still uses the files.
-        let _ = std::process::Command::new("umount")
-            .arg("-l")
-            .arg(path)
-            .output();
+        // It may be unmounted already. A lazy unmount also works while a dying process still uses
+        // the files.
+        let _ = std::process::Command::new("umount").arg("-l").arg(path).output();
     }
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -327,8 +311,9 @@ fn remove(dir: &Path, list: &List) -> io::Result<()> {
 /// Sandbox of an earlier run whose owner is dead, if there is one.
 #[must_use]
 pub fn leftover(sites: &Path, backend: &str) -> Option<PathBuf> {
-    let mut found = Found::all(sites).into_iter();
-    let left = found.find(|sandbox| sandbox.backend() == backend && !sandbox.is_owned());
+    let left = Found::all(sites)
+        .into_iter()
+        .find(|sandbox| sandbox.backend() == backend && !sandbox.is_owned());
     left.map(|sandbox| sandbox.dir)
 }
 
@@ -362,8 +347,7 @@ mod tests {
         let claim = || Sandbox::claim(sites.path(), "local", Purpose::Run, free);
         let claimed: Vec<Sandbox> = std::thread::scope(|scope| {
             let claims: Vec<_> = (0..8).map(|_| scope.spawn(claim)).collect();
-            let claims = claims.into_iter();
-            claims.map(|claim| claim.join().unwrap().unwrap()).collect()
+            claims.into_iter().map(|claim| claim.join().unwrap().unwrap()).collect()
         });
         let numbers: std::collections::BTreeSet<u8> = claimed.iter().map(Sandbox::number).collect();
         assert_eq!(numbers.len(), 8, "{numbers:?}");
@@ -405,10 +389,7 @@ mod tests {
     fn a_stranger_with_a_number_that_was_ours_is_not_hurt() {
         let me = Known::me();
         assert!(me.lives());
-        let other = Known {
-            start: me.start + 1,
-            ..me
-        };
+        let other = Known { start: me.start + 1, ..me };
         other.kill(); // Otherwise, this kills the test.
         assert!(!other.lives());
     }

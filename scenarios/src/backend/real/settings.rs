@@ -7,7 +7,8 @@ use kv::units::{ByteSize, HumanDuration};
 
 use crate::scenario::Scenario;
 
-/// Minimum size in bytes that `kv serve` accepts for segments and checkpoints. Smaller ones are for simulated disks.
+/// Minimum size in bytes that `kv serve` accepts for segments and checkpoints. Smaller ones are for
+/// simulated disks.
 const STORAGE_BYTES_MIN: u64 = 1024 * 1024;
 
 /// Names of the files beside `kv.toml` to which a node writes its events and its messages.
@@ -31,8 +32,8 @@ pub struct NodePaths<'a> {
     pub zookeeper: &'a str,
 }
 
-/// Reason why no cluster of real processes can run a scenario, if there is one. Each node needs an address, of which a
-/// backend has only `nodes_max`.
+/// Reason why no cluster of real processes can run a scenario, if there is one. Each node needs an
+/// address, of which a backend has only `nodes_max`.
 #[must_use]
 pub fn unsupported(scenario: &Scenario, nodes_max: u16) -> Option<String> {
     let storage = &scenario.cluster.storage;
@@ -74,26 +75,17 @@ pub fn kv_toml(scenario: &Scenario, node: u64, at: &NodePaths<'_>) -> String {
         add(format_args!("source_address = \"{source}\""));
     }
     add(format_args!("\n[cluster]\nshards = {}", config.shards));
-    add(format_args!(
-        "replication_factor = {}",
-        config.replication_factor
-    ));
+    add(format_args!("replication_factor = {}", config.replication_factor));
     add(format_args!("write_quorum = {}", config.write_quorum));
     add(format_args!("election_quorum = {}", config.election_quorum));
     add(format_args!("fencing = \"{}\"", config.fencing.name()));
-    let placement = match scenario.reshards() {
-        true => "on-request",
-        false => "fixed",
-    };
+    let placement = if scenario.reshards() { "on-request" } else { "fixed" };
     add(format_args!("placement = \"{placement}\""));
     add(format_args!("\n[coordination]\nkind = \"zookeeper\""));
     add(format_args!("servers = \"{}\"", at.zookeeper));
     let timeout = HumanDuration(cluster.session_timeout);
     add(format_args!("session_timeout = \"{timeout}\""));
-    add(format_args!(
-        "\n[storage]\nengine = \"{}\"",
-        cluster.engine.name()
-    ));
+    add(format_args!("\n[storage]\nengine = \"{}\"", cluster.engine.name()));
     // Runs are short: a full disk must be noticed soon.
     add(format_args!("wal_preallocate = \"1KiB\""));
     let storage = &cluster.storage;

@@ -8,7 +8,8 @@ use tokio::time::timeout;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Whether the ZooKeeper at that address reports that it serves. Its whitelist must contain the command `srvr`.
+/// Whether the ZooKeeper at that address reports that it serves. Its whitelist must contain the
+/// command `srvr`.
 pub async fn serves(address: &str) -> bool {
     let ask = async {
         let mut connection = TcpStream::connect(address).await?;

@@ -1,4 +1,5 @@
-//! Client of a directed run. It calls one node directly, without the network, and never another one.
+//! Client of a directed run. It calls one node directly, without the network, and never another
+//! one.
 
 use std::time::Duration;
 
@@ -30,18 +31,12 @@ impl Client for DirectClient {
         };
         let key = Bytes::from(key_bytes(&invocation.key));
         let request = match invocation.function {
-            Function::Read => Request::Get {
-                key,
-                level: level(invocation.level),
-                token: None,
-                since: Epoch(0),
-            },
+            Function::Read => {
+                Request::Get { key, level: level(invocation.level), token: None, since: Epoch(0) }
+            }
             Function::Write => {
                 let value = invocation.value.expect("a write has a value").to_string();
-                Request::Set {
-                    key,
-                    value: value.into(),
-                }
+                Request::Set { key, value: value.into() }
             }
             Function::Delete => Request::Delete { key },
         };

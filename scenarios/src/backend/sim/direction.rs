@@ -1,11 +1,11 @@
 //! Directed runs in the simulator: nothing happens unless a step of the scenario causes it.
 //!
-//! The `sim` crate holds back everything that could happen by itself: messages between nodes, notifications of the
-//! coordination service, and syncs.
+//! The `sim` crate holds back everything that could happen by itself: messages between nodes,
+//! notifications of the coordination service, and syncs.
 //!
-//! Timers cannot be held back, so they have long timeouts. Those that no step needs are longer than a directed run. The
-//! others are long enough that they never expire before the run waits for them. Session timeouts are long, too,
-//! regardless of the scenario file.
+//! Timers cannot be held back, so they have long timeouts. Those that no step needs are longer than
+//! a directed run. The others are long enough that they never expire before the run waits for them.
+//! Session timeouts are long, too, regardless of the scenario file.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,8 @@ use super::messages::choose;
 use crate::backend::Direction;
 use crate::scenario::{DirectedStep, Scenario, StepKind};
 
-/// Time after a step until the cluster is quiet again: several round trips to the coordination service, and syncs.
+/// Time after a step until the cluster is quiet again: several round trips to the coordination
+/// service, and syncs.
 const SETTLE: Duration = Duration::from_millis(300);
 /// Time within which a message must be sent: a few heartbeats.
 const SENT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,7 +31,8 @@ const BACK_TIMEOUT: Duration = Duration::from_secs(5);
 const ASKED: Duration = Duration::from_secs(20);
 /// Timeout of any other timer: longer than a run.
 const UNASKED: Duration = Duration::from_secs(200);
-/// Session timeout. Sessions end only by a step, and no node reads the coordination service again without one.
+/// Session timeout. Sessions end only by a step, and no node reads the coordination service again
+/// without one.
 const SESSION: Duration = Duration::from_secs(600);
 /// Time after the end of directed mode until all nodes know the current state.
 const HEARD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,11 +41,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Timing of a directed run.
 pub(super) fn timing(scenario: &Scenario) -> Timing {
-    let asked =
-        |is_it: fn(&StepKind) -> bool| match scenario.steps.iter().any(|step| is_it(&step.what)) {
-            true => ASKED,
-            false => UNASKED,
-        };
+    let asked = |is_it: fn(&StepKind) -> bool| {
+        if scenario.steps.iter().any(|step| is_it(&step.what)) { ASKED } else { UNASKED }
+    };
     Timing {
         session_timeout: SESSION,
         lease_reads: scenario.cluster.lease_reads,
@@ -103,9 +103,7 @@ impl SimCluster {
         match &step.what {
             StepKind::Write(_) | StepKind::Read(..) => {} // A client performs these.
             StepKind::Deliver(message) => {
-                let sent = self
-                    .wait_for(SENT_TIMEOUT, |held| choose(held, message))
-                    .await;
+                let sent = self.wait_for(SENT_TIMEOUT, |held| choose(held, message)).await;
                 let sent = sent.ok_or("no such message was sent")?;
                 for message in sent {
                     if !self.cluster.lock().await.network().hand_over(message) {
@@ -115,11 +113,7 @@ impl SimCluster {
                 }
             }
             StepKind::Sync(node) => self.hold_syncs(*node, false).await,
-            StepKind::LoseSession {
-                node,
-                seen_by,
-                early,
-            } => {
+            StepKind::LoseSession { node, seen_by, early } => {
                 self.lose_session(*node, *early).await;
                 self.refresh_record(*seen_by).await;
             }
@@ -135,23 +129,20 @@ impl SimCluster {
             StepKind::RefreshRecord(node) => self.refresh_record(*node).await,
             StepKind::Crash(node) => self.crash(*node).await?,
             StepKind::Rollback(node) => {
-                self.wait_for_timer(*node, "the commit timeout had no effect")
-                    .await?;
+                self.wait_for_timer(*node, "the commit timeout had no effect").await?;
             }
             StepKind::Release(node) => {
-                self.wait_for_timer(*node, "the quorum timeout had no effect")
-                    .await?;
+                self.wait_for_timer(*node, "the quorum timeout had no effect").await?;
             }
             StepKind::Retry(node) => {
-                // If the node is next in the queue for the lock, this is enough. Otherwise its retry timer has to
-                // expire.
+                // If the node is next in the queue for the lock, this is enough. Otherwise its
+                // retry timer has to expire.
                 let session = self.session(*node).await;
                 let sets = self.coordination.sets_of(session);
                 self.coordination.take_turn(session);
                 self.refresh_record(*node).await;
                 if self.coordination.sets_of(session) == sets {
-                    self.wait_for_timer(*node, "the node did not retry the election")
-                        .await?;
+                    self.wait_for_timer(*node, "the node did not retry the election").await?;
                 }
             }
             StepKind::StopWaiting(node) => {
@@ -180,7 +171,8 @@ impl SimCluster {
         }
     }
 
-    /// Expires a node's session. Unless `early`, the node's clock first jumps past the end of its lease.
+    /// Expires a node's session. Unless `early`, the node's clock first jumps past the end of its
+    /// lease.
     async fn lose_session(&self, node: NodeId, early: bool) {
         if !early && let Some(clock) = self.cluster.lock().await.clock(node) {
             clock.jump(self.settings.timing.session_timeout);
@@ -222,7 +214,8 @@ impl SimCluster {
         Ok(())
     }
 
-    /// Waits until a timer of a node has made it set the record or, in the unfenced protocol, roll back writes.
+    /// Waits until a timer of a node has made it set the record or, in the unfenced protocol, roll
+    /// back writes.
     async fn wait_for_timer(&self, node: NodeId, why_not: &str) -> Result<(), String> {
         let session = self.session(node).await;
         let sets = self.coordination.sets_of(session);

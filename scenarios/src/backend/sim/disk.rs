@@ -17,14 +17,15 @@ use crate::scenario::{BitFlipTarget, DiskFault, HumanDuration};
 
 /// Poll interval for data in which a bit can be flipped.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Maximum number of the checkpoint operation at which the power fails. A checkpoint has about 18 operations; higher
-/// numbers belong to the next one.
+/// Maximum number of the checkpoint operation at which the power fails. A checkpoint has about 18
+/// operations; higher numbers belong to the next one.
 const CHECKPOINT_OPERATIONS_MAX: u64 = 24;
-/// Maximum number of the operation on a snapshot's file at which the power fails. The smallest snapshot needs at least
-/// as many.
+/// Maximum number of the operation on a snapshot's file at which the power fails. The smallest
+/// snapshot needs at least as many.
 const SNAPSHOT_OPERATIONS_MAX: u64 = 3;
-/// Number of times that the coordination service records a disk before an older copy may replace it. A younger copy cannot
-/// be detected (`docs/storage.md`). The first record may have been on its way when the copy was made.
+/// Number of times that the coordination service records a disk before an older copy may replace
+/// it. A younger copy cannot be detected (`docs/storage.md`). The first record may have been on its
+/// way when the copy was made.
 const RECORDS_SINCE_COPY: u64 = 2;
 
 impl SimCluster {
@@ -47,10 +48,7 @@ impl SimCluster {
             }
             DiskFault::Full => {
                 disk.set_free_space(0);
-                (
-                    |now| now.writes_refused,
-                    "a write finds no space".to_owned(),
-                )
+                (|now| now.writes_refused, "a write finds no space".to_owned())
             }
             DiskFault::LowSpace => {
                 // Below half of the reserve, a follower accepts no entries either.
@@ -117,7 +115,8 @@ impl SimCluster {
         disk.replace(copy);
     }
 
-    /// Waits until the disk has such a file, and flips one bit of its durable data while the node is down.
+    /// Waits until the disk has such a file, and flips one bit of its durable data while the node
+    /// is down.
     async fn flip_bit(&self, node: NodeId, disk: &SimDisk, role: FileRole) -> String {
         loop {
             if disk.has(role) {

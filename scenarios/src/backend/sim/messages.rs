@@ -1,8 +1,8 @@
 //! Selection of the held messages that a step delivers.
 //!
-//! A driver may split a `Prepare`, and may send the commit offset in a separate message. So a step names the content
-//! and not the messages. A `Prepare` is truncated where the step says, or combined from several, and a newer commit
-//! offset is delivered after it.
+//! A driver may split a `Prepare`, and may send the commit offset in a separate message. So a step
+//! names the content and not the messages. A `Prepare` is truncated where the step says, or
+//! combined from several, and a newer commit offset is delivered after it.
 
 use kv_core::{Body, Offset};
 use sim::network::Held;
@@ -58,8 +58,8 @@ fn prepares(newest_first: &[&Held], numbers: Numbers) -> Option<Vec<Held>> {
             let goes_on = first <= place && (last > place || upto == after && first == place);
             goes_on.then_some((piece, last, committed))
         });
-        // The best message has the wanted commit offset. Next is a lower one, since the rest follows, then a higher
-        // one.
+        // The best message has the wanted commit offset. Next is a lower one, since the rest
+        // follows, then a higher one.
         let rank = |committed: u64| (committed <= wanted, committed.min(wanted));
         let best = pieces.max_by_key(|(_, last, committed)| (*last, rank(*committed)));
         let (piece, last, committed) = best?;
@@ -77,15 +77,11 @@ fn prepares(newest_first: &[&Held], numbers: Numbers) -> Option<Vec<Held>> {
     Some(chosen)
 }
 
-/// Removes the entries above an offset from a `Prepare`. Returns it with its previous, last and commit offsets.
+/// Removes the entries above an offset from a `Prepare`. Returns it with its previous, last and
+/// commit offsets.
 fn cut(held: &Held, upto: u64) -> Option<(Held, u64, u64, u64)> {
     let mut held = held.clone();
-    let Body::Prepare {
-        prev,
-        entries,
-        committed,
-    } = &mut held.message.body
-    else {
+    let Body::Prepare { prev, entries, committed } = &mut held.message.body else {
         return None;
     };
     entries.retain(|entry| entry.version.offset <= Offset(upto));
@@ -97,14 +93,12 @@ fn cut(held: &Held, upto: u64) -> Option<(Held, u64, u64, u64)> {
 /// Selects a `Prepared`, and a newer `Committed` if the step needs it.
 fn answers(newest_first: &[&Held], numbers: Numbers) -> Option<Vec<Held>> {
     let wanted = numbers.committed.unwrap_or(0);
-    let prepared = newest_first
-        .iter()
-        .filter_map(|held| match held.message.body {
-            Body::Prepared { upto, committed } if Some(upto.0) == numbers.upto => {
-                Some(((*held).clone(), committed.0))
-            }
-            _ => None,
-        });
+    let prepared = newest_first.iter().filter_map(|held| match held.message.body {
+        Body::Prepared { upto, committed } if Some(upto.0) == numbers.upto => {
+            Some(((*held).clone(), committed.0))
+        }
+        _ => None,
+    });
     let rank = |committed: u64| (committed <= wanted, committed.min(wanted));
     let (prepared, known) = prepared.max_by_key(|(_, committed)| rank(*committed))?;
     let mut chosen = vec![prepared];
@@ -118,7 +112,6 @@ fn answers(newest_first: &[&Held], numbers: Numbers) -> Option<Vec<Held>> {
 }
 
 fn newest(newest_first: &[&Held], is_it: impl Fn(&Body) -> bool) -> Option<Held> {
-    let mut all = newest_first.iter();
-    let found = all.find(|held| is_it(&held.message.body))?;
+    let found = newest_first.iter().find(|held| is_it(&held.message.body))?;
     Some((*found).clone())
 }

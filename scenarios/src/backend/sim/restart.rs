@@ -1,7 +1,8 @@
 //! A last test of the disks: after a run, all nodes lose power and start again.
 //!
-//! A scenario restarts only a few nodes, at a few moments. This way, recovery reads what every scenario leaves on the disks: truncations,
-//! snapshots, repairs and migrations. The recorder checks the new processes like all others. Their events are not part of the run.
+//! A scenario restarts only a few nodes, at a few moments. This way, recovery reads what every
+//! scenario leaves on the disks: truncations, snapshots, repairs and migrations. The recorder
+//! checks the new processes like all others. Their events are not part of the run.
 
 use std::time::Duration;
 
@@ -27,7 +28,8 @@ impl SimCluster {
         });
         for node in &nodes {
             cluster.strict_power_loss(*node);
-            // As after a longer outage. Otherwise the new process would wait for the end of that session.
+            // As after a longer outage. Otherwise the new process would wait for the end of that
+            // session.
             if let Some(session) = self.coordination.session_of(*node) {
                 self.coordination.expire_session(session);
             }

@@ -1,10 +1,10 @@
 //! Disk faults: `disk = { node = "writer(0)", fault = "failed-fsync" }`.
 //!
-//! A disk fault takes effect at the first opportunity after its start. It counts as fired only when the failure has
-//! happened: a sync failed, a write found no space, or power was lost during a write. A node whose disk fails stops by
-//! itself and stays down until the fault ends. Then it is started again on the same disk, as by an operator. If a bit
-//! flipped in an older file of the log, the node must refuse to start and stays down: a restart does not restore lost
-//! data.
+//! A disk fault takes effect at the first opportunity after its start. It counts as fired only when
+//! the failure has happened: a sync failed, a write found no space, or power was lost during a
+//! write. A node whose disk fails stops by itself and stays down until the fault ends. Then it is
+//! started again on the same disk, as by an operator. If a bit flipped in an older file of the log,
+//! the node must refuse to start and stays down: a restart does not restore lost data.
 //!
 //! | fault | effect | at its end |
 //! |---|---|---|
@@ -54,7 +54,8 @@ pub enum DiskFault {
     BitFlip(BitFlipTarget),
     /// The data directory is replaced by an empty one.
     Replaced,
-    /// The data directory is replaced by a copy of itself of that age, as after a restore from a backup.
+    /// The data directory is replaced by a copy of itself of that age, as after a restore from a
+    /// backup.
     OldCopy(Duration),
 }
 
@@ -93,8 +94,7 @@ impl FromStr for DiskFault {
 
     /// Finds a fault by its name. Its other fields have default values.
     fn from_str(text: &str) -> Result<Self, UnknownDiskFault> {
-        let mut all = Self::ALL.into_iter();
-        let known = all.find(|fault| fault.name() == text);
+        let known = Self::ALL.into_iter().find(|fault| fault.name() == text);
         known.ok_or_else(|| UnknownDiskFault(text.to_owned()))
     }
 }

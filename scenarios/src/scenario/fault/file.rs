@@ -1,4 +1,5 @@
-//! Fields of a fault in a scenario file, and its text there. `validate/faults.rs` checks the fields.
+//! Fields of a fault in a scenario file, and its text there. `validate/faults.rs` checks the
+//! fields.
 
 use serde::Deserialize;
 use toml::Spanned;
@@ -52,7 +53,8 @@ impl FaultFields {
     }
 }
 
-/// `partition = {…}`: `isolate` (with or without `from`), or `split`, or `one_way`, or `bridge`, or `ring`.
+/// `partition = {…}`: `isolate` (with or without `from`), or `split`, or `one_way`, or `bridge`, or
+/// `ring`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Partition {
@@ -71,7 +73,8 @@ pub(crate) struct OneWay {
     pub(crate) to: Option<Group>,
 }
 
-/// `network = {…}`: at least one link condition. Applies between all nodes, unless `from` or `to` is given.
+/// `network = {…}`: at least one link condition. Applies between all nodes, unless `from` or `to`
+/// is given.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Network {
@@ -104,7 +107,8 @@ pub(crate) struct SlowDisk {
     pub(crate) delay: HumanDuration,
 }
 
-/// `disk = {…}`: a disk fault. A `bit-flip` needs `where`. An `old-copy` has an `age` (default 2 s).
+/// `disk = {…}`: a disk fault. A `bit-flip` needs `where`. An `old-copy` has an `age` (default 2
+/// s).
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Disk {
@@ -132,17 +136,8 @@ impl Fault {
             }
             Fault::Bridge(group) => format!("{{ bridge = {group} }}"),
             Fault::Ring(group) => format!("{{ ring = {group} }}"),
-            Fault::Network {
-                conditions,
-                from,
-                to,
-            } => {
-                let LinkConditions {
-                    loss,
-                    duplicate,
-                    reorder,
-                    delay,
-                } = conditions;
+            Fault::Network { conditions, from, to } => {
+                let LinkConditions { loss, duplicate, reorder, delay } = conditions;
                 let delay = HumanDuration(delay);
                 let (from, to) = (optional("from", from), optional("to", to));
                 format!(
@@ -160,11 +155,7 @@ impl Fault {
             | Fault::ReplaceMember(group)
             | Fault::Drain(group) => group,
             Fault::Reshard(resharding) => format!("\"{resharding}\""),
-            Fault::Clock {
-                node,
-                offset,
-                drift_ppm,
-            } => {
+            Fault::Clock { node, offset, drift_ppm } => {
                 let offset = HumanDuration(offset);
                 format!("{{ node = {node}, offset = \"{offset}\", drift_ppm = {drift_ppm} }}")
             }
@@ -178,10 +169,7 @@ impl Fault {
                 let age = fault.age().map(HumanDuration);
                 let age = age.map(|age| format!(", age = \"{age}\""));
                 let (part, age) = (part.unwrap_or_default(), age.unwrap_or_default());
-                format!(
-                    "{{ node = {node}, fault = \"{}\"{part}{age} }}",
-                    fault.name()
-                )
+                format!("{{ node = {node}, fault = \"{}\"{part}{age} }}", fault.name())
             }
         }
     }

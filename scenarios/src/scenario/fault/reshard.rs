@@ -39,10 +39,7 @@ impl Resharding {
         match self {
             Self::AddShards => Request::Rebalance,
             Self::Remove(removed) => Request::RemoveShard(shard(removed)),
-            Self::Move { slots, to } => Request::Move {
-                slots: vec![slots],
-                to: shard(to),
-            },
+            Self::Move { slots, to } => Request::Move { slots: vec![slots], to: shard(to) },
         }
     }
 }

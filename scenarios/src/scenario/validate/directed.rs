@@ -8,7 +8,8 @@ use crate::scenario::directed::{DirectedStep, MessageKind, MessageMatcher, Numbe
 use crate::scenario::script::level;
 use crate::scenario::{Cluster, Problem, Random, ScheduledFault, Workload, file};
 
-/// Refuses faults, random faults and a script next to the steps of a directed run, and more than one shard.
+/// Refuses faults, random faults and a script next to the steps of a directed run, and more than
+/// one shard.
 pub(super) fn check_alone(
     steps: &[Spanned<file::DirectedStep>],
     cluster: &Cluster,
@@ -34,8 +35,7 @@ pub(super) fn steps(
     cluster: &Cluster,
     written: Vec<Spanned<file::DirectedStep>>,
 ) -> Located<Vec<DirectedStep>> {
-    let steps = written.into_iter();
-    steps.map(|written| step(cluster.nodes, written)).collect()
+    written.into_iter().map(|written| step(cluster.nodes, written)).collect()
 }
 
 fn parse_node(nodes: u16, name: &Spanned<String>, field: &'static str) -> Located<NodeId> {
@@ -67,10 +67,8 @@ fn step(nodes: u16, written: Spanned<file::DirectedStep>) -> Located<DirectedSte
         ("retry", &step.retry),
         ("stop_waiting", &step.stop_waiting),
     ];
-    let given: Vec<_> = named
-        .into_iter()
-        .filter_map(|(name, node)| Some((name, node.as_ref()?)))
-        .collect();
+    let given: Vec<_> =
+        named.into_iter().filter_map(|(name, node)| Some((name, node.as_ref()?))).collect();
     let hold_syncs = step.hold_syncs;
     let what = match (given.as_slice(), &step.deliver) {
         ([], Some(kind)) => StepKind::Deliver(message(nodes, &span, kind, &step)?),
@@ -79,13 +77,8 @@ fn step(nodes: u16, written: Spanned<file::DirectedStep>) -> Located<DirectedSte
         }
         _ => {
             let names = given.iter().map(|(name, _)| *name);
-            let names: Vec<_> = names
-                .chain(step.deliver.as_ref().map(|_| "deliver"))
-                .collect();
-            let given = match names.is_empty() {
-                true => "none".to_owned(),
-                false => names.join(", "),
-            };
+            let names: Vec<_> = names.chain(step.deliver.as_ref().map(|_| "deliver")).collect();
+            let given = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
             let allowed = named.map(|(name, _)| name).join(", ");
             let problem = Problem::ExactlyOne {
                 what: "a step",
@@ -134,9 +127,7 @@ fn message(
     kind: &Spanned<String>,
     step: &file::DirectedStep,
 ) -> Located<MessageMatcher> {
-    let known = MessageKind::ALL
-        .iter()
-        .find(|(_, name)| name == kind.get_ref());
+    let known = MessageKind::ALL.iter().find(|(_, name)| name == kind.get_ref());
     let Some((kind, _)) = known else {
         let names: Vec<_> = MessageKind::ALL.iter().map(|(_, name)| *name).collect();
         return Err(out_of_range(kind, "deliver", names.join(", ")));

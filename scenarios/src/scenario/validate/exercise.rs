@@ -1,6 +1,6 @@
-//! Checks that the workload can satisfy the scenario: it has enough operations for each `after`, and the operations
-//! that each expected verdict needs. Otherwise the scenario would fail in every run, or hold in every run and prove
-//! nothing.
+//! Checks that the workload can satisfy the scenario: it has enough operations for each `after`,
+//! and the operations that each expected verdict needs. Otherwise the scenario would fail in every
+//! run, or hold in every run and prove nothing.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use crate::scenario::{Count, Counted, Levels, Step, Workload};
 
 /// Upper bound on the acknowledged operations of a type.
 ///
-/// For random operations this is a conservative estimate: over a whole workload, no client is twice as fast as its mean
-/// rate.
+/// For random operations this is a conservative estimate: over a whole workload, no client is twice
+/// as fast as its mean rate.
 pub(super) fn operations_max(workload: &Workload, what: Counted) -> u64 {
     let is_counted = |function: Function| match what {
         Counted::Writes => function != Function::Read,
@@ -32,9 +32,10 @@ pub(super) fn operations_max(workload: &Workload, what: Counted) -> u64 {
 pub(super) fn never_reached(workload: &Workload, wanted: Count) -> Option<String> {
     let most = operations_max(workload, wanted.what);
     (wanted.count > most).then(|| {
-        let by = match workload.script.is_empty() {
-            true => "at their ops_per_second the clients do",
-            false => "the script has",
+        let by = if workload.script.is_empty() {
+            "at their ops_per_second the clients do"
+        } else {
+            "the script has"
         };
         format!("{wanted}: {by} at most {most}; ask for fewer, or let them do more")
     })
@@ -42,16 +43,17 @@ pub(super) fn never_reached(workload: &Workload, wanted: Count) -> Option<String
 
 /// Returns the reason if no run of the workload can test a guarantee.
 ///
-/// The last session of a run writes to each shard and reads every key. It shows lost writes, but not what clients see
-/// of each other's writes. A script is the result of shrinking a failing run. There, the reads of the last session
-/// count if they suffice.
+/// The last session of a run writes to each shard and reads every key. It shows lost writes, but
+/// not what clients see of each other's writes. A script is the result of shrinking a failing run.
+/// There, the reads of the last session count if they suffice.
 pub(super) fn says_nothing_about(
     workload: &Workload,
     guarantee: Guarantee,
 ) -> Option<&'static str> {
-    let shown = match workload.script.is_empty() {
-        true => by_shares(workload.levels, guarantee),
-        false => by_steps(&workload.script, guarantee),
+    let shown = if workload.script.is_empty() {
+        by_shares(workload.levels, guarantee)
+    } else {
+        by_steps(&workload.script, guarantee)
     };
     if shown {
         return None;
@@ -83,7 +85,8 @@ fn by_shares(levels: Levels, guarantee: Guarantee) -> bool {
 
 fn by_steps(script: &[Step], guarantee: Guarantee) -> bool {
     let is_write = |step: &Step| step.function != Function::Read;
-    // Levels do not matter here: the checker uses reads of every level that carry a token or are served by the writer.
+    // Levels do not matter here: the checker uses reads of every level that carry a token or are
+    // served by the writer.
     let is_read = |step: &Step| step.function == Function::Read;
     let twice = |first: &dyn Fn(&Step) -> bool, then: &dyn Fn(&Step) -> bool| {
         let mut begun: BTreeMap<(u32, &str), bool> = BTreeMap::new();

@@ -38,12 +38,7 @@ impl Rules<'_> {
         let start = self.start(&written, span)?;
         let start_by = start_by(&written, &start)?;
         let end = self.end(&written, &start, fault.kind())?;
-        let fault = ScheduledFault {
-            start,
-            start_by,
-            fault,
-            end,
-        };
+        let fault = ScheduledFault { start, start_by, fault, end };
         match self.is_over_before_it_hits(&fault) {
             Some(problem) => Err((fault_at, problem)),
             None => Ok(fault),
@@ -109,11 +104,8 @@ impl Rules<'_> {
                 }
             }
             (at, when, after) => {
-                let given = [
-                    ("at", at.is_some()),
-                    ("when", when.is_some()),
-                    ("after", after.is_some()),
-                ];
+                let given =
+                    [("at", at.is_some()), ("when", when.is_some()), ("after", after.is_some())];
                 Err((span, exactly_one("a fault", &given, STARTS)))
             }
         }
@@ -124,10 +116,7 @@ impl Rules<'_> {
             .until
             .as_ref()
             .map(|until| ("until", until.span()))
-            .or(written
-                .lasting
-                .as_ref()
-                .map(|lasting| ("for", lasting.span())))
+            .or(written.lasting.as_ref().map(|lasting| ("for", lasting.span())))
             && kind.is_instantaneous()
         {
             let why = format!("is not allowed for {kind}, which is over at once; remove it");
@@ -172,11 +161,7 @@ impl Rules<'_> {
         let end = until.get_ref().0;
         match start {
             Start::At(at) if end <= *at => {
-                let why = format!(
-                    "({}) is not after at ({})",
-                    until.get_ref(),
-                    HumanDuration(*at)
-                );
+                let why = format!("({}) is not after at ({})", until.get_ref(), HumanDuration(*at));
                 Err(contradiction(until, "until", why))
             }
             Start::At(_) if end > self.workload.duration => {
@@ -249,12 +234,7 @@ impl Rules<'_> {
 
     fn disk(&self, written: Spanned<file::Disk>) -> Located<(Fault, Span)> {
         let span = written.span();
-        let file::Disk {
-            node,
-            fault,
-            part,
-            age,
-        } = written.into_inner();
+        let file::Disk { node, fault, part, age } = written.into_inner();
         let name = fault.name();
         let only = |kind: &str| format!("is only for {kind}, and this is {name}; remove it");
         if let Some(age) = age.as_ref().filter(|_| fault.age().is_none()) {
@@ -277,10 +257,9 @@ impl Rules<'_> {
         };
         let storage = &self.cluster.storage;
         let lacks = match fault {
-            DiskFault::BitFlip(BitFlipTarget::Sealed) if storage.segment_bytes.is_none() => Some((
-                "segment_bytes",
-                "no file of the log is ever full in a run, and none sealed",
-            )),
+            DiskFault::BitFlip(BitFlipTarget::Sealed) if storage.segment_bytes.is_none() => {
+                Some(("segment_bytes", "no file of the log is ever full in a run, and none sealed"))
+            }
             DiskFault::PowerLossInCheckpoint
             | DiskFault::PowerLossInSnapshot
             | DiskFault::BitFlip(BitFlipTarget::Engine)
@@ -364,8 +343,9 @@ impl Rules<'_> {
     }
 }
 
-/// Refuses empty groups and targets that the fault cannot have. A ring consists of nodes; other partitions take every
-/// target. `kill` and `pause` take nodes and the coordination service. All other faults take nodes only.
+/// Refuses empty groups and targets that the fault cannot have. A ring consists of nodes; other
+/// partitions take every target. `kill` and `pause` take nodes and the coordination service. All
+/// other faults take nodes only.
 fn check_targets(fault: &Fault) -> Result<(), NoSuchTarget> {
     let is_process = matches!(fault, Fault::Kill(_) | Fault::Pause(_));
     let is_any = fault.kind() == FaultKind::Partition && !matches!(fault, Fault::Ring(_));
@@ -385,15 +365,14 @@ fn check_targets(fault: &Fault) -> Result<(), NoSuchTarget> {
     Ok(())
 }
 
-/// Returns the field and the reason if a fault affects no link for any assignment of its roles, or splits a target from
-/// itself.
+/// Returns the field and the reason if a fault affects no link for any assignment of its roles, or
+/// splits a target from itself.
 fn has_no_effect(fault: &Fault) -> Option<(&'static str, String)> {
     let is_single = |group: &Group| group.0.iter().all(Target::is_single);
     match fault {
-        Fault::Isolate {
-            group,
-            from: Some(from),
-        } if from.0.iter().all(|target| group.0.contains(target)) => {
+        Fault::Isolate { group, from: Some(from) }
+            if from.0.iter().all(|target| group.0.contains(target)) =>
+        {
             let why = format!("cuts {group} off from itself; name another target in from");
             Some(("isolate", why))
         }
@@ -401,11 +380,7 @@ fn has_no_effect(fault: &Fault) -> Option<(&'static str, String)> {
             let why = format!("cuts {from} off from itself; name another target in to");
             Some(("one_way", why))
         }
-        Fault::Network {
-            from: Some(from),
-            to: Some(to),
-            ..
-        } if from == to && is_single(from) => {
+        Fault::Network { from: Some(from), to: Some(to), .. } if from == to && is_single(from) => {
             let why = format!("changes the link from {from} to itself; name another target in to");
             Some(("network", why))
         }
@@ -431,11 +406,7 @@ fn start_by(written: &FaultFields, start: &Start) -> Located<Option<Duration>> {
     };
     match start {
         Start::At(at) if start_by.get_ref().0 <= *at => {
-            let why = format!(
-                "({}) is not after at ({})",
-                start_by.get_ref(),
-                HumanDuration(*at)
-            );
+            let why = format!("({}) is not after at ({})", start_by.get_ref(), HumanDuration(*at));
             Err(contradiction(start_by, "start_by", why))
         }
         _ => Ok(Some(start_by.get_ref().0)),
@@ -447,32 +418,18 @@ fn contradiction<T>(at: &Spanned<T>, field: &'static str, why: String) -> (Span,
 }
 
 fn exactly_one(what: &'static str, given: &[(&str, bool)], allowed: &str) -> Problem {
-    let given: Vec<&str> = given
-        .iter()
-        .filter(|(_, there)| *there)
-        .map(|(name, _)| *name)
-        .collect();
+    let given: Vec<&str> =
+        given.iter().filter(|(_, there)| *there).map(|(name, _)| *name).collect();
     Problem::ExactlyOne {
         what,
-        given: if given.is_empty() {
-            "none".to_owned()
-        } else {
-            given.join(", ")
-        },
+        given: if given.is_empty() { "none".to_owned() } else { given.join(", ") },
         allowed: allowed.to_owned(),
     }
 }
 
 fn partition(written: Spanned<file::Partition>) -> Located<(Fault, Span)> {
     let span = written.span();
-    let file::Partition {
-        isolate,
-        from,
-        split,
-        one_way,
-        bridge,
-        ring,
-    } = written.into_inner();
+    let file::Partition { isolate, from, split, one_way, bridge, ring } = written.into_inner();
     let fault = match (isolate, from, split, one_way, bridge, ring) {
         (Some(group), from, None, None, None, None) => Fault::Isolate { group, from },
         (None, None, Some(groups), None, None, None) if groups.len() < 2 => {
@@ -530,21 +487,13 @@ fn network(written: Spanned<file::Network>) -> Located<(Fault, Span)> {
         return Err((span, Problem::Contradiction { field, why }));
     }
     let (from, to) = (written.from, written.to);
-    let fault = Fault::Network {
-        conditions,
-        from,
-        to,
-    };
+    let fault = Fault::Network { conditions, from, to };
     Ok((fault, span))
 }
 
 fn clock(written: Spanned<file::Clock>) -> Located<(Fault, Span)> {
     let span = written.span();
-    let file::Clock {
-        node,
-        offset,
-        drift_ppm,
-    } = written.into_inner();
+    let file::Clock { node, offset, drift_ppm } = written.into_inner();
     if !(-900_000..=1_000_000).contains(&drift_ppm) {
         let problem = Problem::Range {
             field: "drift_ppm",
@@ -559,11 +508,7 @@ fn clock(written: Spanned<file::Clock>) -> Located<(Fault, Span)> {
         let field = "clock";
         return Err((span, Problem::Contradiction { field, why }));
     }
-    let fault = Fault::Clock {
-        node,
-        offset,
-        drift_ppm,
-    };
+    let fault = Fault::Clock { node, offset, drift_ppm };
     Ok((fault, span))
 }
 

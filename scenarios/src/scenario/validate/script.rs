@@ -1,4 +1,5 @@
-//! Validates the script of a workload: existing clients and keys, times within the duration, one operation per step.
+//! Validates the script of a workload: existing clients and keys, times within the duration, one
+//! operation per step.
 
 use checker::{Function, Level};
 use toml::Spanned;
@@ -18,10 +19,7 @@ pub(super) fn check_alone(written: &file::Workload) -> Located<()> {
     let beside = [
         ("mix", written.mix.as_ref().map(Spanned::span)),
         ("levels", written.levels.as_ref().map(Spanned::span)),
-        (
-            "ops_per_second",
-            written.ops_per_second.as_ref().map(Spanned::span),
-        ),
+        ("ops_per_second", written.ops_per_second.as_ref().map(Spanned::span)),
     ];
     for (field, span) in beside {
         if let Some(span) = span {
@@ -96,22 +94,13 @@ fn operation(written: &file::Step) -> Located<(Function, &Spanned<String>)> {
         (None, Some(key), None) => Ok((Function::Write, key)),
         (None, None, Some(key)) => Ok((Function::Delete, key)),
         (get, set, delete) => {
-            let given = [
-                ("get", get.is_some()),
-                ("set", set.is_some()),
-                ("delete", delete.is_some()),
-            ];
-            let given: Vec<&str> = given
-                .iter()
-                .filter_map(|(name, is_there)| is_there.then_some(*name))
-                .collect();
+            let given =
+                [("get", get.is_some()), ("set", set.is_some()), ("delete", delete.is_some())];
+            let given: Vec<&str> =
+                given.iter().filter_map(|(name, is_there)| is_there.then_some(*name)).collect();
             let problem = Problem::ExactlyOne {
                 what: "a step of the script",
-                given: if given.is_empty() {
-                    "none".to_owned()
-                } else {
-                    given.join(", ")
-                },
+                given: if given.is_empty() { "none".to_owned() } else { given.join(", ") },
                 allowed: "get, set, delete".to_owned(),
             };
             Err((written.at.span(), problem))

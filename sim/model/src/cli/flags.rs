@@ -72,7 +72,8 @@ pub(super) struct Flags {
     /// Keep states apart that differ only in the names of the members.
     #[arg(long)]
     no_symmetry: bool,
-    /// Set the number of threads [default: one per core; one under `none`, where a violation is near].
+    /// Set the number of threads [default: one per core; one under `none`, where a violation is
+    /// near].
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u16).range(1..=1024))]
     threads: Option<u16>,
     /// Stop after this time: 90s, 10m, 2h.
@@ -156,9 +157,11 @@ pub(super) struct PlayFlags {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Preset {
-    /// The bounds of CI: three voters, Q = 2, two writes, three epochs, a lost session, a crash, a rollback.
+    /// The bounds of CI: three voters, Q = 2, two writes, three epochs, a lost session, a crash, a
+    /// rollback.
     Quick,
-    /// The bounds of `quick` with a second lost session, then with a second crash, then with four voters and Q = 2 and Q = 3.
+    /// The bounds of `quick` with a second lost session, then with a second crash, then with four
+    /// voters and Q = 2 and Q = 3.
     Deep,
 }
 
@@ -198,7 +201,8 @@ impl Flags {
         Ok(plans)
     }
 
-    /// Whether every milestone must be reached. That holds only for an unchanged preset whose properties must hold.
+    /// Whether every milestone must be reached. That holds only for an unchanged preset whose
+    /// properties must hold.
     pub(super) fn demands_all(&self) -> bool {
         let is_preset = self.over(Bounds::QUICK) == Bounds::QUICK;
         is_preset && self.fencing == Fencing::Epoch
@@ -238,9 +242,10 @@ impl Flags {
                 (goal, Order::BreadthFirst, 1)
             }
         };
-        let (properties, goal) = match self.properties.is_empty() {
-            true => (all(), goal),
-            false => (self.properties.clone(), Goal::Each(self.properties.clone())),
+        let (properties, goal) = if self.properties.is_empty() {
+            (all(), goal)
+        } else {
+            (self.properties.clone(), Goal::Each(self.properties.clone()))
         };
         Plan {
             bounds,
@@ -263,12 +268,8 @@ fn time(text: &str) -> Result<Duration, &'static str> {
         _ => None,
     };
     let count = digits.parse::<u64>().ok().filter(|count| *count > 0);
-    let seconds = count
-        .zip(unit)
-        .and_then(|(count, unit)| count.checked_mul(unit));
-    seconds
-        .map(Duration::from_secs)
-        .ok_or("write a time as 90s, 10m or 2h")
+    let seconds = count.zip(unit).and_then(|(count, unit)| count.checked_mul(unit));
+    seconds.map(Duration::from_secs).ok_or("write a time as 90s, 10m or 2h")
 }
 
 #[cfg(test)]
@@ -281,16 +282,7 @@ mod tests {
         assert_eq!(time("90").unwrap(), Duration::from_secs(90));
         assert_eq!(time("10m").unwrap(), Duration::from_secs(600));
         assert_eq!(time("2h").unwrap(), Duration::from_secs(7200));
-        for bad in [
-            "",
-            "s",
-            "0s",
-            "-1s",
-            "1.5h",
-            "10 m",
-            "3d",
-            "99999999999999999999h",
-        ] {
+        for bad in ["", "s", "0s", "-1s", "1.5h", "10 m", "3d", "99999999999999999999h"] {
             assert!(time(bad).is_err(), "{bad}");
         }
     }

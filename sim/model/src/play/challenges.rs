@@ -82,10 +82,7 @@ impl Challenge {
     }
 
     pub(super) fn bounds(&self) -> Bounds {
-        Bounds {
-            bad_clocks: self.bad_clocks,
-            ..bounds(self.fencing, 3, 2)
-        }
+        Bounds { bad_clocks: self.bad_clocks, ..bounds(self.fencing, 3, 2) }
     }
 
     /// Whether the play has reached the situation, under the rules of the challenge.

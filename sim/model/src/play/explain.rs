@@ -1,6 +1,8 @@
-//! Explanation of a step: facts about its result, each with the rule of `docs/protocol.md` that it follows.
+//! Explanation of a step: facts about its result, each with the rule of `docs/protocol.md` that it
+//! follows.
 //!
-//! Under the unfenced protocol some rules are left out (`kv/core/src/replica/fencing.rs`). Then the fact names the rule that is missing.
+//! Under the unfenced protocol some rules are left out (`kv/core/src/replica/fencing.rs`). Then the
+//! fact names the rule that is missing.
 
 use kv_core::{Body, NodeId, Offset, Replica};
 use serde::Serialize;
@@ -72,12 +74,7 @@ impl Changes<'_> {
 
     fn push(&mut self, rule: u8, text: String, is_omitted: bool) {
         let title = rules::title(rule);
-        self.facts.push(Fact {
-            text,
-            rule,
-            is_omitted,
-            title,
-        });
+        self.facts.push(Fact { text, rule, is_omitted, title });
     }
 
     /// Outcomes that clients receive.
@@ -142,26 +139,21 @@ impl Changes<'_> {
         if let Some(writer) = chosen.filter(|writer| writer.node != node)
             && self.step.before.service.record.writer != record.writer
         {
-            let text = format!(
-                "{node} chooses {} as the writer: its log ends highest",
-                writer.node
-            );
+            let text =
+                format!("{node} chooses {} as the writer: its log ends highest", writer.node);
             self.push(14, text, is_unfenced);
         }
         if let Some(epoch) = new_sealing.filter(|_| sealing != new_sealing) {
-            match is_unfenced {
-                true => {
-                    let text = format!(
-                        "{node} asks the voters for the ends of their logs; they promise nothing"
-                    );
-                    self.add_without(13, text);
-                }
-                false => {
-                    let text = format!(
-                        "{node} raises the epoch to {epoch}, and asks the voters to seal their logs"
-                    );
-                    self.add(12, text);
-                }
+            if is_unfenced {
+                let text = format!(
+                    "{node} asks the voters for the ends of their logs; they promise nothing"
+                );
+                self.add_without(13, text);
+            } else {
+                let text = format!(
+                    "{node} raises the epoch to {epoch}, and asks the voters to seal their logs"
+                );
+                self.add(12, text);
             }
         }
     }
@@ -178,9 +170,10 @@ impl Changes<'_> {
                     format!("{node} restarts without {lost} entries, with the content of its disk")
                 }
             };
-            match self.after.replica.is_unfenced() {
-                true => self.add_without(3, format!("{text}, which stores no promises")),
-                false => self.add(3, text),
+            if self.after.replica.is_unfenced() {
+                self.add_without(3, format!("{text}, which stores no promises"))
+            } else {
+                self.add(3, text)
             }
             return;
         }
@@ -193,12 +186,10 @@ impl Changes<'_> {
         }
         if kept < after.len() {
             let added = names(&after[kept..], kept);
-            match is_writer {
-                true => self.add(
-                    1,
-                    format!("{node} appends {added} and sends it to the others"),
-                ),
-                false => self.add(4, format!("{node} appends {added}")),
+            if is_writer {
+                self.add(1, format!("{node} appends {added} and sends it to the others"))
+            } else {
+                self.add(4, format!("{node} appends {added}"))
             }
         }
     }
@@ -222,10 +213,7 @@ impl Changes<'_> {
         }
         if !after.is_unfenced() && after.promised() > before.promised() {
             let epoch = after.promised();
-            self.add(
-                3,
-                format!("{node} promises {epoch}, and refuses lower epochs"),
-            );
+            self.add(3, format!("{node} promises {epoch}, and refuses lower epochs"));
         }
     }
 
@@ -243,10 +231,7 @@ impl Changes<'_> {
         match self.step.action.event {
             Event::Deliver(..) | Event::Mirrored(_) => unreachable!("messages arrive"),
             Event::Write => (format!("{node} takes the write"), 8),
-            Event::Read => (
-                format!("{node} asks the voters to confirm it before it answers"),
-                16,
-            ),
+            Event::Read => (format!("{node} asks the voters to confirm it before it answers"), 16),
             Event::Sync => (format!("the disk of {node} holds all that it was given"), 6),
             Event::LoseSession { writer } => {
                 let text = format!("{writer} loses its session and does not know it yet");
@@ -256,14 +241,10 @@ impl Changes<'_> {
             Event::RefreshRecord => (format!("{node} knows the present record"), 12),
             Event::Crash => (format!("{node} restarts"), 3),
             Event::ReplaceDisk { .. } => (format!("{node} has to repair its disk"), 18),
-            Event::Rollback => (
-                format!("{node} asks for a new epoch, to roll back its open writes"),
-                9,
-            ),
-            Event::Set => (
-                format!("the record changes, or {node} learns that it was too late"),
-                9,
-            ),
+            Event::Rollback => {
+                (format!("{node} asks for a new epoch, to roll back its open writes"), 9)
+            }
+            Event::Set => (format!("the record changes, or {node} learns that it was too late"), 9),
             Event::Release => (format!("{node} releases the writer role"), 17),
             Event::Retry => (format!("{node} considers an election"), 12),
             Event::StopWaiting => (format!("{node} waits for no further replies"), 14),
@@ -274,35 +255,29 @@ impl Changes<'_> {
 /// Describes the arrival of a message that changes only what the receiver knows.
 fn arrival(node: NodeId, from: NodeId, body: &Body) -> (String, u8) {
     match body {
-        Body::Prepare { .. } => (
-            format!("{node} compares its log with that of {from}, and replies"),
-            4,
-        ),
-        Body::Prepared {
-            upto: Offset::ZERO, ..
-        } => (format!("{node} knows that {from} follows it"), 6),
-        Body::Prepared { upto, .. } => (
-            format!("{node} knows that {from} has the log up to {upto} on disk"),
-            6,
-        ),
-        Body::PrepareRejected { hint, .. } => (
-            format!("{node} sends {from} the entries after {hint} again"),
-            4,
-        ),
-        Body::Stale { promised } => (
-            format!("{node} learns that {from} has promised {promised}"),
-            3,
-        ),
+        Body::Prepare { .. } => {
+            (format!("{node} compares its log with that of {from}, and replies"), 4)
+        }
+        Body::Prepared { upto: Offset::ZERO, .. } => {
+            (format!("{node} knows that {from} follows it"), 6)
+        }
+        Body::Prepared { upto, .. } => {
+            (format!("{node} knows that {from} has the log up to {upto} on disk"), 6)
+        }
+        Body::PrepareRejected { hint, .. } => {
+            (format!("{node} sends {from} the entries after {hint} again"), 4)
+        }
+        Body::Stale { promised } => {
+            (format!("{node} learns that {from} has promised {promised}"), 3)
+        }
         Body::Commit { upto } => (format!("{node} may commit up to {upto}"), 7),
-        Body::Committed { upto } => (
-            format!("{node} knows that {from} has committed up to {upto}"),
-            8,
-        ),
+        Body::Committed { upto } => {
+            (format!("{node} knows that {from} has committed up to {upto}"), 8)
+        }
         Body::Seal => (format!("{node} replies with the end of its synced log"), 13),
-        Body::Sealed { end, .. } => (
-            format!("{node} knows that the log of {from} ends at {end}"),
-            13,
-        ),
+        Body::Sealed { end, .. } => {
+            (format!("{node} knows that the log of {from} ends at {end}"), 13)
+        }
         Body::Confirm { .. } => (format!("{node} confirms that {from} is the writer"), 16),
         Body::Confirmed { .. } => (format!("{node} counts the confirmation of {from}"), 16),
         Body::RepairRequest { .. } | Body::RepairTarget { .. } => {

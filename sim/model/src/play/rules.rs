@@ -1,4 +1,5 @@
-//! The rules of the protocol, from `docs/protocol.md`: for the page of the rules, and for the titles of links to it.
+//! The rules of the protocol, from `docs/protocol.md`: for the page of the rules, and for the
+//! titles of links to it.
 
 use pulldown_cmark::{Options, Parser, html};
 

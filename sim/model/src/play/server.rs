@@ -1,4 +1,5 @@
-//! HTTP server of the playground. It listens on loopback only, and keeps one play for each browser tab.
+//! HTTP server of the playground. It listens on loopback only, and keeps one play for each browser
+//! tab.
 //!
 //! | request | result |
 //! |---|---|
@@ -10,7 +11,8 @@
 //! | `POST /open` | starts a play with the trace in the body |
 //! | `GET /protocol` | the rules |
 //!
-//! Other web pages cannot drive the playground: a request must name a loopback host, and its origin, if it has one, must be the same.
+//! Other web pages cannot drive the playground: a request must name a loopback host, and its
+//! origin, if it has one, must be the same.
 
 use std::collections::VecDeque;
 use std::io;
@@ -40,7 +42,8 @@ use crate::error::Error;
 use crate::scenario_export;
 use crate::trace_file::TraceFile;
 
-/// Maximum number of plays. The one that was unused for the longest time ends when another one starts.
+/// Maximum number of plays. The one that was unused for the longest time ends when another one
+/// starts.
 const PLAYS_MAX: usize = 64;
 
 /// Maximum size of a trace file in bytes.
@@ -73,11 +76,7 @@ impl Server {
             _ => Error::Listen { address, source },
         };
         let (listener, address) = listen().map_err(refused)?;
-        Ok(Self {
-            listener,
-            address,
-            first,
-        })
+        Ok(Self { listener, address, first })
     }
 
     #[must_use]
@@ -89,9 +88,7 @@ impl Server {
     pub fn serve(self) -> Result<(), Error> {
         let address = self.address;
         let failed = |source: io::Error| Error::Listen { address, source };
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.map_err(failed)?.block_on(async {
             let listener = tokio::net::TcpListener::from_std(self.listener).map_err(failed)?;
             let shared = Arc::new(Shared {
@@ -106,10 +103,7 @@ impl Server {
 
 /// Opens the page in the user's browser.
 pub fn open_browser(url: &str) -> Result<(), Error> {
-    open::that_detached(url).map_err(|source| Error::NoBrowser {
-        url: url.to_owned(),
-        source,
-    })
+    open::that_detached(url).map_err(|source| Error::NoBrowser { url: url.to_owned(), source })
 }
 
 #[derive(Debug)]
@@ -169,10 +163,7 @@ fn routes(shared: Arc<Shared>) -> Router {
     Router::new()
         .route("/", get(start))
         .route("/open", post(open_trace))
-        .route(
-            "/play/{id}",
-            get(async || Html(include_str!("page/index.html"))),
-        )
+        .route("/play/{id}", get(async || Html(include_str!("page/index.html"))))
         .route("/play/{id}/state", get(state))
         .route("/play/{id}/move", post(make_move))
         .route("/play/{id}/run", post(run))
@@ -198,9 +189,7 @@ async fn check_origin(request: Request, next: Next) -> Response {
     }
     let mut response = next.run(request).await;
     let policy = HeaderValue::from_static(POLICY);
-    response
-        .headers_mut()
-        .insert(CONTENT_SECURITY_POLICY, policy);
+    response.headers_mut().insert(CONTENT_SECURITY_POLICY, policy);
     response
 }
 
@@ -270,11 +259,14 @@ async fn run(
     })
 }
 
-/// Chooses the arrival of a message in three of four cases. Otherwise nearly all moves would be crashes and timeouts.
+/// Chooses the arrival of a message in three of four cases. Otherwise nearly all moves would be
+/// crashes and timeouts.
 fn random_move(play: &Play, seed: u64) -> Option<Move> {
     let mut random = StdRng::seed_from_u64(seed ^ (play.position as u64) << 32);
-    let moves = play.moves().into_iter();
-    let usual = moves.filter(|it| matches!(it, Move::Action(action) if !is_variant(action)));
+    let usual = play
+        .moves()
+        .into_iter()
+        .filter(|it| matches!(it, Move::Action(action) if !is_variant(action)));
     let arrives =
         |it: &Move| matches!(it, Move::Action(action) if action.event.arriving().is_some());
     let (messages, others): (Vec<_>, Vec<_>) = usual.partition(arrives);

@@ -1,8 +1,10 @@
 //! Suggestion: a short way from a state to a violation that a client notices.
 //!
-//! The search is breadth-first, so the number of further events decides how far it gets. It starts with one write and one lost session, and
-//! allows more if that is not enough. It uses the reductions of the model, which a play does not. So a way that it finds under the fenced
-//! protocol leaves out events that happen at once. A second search adds them: it tries only the events and links of that way.
+//! The search is breadth-first, so the number of further events decides how far it gets. It starts
+//! with one write and one lost session, and allows more if that is not enough. It uses the
+//! reductions of the model, which a play does not. So a way that it finds under the fenced protocol
+//! leaves out events that happen at once. A second search adds them: it tries only the events and
+//! links of that way.
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
@@ -26,42 +28,23 @@ use crate::trace::Trace;
 const SEARCH_TIME: Duration = Duration::from_secs(5);
 
 /// Violations that a client notices.
-const VISIBLE: [Property; 3] = [
-    Property::NoLostWrite,
-    Property::NoPhantom,
-    Property::Linearizable,
-];
+const VISIBLE: [Property; 3] = [Property::NoLostWrite, Property::NoPhantom, Property::Linearizable];
 
 /// Further epochs and events that the searches allow, one after the other, with their description.
 const ALLOWED: [(u8, Budget, &str); 3] = [
     (
         1,
-        Budget {
-            writes: 1,
-            lost_sessions: 1,
-            ..NOTHING
-        },
+        Budget { writes: 1, lost_sessions: 1, ..NOTHING },
         "one more write and one more lost session",
     ),
     (
         1,
-        Budget {
-            writes: 1,
-            lost_sessions: 1,
-            crashes: 1,
-            ..NOTHING
-        },
+        Budget { writes: 1, lost_sessions: 1, crashes: 1, ..NOTHING },
         "one more write, one more lost session and one more crash",
     ),
     (
         2,
-        Budget {
-            writes: 2,
-            lost_sessions: 2,
-            crashes: 1,
-            rollbacks: 1,
-            ..NOTHING
-        },
+        Budget { writes: 2, lost_sessions: 2, crashes: 1, rollbacks: 1, ..NOTHING },
         "two more writes, two lost sessions, a crash and a rollback",
     ),
 ];
@@ -119,10 +102,7 @@ pub(super) fn suggest(system: &System, state: &State) -> Result<Suggestion, Erro
         }
         searched = format!("All states with {description} were searched.");
     }
-    Ok(Suggestion {
-        steps: Vec::new(),
-        message: format!("No violation was found. {searched}"),
-    })
+    Ok(Suggestion { steps: Vec::new(), message: format!("No violation was found. {searched}") })
 }
 
 fn search(
@@ -142,10 +122,7 @@ fn search(
     let epochs = state.service.record.epoch.0 + u64::from(epochs);
     let (bounds, first) = limited(system, state, left, epochs);
     let plan = Plan {
-        bounds: Bounds {
-            reduces: true,
-            ..bounds
-        },
+        bounds: Bounds { reduces: true, ..bounds },
         properties: properties.to_vec(),
         goal: Goal::Any(properties.to_vec()),
         order: Order::BreadthFirst,
@@ -155,7 +132,8 @@ fn search(
     explore_from(&plan, first)
 }
 
-/// The bounds and the first state of a search that allows only these further events, and no higher epoch.
+/// The bounds and the first state of a search that allows only these further events, and no higher
+/// epoch.
 fn limited(system: &System, state: &State, left: Budget, epochs: u64) -> (Bounds, State) {
     let budget = Budget {
         // The value of the next write follows from both numbers.
@@ -166,15 +144,12 @@ fn limited(system: &System, state: &State, left: Budget, epochs: u64) -> (Bounds
         epochs: u8::try_from(epochs).map_or(BOUND_MAX, |epochs| epochs.min(BOUND_MAX)),
         ..system.bounds.with(budget)
     };
-    let first = State {
-        left,
-        ..state.clone()
-    };
+    let first = State { left, ..state.clone() };
     (bounds, first)
 }
 
-/// The shortest way to a violation that uses only the kinds of events and the links of a reduced trace, each kind as often as the trace;
-/// empty if the time was over.
+/// The shortest way to a violation that uses only the kinds of events and the links of a reduced
+/// trace, each kind as often as the trace; empty if the time was over.
 fn with_all_events(
     system: &System,
     state: &State,
@@ -196,8 +171,7 @@ fn with_all_events(
         let link = action.event.arriving().map(|envelope| envelope.link());
         (action.node, discriminant(&action.event), link, action.sync)
     };
-    let steps = trace.steps.iter();
-    let events = steps.flat_map(|step| step.followed.iter().chain([&step.action]));
+    let events = trace.steps.iter().flat_map(|step| step.followed.iter().chain([&step.action]));
     let allowed: Vec<_> = events.map(kind).collect();
     let start = Instant::now();
     let mut known = BTreeSet::from([hash_of(&first)]);

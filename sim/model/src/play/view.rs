@@ -43,13 +43,11 @@ pub(super) fn view(play: &Play) -> Value {
 
 /// The challenges with their texts.
 pub(super) fn challenges() -> Value {
-    let challenges = CHALLENGES.iter();
-    challenges
-        .map(|it| json!({ "id": it.id, "title": it.title, "hint": it.hint }))
-        .collect()
+    CHALLENGES.iter().map(|it| json!({ "id": it.id, "title": it.title, "hint": it.hint })).collect()
 }
 
-/// All moves, including the ones that were undone. Only steps have numbers, which are those of the diagram.
+/// All moves, including the ones that were undone. Only steps have numbers, which are those of the
+/// diagram.
 fn history(play: &Play) -> Vec<Value> {
     let mut number = 0;
     let played = play.played.iter();
@@ -204,7 +202,8 @@ fn as_json(messages: &[Interned<Envelope>], chosen: &Move) -> Value {
     }
 }
 
-/// Whether the action is a rarer form of another one: a part of a message arrives, or the disk is slow.
+/// Whether the action is a rarer form of another one: a part of a message arrives, or the disk is
+/// slow.
 pub(super) fn is_variant(action: &Action) -> bool {
     action.event.is_partial() || action.sync != Sync::AtOnce
 }
@@ -212,10 +211,9 @@ pub(super) fn is_variant(action: &Action) -> bool {
 /// The group of an action, and the text of its button.
 fn label(action: &Action) -> (&'static str, String) {
     let (kind, label) = match &action.event {
-        Event::Deliver(envelope, count) if action.event.is_partial() => (
-            "message",
-            format!("deliver {count} of {} entries", envelope.entry_count()),
-        ),
+        Event::Deliver(envelope, count) if action.event.is_partial() => {
+            ("message", format!("deliver {count} of {} entries", envelope.entry_count()))
+        }
         Event::Deliver(..) | Event::Mirrored(_) => ("message", "deliver".to_owned()),
         Event::Write => ("client", "write".to_owned()),
         Event::Read => ("client", "quorum read".to_owned()),
@@ -226,10 +224,9 @@ fn label(action: &Action) -> (&'static str, String) {
         Event::Sync => ("process", "sync the disk".to_owned()),
         Event::Crash => ("process", "crash and restart".to_owned()),
         Event::ReplaceDisk { kept: 0 } => ("process", "restart on an empty disk".to_owned()),
-        Event::ReplaceDisk { kept } => (
-            "process",
-            format!("restart on an old disk with {kept} entries"),
-        ),
+        Event::ReplaceDisk { kept } => {
+            ("process", format!("restart on an old disk with {kept} entries"))
+        }
         Event::Rollback => ("timer", "roll back".to_owned()),
         Event::Release => ("timer", "step down".to_owned()),
         Event::Retry => ("timer", "try an election again".to_owned()),

@@ -100,8 +100,9 @@ impl State {
         }
     }
 
-    /// R30: whether a session can read something older than it has seen, at any member. A member has applied any part of the committed
-    /// log. The session has a token of each shard, and the latest epoch in which an owner got the slot.
+    /// R30: whether a session can read something older than it has seen, at any member. A member
+    /// has applied any part of the committed log. The session has a token of each shard, and the
+    /// latest epoch in which an owner got the slot.
     fn breaks_a_session(&self) -> bool {
         let mut answers: Vec<(usize, usize, SlotState, Rows)> = Vec::new();
         for shard in 0..SHARDS {
@@ -138,7 +139,8 @@ impl State {
         })
     }
 
-    /// Whether no migration is unfinished: the recorded owner serves the slot, and the other shard has nothing of it.
+    /// Whether no migration is unfinished: the recorded owner serves the slot, and the other shard
+    /// has nothing of it.
     fn is_at_rest(&self) -> bool {
         (0..SHARDS).all(|number| {
             let shard = &self.shards[number];

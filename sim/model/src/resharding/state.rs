@@ -55,11 +55,7 @@ pub enum Operation {
     /// A write of a client. Even numbers are deletes.
     Write { key: usize, number: u8 },
     /// A change of the slot, and the write that it copies.
-    Change {
-        migration: MigrationId,
-        change: SlotChange,
-        copied: Option<(usize, u8)>,
-    },
+    Change { migration: MigrationId, change: SlotChange, copied: Option<(usize, u8)> },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -83,10 +79,7 @@ impl State {
     /// The first shard owns the slot since epoch 1.
     pub fn initial() -> Self {
         let shard = |since| {
-            let record = SlotRecord {
-                since,
-                ..SlotRecord::default()
-            };
+            let record = SlotRecord { since, ..SlotRecord::default() };
             Shard {
                 epoch: Epoch(1),
                 record,
@@ -151,11 +144,7 @@ impl Content {
     fn after(mut self, entry: &Entry) -> Self {
         match entry.operation {
             Operation::Write { key, number } => self.rows[key] = number,
-            Operation::Change {
-                migration,
-                change,
-                copied,
-            } => {
+            Operation::Change { migration, change, copied } => {
                 let state = self.state.after(entry.epoch, migration, change);
                 self.state = state.unwrap_or(self.state); // `State::append` has reported it.
                 if matches!(change, SlotChange::Begin { .. } | SlotChange::Drop) {

@@ -31,20 +31,22 @@ pub enum Action {
     Abort(MigrationId),
     /// The writer appends the entry that follows from its log and its record.
     Append(usize),
-    /// The writer of the target starts an import, or starts it over. The first part is read at this place in the source's log.
+    /// The writer of the target starts an import, or starts it over. The first part is read at this
+    /// place in the source's log.
     BeginImport {
         target: usize,
         at: usize,
     },
-    /// The writer of the target imports the next part, which is read at this place in the source's log.
+    /// The writer of the target imports the next part, which is read at this place in the source's
+    /// log.
     Import {
         target: usize,
         at: usize,
     },
     RequestFlip(MigrationId),
     Flip(MigrationId),
-    /// The coordination service loses all records. They are restored from the logs (R32), and each shard elects a writer that keeps this
-    /// many entries.
+    /// The coordination service loses all records. They are restored from the logs (R32), and each
+    /// shard elects a writer that keeps this many entries.
     LoseRecords {
         kept: [usize; SHARDS],
     },
@@ -78,10 +80,7 @@ pub(super) fn actions(state: &State, limits: &Limits, actions: &mut Vec<Action>)
             actions.push(Action::Refresh(number));
         }
         if state.elections < limits.elections {
-            let elect = |kept| Action::Elect {
-                shard: number,
-                kept,
-            };
+            let elect = |kept| Action::Elect { shard: number, kept };
             actions.extend((shard.committed..=shard.log.len()).map(elect));
         }
         let is_free = shard.record.since.is_some() && shard.record.leaving.is_none();
@@ -122,13 +121,10 @@ fn ids(state: &State) -> impl Iterator<Item = MigrationId> + use<> {
     (1..=state.migrations.len() as u64).map(MigrationId)
 }
 
-/// R27: the `Finish` is committed, and the writer knows the present record. Otherwise the conditional set would fail.
+/// R27: the `Finish` is committed, and the writer knows the present record. Otherwise the
+/// conditional set would fail.
 fn may_flip(state: &State, id: MigrationId) -> bool {
-    let Migration {
-        target,
-        is_flipping,
-        ..
-    } = *state.migration(id);
+    let Migration { target, is_flipping, .. } = *state.migration(id);
     let shard = &state.shards[target];
     let is_current = (shard.view, shard.writer_epoch) == (shard.record, shard.epoch);
     let is_committed = state.committed(target).state == state.whole(target).state;
@@ -137,12 +133,7 @@ fn may_flip(state: &State, id: MigrationId) -> bool {
 
 /// The parts that the target can import next (R25).
 fn imports(state: &State, id: MigrationId, limits: &Limits, actions: &mut Vec<Action>) {
-    let Migration {
-        source,
-        target,
-        since,
-        ..
-    } = *state.migration(id);
+    let Migration { source, target, since, .. } = *state.migration(id);
     let committed = state.shards[source].committed;
     let part = |at| Action::Import { target, at };
     let places_from = |first: usize| {
@@ -151,11 +142,9 @@ fn imports(state: &State, id: MigrationId, limits: &Limits, actions: &mut Vec<Ac
     };
     let content = state.whole(target).state;
     match content {
-        SlotState::Importing {
-            copied,
-            is_complete: false,
-            ..
-        } => actions.extend(places_from(place(copied)).map(part)),
+        SlotState::Importing { copied, is_complete: false, .. } => {
+            actions.extend(places_from(place(copied)).map(part))
+        }
         SlotState::Importing { copied, .. } => {
             let next = next_entry(state, id, place(copied));
             actions.extend(next.map(|_| part(place(copied))));
@@ -172,7 +161,8 @@ fn place(offset: Offset) -> usize {
     usize::try_from(offset.0).unwrap_or(usize::MAX)
 }
 
-/// The next committed entry of the source that the target needs after `copied`, as an entry of the target.
+/// The next committed entry of the source that the target needs after `copied`, as an entry of the
+/// target.
 fn next_entry(
     state: &State,
     id: MigrationId,
@@ -180,27 +170,18 @@ fn next_entry(
 ) -> Option<(SlotChange, Option<(usize, u8)>)> {
     let source = state.migration(id).source;
     let shard = &state.shards[source];
-    if let SlotState::Frozen {
-        migration,
-        frozen_in,
-        ..
-    } = state.content(source, copied).state
+    if let SlotState::Frozen { migration, frozen_in, .. } = state.content(source, copied).state
         && migration == id
     {
         return Some((SlotChange::Finish { frozen_in }, None));
     }
-    let entries = shard.log[..shard.committed].iter().enumerate();
-    let mut entries = entries.skip(copied);
+    let mut entries = shard.log[..shard.committed].iter().enumerate().skip(copied);
     entries.find_map(|(place, entry)| match entry.operation {
         Operation::Write { key, number } => {
             let upto = Offset(place as u64 + 1);
             Some((SlotChange::Copy { upto }, Some((key, number))))
         }
-        Operation::Change {
-            migration,
-            change: SlotChange::Freeze,
-            ..
-        } if migration == id => {
+        Operation::Change { migration, change: SlotChange::Freeze, .. } if migration == id => {
             let frozen_in = entry.epoch;
             Some((SlotChange::Finish { frozen_in }, None))
         }
@@ -250,11 +231,7 @@ impl State {
         if state.after(epoch, migration, change).is_none() {
             self.violation = Some(Violation::ImpossibleEntry);
         }
-        let operation = Operation::Change {
-            migration,
-            change,
-            copied,
-        };
+        let operation = Operation::Change { migration, change, copied };
         self.push(shard, operation);
     }
 
@@ -281,9 +258,7 @@ impl State {
             self.restarts += 1;
         }
         let rows = self.content(self.migration(id).source, at).rows;
-        let begin = SlotChange::Begin {
-            at: Offset(at as u64),
-        };
+        let begin = SlotChange::Begin { at: Offset(at as u64) };
         self.append(target, id, begin, Some((0, rows[0])));
     }
 
@@ -294,15 +269,10 @@ impl State {
             return;
         };
         let next = match state {
-            SlotState::Importing {
-                is_complete: true, ..
-            } => next_entry(self, id, at),
+            SlotState::Importing { is_complete: true, .. } => next_entry(self, id, at),
             _ => {
                 let rows = self.content(self.migration(id).source, at).rows;
-                let part = SlotChange::Part {
-                    at: Offset(at as u64),
-                    is_last: true,
-                };
+                let part = SlotChange::Part { at: Offset(at as u64), is_last: true };
                 Some((part, Some((1, rows[1]))))
             }
         };
@@ -317,7 +287,8 @@ impl State {
         shard.writer_epoch = shard.epoch;
     }
 
-    /// R12 to R15: the new writer has all committed entries and any number of the others, and commits them.
+    /// R12 to R15: the new writer has all committed entries and any number of the others, and
+    /// commits them.
     fn elect(&mut self, shard: usize, kept: usize) {
         self.elections += 1;
         self.shards[shard].log.truncate(kept);
@@ -330,7 +301,8 @@ impl State {
         self.refresh(shard);
     }
 
-    /// R32: the records are lost, and restored from the logs. No writer and no conditional set from before is left.
+    /// R32: the records are lost, and restored from the logs. No writer and no conditional set from
+    /// before is left.
     fn lose_records(&mut self, kept: [usize; SHARDS]) {
         self.losses += 1;
         let highest = self.shards.iter().map(|shard| shard.epoch).max();
@@ -340,10 +312,8 @@ impl State {
         for (number, shard) in self.shards.iter_mut().enumerate() {
             let since = owner.filter(|(owner, _)| *owner == number);
             shard.epoch = epoch;
-            shard.record = SlotRecord {
-                since: since.map(|(_, since)| since),
-                ..SlotRecord::default()
-            };
+            shard.record =
+                SlotRecord { since: since.map(|(_, since)| since), ..SlotRecord::default() };
         }
         for (shard, kept) in kept.into_iter().enumerate() {
             self.elect(shard, kept);
@@ -357,12 +327,7 @@ impl State {
         let Some(since) = self.shards[source].record.since else {
             return;
         };
-        self.migrations.push(Migration {
-            source,
-            target,
-            since,
-            is_flipping: false,
-        });
+        self.migrations.push(Migration { source, target, since, is_flipping: false });
         let id = MigrationId(self.migrations.len() as u64);
         self.shards[source].record.leaving = Some(id);
         self.shards[target].record.arriving = Some(id);
@@ -419,10 +384,7 @@ impl fmt::Display for Action {
                 write!(f, "the writer of shard {shard} changes the slot's state")
             }
             Self::BeginImport { target, at } => {
-                write!(
-                    f,
-                    "shard {target} begins to import at offset {at} of the source"
-                )
+                write!(f, "shard {target} begins to import at offset {at} of the source")
             }
             Self::Import { target, at } => {
                 write!(f, "shard {target} imports from offset {at} of the source")

@@ -1,16 +1,22 @@
-//! Reduction by order: events whose order makes no difference happen at once, so that equivalent states become equal.
+//! Reduction by order: events whose order makes no difference happen at once, so that equivalent
+//! states become equal.
 //!
-//! - **A reply that its receiver only records** (a `Prepared` that completes no quorum) arrives when it is sent. Its later effects are
-//!   triggered by another reply. A run in which it was lost equals one in which that other reply is late.
-//! - **A record that its reader only stores** is learned when it changes. This holds for a follower that neither starts an election nor
-//!   gets a role. Its possible actions under the older record were possible before the change.
-//! - **A commit** is learned when it is sent. A replica only replies to it, and the reply may be late. If a fault loses an entry that the
-//!   replica should have known to be committed, the writer that sent the commit loses it, too.
-//! - **A reply that has arrived** is not kept: on its second arrival the greatest numbers are already recorded.
+//! - **A reply that its receiver only records** (a `Prepared` that completes no quorum) arrives
+//!   when it is sent. Its later effects are triggered by another reply. A run in which it was lost
+//!   equals one in which that other reply is late.
+//! - **A record that its reader only stores** is learned when it changes. This holds for a follower
+//!   that neither starts an election nor gets a role. Its possible actions under the older record
+//!   were possible before the change.
+//! - **A commit** is learned when it is sent. A replica only replies to it, and the reply may be
+//!   late. If a fault loses an entry that the replica should have known to be committed, the writer
+//!   that sent the commit loses it, too.
+//! - **A reply that has arrived** is not kept: on its second arrival the greatest numbers are
+//!   already recorded.
 //!
-//! If disks are replaced (R18), a writer that learns of the loss ignores the member's replies until an old one arrives again. In the model
-//! it arrives again at once: replies are kept as long as that can happen. So the writer counts as much as it can, and the member waits for
-//! the minimum: the writer's log at the time when the loss was reported.
+//! If disks are replaced (R18), a writer that learns of the loss ignores the member's replies until
+//! an old one arrives again. In the model it arrives again at once: replies are kept as long as
+//! that can happen. So the writer counts as much as it can, and the member waits for the minimum:
+//! the writer's log at the time when the loss was reported.
 
 use std::ops::Deref;
 
@@ -46,8 +52,9 @@ where
 }
 
 impl System {
-    /// Performs all pure updates of knowledge after a transition of `node`, reports them to `report`, and removes information that makes no
-    /// difference. Returns `None` if the state has not changed in the end.
+    /// Performs all pure updates of knowledge after a transition of `node`, reports them to
+    /// `report`, and removes information that makes no difference. Returns `None` if the state has
+    /// not changed in the end.
     pub(crate) fn settle(
         &self,
         before: &State,
@@ -83,26 +90,21 @@ impl System {
         }
         let mut changed = [Some(node), None];
         while changed[0].is_some() {
-            // Messages that were there before, for a receiver that has not changed, were tried before.
+            // Messages that were there before, for a receiver that has not changed, were tried
+            // before.
             let is_new = |envelope: &Interned<Envelope>| {
                 let known = before.network.envelopes().iter();
                 changed.contains(&Some(envelope.from))
-                    && !known
-                        .map(Interned::hash_value)
-                        .any(|hash| hash == envelope.hash_value())
+                    && !known.map(Interned::hash_value).any(|hash| hash == envelope.hash_value())
             };
             let touches = |envelope: &&Interned<Envelope>| {
                 changed.contains(&Some(envelope.to)) || is_new(envelope)
             };
-            let mut all: Vec<_> = state
-                .network
-                .envelopes()
-                .iter()
-                .filter(touches)
-                .cloned()
-                .collect();
+            let mut all: Vec<_> =
+                state.network.envelopes().iter().filter(touches).cloned().collect();
             if self.bounds.budget.replaced_disks > 0 {
-                // A refusal counts only after the loss was reported, and before an old reply arrives again.
+                // A refusal counts only after the loss was reported, and before an old reply
+                // arrives again.
                 all.sort_by_key(|envelope| match envelope.message.body {
                     Body::RepairRequest { .. } => 0,
                     Body::PrepareRejected { .. } => 1,
@@ -165,14 +167,15 @@ impl System {
     }
 }
 
-/// Whether the event tells a writer that a follower's replies no longer count. The writer's reply to it matters, even if the writer records
-/// nothing.
+/// Whether the event tells a writer that a follower's replies no longer count. The writer's reply
+/// to it matters, even if the writer records nothing.
 fn reports_loss(event: &Event) -> bool {
     matches!(event, Event::Deliver(envelope, _) if matches!(envelope.message.body, Body::RepairRequest { .. }))
 }
 
-/// Whether a message might only update knowledge. This quick test excludes most others: entries to append, a promise to raise, and
-/// information that is already known. A message that it excludes is an action of its own.
+/// Whether a message might only update knowledge. This quick test excludes most others: entries to
+/// append, a promise to raise, and information that is already known. A message that it excludes is
+/// an action of its own.
 fn may_be_noted(envelope: &Envelope, member: &ModelMember) -> bool {
     let Message { epoch, body } = &envelope.message;
     let replica = &member.replica;
@@ -190,8 +193,5 @@ fn held_count(envelope: &Envelope, member: &ModelMember) -> usize {
         return 0;
     };
     let log = member.replica.log();
-    entries
-        .iter()
-        .take_while(|entry| log.holds(entry.version))
-        .count()
+    entries.iter().take_while(|entry| log.holds(entry.version)).count()
 }

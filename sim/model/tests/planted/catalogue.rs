@@ -114,11 +114,7 @@ pub fn resharding_bugs() -> Vec<ReshardingBug> {
     let bug = |(name, file): (String, File)| {
         let flags = file.resharding?.flags;
         let limits = model::cli::limits(&flags).unwrap_or_else(|error| panic!("{error}"));
-        Some(ReshardingBug {
-            name,
-            rule: file.rule,
-            limits,
-        })
+        Some(ReshardingBug { name, rule: file.rule, limits })
     };
     files().into_iter().filter_map(bug).collect()
 }
@@ -131,13 +127,13 @@ pub fn scenario_bugs() -> Vec<(String, PathBuf)> {
     files().into_iter().filter_map(bug).collect()
 }
 
-/// All bugs of the product, with their titles and the results of the last search. Some are only in the model.
+/// All bugs of the product, with their titles and the results of the last search. Some are only in
+/// the model.
 #[allow(dead_code, reason = "only one of the tests uses it")]
 pub fn suite_results() -> Vec<(String, String, SuiteResult)> {
-    let of_product = files().into_iter().filter(|(_, file)| {
-        let places = file.place.iter();
-        places.clone().any(|place| place.file.starts_with("kv/"))
-    });
+    let of_product = files()
+        .into_iter()
+        .filter(|(_, file)| file.place.iter().clone().any(|place| place.file.starts_with("kv/")));
     let result = |(name, file): (String, File)| {
         let suite = file.suite.unwrap_or(SuiteResult::Unknown {});
         (name, file.title, suite)
@@ -151,10 +147,7 @@ fn files() -> Vec<(String, File)> {
     let read = |path: &Path| {
         let name = path.file_stem().unwrap().to_str().unwrap().to_owned();
         let file = toml::from_str(&fs::read_to_string(path).unwrap());
-        (
-            name,
-            file.unwrap_or_else(|error| panic!("{}: {error}", path.display())),
-        )
+        (name, file.unwrap_or_else(|error| panic!("{}: {error}", path.display())))
     };
     let mut files: Vec<(String, File)> = files.map(|file| read(&file.unwrap().path())).collect();
     files.sort_by(|(one, _), (other, _)| one.cmp(other));

@@ -36,9 +36,7 @@ fn nine_clicks_lose_write_in_browser() {
     for (number, step) in (1..).zip(NINE_STEPS) {
         let button = format!("document.querySelector('#cluster button[title=\"{step}\"]:enabled')");
         wait_for(&format!("{button} && ({button}.click(), true)"));
-        wait_for(&format!(
-            "document.querySelector('#last')?.innerText.startsWith('{number}. ')"
-        ));
+        wait_for(&format!("document.querySelector('#last')?.innerText.startsWith('{number}. ')"));
     }
     let shown = wait_for("document.querySelector('.violation')?.innerText");
     let shown = shown.as_str().unwrap();
@@ -57,9 +55,7 @@ fn nine_clicks_lose_write_in_browser() {
     let resources = resources.as_array().unwrap();
     assert!(resources.len() > 3, "{resources:?}");
     assert!(
-        resources
-            .iter()
-            .all(|name| name.as_str().is_some_and(|name| name.starts_with(&own))),
+        resources.iter().all(|name| name.as_str().is_some_and(|name| name.starts_with(&own))),
         "{resources:?}"
     );
     assert_eq!(browser.complaints(&own), [&Value::Null; 0]);

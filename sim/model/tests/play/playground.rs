@@ -1,4 +1,5 @@
-//! A running playground, and requests to it. The client is a socket, so that it shares no code with the server.
+//! A running playground, and requests to it. The client is a socket, so that it shares no code with
+//! the server.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -47,17 +48,13 @@ impl Playground {
     pub(crate) fn tab(&self) -> Tab<'_> {
         let (status, head, _) = self.exchange("GET", "/", &self.address, None, "");
         assert_eq!(status, 303, "{head}");
-        let path = head
-            .lines()
-            .find_map(|line| line.strip_prefix("location: "));
+        let path = head.lines().find_map(|line| line.strip_prefix("location: "));
         let path = path.expect("a new play has a page").to_owned();
-        Tab {
-            playground: self,
-            path,
-        }
+        Tab { playground: self, path }
     }
 
-    /// Sends a request with a body, and returns the reply, or the status and the message of the error.
+    /// Sends a request with a body, and returns the reply, or the status and the message of the
+    /// error.
     pub(crate) fn post(&self, path: &str, body: &str) -> Result<Value, (u16, String)> {
         match self.request("POST", path, &self.address, None, body) {
             (200, reply) => Ok(serde_json::from_str(&reply).expect("a reply is JSON")),
@@ -97,15 +94,8 @@ impl Playground {
         let mut reply = String::new();
         stream.read_to_string(&mut reply).expect("it replies");
         let (head, body) = reply.split_once("\r\n\r\n").expect("a reply has a head");
-        let status = head
-            .split(' ')
-            .nth(1)
-            .and_then(|status| status.parse().ok());
-        (
-            status.expect("a reply has a status"),
-            head.to_lowercase(),
-            body.to_owned(),
-        )
+        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
+        (status.expect("a reply has a status"), head.to_lowercase(), body.to_owned())
     }
 }
 
@@ -131,8 +121,7 @@ impl<'a> Tab<'a> {
     pub(crate) fn get(&self, name: &str) -> String {
         let path = format!("{}/{name}", self.path);
         let (status, body) =
-            self.playground
-                .request("GET", &path, &self.playground.address, None, "");
+            self.playground.request("GET", &path, &self.playground.address, None, "");
         assert_eq!(status, 200, "{body}");
         body
     }
@@ -142,8 +131,7 @@ impl<'a> Tab<'a> {
     }
 
     pub(crate) fn post(&self, name: &str, body: &Value) -> Result<Value, (u16, String)> {
-        self.playground
-            .post(&format!("{}/{name}", self.path), &body.to_string())
+        self.playground.post(&format!("{}/{name}", self.path), &body.to_string())
     }
 
     /// Makes the move with this text, and returns the new state.

@@ -1,6 +1,7 @@
-//! The service in a directed run. A session receives no events and not even its own end until a directed step allows it. The
-//! conditional write of the shard record in a rollback (R9) is held, too. Two more things can be held: the first read of a new
-//! session, and the transfer of a lock to the next session in its queue.
+//! The service in a directed run. A session receives no events and not even its own end until a
+//! directed step allows it. The conditional write of the shard record in a rollback (R9) is held,
+//! too. Two more things can be held: the first read of a new session, and the transfer of a lock to
+//! the next session in its queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,7 +81,8 @@ impl CoordinationService {
         self.state().control.get_or_insert_default();
     }
 
-    /// Ends the directed run: delivers everything that was held back, and applies the writes that wait.
+    /// Ends the directed run: delivers everything that was held back, and applies the writes that
+    /// wait.
     pub fn direct_no_longer(&self) {
         let mut state = self.state();
         let Some(control) = state.control.take() else {
@@ -110,14 +112,16 @@ impl CoordinationService {
         self.shared.meddled.notify_one();
     }
 
-    /// Sets whether sessions opened from now on wait for the shard record until they are notified or request a change.
+    /// Sets whether sessions opened from now on wait for the shard record until they are notified
+    /// or request a change.
     pub fn open_blind(&self, blind: bool) {
         if let Some(control) = &mut self.state().control {
             control.opens_blind = blind;
         }
     }
 
-    /// Holds back from now on that a session is the next in a lock's queue, until [`take_turn`](Self::take_turn) allows it.
+    /// Holds back from now on that a session is the next in a lock's queue, until
+    /// [`take_turn`](Self::take_turn) allows it.
     pub fn hold_turns(&self) {
         if let Some(control) = &mut self.state().control {
             control.turns_wait = true;
@@ -212,9 +216,7 @@ impl State {
         let Some(held) = control.and_then(|control| control.held.get_mut(&reason)) else {
             return false;
         };
-        let released: Vec<_> = held
-            .extract_if(.., |call| call.session == session)
-            .collect();
+        let released: Vec<_> = held.extract_if(.., |call| call.session == session).collect();
         let any = !released.is_empty();
         for call in released {
             self.finish(call);
@@ -255,8 +257,8 @@ fn is_next(tree: &Tree, session: SessionId, lock: &str) -> Option<bool> {
     Some(place == 0)
 }
 
-/// Whether a change is the record write of a rollback (R9): it raises the epoch and names a writer at once. (An election
-/// does these in two writes.)
+/// Whether a change is the record write of a rollback (R9): it raises the epoch and names a writer
+/// at once. (An election does these in two writes.)
 fn is_rollback(tree: &Tree, change: &Change) -> bool {
     let Change::Set { path, data, .. } = change else {
         return false;

@@ -1,4 +1,5 @@
-//! Scores of scenario files that a student writes: they show a weakness of the unfenced protocol, or find planted bugs.
+//! Scores of scenario files that a student writes: they show a weakness of the unfenced protocol,
+//! or find planted bugs.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,7 +16,8 @@ use crate::lab::programs::Programs;
 const RUNS_TIMEOUT: Duration = Duration::from_secs(600);
 /// Share of the runs that must break for all points. A few runs always go another way.
 const ENOUGH: f64 = 0.85;
-/// Ends of the series of seeds in which a planted bug is searched: most are found by the first seeds.
+/// Ends of the series of seeds in which a planted bug is searched: most are found by the first
+/// seeds.
 const SERIES: [u64; 3] = [2, 10, u64::MAX];
 
 /// Scores one file by the share of seeds in which it violates the guarantee.
@@ -23,14 +25,7 @@ pub(super) fn check_one(
     solution: &Solution<'_>,
     check: &ScenarioCheck,
 ) -> anyhow::Result<(f64, Option<Failure>)> {
-    let ScenarioCheck {
-        file,
-        violates,
-        holds,
-        faults_max,
-        operations_max,
-        seeds,
-    } = check;
+    let ScenarioCheck { file, violates, holds, faults_max, operations_max, seeds } = check;
     let path = solution.files.join(file);
     let fails = |summary: String| Ok((0.0, Some(Failure::new(summary))));
     let (faults, operations) = match sizes(&path) {
@@ -54,9 +49,7 @@ pub(super) fn check_one(
     if count > 0 {
         let fenced = run(solution.programs, &path, (1, *seeds), "epoch")?;
         if let Some(guarantee) = fenced.as_ref().ok().and_then(first_violated) {
-            return fails(format!(
-                "{file} violates `{guarantee}` under the fenced protocol, too"
-            ));
+            return fails(format!("{file} violates `{guarantee}` under the fenced protocol, too"));
         }
     }
     let share = (count as f64 / *seeds as f64 / ENOUGH).min(1.0);
@@ -82,20 +75,11 @@ pub(super) fn hunt(
     solution: &Solution<'_>,
     check: &BugsCheck,
 ) -> anyhow::Result<(f64, Option<Failure>)> {
-    let BugsCheck {
-        directory,
-        files_max,
-        seeds,
-        bugs,
-    } = check;
+    let BugsCheck { directory, files_max, seeds, bugs } = check;
     let directory = solution.files.join(directory);
     let mut paths = entries(&directory)?;
     paths.retain(|path| is_toml(path));
-    ensure!(
-        paths.len() <= *files_max,
-        "{} has more than {files_max} files",
-        directory.display()
-    );
+    ensure!(paths.len() <= *files_max, "{} has more than {files_max} files", directory.display());
     let mut failure = None;
     let mut sound = Vec::new();
     for path in &paths {
@@ -114,14 +98,12 @@ pub(super) fn hunt(
     let mut missed = Vec::new();
     // A handout leaves out the bugs that would show a solution.
     let planted = crate::bugs::all(&solution.programs.directory)?;
-    let bugs: Vec<&String> = bugs
-        .iter()
-        .filter(|bug| planted.contains_key(*bug))
-        .collect();
+    let bugs: Vec<&String> = bugs.iter().filter(|bug| planted.contains_key(*bug)).collect();
     for (number, bug) in (1..).zip(&bugs) {
-        match is_found(solution.programs, &sound, *seeds, bug)? {
-            true => found += 1,
-            false => missed.push(format!("{number}")),
+        if is_found(solution.programs, &sound, *seeds, bug)? {
+            found += 1
+        } else {
+            missed.push(format!("{number}"))
         }
     }
     if !missed.is_empty() {
@@ -162,9 +144,7 @@ fn sizes(path: &Path) -> anyhow::Result<(usize, usize)> {
     ensure!(!file.contains_key("random"), "`random` is not allowed");
     let length =
         |value: Option<&toml::Value>| value.and_then(toml::Value::as_array).map_or(0, Vec::len);
-    let script = file
-        .get("workload")
-        .and_then(|workload| workload.get("script"));
+    let script = file.get("workload").and_then(|workload| workload.get("script"));
     Ok((length(file.get("fault")), length(script)))
 }
 
@@ -191,23 +171,21 @@ fn run(
     let ended = programs.run(("scenarios", "bin"), &arguments, &[], RUNS_TIMEOUT)?;
     Ok(match serde_json::from_str(&ended.text) {
         Ok(summary) => Ok(summary),
-        Err(_) => Err(format!(
-            "it cannot be run; `cargo sim run {path}` shows the reason"
-        )),
+        Err(_) => Err(format!("it cannot be run; `cargo sim run {path}` shows the reason")),
     })
 }
 
 fn tallies(summary: &Value) -> impl Iterator<Item = &Value> {
-    let batches = summary["batches"].as_array().into_iter().flatten();
-    batches.flat_map(|batch| batch["guarantees"].as_array().into_iter().flatten())
+    summary["batches"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .flat_map(|batch| batch["guarantees"].as_array().into_iter().flatten())
 }
 
 fn violated(summary: &Value, guarantee: &str) -> u64 {
     let mut of_guarantee = tallies(summary).filter(|tally| tally["guarantee"] == guarantee);
-    of_guarantee
-        .next()
-        .and_then(|tally| tally["violated"].as_u64())
-        .unwrap_or(0)
+    of_guarantee.next().and_then(|tally| tally["violated"].as_u64()).unwrap_or(0)
 }
 
 fn first_violated(summary: &Value) -> Option<&str> {

@@ -36,9 +36,7 @@ impl Story {
     }
 
     pub(in crate::lab) fn is_rule(&self, answer: &str) -> bool {
-        self.rule
-            .split(", ")
-            .any(|rule| rule.eq_ignore_ascii_case(answer.trim()))
+        self.rule.split(", ").any(|rule| rule.eq_ignore_ascii_case(answer.trim()))
     }
 }
 
@@ -46,11 +44,9 @@ impl Story {
 pub(in crate::lab) fn drawn(bugs: &[String], student: &str, count: usize) -> Vec<String> {
     let mut left: Vec<&String> = bugs.iter().collect();
     // FNV-1a: short, and the same on every machine.
-    let mut hash = student
-        .bytes()
-        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-        });
+    let mut hash = student.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    });
     let mut drawn = Vec::new();
     while drawn.len() < count && !left.is_empty() {
         let index = (hash >> 32) as usize % left.len();
@@ -86,31 +82,22 @@ pub(super) fn check(
     let answers = read_toml(&solution.files.join(file));
     let Answers { student, story } = answers.with_context(|| file.to_owned())?;
     ensure!(!student.is_empty(), "{file}: enter your ID as `student`");
-    let bugs = drawn(
-        &crate::lab::exam::bugs(&solution.programs.directory)?,
-        &student,
-        count,
-    );
+    let bugs = drawn(&crate::lab::exam::bugs(&solution.programs.directory)?, &student, count);
     let mut share = 0.0;
     let mut failure = None;
     for (index, bug) in bugs.iter().enumerate() {
         let answer = story.get(index).cloned().unwrap_or_default();
         let told = Story::of(solution.programs, bug)?;
         let mut wrong = Vec::new();
-        let mut count = |is_right: bool, of: f64, what: &str| match is_right {
-            true => share += of / bugs.len() as f64,
-            false => wrong.push(what.to_owned()),
+        let mut count = |is_right: bool, of: f64, what: &str| {
+            if is_right { share += of / bugs.len() as f64 } else { wrong.push(what.to_owned()) }
         };
         count(told.is_rule(&answer.rule), SHARES.0, "the rule");
         count(told.first_wrong_step == answer.step, SHARES.1, "the step");
         let detects = !answer.test.is_empty()
             && passes(solution.programs, &answer.test)?
             && !passes(&solution.programs.with_variant(bug), &answer.test)?;
-        count(
-            detects,
-            SHARES.2,
-            "the test, which must fail with this bug and pass without it",
-        );
+        count(detects, SHARES.2, "the test, which must fail with this bug and pass without it");
         if !wrong.is_empty() {
             failure.get_or_insert_with(|| Failure {
                 summary: format!("story {}: wrong are {}", index + 1, wrong.join(", ")),

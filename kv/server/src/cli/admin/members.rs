@@ -88,7 +88,8 @@ struct Options {
     /// Print what would change, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Wait at most this long until the change is in effect. The cluster continues with it in any case.
+    /// Wait at most this long until the change is in effect. The cluster continues with it in any
+    /// case.
     #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "10m")]
     wait: Duration,
     #[command(flatten)]

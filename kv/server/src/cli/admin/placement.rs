@@ -121,7 +121,8 @@ struct Options {
     /// Print what would change, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Wait at most this long until the change is in effect. The cluster continues with it in any case.
+    /// Wait at most this long until the change is in effect. The cluster continues with it in any
+    /// case.
     #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "1h")]
     wait: Duration,
     #[command(flatten)]
@@ -235,9 +236,7 @@ fn progress(moved: u32, planned: u32) -> String {
         return "waiting for the members".to_owned();
     }
     let done = BAR_WIDTH * moved / planned;
-    let bar: String = (0..BAR_WIDTH)
-        .map(|place| if place < done { '#' } else { '.' })
-        .collect();
+    let bar: String = (0..BAR_WIDTH).map(|place| if place < done { '#' } else { '.' }).collect();
     format!("[{bar}] {moved} of {planned} slots moved")
 }
 
@@ -256,9 +255,10 @@ impl Status {
                 "there are no shards yet; the first ones are created once enough nodes run"
             ));
         }
-        print(&match self.service.json {
-            true => placement_as_json(&placement).to_string(),
-            false => as_text(&placement),
+        print(&if self.service.json {
+            placement_as_json(&placement).to_string()
+        } else {
+            as_text(&placement)
         });
         Ok(Exit::Done)
     }
@@ -278,9 +278,7 @@ fn as_text(placement: &Placement) -> String {
     lines.push(format!("idle: {}", names(&placement.idle)));
     if !placement.retired.is_empty() {
         let retired = names(&placement.retired);
-        lines.push(format!(
-            "retired: {retired}; stop them, or start them with empty directories"
-        ));
+        lines.push(format!("retired: {retired}; stop them, or start them with empty directories"));
     }
     if !placement.requests.drained.is_empty() {
         lines.push(format!("drained: {}", names(&placement.requests.drained)));
@@ -292,13 +290,7 @@ fn as_text(placement: &Placement) -> String {
 }
 
 fn describe_migration(migration: &Migration) -> String {
-    let Migration {
-        id,
-        source,
-        target,
-        slots,
-        ..
-    } = migration;
+    let Migration { id, source, target, slots, .. } = migration;
     let slots = slot_list(slots);
     format!("migration {id}: slots {slots} move from shard {source} to shard {target}")
 }

@@ -42,9 +42,10 @@ pub(super) fn check_range<T>(key: &str, value: T, min: T, max: T) -> anyhow::Res
 where
     T: Display + PartialOrd,
 {
-    match value < min || value > max {
-        true => bail!("{key} is {value}; allowed: {min} to {max}"),
-        false => Ok(()),
+    if value < min || value > max {
+        bail!("{key} is {value}; allowed: {min} to {max}")
+    } else {
+        Ok(())
     }
 }
 
@@ -90,9 +91,7 @@ impl ConfigFile {
             store: StoreConfig {
                 checkpoint_bytes: storage.checkpoint.0,
                 reserve_bytes: storage.disk_reserve.0,
-                engine: EngineConfig {
-                    cache_bytes: storage.cache.0,
-                },
+                engine: EngineConfig { cache_bytes: storage.cache.0 },
                 ..StoreConfig::default()
             },
             allow_kill: self.node.allow_kill,
@@ -104,21 +103,12 @@ impl ConfigFile {
                 "log.level is {level}; allowed: error, warn, info, debug or trace, also by module, such as `info,kv::agent=debug`"
             )
         })?;
-        Ok(CheckedConfig {
-            data,
-            node,
-            zookeeper,
-            log,
-        })
+        Ok(CheckedConfig { data, node, zookeeper, log })
     }
 
     fn checked_cluster(&self) -> anyhow::Result<ClusterConfig> {
         let written = &self.cluster;
-        let default = if self.is_alone() {
-            1
-        } else {
-            REPLICATION_FACTOR
-        };
+        let default = if self.is_alone() { 1 } else { REPLICATION_FACTOR };
         let n = written.replication_factor.unwrap_or(default);
         let quorum = written.write_quorum.unwrap_or(ClusterConfig::majority(n));
         let (shards, fencing) = (written.shards, written.fencing.into());
@@ -134,10 +124,7 @@ impl ConfigFile {
             Placement::OnRequest => PlacementMode::OnRequest,
             Placement::Automatic => PlacementMode::Automatic { replace_after },
         };
-        Ok(ClusterConfig {
-            placement,
-            ..config
-        })
+        Ok(ClusterConfig { placement, ..config })
     }
 
     fn checked_coordination(&self, n: usize) -> anyhow::Result<Option<ZooKeeperAddress>> {

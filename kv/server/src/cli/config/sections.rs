@@ -1,4 +1,5 @@
-//! Sections of the config file, with their defaults. `kv.example.toml` describes every key, and `check.rs` validates the values.
+//! Sections of the config file, with their defaults. `kv.example.toml` describes every key, and
+//! `check.rs` validates the values.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -188,12 +189,7 @@ pub(in crate::cli) struct LogSection {
 
 impl Default for LogSection {
     fn default() -> Self {
-        Self {
-            level: "info".to_owned(),
-            format: LogFormat::Human,
-            events: None,
-            messages: None,
-        }
+        Self { level: "info".to_owned(), format: LogFormat::Human, events: None, messages: None }
     }
 }
 

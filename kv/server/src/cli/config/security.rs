@@ -58,7 +58,8 @@ impl ConfigFile {
         }
     }
 
-    /// Refuses an address that other machines can reach without TLS or authentication, unless `auth.insecure` is set.
+    /// Refuses an address that other machines can reach without TLS or authentication, unless
+    /// `auth.insecure` is set.
     fn check_open(&self, key: &str, address: &str) -> anyhow::Result<()> {
         if self.auth.insecure || is_loopback(address) {
             return Ok(());
@@ -81,10 +82,7 @@ impl ConfigFile {
         for (key, count) in [
             ("limits.connections", limits.connections),
             ("limits.peer_connections", limits.peer_connections),
-            (
-                "limits.unauthenticated_connections",
-                limits.unauthenticated_connections,
-            ),
+            ("limits.unauthenticated_connections", limits.unauthenticated_connections),
             ("limits.handshakes", limits.handshakes),
             ("limits.requests_per_connection", requests_per_connection),
             ("limits.requests", limits.requests),
@@ -92,17 +90,7 @@ impl ConfigFile {
             check_range(key, count, 1, COUNT_MAX)?;
         }
         let (timeout, bytes) = (limits.handshake_timeout, limits.request_bytes);
-        check_range(
-            "limits.handshake_timeout",
-            timeout,
-            HANDSHAKE_MIN,
-            HANDSHAKE_MAX,
-        )?;
-        check_range(
-            "limits.request_bytes",
-            bytes,
-            REQUEST_BYTES_MIN,
-            REQUEST_BYTES_MAX,
-        )
+        check_range("limits.handshake_timeout", timeout, HANDSHAKE_MIN, HANDSHAKE_MAX)?;
+        check_range("limits.request_bytes", bytes, REQUEST_BYTES_MIN, REQUEST_BYTES_MAX)
     }
 }

@@ -1,8 +1,10 @@
-//! Schedule of the clients' operations: one after the other (closed loop), or at given times (open loop).
+//! Schedule of the clients' operations: one after the other (closed loop), or at given times (open
+//! loop).
 //!
-//! In an open loop, operation `i` is due `i / rate` after the start, whether the cluster keeps up or not. The next free client takes it,
-//! and its latency counts from its due time. So a slow reply shows in all operations that had to wait for it (no coordinated omission).
-//! Operations that no client has started are counted, too.
+//! In an open loop, operation `i` is due `i / rate` after the start, whether the cluster keeps up
+//! or not. The next free client takes it, and its latency counts from its due time. So a slow reply
+//! shows in all operations that had to wait for it (no coordinated omission). Operations that no
+//! client has started are counted, too.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -50,13 +52,15 @@ impl Schedule {
         });
         if schedule.arrivals.is_some() {
             let schedule = Arc::clone(&schedule);
-            // The timer of the runtime is precise to a millisecond, which is longer than an operation.
+            // The timer of the runtime is precise to a millisecond, which is longer than an
+            // operation.
             std::thread::spawn(move || schedule.release());
         }
         schedule
     }
 
-    /// Waits for the next operation. Returns the time from which its latency counts, or `None` once the run is over.
+    /// Waits for the next operation. Returns the time from which its latency counts, or `None` once
+    /// the run is over.
     pub(super) async fn next(&self) -> Option<Instant> {
         match &self.arrivals {
             None => {
@@ -99,10 +103,7 @@ impl Schedule {
     }
 
     /// Releases each operation when it is due, until the run is over.
-    #[allow(
-        clippy::disallowed_methods,
-        reason = "a thread of its own, and never in the simulator"
-    )]
+    #[allow(clippy::disallowed_methods, reason = "a thread of its own, and never in the simulator")]
     fn release(&self) {
         let Some(arrivals) = &self.arrivals else {
             return;

@@ -134,11 +134,7 @@ impl Generator {
         let mut rng = StdRng::seed_from_u64(seed);
         rng = StdRng::seed_from_u64(rng.random::<u64>() ^ u64::from(index));
         let next_number = (u64::from(index) + 1) << 32;
-        Self {
-            plan,
-            rng,
-            next_number,
-        }
+        Self { plan, rng, next_number }
     }
 
     /// Draws the next operation.
@@ -150,11 +146,7 @@ impl Generator {
             Some(zipf) => (zipf.sample(&mut self.rng) as u64).clamp(1, self.plan.keys) - 1,
         };
         self.next_number += 1;
-        Operation {
-            kind,
-            key: Plan::key(key),
-            number: self.next_number,
-        }
+        Operation { kind, key: Plan::key(key), number: self.next_number }
     }
 
     /// Value with this number, filled or cut to the configured size.
@@ -178,12 +170,7 @@ mod tests {
     use super::*;
 
     fn plan(zipf: Option<Zipf<f64>>) -> Plan {
-        Plan {
-            mix: "get=1,set=1".parse().unwrap(),
-            keys: 100,
-            zipf,
-            value_bytes: 32,
-        }
+        Plan { mix: "get=1,set=1".parse().unwrap(), keys: 100, zipf, value_bytes: 32 }
     }
 
     #[test]
@@ -209,9 +196,7 @@ mod tests {
         let draw = |seed, index| {
             let mut generator = Generator::new(plan(None), seed, index);
             let drawn = (0..50).map(|_| generator.next());
-            drawn
-                .map(|drawn| (drawn.kind, drawn.key))
-                .collect::<Vec<_>>()
+            drawn.map(|drawn| (drawn.kind, drawn.key)).collect::<Vec<_>>()
         };
         assert_eq!(draw(1, 0), draw(1, 0));
         assert_ne!(draw(1, 0), draw(1, 1));

@@ -1,7 +1,8 @@
 //! History of the clients' operations for the checker (`checker/FORMAT.md`).
 //!
-//! Lines have the order of the events: an invocation is written before its request is sent, a completion after its reply has arrived. So an
-//! operation that ended before another one began comes first. The checker needs no other order.
+//! Lines have the order of the events: an invocation is written before its request is sent, a
+//! completion after its reply has arrived. So an operation that ended before another one began
+//! comes first. The checker needs no other order.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
@@ -31,7 +32,8 @@ struct State {
     failed: Option<io::Error>,
 }
 
-/// Identity of a client in the history. After an operation with the outcome `info`, the session continues as another process.
+/// Identity of a client in the history. After an operation with the outcome `info`, the session
+/// continues as another process.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClientId {
     session: u64,
@@ -83,19 +85,13 @@ impl HistoryWriter {
             next_process: 0,
             failed: None,
         };
-        Ok(Self {
-            state: Mutex::new(state),
-            origin: Instant::now(),
-        })
+        Ok(Self { state: Mutex::new(state), origin: Instant::now() })
     }
 
     /// Starts a new session.
     pub(super) fn session(&self) -> ClientId {
         let process = self.next_process();
-        ClientId {
-            session: process,
-            process,
-        }
+        ClientId { session: process, process }
     }
 
     /// Records an invocation.
@@ -142,7 +138,8 @@ impl HistoryWriter {
         client_id
     }
 
-    /// Writes the buffered lines to the file. Returns the first error of the history, if there was one.
+    /// Writes the buffered lines to the file. Returns the first error of the history, if there was
+    /// one.
     pub(super) fn finish(&self) -> io::Result<()> {
         let mut state = self.state();
         match state.failed.take() {

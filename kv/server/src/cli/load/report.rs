@@ -1,4 +1,5 @@
-//! Report of a run: a table for people, one line of JSON for machines, and histograms for other tools.
+//! Report of a run: a table for people, one line of JSON for machines, and histograms for other
+//! tools.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -119,7 +120,8 @@ impl Report {
         })
     }
 
-    /// Writes the latencies as a log of HdrHistogram, one line for each kind of operation, in microseconds.
+    /// Writes the latencies as a log of HdrHistogram, one line for each kind of operation, in
+    /// microseconds.
     pub(super) fn write_histograms(&self, path: &Path) -> io::Result<()> {
         let mut out = BufWriter::new(File::create(path)?);
         let mut serializer = V2DeflateSerializer::new();
@@ -139,9 +141,10 @@ impl Report {
     }
 
     fn rate_of(&self, stats: &OpStats) -> f64 {
-        match self.measured.is_zero() {
-            true => 0.0,
-            false => stats.ok_in_time as f64 / self.measured.as_secs_f64(),
+        if self.measured.is_zero() {
+            0.0
+        } else {
+            stats.ok_in_time as f64 / self.measured.as_secs_f64()
         }
     }
 }

@@ -1,4 +1,5 @@
-//! One client of a run: performs operations, counts their outcomes, and records them if there is a history.
+//! One client of a run: performs operations, counts their outcomes, and records them if there is a
+//! history.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -45,19 +46,15 @@ impl Session {
         (self, stats)
     }
 
-    /// Performs one kind of operation on each of these keys. Stops at the first one without the outcome `ok`, and returns its key
-    /// and the reason.
+    /// Performs one kind of operation on each of these keys. Stops at the first one without the
+    /// outcome `ok`, and returns its key and the reason.
     pub(super) async fn visit(
         mut self,
         kind: Kind,
         keys: impl Iterator<Item = u64>,
     ) -> (Self, Result<(), (Bytes, &'static str)>) {
         for number in keys {
-            let operation = Operation {
-                kind,
-                key: Plan::key(number),
-                number: 0,
-            };
+            let operation = Operation { kind, key: Plan::key(number), number: 0 };
             let outcome = self.perform(&operation, Level::Quorum).await;
             if let Some(reason) = reason(&outcome) {
                 return (self, Err((operation.key, reason)));

@@ -63,11 +63,7 @@ pub(super) struct LoadStats {
 
 impl LoadStats {
     pub(super) fn new(from: Instant, until: Instant) -> Self {
-        Self {
-            by_kind: [OpStats::new(), OpStats::new(), OpStats::new()],
-            from,
-            until,
-        }
+        Self { by_kind: [OpStats::new(), OpStats::new(), OpStats::new()], from, until }
     }
 
     /// Counts an operation.
@@ -154,10 +150,7 @@ mod tests {
         stats.note(Kind::Set, at(150), at(160), &undecided);
         let get = stats.of(Kind::Get);
         assert_eq!((get.ok, get.ok_in_time), (2, 1));
-        assert!(
-            get.latencies.max() >= 5_000_000,
-            "a late answer is a latency"
-        );
+        assert!(get.latencies.max() >= 5_000_000, "a late answer is a latency");
         let mut twice = stats.clone();
         twice.add(&stats);
         let total = twice.total();

@@ -1,4 +1,5 @@
-// Drawing of the page: each function replaces the content of one part. Texts from the server are never parsed as HTML.
+// Drawing of the page: each function replaces the content of one part. Texts from the server are
+// never parsed as HTML.
 
 export const find = (id) => document.getElementById(id);
 
