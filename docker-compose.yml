@@ -7,9 +7,10 @@
 #
 # See docs/compose.md for more. Without access to a registry, run docker/offline-images.sh first.
 #
-# Environment variables, also in a file .env: KV_ENGINE=rocksdb the storage engine, fixed at the
-# first start: redb, sled, rocksdb or memory ZOOKEEPER_IMAGE, RUNTIME_IMAGE, BUILD_IMAGE,
-# BUILD_TARGET other images, and the build stage (Dockerfile)
+# Environment variables, also in a file .env:
+#   - KV_ENGINE: the storage engine, fixed at the first start: redb, sled, rocksdb or memory
+#   - ZOOKEEPER_IMAGE, RUNTIME_IMAGE, BUILD_IMAGE: other images
+#   - BUILD_TARGET: the stage of the Dockerfile
 
 x-node: &node
   image: splitbrain/kv

@@ -2,9 +2,9 @@
 # Makes the images of docker-compose.yml where there is no registry: from Debian's packages, and
 # from the program as it was built here.
 #
-#   splitbrain/base Debian bookworm with what `kv` needs (the Dockerfile's RUNTIME_IMAGE)
-#   splitbrain/zookeeper the same with Java and Debian's ZooKeeper, in the place of the public image
-#   `zookeeper` splitbrain/kv the Dockerfile's stage `prebuilt`
+#   splitbrain/base        Debian bookworm with what `kv` needs (the Dockerfile's RUNTIME_IMAGE)
+#   splitbrain/zookeeper   the same with Java and ZooKeeper, in place of the image `zookeeper`
+#   splitbrain/kv          the Dockerfile's stage `prebuilt`
 #
 # and a file .env that says so to docker-compose. An image that is there already is not made again,
 # but for the last, which takes a second. It needs root, for debootstrap, and a mirror of Debian:
@@ -36,8 +36,7 @@ say() {
     printf '%4ds  %s\n' "$SECONDS" "$*" >&2
 }
 
-# --- What is asked
-# for -------------------------------------------------------------------------------------------------------------
+# --- What is asked for ----------------------------------------------------------------------------
 
 arguments=$*
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -78,8 +77,7 @@ is_to_make() {
     is_asked_for "$1" && { [[ -n $force ]] || ! is_there "$2"; }
 }
 
-# --- A root file
-# system ------------------------------------------------------------------------------------------------------------
+# --- A root file system ---------------------------------------------------------------------------
 
 # Where this machine gets its packages from, as far as it is Debian; from wherever it is elsewhere.
 find_mirror() {
@@ -117,7 +115,8 @@ add_packages() {
     cp /etc/resolv.conf "$root/etc/resolv.conf"
     # In a mount namespace of their own the mounts end by themselves, and nobody ever deletes the
     # files of /dev through them. Nothing has to survive a power failure here, so dpkg need not wait
-    # for the disk. shellcheck disable=SC2016
+    # for the disk.
+    # shellcheck disable=SC2016
     if ! unshare --mount bash -ec '
         root=$1
         shift
@@ -154,8 +153,7 @@ import() {
     rm -rf "$root"
 }
 
-# --- The
-# images --------------------------------------------------------------------------------------------------------------------
+# --- The images -----------------------------------------------------------------------------------
 
 make_base() {
     say "$BASE: making a Debian from $mirror"
@@ -212,8 +210,7 @@ BUILD_TARGET=prebuilt"
     printf '%s\n' ${theirs:+"$theirs"} "$ours" >.env
 }
 
-# --- All of
-# it ---------------------------------------------------------------------------------------------------------------------
+# --- All of it ------------------------------------------------------------------------------------
 
 command -v docker >/dev/null || fail "there is no docker; install Docker (Debian: apt-get install docker.io)"
 problem=$(docker version --format '{{.Server.Version}}' 2>&1 >/dev/null) ||

@@ -4,7 +4,7 @@
 //! The run keeps every guarantee. That is the common case, and the most expensive one, since no
 //! check stops early.
 
-#[path = "../tests/whole_run/run.rs"]
+#[path = "../tests/it/whole_run/run.rs"]
 mod run;
 
 use std::{

@@ -87,13 +87,6 @@ pub fn longest_gap(history: &History, events: &[NodeEvent]) -> Option<Gap> {
     availability::longest_gap(history, &NodeEventIndex::new(events))
 }
 
-/// Whether the same members of a shard were healthy during a whole period, in nanoseconds, and
-/// enough to replace a writer without its help.
-#[must_use]
-pub fn could_replace(events: &[NodeEvent], shard: u32, writer: u64, period: (u64, u64)) -> bool {
-    availability::could_replace(&NodeEventIndex::new(events), shard, writer, period)
-}
-
 /// The input that every check of a guarantee needs, if it is missing.
 fn missing_input(
     history: &History,

@@ -17,7 +17,8 @@ mod run;
 mod trace;
 
 pub use self::{
-    page::{COLOURS, diagram_alone, document, page},
+    drawing::COLOURS,
+    page::{diagram_alone, document, page},
     run::Run,
     trace::trace,
 };

@@ -1,4 +1,4 @@
-//! The checks of `kv/tests/bounded.rs`, for 10 million overwrites of 100,000 keys.
+//! The checks of `kv/tests/it/bounded.rs`, for 10 million overwrites of 100,000 keys.
 //!
 //! ```text
 //! cargo run --release -p kv --example bounded -- redb 10000000 400
@@ -14,7 +14,7 @@
 use std::process::ExitCode;
 use std::time::Instant;
 
-#[path = "../tests/bounded/load.rs"]
+#[path = "../tests/it/bounded/load.rs"]
 mod load;
 
 use load::{Plan, overwrite};

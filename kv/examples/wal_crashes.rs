@@ -6,19 +6,20 @@
 //! ```
 //!
 //! The argument is the number of workloads to try; each has entries of different sizes. The crashes
-//! and the checks after them are defined in `kv/tests/wal_crashes/`, whose code this example runs.
+//! and the checks after them are defined in `kv/tests/it/wal_crashes/`, whose code this example
+//! runs.
 
 use std::process::ExitCode;
 
-#[allow(dead_code, reason = "the test leaves things out here, too")]
-#[path = "../tests/wal_crashes/disk.rs"]
-mod disk;
-#[path = "../tests/wal_crashes/enumeration.rs"]
-mod enumeration;
-#[path = "../tests/wal_crashes/life.rs"]
-mod life;
+#[allow(dead_code, reason = "the example uses a part")]
+#[path = "../tests/it/wal_crashes"]
+mod crashes {
+    mod disk;
+    pub(crate) mod enumeration;
+    mod life;
+}
 
-use enumeration::{Bounds, enumerate};
+use crashes::enumeration::{Bounds, enumerate};
 
 fn main() -> ExitCode {
     let rounds = match std::env::args().nth(1).map(|rounds| rounds.parse()) {

@@ -24,6 +24,7 @@
 //! latest.
 
 mod cache;
+mod channels;
 mod disk;
 mod lock;
 mod session;
@@ -159,7 +160,7 @@ impl AgentHandle {
         let (cluster_sender, cluster) = watch::channel(ClusterMap::default());
         let (state_sender, state) = watch::channel(AgentState::Connecting);
         let (joined_sender, joined) = watch::channel(None);
-        let channels = task::AgentChannels {
+        let channels = channels::AgentChannels {
             agent_events: outgoing,
             cluster: cluster_sender,
             state: state_sender,

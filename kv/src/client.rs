@@ -111,7 +111,6 @@ pub struct Client {
     /// The node that did not answer the last operation. It may be paused or disconnected, and no
     /// longer the writer.
     silent: Option<String>,
-    attempt_count: u64,
     rng: StdRng,
 }
 
@@ -131,7 +130,6 @@ impl Client {
             tokens: BTreeMap::new(),
             owners: BTreeMap::new(),
             silent: None,
-            attempt_count: 0,
             rng: StdRng::seed_from_u64(config.seed),
             config,
         }
@@ -159,7 +157,6 @@ impl Client {
             tokens: BTreeMap::new(),
             owners: BTreeMap::new(),
             silent: None,
-            attempt_count: 0,
             rng: StdRng::seed_from_u64(seed),
         }
     }
@@ -198,13 +195,6 @@ impl Client {
     /// Deletes a key. Deleting an absent key is a write, too.
     pub async fn delete(&mut self, key: Bytes) -> Outcome<Reply> {
         self.perform(Request::Delete { key }).await
-    }
-
-    /// Returns the number of requests that this client has sent for its operations so far,
-    /// redirects and retries included.
-    #[must_use]
-    pub fn attempt_count(&self) -> u64 {
-        self.attempt_count
     }
 
     /// Returns the cluster map that this client has now, without a request.
@@ -274,7 +264,6 @@ impl Client {
             return Outcome::Fail(self.nowhere(slot, request, retry));
         };
         let request = self.in_session(slot, request);
-        self.attempt_count += 1;
         let outcome = self.pool.attempt(&address, &request, retry).await;
         match outcome {
             Outcome::Ok(ref reply) => {

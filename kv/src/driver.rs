@@ -9,6 +9,7 @@
 mod copies;
 mod elections;
 mod imports;
+mod jobs;
 mod perform;
 mod phases;
 mod requests;
@@ -44,13 +45,13 @@ use crate::wal::{self, Synced, WalError};
 use copies::Copies;
 use elections::ElectionRate;
 use imports::Imports;
+pub(crate) use jobs::JobResult;
+use jobs::Jobs;
 use perform::Chains;
 use phases::Phases;
 use requests::Waiting;
 use snapshots::Snapshots;
 use space::Space;
-pub(crate) use storage::JobResult;
-use storage::Jobs;
 
 /// Maximum number of requests in one batch. While this many writes wait for the log, the driver
 /// accepts no more requests.

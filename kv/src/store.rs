@@ -34,6 +34,7 @@ mod copy;
 mod error;
 mod flush;
 mod generation;
+mod loading;
 mod memtable;
 mod rows;
 pub mod snapshot;

@@ -3,6 +3,14 @@
 //! input is almost valid.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[allow(unreachable_pub, reason = "the fuzz targets call them, too")]
+#[path = "../fuzz/bodies"]
+mod bodies {
+    pub(crate) mod snapshot;
+    pub(crate) mod wal;
+    pub(crate) mod wire;
+}
+
 use bytes::Bytes;
 use kv::engine::EngineKind;
 use kv::fs::FileSystem;
@@ -20,13 +28,6 @@ use std::alloc::System;
 use std::sync::Arc;
 use std::time::Duration;
 
-#[path = "../fuzz/bodies/wire.rs"]
-mod message;
-#[path = "../fuzz/bodies/snapshot.rs"]
-mod snapshot;
-#[path = "../fuzz/bodies/wal.rs"]
-mod wal;
-
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
@@ -40,19 +41,19 @@ fn bounded(body: fn(&[u8]), bytes: &[u8], fixed: usize, each: usize) {
 }
 
 fn record(bytes: &[u8]) {
-    bounded(wal::record, bytes, 4096, 16);
+    bounded(bodies::wal::record, bytes, 4096, 16);
 }
 
 fn files(bytes: &[u8]) {
-    bounded(wal::files, bytes, 64 * 1024, 256);
+    bounded(bodies::wal::files, bytes, 64 * 1024, 256);
 }
 
 fn on_the_wire(bytes: &[u8]) {
-    bounded(message::message, bytes, 4096, 64);
+    bounded(bodies::wire::message, bytes, 4096, 64);
 }
 
 fn snapshots(bytes: &[u8]) {
-    bounded(snapshot::snapshot, bytes, 64 * 1024, 64);
+    bounded(bodies::snapshot::snapshot, bytes, 64 * 1024, 64);
 }
 
 /// Snapshot as a store writes it.

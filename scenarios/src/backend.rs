@@ -278,8 +278,6 @@ pub struct Completion {
     pub node: Option<u64>,
     /// Reason for `fail` or `info`.
     pub error: Option<String>,
-    /// Number of requests that the client sent for the operation.
-    pub attempts: u64,
     /// Invariant of the client that the operation has broken. It continues a sentence that begins
     /// with the name of the client.
     pub violation: Option<String>,
@@ -298,7 +296,6 @@ impl Completion {
             shard: None,
             node: None,
             error: None,
-            attempts: 1,
             violation: None,
         }
     }

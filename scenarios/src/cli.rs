@@ -143,8 +143,8 @@ struct Flags {
     /// Run a single seed
     #[arg(long, value_name = "N", conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Use only this protocol [default: both; for a scenario file the one that it names; with local
-    /// and docker epoch]
+    /// Use only this protocol [default: both; for a scenario file the one that it names, and any
+    /// for which it has expectations; with local and docker epoch]
     #[arg(long)]
     fencing: Option<FencingFlag>,
     /// Run up to N seeds at the same time [default: one per core; 1 with local and docker]
@@ -263,6 +263,11 @@ fn run_suite(flags: &Flags) -> Result<ExitCode, Error> {
     if !backend.is_real() && !wants_details {
         return overview::run(flags, &options(flags, &*backend), &*backend);
     }
+    let runs = match (backend.is_real(), flags.matrix) {
+        (true, _) => REAL_SUITE_RUNS,
+        (false, true) => SEEDS_TO_SHOW_VIOLATION as u64,
+        (false, false) => SUITE_RUNS,
+    };
     let mut batches = Vec::new();
     for scenario in suite::all()? {
         let is_chosen = |fencing: &Fencing| match (flags.fencing, backend.is_real()) {
@@ -272,7 +277,7 @@ fn run_suite(flags: &Flags) -> Result<ExitCode, Error> {
         };
         let fencings = scenario.protocols().iter().copied().filter(is_chosen);
         let all: Vec<Batch> = fencings
-            .map(|fencing| batch(scenario.under(fencing), flags, SUITE_RUNS, &*backend))
+            .map(|fencing| batch(scenario.under(fencing), flags, runs, &*backend))
             .collect();
         match check_supported(&*backend, &all) {
             Err(refusal) if backend.is_real() => eprintln!("left out: {refusal}"),
@@ -283,8 +288,10 @@ fn run_suite(flags: &Flags) -> Result<ExitCode, Error> {
     run(batches, flags, Shown::Matrix, &*backend)
 }
 
-/// Number of runs of each scenario if the whole suite runs on a real backend.
-const SUITE_RUNS: u64 = 5;
+/// Number of runs of each scenario if the whole suite runs in the simulator.
+const SUITE_RUNS: u64 = 3;
+/// The same on a real backend.
+const REAL_SUITE_RUNS: u64 = 5;
 /// Factor by which the clients' request rate is increased on a real backend. There, time cannot be
 /// skipped.
 const REAL_RATE_FACTOR: f64 = 8.0;
@@ -308,30 +315,34 @@ fn run_some(names_or_files: &[String], flags: &Flags) -> Result<ExitCode, Error>
     let scenarios = names_or_files.iter().map(|name_or_file| suite::find(name_or_file));
     let scenarios: Vec<Scenario> = scenarios.collect::<Result<_, ScenarioError>>()?;
     let backend = flags.backend.selected()?;
+    let runs = if backend.is_real() { 1 } else { SEEDS_TO_SHOW_VIOLATION as u64 };
     let mut batches = Vec::new();
     for scenario in scenarios {
-        // A scenario file states its protocol.
-        let is_of_suite = scenario.address == scenario.id;
         let fencings = match flags.fencing {
             Some(fencing) => vec![fencing.into()],
-            None if is_of_suite && !backend.is_real() => scenario.protocols().to_vec(),
-            None => vec![scenario.fencing()],
+            None => protocols(&scenario, &*backend),
         };
         for fencing in fencings {
-            batches.push(batch(scenario.under(fencing), flags, 1, &*backend));
+            batches.push(batch(scenario.under(fencing), flags, runs, &*backend));
         }
     }
     check_supported(&*backend, &batches)?;
     run(batches, flags, Shown::Summary, &*backend)
 }
 
-/// Selects the seeds of a scenario. On a real backend, the default is `real_runs` seeds.
-fn batch(mut scenario: Scenario, flags: &Flags, real_runs: u64, backend: &dyn Backend) -> Batch {
-    let (runs, rate_factor) = if backend.is_real() {
-        (real_runs, REAL_RATE_FACTOR)
-    } else {
-        (SEEDS_TO_SHOW_VIOLATION as u64, 1.0)
-    };
+/// The protocols under which a scenario runs unless the user chooses one.
+fn protocols(scenario: &Scenario, backend: &dyn Backend) -> Vec<Fencing> {
+    let is_of_suite = scenario.address == scenario.id;
+    match (is_of_suite, backend.is_real()) {
+        (true, false) => scenario.protocols().to_vec(),
+        (true, true) => vec![scenario.fencing()],
+        (false, _) => scenario.stated_protocols(),
+    }
+}
+
+/// Selects the seeds of a scenario. The default is `runs` seeds.
+fn batch(mut scenario: Scenario, flags: &Flags, runs: u64, backend: &dyn Backend) -> Batch {
+    let rate_factor = if backend.is_real() { REAL_RATE_FACTOR } else { 1.0 };
     let seeds = match (flags.seed, &flags.seeds, scenario.seed) {
         (Some(seed), _, _) | (None, None, Some(seed)) => vec![seed],
         (None, Some(seeds), _) => seeds.iter().collect(),

@@ -12,7 +12,6 @@
 //! | `result.rs` | the result of a run, before and after its check |
 //! | `runner.rs`, `run_dir.rs` | many runs at the same time, with checks; the directory of a run |
 //! | `summary.rs`, `matrix.rs` | results of many runs; the same as one table |
-//! | `effort.rs` | what runs cost, compared with recorded runs |
 //! | `timeline.rs` | timeline of one run, event by event |
 //! | `shrink.rs` | reduction of a failing run |
 //! | `soak.rs` | new seeds until stopped; merged results of several machines |
@@ -20,7 +19,6 @@
 
 pub mod backend;
 pub mod cli;
-pub mod effort;
 pub mod error;
 pub mod matrix;
 pub mod messages;

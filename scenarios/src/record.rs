@@ -31,10 +31,6 @@ struct State {
     /// Events of writers since the workload began.
     turns: Vec<Trigger>,
     next_value: i64,
-    /// Number of requests for the operations.
-    requests: u64,
-    /// Times at which operations ended for which a client had sent several requests.
-    repeated: Vec<u64>,
     /// First broken invariant of a client.
     violation: Option<String>,
 }
@@ -131,10 +127,6 @@ impl RunRecorder {
             let what = format!("at {seconds:.3} s, client {session} {what}");
             self.state().violation.get_or_insert(what);
         }
-        self.state().requests += completion.attempts;
-        if completion.attempts > 1 {
-            self.state().repeated.push(event.time);
-        }
         self.push(event);
         if completion.kind == EventKind::Ok {
             self.counts.send_modify(|counts| match invocation.function {
@@ -213,19 +205,6 @@ impl RunRecorder {
         let mut events = std::mem::take(&mut state.events);
         events.sort_by_key(|event| event.index);
         (std::mem::take(&mut state.history), events)
-    }
-
-    /// Number of requests that the clients have sent for their operations.
-    #[must_use]
-    pub fn requests(&self) -> u64 {
-        self.state().requests
-    }
-
-    /// Takes the times, in nanoseconds, at which operations ended for which a client had sent
-    /// several requests.
-    #[must_use]
-    pub fn repeated(&self) -> Vec<u64> {
-        std::mem::take(&mut self.state().repeated)
     }
 
     /// Takes the first broken invariant of a client, if there is one.

@@ -9,7 +9,6 @@
 
 mod directed;
 mod final_checks;
-pub(crate) mod health;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,11 +92,6 @@ async fn run(scenario: Arc<Scenario>, cluster: Arc<dyn TestCluster>, seed: u64) 
         messages: run.record.messages(),
         ok_reads: counts.reads,
         ok_writes: counts.writes,
-        requests: run.record.requests(),
-        coordination_messages: 0,
-        repeated: run.record.repeated(),
-        failovers: Vec::new(),
-        undelayed: BTreeSet::new(),
         failures: run.failures,
         artifacts: run.cluster.artifacts().await,
     }

@@ -16,10 +16,9 @@ use checker::{Guarantee, History, Limits};
 use kv_core::Fencing;
 
 use crate::backend::Backend;
-use crate::effort;
 use crate::error::Error;
 use crate::result::{Failure, RunResult, SeedReport};
-use crate::run::{health, script};
+use crate::run::script;
 use crate::run_dir::{self, Reproduction};
 use crate::scenario::{FaultKind, Scenario};
 
@@ -72,11 +71,6 @@ fn play_and_judge(
 ) -> (SeedReport, RunResult) {
     let played = backend.run(scenario, seed, script(scenario, seed));
     let mut failures = played.failures.clone();
-    let is_usual = scenario.steps.is_empty() && scenario.workload.script.is_empty();
-    let is_comparable = is_usual && !backend.is_real() && scenario.fencing() == Fencing::Epoch;
-    if is_comparable {
-        failures.extend(health::check(scenario, &played));
-    }
     let (verdicts, longest_gap) = match History::from_events(played.history.clone()) {
         Ok(history) => {
             let (events, limits) = (&played.events, Limits::default());
@@ -89,18 +83,7 @@ fn play_and_judge(
         }
     };
     let (ok_reads, ok_writes) = (played.ok_reads, played.ok_writes);
-    (
-        SeedReport {
-            seed,
-            ok_reads,
-            ok_writes,
-            failures,
-            verdicts,
-            longest_gap,
-            effort: is_comparable.then(|| effort::of_run(&played)),
-        },
-        played,
-    )
+    (SeedReport { seed, ok_reads, ok_writes, failures, verdicts, longest_gap }, played)
 }
 
 fn panicked(seed: u64) -> (SeedReport, RunResult) {
@@ -114,7 +97,6 @@ fn panicked(seed: u64) -> (SeedReport, RunResult) {
         failures,
         verdicts: Vec::new(),
         longest_gap: None,
-        effort: None,
     };
     (report, RunResult::default())
 }

@@ -276,6 +276,15 @@ impl Scenario {
         }
     }
 
+    /// The protocol that the file names, and any other for which it states expectations.
+    #[must_use]
+    pub fn stated_protocols(&self) -> Vec<Fencing> {
+        let stated = [(Fencing::Epoch, &self.expect.epoch), (Fencing::None, &self.expect.none)];
+        let others =
+            stated.into_iter().filter(|(it, named)| *it != self.fencing() && !named.is_empty());
+        std::iter::once(self.fencing()).chain(others.map(|(fencing, _)| fencing)).collect()
+    }
+
     /// The same scenario with another fencing mode.
     #[must_use]
     pub fn under(&self, fencing: Fencing) -> Self {

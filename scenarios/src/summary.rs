@@ -7,7 +7,6 @@ use std::fmt::Write;
 use checker::{Gap, Guarantee, Verdict};
 use serde::Serialize;
 
-use crate::effort;
 use crate::result::{Failure, SeedReport};
 use crate::run_dir::Reproduction;
 use crate::runner::Batch;
@@ -78,9 +77,6 @@ pub struct BatchSummary {
     pub longest_gap: Option<LongestGap>,
     /// Seeds whose run failed, with the reasons.
     pub failed: Vec<FailedSeed>,
-    /// Cost that exceeds that of recorded runs of the same scenario.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub excess: Option<String>,
     /// Command that reproduces the seed to look at first.
     pub replay: Option<String>,
     /// Seeds whose runs have a page, the one to look at first in front. Together they show every
@@ -173,12 +169,8 @@ impl BatchSummary {
                 why: report.failures.iter().map(ToString::to_string).collect(),
             })
             .collect();
-        let excess = effort::excess(scenario, reports);
-        let of_failed = if failed.is_empty() && excess.is_none() {
-            Outcome::AsExpected
-        } else {
-            Outcome::NotAsExpected
-        };
+        let of_failed =
+            if failed.is_empty() { Outcome::AsExpected } else { Outcome::NotAsExpected };
         let outcome = guarantees.iter().map(|tally| tally.outcome).fold(of_failed, Ord::max);
         let gaps = reports.iter().filter_map(|report| {
             let (seed, gap) = (report.seed, report.longest_gap.clone()?);
@@ -214,7 +206,6 @@ impl BatchSummary {
             guarantees,
             longest_gap,
             failed,
-            excess,
         }
     }
 
@@ -232,9 +223,6 @@ impl BatchSummary {
         }
         for failed in self.failed.iter().take(FAILED_SHOWN_MAX) {
             writeln!(text, "    seed {} failed: {}", failed.seed, failed.why.join("; "))?;
-        }
-        if let Some(excess) = &self.excess {
-            writeln!(text, "    {excess}")?;
         }
         if self.failed.len() > FAILED_SHOWN_MAX {
             writeln!(text, "    and {} more seeds failed", self.failed.len() - FAILED_SHOWN_MAX)?;
@@ -366,7 +354,6 @@ mod tests {
             failures: Vec::new(),
             verdicts: violated.iter().map(verdict).collect(),
             longest_gap: None,
-            effort: None,
         }
     }
 

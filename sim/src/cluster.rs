@@ -20,19 +20,20 @@ use kv::handle::NodeHandle;
 use kv::node::Node;
 use kv::status::Status;
 use kv::{store, wal};
+use kv_audit::Incarnation;
 use kv_core::NodeId;
-use kv_core::invariants::Incarnation;
 use madsim::runtime::Handle;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::oneshot;
 
+use crate::checks::{Checks, Observer};
 use crate::clock::SimClock;
 use crate::coordination::{CoordinationService, SimCoordination};
 use crate::disk::{SimDisk, Tails};
 use crate::lock;
 use crate::network::{Endpoint, Network};
-use crate::recorder::{Observer, Recorder};
+use crate::recorder::Recorder;
 use crate::tail::Tail;
 
 /// Shortest sync on a healthy disk.
@@ -121,7 +122,7 @@ impl Default for Storage {
 pub struct Cluster {
     config: SimConfig,
     simulator: Handle,
-    recorder: Arc<Recorder>,
+    checks: Arc<Checks>,
     network: Network,
     coordination: CoordinationService,
     server: madsim::task::NodeId,
@@ -172,7 +173,8 @@ impl Cluster {
             network.hold();
         }
         let session_timeout = config.timing.session_timeout;
-        let coordination = CoordinationService::new(session_timeout, recorder.clone());
+        let checks = Checks::new(recorder);
+        let coordination = CoordinationService::new(session_timeout, checks.clone());
         if config.holds_messages {
             coordination.name_cluster()
         } else {
@@ -181,7 +183,7 @@ impl Cluster {
         network.place(Endpoint::Coordination, server);
         let mut cluster = Self {
             simulator,
-            recorder,
+            checks,
             network,
             coordination,
             server,
@@ -334,11 +336,10 @@ impl Cluster {
             LeaseProof::NextWrite
         };
         let incarnation = machine.incarnation;
-        let observer = self.recorder.observer(
+        let observer = self.checks.observer(
             Incarnation { node, incarnation },
             machine.clock.clone(),
             machine.disk.clone(),
-            &self.config.timing,
         );
         lock(&state).observer = Some(observer.clone());
         let transport = if self.config.grpc_links {
@@ -428,13 +429,11 @@ impl Cluster {
     /// Cuts the machine's power. Writes that were not synced are lost at random, and the last one
     /// may be torn.
     pub fn power_loss(&mut self, node: NodeId) {
-        self.recorder.power_lost(node);
         self.stop(node, SimDisk::power_loss);
     }
 
     /// Cuts the machine's power. All writes that were not synced are lost.
     pub fn strict_power_loss(&mut self, node: NodeId) {
-        self.recorder.power_lost(node);
         self.stop(node, SimDisk::strict_power_loss);
     }
 
@@ -489,12 +488,16 @@ impl Cluster {
         self.handle(node)?.status_with_digest().await
     }
 
-    /// Describes the requests of running replicas that have had no result for a session timeout.
-    pub fn unanswered(&self) -> Vec<String> {
+    /// The white-box checks of the run.
+    pub fn checks(&self) -> &Arc<Checks> {
+        &self.checks
+    }
+
+    /// The handle and the observer of each running process.
+    pub fn processes(&self) -> Vec<(NodeHandle, Arc<Observer>)> {
         let of_machine = |machine: &Machine| {
             let state = lock(&machine.state);
-            let observer = state.observer.as_ref().filter(|_| state.handle.is_some())?;
-            observer.unanswered(self.config.timing.session_timeout)
+            state.handle.clone().zip(state.observer.clone())
         };
         self.nodes.values().filter_map(of_machine).collect()
     }

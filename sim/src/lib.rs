@@ -10,19 +10,19 @@
 //! | `cluster.rs` | machines: kill, power loss, pause, restart |
 //! | `tail.rs` | rare long delays of messages, syncs, jobs and replies, without any injected fault |
 //!
-//! `recorder.rs` orders the events of all nodes and checks the invariants of the cluster.
-//! `monitor.rs` checks each step of one process. `watchdog.rs` detects a run that never ends.
+//! `recorder.rs` orders the events of all nodes. `checks.rs` has the white-box checks.
+//! `watchdog.rs` detects a run that never ends.
 //!
 //! The modules that need the simulator's runtime exist only under `--cfg madsim`, which `cargo sim`
 //! sets.
 
+pub mod checks;
 pub mod clock;
 #[cfg(madsim)]
 pub mod cluster;
 #[cfg(madsim)]
 pub mod coordination;
 pub mod disk;
-mod monitor;
 #[cfg(madsim)]
 pub mod network;
 pub mod recorder;

@@ -2,11 +2,50 @@
 //!
 //! rustfmt puts the closing brace of a function on a line of its own, at the indentation of its
 //! `fn`. CI checks the format, so the body of a function is found by its name. Planted bugs
-//! (`bugs.rs`) and the exercises of the course are made of such replacements.
+//! (`planted.rs`) and the exercises of the course are made of such replacements.
 
 use std::ops::Range;
 
 use anyhow::{Context, bail, ensure};
+use serde::{Deserialize, Serialize};
+
+/// A changed piece of the product.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Change {
+    pub(crate) file: String,
+    /// The function that the piece is in, if it occurs elsewhere, too.
+    pub(crate) function: Option<String>,
+    /// The piece, as in the file. Without it, the whole body of the function is replaced.
+    find: Option<String>,
+    /// The part of the piece that is replaced, if it is not all of it.
+    part: Option<String>,
+    /// The code in its place.
+    pub(crate) replace: String,
+}
+
+impl Change {
+    /// The bytes of the source that are replaced.
+    pub(crate) fn range(&self, source: &str) -> anyhow::Result<Range<usize>> {
+        let Some(find) = &self.find else {
+            let function = self.function.as_deref();
+            let function = function.context("a change needs `find` or `function`")?;
+            return Ok(self::function(source, function)?.body);
+        };
+        let bodies = match &self.function {
+            Some(function) => self::bodies(source, function),
+            None => std::iter::once(0..source.len()).collect(),
+        };
+        if let (Some(function), []) = (&self.function, &bodies[..]) {
+            bail!("there is no function `{function}`");
+        }
+        let piece = self::find(source, &bodies, find)?;
+        match &self.part {
+            Some(part) => self::find(source, &[piece], part),
+            None => Ok(piece),
+        }
+    }
+}
 
 /// A piece of a file, and what is put in its place.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,8 +146,7 @@ pub(crate) fn replace_body(source: &str, function: &str, body: &str) -> anyhow::
     Ok([&source[..found.body.start], &body, &source[found.body.end..]].concat())
 }
 
-/// Finds a piece of code that occurs exactly once in a part of a file. Line breaks and indentation
-/// may differ.
+/// Finds a piece of code that occurs exactly once in a part of a file. The layout may differ.
 ///
 /// # Errors
 /// When it occurs nowhere, or more than once.
@@ -117,12 +155,11 @@ pub(crate) fn find(
     within: &[Range<usize>],
     piece: &str,
 ) -> anyhow::Result<Range<usize>> {
-    let words: Vec<&str> = piece.split_whitespace().collect();
-    let first = words.first().context("the piece is empty")?;
+    let first = piece.trim_start().chars().next().context("the piece is empty")?;
     let mut places = within.iter().flat_map(|range| {
         let starts = source[range.clone()].match_indices(first);
         let places = starts.filter_map(|(at, _)| {
-            let length = length_of(&source[range.start + at..range.end], &words)?;
+            let length = length_of(&source[range.start + at..range.end], piece)?;
             Some(range.start + at..range.start + at + length)
         });
         places.collect::<Vec<_>>()
@@ -134,13 +171,24 @@ pub(crate) fn find(
     Ok(place)
 }
 
-/// Length of the text that consists of these words, if the source begins with it.
-fn length_of(source: &str, words: &[&str]) -> Option<usize> {
-    let mut rest = source;
-    for word in words {
-        rest = rest.trim_start().strip_prefix(word)?;
+/// Length of the text that equals the piece, if the source begins with it. White space and trailing
+/// commas do not count, since rustfmt changes them when a line grows.
+fn length_of(source: &str, piece: &str) -> Option<usize> {
+    let (mut rest, mut piece) = (source, skip_layout(piece));
+    while let Some(next) = piece.chars().next() {
+        rest = rest
+            .trim_start()
+            .strip_prefix(next)
+            .or_else(|| skip_layout(rest).strip_prefix(next))?;
+        piece = skip_layout(&piece[next.len_utf8()..]);
     }
     Some(source.len() - rest.len())
+}
+
+fn skip_layout(text: &str) -> &str {
+    let text = text.trim_start();
+    let after_comma = text.strip_prefix(',').map(str::trim_start);
+    after_comma.filter(|rest| rest.starts_with([')', ']', '}'])).unwrap_or(text)
 }
 
 /// Applies all cuts to a file. One that lies within another applies to what the other leaves as it
@@ -269,6 +317,16 @@ fn outer() {
         let lines = "return false; } self.a >= self.b";
         let found = find(SOURCE, &bodies(SOURCE, "is_ready"), lines).unwrap();
         assert!(SOURCE[found].contains("false;\n        }\n"));
+    }
+
+    #[test]
+    fn piece_is_found_in_any_layout() {
+        let layouts =
+            ["log.add(Pair { a, b })", "log\n    .add(Pair {\n        a,\n        b,\n    })"];
+        for (source, piece) in [(layouts[0], layouts[1]), (layouts[1], layouts[0])] {
+            let whole = 0..source.len();
+            assert_eq!(find(source, std::slice::from_ref(&whole), piece).unwrap(), whole);
+        }
     }
 
     #[test]

@@ -9,7 +9,6 @@ mod check;
 mod definition;
 mod exam;
 mod grade;
-mod programs;
 mod report;
 mod repository;
 mod score;
@@ -20,11 +19,11 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use clap::Subcommand;
 
-use crate::{SIMULATED, bugs, root};
+use crate::programs::Programs;
+use crate::steps::root;
 use check::{Extent, check};
-pub(crate) use definition::variants;
-use definition::{Check, Lab};
-use programs::Programs;
+pub(crate) use definition::plant;
+use definition::{Check, Lab, plant_where_possible};
 use score::Solution;
 
 #[derive(Subcommand)]
@@ -107,7 +106,7 @@ pub(crate) fn run(command: Command) -> anyhow::Result<()> {
         Command::Exam { student, rule, step, reveal } => {
             let answer = rule.as_deref().zip(step);
             let answer = answer.map(|(rule, step)| exam::Answer { rule, step });
-            let programs = planted(&root, &bugs::plant_where_possible(&root)?);
+            let programs = Programs::planted(&root, &plant_where_possible(&root)?);
             print!("{}", exam::hold(&root, &programs, &student, answer.as_ref(), reveal)?);
             Ok(())
         }
@@ -141,8 +140,8 @@ fn test(root: &Path, name: Option<String>, first_seed: u64) -> anyhow::Result<()
         _ => false,
     });
     let programs = match (needs_bugs, needs_simulator) {
-        (true, _) => planted(root, &bugs::plant_where_possible(root)?),
-        (_, true) => simulated(root, root),
+        (true, _) => Programs::planted(root, &plant_where_possible(root)?),
+        (_, true) => Programs::simulated(root),
         _ => Programs::of_student(root, &[]),
     };
     let solution = Solution { lab: &lab, programs: &programs, files: root, first_seed };
@@ -153,18 +152,4 @@ fn test(root: &Path, name: Option<String>, first_seed: u64) -> anyhow::Result<()
     }
     ensure!(report::total(&parts) == 100, "the solution does not have all points yet");
     Ok(())
-}
-
-/// The simulated programs of a source tree. They share their dependencies with `cargo sim`.
-fn simulated(root: &Path, directory: &Path) -> Programs {
-    let target = root.join("target/sim").to_string_lossy().into_owned();
-    let arguments = [&SIMULATED[..], &["--target-dir", &target]].concat();
-    Programs::new(directory, &arguments)
-}
-
-/// The simulated programs of a copy with planted bugs.
-fn planted(root: &Path, copy: &Path) -> Programs {
-    let mut programs = simulated(root, copy);
-    programs.has_bugs = true;
-    programs
 }

@@ -7,39 +7,53 @@ use anyhow::{Context, ensure};
 
 use crate::files::tracked;
 use crate::links;
-use crate::words::Words;
 
 /// Maximum number of lines of a source file. A longer one covers more than one topic.
 const LINES_MAX: usize = 800;
+
+/// Width of the code (`rustfmt.toml`), and so of comments and prose.
+const WIDTH: usize = 100;
 
 /// Checks every text that git tracks, or would.
 ///
 /// # Errors
 /// Lists the places that break a rule.
 pub(crate) fn check(root: &Path) -> anyhow::Result<()> {
-    let words = Words::new()?;
     let files = tracked(root)?;
     let mut complaints = links::complaints(root, &files)?;
     for file in files {
         let path = root.join(&file);
-        let is_text = [".rs", ".md", ".toml", ".proto", ".yml"];
-        let is_text = is_text.iter().any(|extension| file.ends_with(extension));
-        if !is_text || !path.is_file() {
+        let is_rust = file.ends_with(".rs");
+        if !(is_rust || file.ends_with(".md")) || !path.is_file() {
             continue;
         }
         let text = fs::read_to_string(&path).with_context(|| file.clone())?;
-        if file.ends_with(".rs") {
+        if is_rust {
             complaints.extend(complaints_about(Path::new(&file), &text));
         }
-        // This file quotes the words.
-        if file != "xtask/src/words.rs" {
-            let wrong = words.complaints(&text);
-            complaints.extend(wrong.map(|(line, advice)| format!("{file}:{line}: {advice}")));
-        }
+        let wide = wide_lines(&text, if is_rust { "//" } else { "" });
+        complaints
+            .extend(wide.map(|line| format!("{file}:{line}: wrap the text at {WIDTH} columns")));
     }
     let list = complaints.join("\n  ");
     ensure!(list.is_empty(), "the repository's rules are broken:\n  {list}");
     Ok(())
+}
+
+/// The numbers of the lines of prose that begin with the marker, and could be wrapped to fit the
+/// width. Tables, headings, images, HTML and blocks of code cannot.
+fn wide_lines<'t>(text: &'t str, marker: &'t str) -> impl Iterator<Item = usize> + 't {
+    let mut is_code = false;
+    (1..).zip(text.lines()).filter_map(move |(number, line)| {
+        let prose = line.trim_start().strip_prefix(marker)?.trim_start_matches(['/', '!', ' ']);
+        is_code ^= prose.starts_with("```");
+        let is_indented_code = marker.is_empty() && line.starts_with("    ");
+        let is_fixed = is_code
+            || is_indented_code
+            || prose.starts_with(['|', '#', '[', '<'])
+            || !prose.contains(' ');
+        (!is_fixed && line.chars().count() > WIDTH).then_some(number)
+    })
 }
 
 fn complaints_about(name: &Path, text: &str) -> Vec<String> {
@@ -81,6 +95,14 @@ fn complaints_about(name: &Path, text: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_prose_has_to_be_wrapped() {
+        let long = "word ".repeat(21);
+        let text = format!("{long}\n| {long}\n```\n{long}\n```\n/// {long}\n");
+        assert_eq!(wide_lines(&text, "").collect::<Vec<_>>(), [1, 6]);
+        assert_eq!(wide_lines(&text, "//").collect::<Vec<_>>(), [6]);
+    }
 
     #[test]
     fn each_rule_can_be_broken() {

@@ -87,24 +87,6 @@ pub(crate) fn longest_gap(history: &History, records: &NodeEventIndex<'_>) -> Op
     gaps.max_by_key(|gap| gap.waited_ns)
 }
 
-/// Whether the same members of a shard were healthy during a whole period, and enough to replace a
-/// writer without its help.
-pub(crate) fn could_replace(
-    records: &NodeEventIndex<'_>,
-    shard: u32,
-    writer: u64,
-    (from, to): (u64, u64),
-) -> bool {
-    let eras = Health::of(records, shard).unwrap_or_default();
-    eras.iter().any(|health| {
-        let mut during = health
-            .periods()
-            .into_iter()
-            .filter(|(period, _)| period.from <= from && to <= period.to);
-        during.any(|(_, members)| health.are_enough_without(members, writer))
-    })
-}
-
 /// The writes of a history, by shard.
 struct Writes<'a, 'e> {
     history: &'a History,

@@ -6,7 +6,8 @@ use std::borrow::Cow;
 
 use maud::{Markup, PreEscaped, html};
 
-use super::page::COLOURS;
+/// Colours of pages and diagrams, as CSS variables.
+pub const COLOURS: &str = include_str!("page/colours.css");
 
 /// Colour of a text or an arrow. It follows the colour scheme of the reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -45,7 +45,7 @@ pub(super) fn lanes(run: &Run) -> Vec<NodeLane> {
         if let NodeEventKind::Links { down: nodes, .. } = &event.kind {
             for (node, since) in std::mem::take(&mut down) {
                 if nodes.contains(&node) {
-                    drop(down.insert(node, since))
+                    down.insert(node, since);
                 } else {
                     lanes.entry(node).or_default().down.push((since, at))
                 }

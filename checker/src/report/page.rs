@@ -10,6 +10,7 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 use super::{
     data::PageData,
     diagram::{Diagram, diagram},
+    drawing::COLOURS,
     faults::faults,
     findings::{Finding, counted, findings, replaced_writers},
     nodes::{NodeLane, lanes},
@@ -17,8 +18,6 @@ use super::{
 };
 use crate::{Guarantee, Verdict, history::EventKind};
 
-/// Colours of pages and diagrams, as CSS variables.
-pub const COLOURS: &str = include_str!("page/colours.css");
 const STYLE: &str = include_str!("page/style.css");
 
 const SCRIPT: &str = concat!(

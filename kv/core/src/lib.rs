@@ -38,7 +38,6 @@
 #![warn(missing_docs)]
 
 mod event;
-pub mod invariants;
 pub mod limits;
 mod log;
 mod message;

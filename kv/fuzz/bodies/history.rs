@@ -3,7 +3,7 @@
 use checker::{Guarantee, History, Limits, NodeEvent, check_all, node_events};
 
 /// Parses and checks the input. This must end in a verdict or an error.
-pub(crate) fn judge(history: &[u8], events: &[u8]) {
+pub fn judge(history: &[u8], events: &[u8]) {
     // Callers of the library can pass events that a file must not contain. The checker must handle
     // them, too.
     let _ = node_events::parse(events, "events");

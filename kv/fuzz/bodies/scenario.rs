@@ -3,7 +3,7 @@
 use scenarios::scenario::Scenario;
 
 /// A valid scenario must be the same after it is written and parsed again.
-pub(crate) fn scenario(bytes: &[u8]) {
+pub fn scenario(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
     };

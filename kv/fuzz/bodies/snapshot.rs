@@ -10,7 +10,7 @@ use kv::store::{Generation, inspect};
 
 /// A snapshot that can be read to its end can be loaded if it states its position. The engine must
 /// then report the same position. No other snapshot can be loaded.
-pub(crate) fn snapshot(bytes: &[u8]) {
+pub fn snapshot(bytes: &[u8]) {
     let dir: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::default());
     let name = "snapshot-fuzzed";
     let file = dir.open(name).expect("a directory in memory never fails");

@@ -13,7 +13,7 @@ use kv_core::{LogEpochs, Offset};
 const CONFIG: WalConfig = WalConfig { segment_bytes: 300, preallocate_bytes: 0 };
 
 /// Encoding a decoded record must give the same bytes.
-pub(crate) fn record(bytes: &[u8]) {
+pub fn record(bytes: &[u8]) {
     let (position, bytes) = split_number(bytes);
     let position = position & !(ALIGN_BYTES as u64 - 1);
     if let Ok((record, taken)) = Record::decode(position, bytes) {
@@ -29,7 +29,7 @@ pub(crate) fn record(bytes: &[u8]) {
 /// Files that can be opened must open again with the same content. Files that cannot be opened must
 /// stay unchanged. The first byte selects how much of the files is valid, so that the code behind
 /// the first checks is reached, too.
-pub(crate) fn files(bytes: &[u8]) {
+pub fn files(bytes: &[u8]) {
     let Some((&kind, bytes)) = bytes.split_first() else {
         return;
     };

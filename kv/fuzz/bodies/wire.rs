@@ -9,7 +9,7 @@ use prost::Message;
 
 /// A message that can be decoded must be within the limits, and the same after it is encoded and
 /// decoded again. The first byte selects the kind of message.
-pub(crate) fn message(bytes: &[u8]) {
+pub fn message(bytes: &[u8]) {
     let Some((&kind, bytes)) = bytes.split_first() else {
         return;
     };

@@ -1,5 +1,3 @@
 #![no_main]
-#[path = "../bodies/scenario.rs"]
-mod scenario;
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| scenario::scenario(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| kv_fuzz::scenario::scenario(bytes));

@@ -1,5 +1,3 @@
 #![no_main]
-#[path = "../bodies/snapshot.rs"]
-mod snapshot;
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| snapshot::snapshot(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| kv_fuzz::snapshot::snapshot(bytes));

@@ -1,5 +1,3 @@
 #![no_main]
-#[path = "../bodies/wire.rs"]
-mod wire;
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| wire::message(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| kv_fuzz::wire::message(bytes));

@@ -7,6 +7,16 @@
 #![allow(clippy::unwrap_used, reason = "a benchmark fails by panicking")]
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
 
+#[allow(dead_code, reason = "the benchmark uses a part")]
+#[path = "../tests/it/support"]
+mod support {
+    pub(crate) mod distance;
+    pub(crate) mod ports;
+    pub(crate) mod served;
+    pub(crate) mod streams;
+    pub(crate) mod watched;
+}
+
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
@@ -18,18 +28,9 @@ use kv::wire::proto;
 use prost::Message as _;
 use tokio::net::TcpStream;
 
-#[path = "../tests/guarded/distance.rs"]
-mod distance;
-#[path = "../tests/processes/ports.rs"]
-mod ports;
-#[path = "../tests/guarded/streams.rs"]
-mod streams;
-#[path = "../tests/processes/watched.rs"]
-mod watched;
-
-use distance::far_away;
-use streams::Connection;
-use watched::{TOKEN, Watched};
+use support::distance::far_away;
+use support::streams::Connection;
+use support::watched::{TOKEN, Watched};
 
 const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
 const CONNECT_INTERVAL: Duration = Duration::from_millis(50);

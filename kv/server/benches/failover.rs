@@ -10,20 +10,19 @@
 #![allow(clippy::unwrap_used, reason = "a benchmark fails by panicking")]
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
 
+#[allow(dead_code, reason = "the benchmark uses a part")]
+#[path = "../tests/it/support"]
+mod support {
+    pub(crate) mod clients;
+    pub(crate) mod ports;
+    pub(crate) mod served;
+    pub(crate) mod zookeeper;
+    pub(crate) mod zookeeper_cluster;
+}
+
 use std::time::Duration;
 
 use clap::Parser;
-
-#[path = "../tests/crashes/clients.rs"]
-mod clients;
-#[path = "../tests/zookeeper/cluster.rs"]
-mod cluster;
-#[path = "../tests/processes/ports.rs"]
-mod ports;
-#[path = "../tests/processes/served.rs"]
-mod served;
-#[path = "../tests/zookeeper/server.rs"]
-mod server;
 
 /// Measure how long a shard is without a writer after a kill
 #[derive(Parser)]
@@ -44,14 +43,11 @@ struct Options {
 
 fn main() {
     let options = Options::parse();
-    if !server::is_there() {
-        return;
-    }
     let tick = Duration::from_millis(options.tick_ms);
     let timeout = &options.session_timeout;
     println!("session timeout {timeout}, tick {tick:?}, 3 nodes, N = 3, Q = 2, 4 clients");
-    let zookeeper = server::Server::start_in(tempfile::tempdir().unwrap(), tick);
-    let mut cluster = cluster::Cluster::start(zookeeper, timeout, 1);
+    let zookeeper = support::zookeeper::Server::start_in(tempfile::tempdir().unwrap(), tick);
+    let mut cluster = support::zookeeper_cluster::Cluster::start(zookeeper, timeout, 1);
     let mut times = Vec::new();
     for kill in 1..=options.kills {
         let (node, took) = cluster.kill_writer();

@@ -13,9 +13,9 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::cache::{Cache, Refresh};
+use super::channels::{AgentChannels, Closed};
 use super::disk::RegisteredDisk;
 use super::lock::{LockRequest, Step};
-use super::task::{AgentChannels, Closed};
 use super::{
     AgentEvent, AgentState, Command, Request, TOUCH_AFTER_PERCENT, lease_duration,
     lease_renewal_interval,

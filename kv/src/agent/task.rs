@@ -6,10 +6,11 @@ use std::sync::Arc;
 use kv_core::{SessionId, SetResult};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::cache::Cache;
+use super::channels::{AgentChannels, Closed};
 use super::disk::{self, Disk, Finding, RegisteredDisk};
 use super::session::{Ended, SessionLoop};
 use super::{AgentEvent, AgentState, Command, Request};
@@ -18,7 +19,6 @@ use crate::coordination::registry::{self, Registered};
 use crate::coordination::{CoordinationError, Session, SessionEvent};
 use crate::data_dir::{self, DiskIdentity};
 use crate::environment::Environment;
-use crate::status::ClusterMap;
 
 /// Number of timeouts within which an earlier session of the node must end. After that, another
 /// process uses the id.
@@ -30,18 +30,6 @@ const LEASE_WRITES_OF_LIVE_PROCESS: u64 = 2;
 
 /// Separates the random numbers for disk ids from the other ones of the same seed.
 const DISK_IDS: u64 = 0x6469_736b_5f69_6473;
-
-/// The channels through which the agent reports.
-pub(super) struct AgentChannels {
-    pub(super) agent_events: mpsc::UnboundedSender<AgentEvent>,
-    pub(super) cluster: watch::Sender<ClusterMap>,
-    pub(super) state: watch::Sender<AgentState>,
-    pub(super) joined: watch::Sender<Option<u64>>,
-}
-
-/// Result when the handle was dropped or closed. If it was closed, the sender reports the end of
-/// the session.
-pub(super) type Closed = Option<oneshot::Sender<()>>;
 
 /// Runs the agent until its handle is dropped or closes it.
 pub(super) async fn run(
@@ -96,17 +84,6 @@ pub(super) async fn run(
     if let Some(closed) = closed {
         // The caller may have stopped waiting.
         let _ = closed.send(());
-    }
-}
-
-impl AgentChannels {
-    /// Notifies the driver. If the driver has ended, this task ends soon, too.
-    pub(super) fn notify(&self, event: AgentEvent) {
-        let _ = self.agent_events.send(event);
-    }
-
-    pub(super) fn set_state(&self, state: AgentState) {
-        self.state.send_replace(state);
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::migration::Migration;
+use kv_core::migration::{Migration, MigrationId};
 use kv_core::{
     Epoch, Fencing, Membership, NodeId, OwnedSlots, SessionId, ShardId, ShardRecord, SlotRange,
     WriterRecord, election_quorum,
@@ -15,6 +15,24 @@ use serde::{Deserialize, Serialize};
 
 use crate::coordination::CoordinationError;
 use crate::wal::LogPosition;
+
+/// Requests of operators that are not carried out yet, and the number of the last migration.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Requests {
+    /// The last migration. No number is used again (R24).
+    pub last_migration: MigrationId,
+    /// The nodes that leave their shards and get no other role.
+    pub drained: BTreeSet<NodeId>,
+    /// The shards that give up their slots and end.
+    pub removed: BTreeSet<ShardId>,
+    /// Slots that move to a shard.
+    pub moves: Vec<(Vec<SlotRange>, ShardId)>,
+    /// Whether idle nodes get a role, and the slots are spread evenly.
+    pub is_balancing: bool,
+    /// Whether nodes change nothing without a request.
+    pub is_paused: bool,
+}
 
 /// Content of `nodes/<id>`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

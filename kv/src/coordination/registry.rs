@@ -24,12 +24,12 @@ use kv_core::{
 };
 use serde::de::DeserializeOwned;
 
+use super::records::Requests;
 use crate::config::ClusterConfig;
 pub use crate::coordination::records::{DiskRecord, LossRecord};
 use crate::coordination::records::{NodeJson, decode, decode_shard, encode, encode_shard};
 use crate::coordination::{Change, CoordinationError, CreateMode, Session, lock};
 use crate::credentials::cluster_name;
-use crate::operator::placement::Requests;
 
 pub const CLUSTER: &str = "cluster";
 pub const NODES: &str = "nodes";

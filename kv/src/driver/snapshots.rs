@@ -24,12 +24,12 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Driver;
-use super::storage::JobResult;
+use super::jobs::{JobResult, Loaded};
 use crate::error::NodeError;
 use crate::fs::{File, FileSystem, FsError};
 use crate::handle::OfferedSnapshot;
 use crate::message::{PeerMessage, SnapshotChunk};
-use crate::store::{Generation, Position, StoreError, discard_generation, snapshot};
+use crate::store::{Position, StoreError, discard_generation, snapshot};
 
 const PREFIX: &str = "snapshot-";
 const UNFINISHED: &str = ".part";
@@ -61,13 +61,6 @@ struct Fetching {
     snapshot: snapshot::Snapshot,
     file: Arc<dyn File>,
     received: u64,
-}
-
-/// A snapshot that was loaded into a separate engine.
-pub(crate) struct Loaded {
-    pub(crate) snapshot: snapshot::Snapshot,
-    pub(crate) generation: Generation,
-    pub(crate) position: Position,
 }
 
 /// Removes the snapshots that an earlier incarnation offered. A partly fetched one stays, so that

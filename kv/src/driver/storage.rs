@@ -1,7 +1,6 @@
 //! Checkpoints and log truncation.
 //!
-//! Writes to the engine's disk are slow, so each runs as a *job* on a separate thread, one at a
-//! time: a checkpoint, a snapshot to offer, or the loading of a fetched snapshot. The driver
+//! A checkpoint runs as a job (`jobs.rs`). The driver
 //! continues meanwhile, unless the applied data waiting for a checkpoint has reached its memory
 //! limit.
 
@@ -9,73 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_core::{Event, LogEpochs, Offset};
-use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::Driver;
-use super::snapshots::Loaded;
+use super::jobs::JobResult;
 use super::space::Space;
-use crate::blocking::blocking;
-use crate::data_dir::DirLock;
 use crate::error::NodeError;
-use crate::fs::FileSystem;
-use crate::store::{Position, StoreError, snapshot};
+use crate::store::StoreError;
 
 /// Minimum time between two small checkpoints on a disk that is nearly full.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Result of a job.
-pub(crate) enum JobResult {
-    /// A checkpoint is durable. Holds the size of the engine's files in bytes.
-    Checkpoint(Position, u64),
-    /// A snapshot is ready to be offered.
-    Written(snapshot::Snapshot),
-    /// A snapshot is loaded, next to the engine that serves requests.
-    Loaded(Loaded),
-    /// The fetched file is not a valid snapshot.
-    Refused(StoreError),
-}
-
-/// The running job, and the resources that jobs need.
-pub(super) struct Jobs {
-    pub(super) file_system: Arc<dyn FileSystem>,
-    /// Held by each job, so the directory stays locked if a job outlives its node.
-    dir_lock: Arc<DirLock>,
-    done: mpsc::UnboundedSender<Result<JobResult, StoreError>>,
-    pub(super) is_busy: bool,
-}
-
-impl Jobs {
-    pub(super) fn new(
-        file_system: Arc<dyn FileSystem>,
-        dir_lock: Arc<DirLock>,
-        done: mpsc::UnboundedSender<Result<JobResult, StoreError>>,
-    ) -> Self {
-        Self { file_system, dir_lock, done, is_busy: false }
-    }
-
-    /// Starts a job. No other job may be running.
-    pub(super) fn start(
-        &mut self,
-        job: impl FnOnce() -> Result<JobResult, StoreError> + Send + 'static,
-    ) {
-        assert!(!self.is_busy, "one job at a time");
-        self.is_busy = true;
-        let (done, dir_lock) = (self.done.clone(), Arc::clone(&self.dir_lock));
-        let file_system = Arc::clone(&self.file_system);
-        tokio::spawn(async move {
-            file_system.spend_job_time().await;
-            let result = blocking(move || {
-                let result = job();
-                drop(dir_lock);
-                result
-            });
-            let result = result.await;
-            file_system.spend_job_time().await;
-            let _ = done.send(result); // The driver may have ended.
-        });
-    }
-}
 
 impl Driver {
     /// Starts the next job, if there is one and no other job runs.

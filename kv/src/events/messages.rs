@@ -12,8 +12,6 @@ use crate::message::PeerMessage;
 pub trait Messages: Send + Sync {
     /// Records a message that the node is about to send.
     fn sent(&self, to: NodeId, message: &Message);
-    /// The node is about to send a message of a snapshot or of a migration.
-    fn sent_transfer(&self, _to: NodeId, _message: &PeerMessage) {}
     /// Records a message that has arrived at the node.
     fn received(&self, from: NodeId, message: &Message);
 }
@@ -51,9 +49,8 @@ impl<M: Messages + 'static> Transport for RecordingTransport<M> {
     }
 
     fn send(&self, to: NodeId, message: PeerMessage) {
-        match &message {
-            PeerMessage::Protocol(message) => self.messages.sent(to, message),
-            transfer => self.messages.sent_transfer(to, transfer),
+        if let PeerMessage::Protocol(message) = &message {
+            self.messages.sent(to, message);
         }
         self.transport.send(to, message);
     }

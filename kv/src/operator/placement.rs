@@ -15,9 +15,9 @@ use kv_core::placement::{Change as Planned, Cluster, Shard, plan};
 use kv_core::{
     Epoch, Fencing, NodeId, OwnedSlots, ShardId, ShardRecord, SlotRange, WriterRecord, placement,
 };
-use serde::{Deserialize, Serialize};
 
 use super::members::{MemberChange, change_members};
+use crate::coordination::records::Requests;
 use crate::coordination::registry::{self, change_shard, create_shard, remove_shard};
 use crate::coordination::{CoordinationError, Session};
 
@@ -25,24 +25,6 @@ use crate::coordination::{CoordinationError, Session};
 const MIGRATIONS_MAX: usize = 2;
 /// Attempts to change data that others change, too.
 const ATTEMPTS_MAX: u32 = 20;
-
-/// Requests of operators that are not carried out yet, and the number of the last migration.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Requests {
-    /// The last migration. No number is used again (R24).
-    pub last_migration: MigrationId,
-    /// The nodes that leave their shards and get no other role.
-    pub drained: BTreeSet<NodeId>,
-    /// The shards that give up their slots and end.
-    pub removed: BTreeSet<ShardId>,
-    /// Slots that move to a shard.
-    pub moves: Vec<(Vec<SlotRange>, ShardId)>,
-    /// Whether idle nodes get a role, and the slots are spread evenly.
-    pub is_balancing: bool,
-    /// Whether nodes change nothing without a request.
-    pub is_paused: bool,
-}
 
 /// Request of an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]

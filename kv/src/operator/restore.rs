@@ -21,7 +21,7 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
-use super::placement::Requests;
+use crate::coordination::records::Requests;
 use crate::coordination::records::{decode_shard, encode};
 use crate::coordination::registry::{self, DiskRecord, LossRecord};
 use crate::coordination::{Change, CoordinationError, Session};

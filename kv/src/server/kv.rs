@@ -7,6 +7,7 @@ use kv_core::{Outcome, Slot, slot_of};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::shutdown::stopping;
 use super::{DEADLINE_DEFAULT, DEADLINE_MAX, ServerEnd, Shutdown, pipeline};
 use crate::admission::{Caller, ONLY_OPERATORS, ReplyPermit};
 use crate::handle::NodeHandle;
@@ -30,6 +31,24 @@ pub struct KvService {
 }
 
 impl KvService {
+    /// Answers one request of a stream.
+    fn answer_streamed(&self, request: proto::PipelineRequest) -> pipeline::Answer {
+        let service = self.clone();
+        Box::pin(async move {
+            let number = request.number;
+            match wire::pipeline_request_from_proto(request) {
+                Ok((request, deadline)) => {
+                    let is_read = request.is_read();
+                    let (slot, outcome, permit) = service.request(request, deadline).await;
+                    let node = &service.handle;
+                    let reply = wire::pipeline_reply_to_proto(number, is_read, node, slot, outcome);
+                    (reply, permit)
+                }
+                Err(error) => (wire::pipeline_rejected_to_proto(number, &error), None),
+            }
+        })
+    }
+
     pub(super) fn new(
         handle: NodeHandle,
         allow_kill: bool,
@@ -89,7 +108,9 @@ impl Kv for KvService {
         &self,
         request: Request<Streaming<proto::PipelineRequest>>,
     ) -> Result<Response<Self::PipelineStream>, Status> {
-        let replies = pipeline::replies(self.clone(), request.into_inner());
+        let service = self.clone();
+        let answer = move |request| service.answer_streamed(request);
+        let replies = pipeline::replies(request.into_inner(), Box::pin(self.stopped()), answer);
         Ok(Response::new(Box::pin(replies)))
     }
 
@@ -188,8 +209,4 @@ impl Kv for KvService {
 fn is_operator<T>(request: &Request<T>) -> bool {
     let caller = request.extensions().get::<Caller>();
     caller.is_none_or(|caller| caller.is_operator())
-}
-
-pub(super) fn stopping() -> Status {
-    Status::unavailable("the node is stopping")
 }

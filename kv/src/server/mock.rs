@@ -1,6 +1,7 @@
 //! Test support: a node without a store, whose replies come from a handler.
 
-#[path = "../../server/tests/processes/ports.rs"]
+#[allow(dead_code, reason = "the mock uses a part")]
+#[path = "../../server/tests/it/support/ports.rs"]
 mod ports;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -16,9 +16,9 @@ use futures::stream::{self, FuturesUnordered, Stream};
 use futures::{FutureExt as _, StreamExt as _};
 use tonic::{Status, Streaming};
 
-use super::kv::{KvService, stopping};
+use super::shutdown::stopping;
 use crate::admission::ReplyPermit;
-use crate::wire::{self, proto};
+use crate::wire::proto;
 
 /// Maximum number of requests in flight on one stream. Further ones wait in the connection.
 const UNDER_WAY_MAX: usize = 1024;
@@ -27,13 +27,17 @@ const UNDER_WAY_MAX: usize = 1024;
 /// requests are already answered.
 const LAST_REPLIES: Duration = Duration::from_millis(500);
 
+/// The reply to a request, once it is known.
+pub(super) type Answer = BoxFuture<'static, (proto::PipelineReply, Option<ReplyPermit>)>;
+
 /// Server side of one stream.
-struct Requests {
-    service: KvService,
+struct Requests<F> {
+    /// Begins a request.
+    answer: F,
     incoming: Streaming<proto::PipelineRequest>,
     /// The requests in flight. Each reply holds its permit until it is part of the stream, which
     /// counts its bytes from then on.
-    under_way: FuturesUnordered<BoxFuture<'static, (proto::PipelineReply, Option<ReplyPermit>)>>,
+    under_way: FuturesUnordered<Answer>,
     /// No more requests are accepted.
     is_over: bool,
     /// Completes when the server stops, and again when the time for the last replies is over.
@@ -44,13 +48,14 @@ struct Requests {
 /// Returns the replies to a stream of requests. The stream ends when the requests have ended and
 /// all are answered.
 pub(super) fn replies(
-    service: KvService,
     incoming: Streaming<proto::PipelineRequest>,
+    stop: BoxFuture<'static, ()>,
+    answer: impl Fn(proto::PipelineRequest) -> Answer,
 ) -> impl Stream<Item = Result<proto::PipelineReply, Status>> {
     let requests = Requests {
-        stop: service.stopped().boxed(),
+        stop,
         is_stopping: false,
-        service,
+        answer,
         incoming,
         under_way: FuturesUnordered::new(),
         is_over: false,
@@ -58,7 +63,7 @@ pub(super) fn replies(
     stream::unfold(requests, Requests::next)
 }
 
-impl Requests {
+impl<F: Fn(proto::PipelineRequest) -> Answer> Requests<F> {
     async fn next(mut self) -> Option<(Result<proto::PipelineReply, Status>, Self)> {
         loop {
             if self.is_over && self.under_way.is_empty() {
@@ -81,7 +86,7 @@ impl Requests {
                     self.stop = tokio::time::sleep(LAST_REPLIES).boxed();
                 }
                 request = self.incoming.message(), if takes_more => match request {
-                    Ok(Some(request)) => self.begin(request),
+                    Ok(Some(request)) => self.under_way.push((self.answer)(request)),
                     Ok(None) => self.is_over = true,
                     Err(status) => {
                         // The client has ended the stream and reads no more replies.
@@ -92,22 +97,5 @@ impl Requests {
                 },
             }
         }
-    }
-
-    fn begin(&mut self, request: proto::PipelineRequest) {
-        let service = self.service.clone();
-        self.under_way.push(Box::pin(async move {
-            let number = request.number;
-            match wire::pipeline_request_from_proto(request) {
-                Ok((request, deadline)) => {
-                    let is_read = request.is_read();
-                    let (slot, outcome, permit) = service.request(request, deadline).await;
-                    let node = &service.handle;
-                    let reply = wire::pipeline_reply_to_proto(number, is_read, node, slot, outcome);
-                    (reply, permit)
-                }
-                Err(error) => (wire::pipeline_rejected_to_proto(number, &error), None),
-            }
-        }));
     }
 }

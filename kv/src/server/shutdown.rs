@@ -33,3 +33,8 @@ impl Shutdown {
         }
     }
 }
+
+/// The reply to a request that a stopping node does not accept.
+pub(super) fn stopping() -> tonic::Status {
+    tonic::Status::unavailable("the node is stopping")
+}

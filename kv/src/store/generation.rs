@@ -11,7 +11,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::rows::{self, Position};
-use super::{StoreError, snapshot};
+use super::{StoreError, loading};
 use crate::engine::{self, Engine, EngineKind};
 use crate::fs::{Context as _, File, FileSystem, files};
 
@@ -232,7 +232,7 @@ pub async fn migrate(
     let old = from.engine(file_system, config)?;
     let to = from.next(kind);
     let new = to.begin(file_system, config)?;
-    let pairs = snapshot::copy(old.as_ref(), new.as_ref())?;
+    let pairs = loading::copy(old.as_ref(), new.as_ref())?;
     drop((old, new));
     make_current(file_system, to).await?;
     discard_others(file_system, to)?;

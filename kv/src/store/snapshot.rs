@@ -21,6 +21,7 @@ use kv_core::{Epoch, Offset, Version};
 
 use super::StoreError;
 use super::generation::Generation;
+use super::loading::Loading;
 use super::rows::{self, Position};
 use crate::engine::{self, Change, Engine, changes};
 use crate::fs::{Context as _, File, FileSystem};
@@ -31,8 +32,6 @@ const HEADER_BYTES: usize = 25;
 const FRAME_HEAD_BYTES: usize = 8;
 /// Maximum size of a frame in bytes. It is enough for one scan, one larger pair, and the lengths.
 const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Size in bytes of a batch when a snapshot is loaded into an engine.
-const LOAD_BYTES: usize = 8 * 1024 * 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
@@ -222,46 +221,4 @@ pub fn load(
     changes.finish()?;
     let position = rows::position(engine.as_ref())?;
     if position.names.end() == snapshot.at { Ok(position) } else { Err(reader.damaged()) }
-}
-
-/// Copies the content of one engine to another, empty one. Returns the number of pairs.
-pub(super) fn copy(from: &dyn Engine, to: &dyn Engine) -> Result<u64, StoreError> {
-    let mut changes = Loading::new(to);
-    for found in rows::scan(from, rows::ALL) {
-        let pairs = found?.into_iter().map(|(key, value)| Change { key, value: Some(value) });
-        changes.add(pairs.collect())?;
-    }
-    changes.finish()
-}
-
-/// Batched writer of pairs to an engine.
-struct Loading<'a> {
-    engine: &'a dyn Engine,
-    changes: Vec<Change>,
-    bytes: usize,
-    pairs: u64,
-}
-
-impl<'a> Loading<'a> {
-    fn new(engine: &'a dyn Engine) -> Self {
-        Self { engine, changes: Vec::new(), bytes: 0, pairs: 0 }
-    }
-
-    fn add(&mut self, pairs: Vec<Change>) -> Result<(), StoreError> {
-        let bytes = |pair: &Change| pair.key.len() + pair.value.as_ref().map_or(0, Bytes::len);
-        self.bytes += pairs.iter().map(bytes).sum::<usize>();
-        self.pairs += pairs.len() as u64;
-        self.changes.extend(pairs);
-        if self.bytes > LOAD_BYTES { self.write() } else { Ok(()) }
-    }
-
-    fn write(&mut self) -> Result<(), StoreError> {
-        self.bytes = 0;
-        Ok(self.engine.write(std::mem::take(&mut self.changes))?)
-    }
-
-    fn finish(mut self) -> Result<u64, StoreError> {
-        self.write()?;
-        Ok(self.pairs)
-    }
 }

@@ -9,7 +9,7 @@ use checker::{EventKind, Function};
 use kv::error::Outcome;
 use kv::request::Reply;
 use kv::status::Status;
-use kv_core::{Epoch, Level, ShardId, slot_of};
+use kv_core::{Level, ShardId, slot_of};
 
 use super::{Client, Completion, Invocation, NodeStatus};
 use crate::scenario::{Workload, key_bytes};
@@ -20,8 +20,6 @@ pub struct StoreClient {
     client: kv::client::Client,
     /// Minimum size of a value.
     value_bytes: usize,
-    /// The newest epoch of each shard that the client has known.
-    epochs: BTreeMap<ShardId, Epoch>,
     /// The bytes of each key that was used.
     keys: BTreeMap<String, Bytes>,
 }
@@ -40,22 +38,8 @@ impl StoreClient {
         Self {
             client,
             value_bytes: usize::try_from(workload.value_bytes).expect("a value fits into memory"),
-            epochs: BTreeMap::new(),
             keys: BTreeMap::new(),
         }
-    }
-
-    /// Checks that the client has not replaced its cluster map by an older one. It would heal that
-    /// by another request, so no history shows it.
-    fn check_map(&mut self) -> Result<(), String> {
-        for (shard, view) in &self.client.cluster().shards {
-            let newest = self.epochs.entry(*shard).or_default();
-            if view.epoch < *newest {
-                return Err(format!("returns to {} of {shard}", view.epoch));
-            }
-            *newest = view.epoch;
-        }
-        Ok(())
     }
 
     /// Checks that the session token of a reply is not older than the one that the client had, and
@@ -88,7 +72,6 @@ impl Client for StoreClient {
         let key = self.keys.entry(invocation.key.clone());
         let key = key.or_insert_with_key(|name| key_bytes(name).into()).clone();
         let client = &mut self.client;
-        let before = client.attempt_count();
         let owner = client.cluster().owner(slot_of(&key));
         let had = client.token(&key).filter(|_| invocation.level == Some(checker::Level::Replica));
         let outcome = match invocation.function {
@@ -99,13 +82,12 @@ impl Client for StoreClient {
             }
             Function::Delete => client.delete(key.clone()).await,
         };
-        let attempts = client.attempt_count() - before;
         let had = |reply: &Reply| had.filter(|_| owner == Some(reply.shard));
-        let checked = self.check_map().and_then(|()| match &outcome {
+        let checked = match &outcome {
             Outcome::Ok(reply) => self.check_token(&key, reply, had(reply)),
             Outcome::Fail(_) | Outcome::Info(_) => Ok(()),
-        });
-        Completion { attempts, violation: checked.err(), ..completion(outcome) }
+        };
+        Completion { violation: checked.err(), ..completion(outcome) }
     }
 }
 

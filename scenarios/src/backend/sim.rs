@@ -17,14 +17,14 @@ use async_trait::async_trait;
 use checker::{Guarantee, NodeEvent, NodeEventKind};
 use kv::client::ClientConfig;
 use kv::config::Timing;
-use kv::coordination::registry::{self, shard_lock};
+use kv::coordination::registry::shard_lock;
 use kv::engine::EngineKind;
-use kv::handle::NodeHandle;
 use kv::operator::members::replace_by_idle;
 use kv::operator::placement::{Request, request};
 use kv_core::{Fencing, NodeId, RecordedMessage, ShardId, SlotRange};
 use rand::Rng as _;
 use rand::rngs::StdRng;
+use sim::checks::{self, Checks};
 use sim::cluster::{Cluster, SYNC_MAX, SYNC_MIN, SimConfig, Storage};
 use sim::coordination::CoordinationService;
 use sim::recorder::Recorder;
@@ -41,7 +41,7 @@ use super::{
     Backend, Client, Direction, Endpoint, NodeStatus, Roles, RunFn, TestCluster, Work,
     wait_for_stop,
 };
-use crate::result::{Failover, Failure, RunResult};
+use crate::result::{Failure, RunResult};
 use crate::scenario::{DiskFault, Expected, Fault, FaultKind, LinkConditions, Scenario, Workload};
 use crate::seed::stream;
 
@@ -135,15 +135,16 @@ fn simulate(
         let cluster = Cluster::start(settings.clone(), recorder.clone());
         let addresses: Vec<String> = cluster.addresses().into_values().collect();
         let shared = [0, 1].map(|session| new_client(&addresses, session, true));
-        let coordination = cluster.coordination().clone();
+        let (coordination, checks) = (cluster.coordination().clone(), cluster.checks().clone());
         let cluster = Arc::new(SimCluster {
             settings,
             workload,
             start,
-            recorder: recorder.clone(),
+            recorder,
+            checks: checks.clone(),
             addresses,
             shared,
-            coordination: coordination.clone(),
+            coordination,
             cluster: Mutex::new(cluster),
             sessions: Mutex::default(),
         });
@@ -151,22 +152,10 @@ fn simulate(
         // In a directed run, steps end sessions before their time.
         let lease_holds =
             !is_directed && expect.of(Fencing::Epoch, Guarantee::Linearizable) == Expected::Holds;
-        let violated = [
-            recorder.violation().filter(|_| is_fenced),
-            recorder.long_lease().filter(|_| lease_holds),
-        ];
+        let violated =
+            [checks.violation().filter(|_| is_fenced), checks.long_lease().filter(|_| lease_holds)];
         let causes = violated.into_iter().flatten().map(|what| Failure::Invariant { what });
         played.failures.splice(..0, causes); // A cause comes before its consequences.
-        let failovers = recorder.failovers().into_iter().map(|it| Failover {
-            shard: it.shard,
-            old: it.old,
-            epoch: it.epoch,
-            time: it.time,
-            waited: it.waited,
-        });
-        played.failovers = failovers.collect();
-        played.undelayed = recorder.undelayed();
-        played.coordination_messages = coordination.message_count();
         let is_well = is_fenced && !is_directed && played.failures.is_empty();
         let recovers = expect.of(Fencing::Epoch, Guarantee::Recovery) == Expected::Holds;
         if is_well && recovers && seed % restart::SEEDS_ONE_IN == 1 {
@@ -185,6 +174,7 @@ struct SimCluster {
     workload: Workload,
     start: Instant,
     recorder: Arc<Recorder>,
+    checks: Arc<Checks>,
     addresses: Vec<String>,
     /// The first two clients. With the links of production, all sessions share their connections.
     shared: [kv::client::Client; 2],
@@ -265,39 +255,9 @@ impl TestCluster for SimCluster {
         if self.settings.cluster.fencing == Fencing::None {
             return Vec::new();
         }
-        let cluster = self.cluster.lock().await;
-        let handles: Vec<_> =
-            cluster.nodes().into_iter().filter_map(|node| cluster.handle(node)).collect();
-        let mut unfinished = cluster.unanswered();
-        drop(cluster);
-        for handle in &handles {
-            let status = timeout(STATUS_TIMEOUT, handle.status()).await;
-            if status.ok().flatten().is_some_and(|it| it.is_repairing) {
-                unfinished.push(format!("{} still repairs its disk", handle.node));
-            }
-        }
-        let operator = self.coordination.operator();
-        for shard in registry::shards(&operator).await.unwrap_or_default() {
-            if let Some(node) = self.coordination.holder_of(&shard_lock(shard)) {
-                unfinished.push(format!("{node} holds the lock for elections of {shard}"));
-            }
-            let record = registry::record(&operator, shard).await.ok().flatten();
-            let epoch = record.map(|(_, record)| record.epoch);
-            let is_old = |handle: &&NodeHandle| {
-                handle.cluster().shards.get(&shard).map(|view| view.epoch) != epoch
-            };
-            let old = handles.iter().filter(is_old);
-            unfinished.extend(old.map(|it| format!("{} has an old record of {shard}", it.node)));
-        }
-        if self.settings.timing.lease_reads {
-            // A late reply of the coordination service may delay one renewal.
-            let timeout = self.settings.timing.session_timeout;
-            let without = self.recorder.without_lease(timeout).into_iter();
-            unfinished.extend(
-                without.map(|(shard, node)| format!("{node}, the writer of {shard}, has no lease")),
-            );
-        }
-        unfinished
+        let processes = self.cluster.lock().await.processes();
+        checks::unfinished(&self.checks, &processes, &self.coordination, &self.settings.timing)
+            .await
     }
 
     fn client(&self, session: u64) -> Box<dyn Client> {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use checker::{Guarantee, Verdict};
 use kv_core::Fencing;
 
-use super::{Flags, print};
+use super::{Flags, SUITE_RUNS, print};
 use crate::backend::Backend;
 use crate::error::Error;
 use crate::matrix::Matrix;
@@ -23,8 +23,6 @@ use crate::scenario::suite;
 use crate::summary::{BatchSummary, Outcome, Summary, Tally};
 use crate::timeline;
 
-/// Seeds of each scenario, unless the user chooses others.
-const SEEDS: u64 = 3;
 /// Scenarios with a line of their own. The page of the runs and the matrix have all of them.
 const LINES_MAX: usize = 32;
 /// Guarantees that the line of a scenario names.
@@ -63,7 +61,7 @@ pub(super) fn run(
     let seeds: Vec<u64> = match (flags.seed, &flags.seeds) {
         (Some(seed), _) => vec![seed],
         (None, Some(seeds)) => seeds.iter().collect(),
-        (None, None) => (1..=SEEDS).collect(),
+        (None, None) => (1..=SUITE_RUNS).collect(),
     };
     let scenarios = suite::all()?;
     print(&format!(

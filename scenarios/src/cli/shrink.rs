@@ -3,18 +3,18 @@
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use checker::Guarantee;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use kv_core::Fencing;
 
-use super::{FencingFlag, backend, print, runs_dir};
+use super::{FencingFlag, backend, print, protocols, runs_dir};
+use crate::backend::Backend;
 use crate::error::Error;
 use crate::run_dir::write_file;
-use crate::runner::{Batch, check_supported};
-use crate::scenario::Scenario;
-use crate::scenario::suite;
+use crate::runner::{Batch, check_supported, run_seed};
+use crate::scenario::{SEEDS_TO_SHOW_VIOLATION, Scenario, suite};
 use crate::shrink::{Options, Symptom, shrink};
 
 /// Flags of `shrink`.
@@ -23,10 +23,11 @@ pub(super) struct ShrinkFlags {
     /// Scenario of the suite by name, or scenario file by path
     #[arg(value_name = "NAME|FILE")]
     scenario: String,
-    /// Shrink the run of this seed [default: the one in the file]
+    /// Shrink the run of this seed [default: the one in the file, or the first of 1..100 that
+    /// fails]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Use this protocol [default: the one in the file]
+    /// Use this protocol [default: the first that fails of those that `run` uses]
     #[arg(long)]
     fencing: Option<FencingFlag>,
     /// Keep this guarantee violated, such as `linearizable`
@@ -47,15 +48,8 @@ pub(super) struct ShrinkFlags {
 /// Shrinks a run, writes the file, and prints it.
 pub(super) fn run(flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let scenario = suite::find(&flags.scenario)?;
-    let Some(seed) = flags.seed.or(scenario.seed) else {
-        let address = scenario.address;
-        return Err(Error::WhichSeed { address });
-    };
-    let fencing = flags.fencing.map_or(scenario.fencing(), Fencing::from);
-    let scenario = scenario.under(fencing);
     let backend = backend::simulated()?;
-    let batch = Batch { scenario: scenario.clone().into(), seeds: vec![seed] };
-    check_supported(&*backend, &[batch])?;
+    let (scenario, seed) = failing_run(&*backend, &scenario, flags)?;
     let bar = ProgressBar::new_spinner(); // On stderr, and only if it is a terminal.
     let style = ProgressStyle::with_template("{elapsed_precise} {spinner} {msg}");
     bar.set_style(style.expect("the template is right"));
@@ -81,6 +75,39 @@ pub(super) fn run(flags: &ShrinkFlags) -> Result<ExitCode, Error> {
         path.display()
     ));
     Ok(ExitCode::SUCCESS)
+}
+
+/// Chooses the protocol and the seed that the flags and the file leave open: those of the first run
+/// that fails. If none does, shrinking the first one reports that.
+fn failing_run(
+    backend: &dyn Backend,
+    scenario: &Scenario,
+    flags: &ShrinkFlags,
+) -> Result<(Arc<Scenario>, u64), Error> {
+    let seeds: Vec<u64> = match flags.seed.or(scenario.seed) {
+        Some(seed) => vec![seed],
+        None => (1..=SEEDS_TO_SHOW_VIOLATION as u64).collect(),
+    };
+    let fencings = match flags.fencing {
+        Some(fencing) => vec![fencing.into()],
+        None => protocols(scenario, backend),
+    };
+    let batch =
+        |fencing| Batch { scenario: Arc::new(scenario.under(fencing)), seeds: seeds.clone() };
+    let batches: Vec<Batch> = fencings.into_iter().map(batch).collect();
+    check_supported(backend, &batches)?;
+    let fails = |(scenario, seed): &(Arc<Scenario>, u64)| {
+        let (report, _) = run_seed(backend, scenario, *seed);
+        match flags.guarantee {
+            Some(wanted) => {
+                report.verdicts.iter().any(|(it, verdict)| *it == wanted && verdict.is_violated())
+            }
+            None => Symptom::of(scenario, &report).is_some(),
+        }
+    };
+    let mut runs =
+        seeds.iter().flat_map(|seed| batches.iter().map(|it| (it.scenario.clone(), *seed)));
+    Ok(runs.find(fails).unwrap_or((batches[0].scenario.clone(), seeds[0])))
 }
 
 fn default_path(scenario: &Scenario, seed: u64, symptom: &Symptom) -> PathBuf {

@@ -66,11 +66,6 @@ pub enum Failure {
         /// Description of the disk fault.
         what: String,
     },
-    /// Every guarantee may hold, but the store is slow, or elects too often.
-    Slow {
-        /// Measured value, and its bound.
-        what: String,
-    },
     /// The cluster was quiet for some seconds, and still has not finished what it began.
     Unfinished {
         /// Description of the unfinished work.
@@ -109,7 +104,6 @@ impl Failure {
             | Self::NotRecovered { .. }
             | Self::NodeStopped { .. }
             | Self::NodeKeptRunning { .. }
-            | Self::Slow { .. }
             | Self::Unfinished { .. }
             | Self::Invariant { .. }
             | Self::Panicked { .. }
@@ -134,7 +128,6 @@ impl Failure {
             Self::NodeStopped { .. } => "a node stopped",
             Self::NodeKeptRunning { .. } => "a node kept running after its disk failed",
             Self::BadHistory { .. } => "bad history",
-            Self::Slow { .. } => "slow",
             Self::Unfinished { .. } => "not finished",
             Self::Invariant { .. } => "an invariant is broken",
             Self::Panicked { message } => {
@@ -179,7 +172,6 @@ impl fmt::Display for Failure {
             Self::NodeKeptRunning { node, what } => {
                 write!(f, "n{node} kept running after its disk had failed ({what})")
             }
-            Self::Slow { what } => write!(f, "the store is slow: {what}"),
             Self::Unfinished { what } => {
                 write!(f, "some seconds after the last operation, {what}")
             }

@@ -101,6 +101,9 @@ pub const SUITE: &[(&str, &str)] = suite![
     "reshard-in-steps",
     "disk-stalled-writer",
     "elector-restart",
+    "last-writer-retries",
+    "repair-on-a-slow-disk",
+    "reshard-target-cut-off",
     "random",
 ];
 

@@ -25,7 +25,7 @@ impl Symptom {
     /// The most informative symptom of a run: a violated guarantee, preferably one that the
     /// scenario expects to be violated. If there is none, a failure of the run. If there is none
     /// either, a guarantee that cannot be checked.
-    pub(super) fn of(scenario: &Scenario, report: &SeedReport) -> Option<Self> {
+    pub(crate) fn of(scenario: &Scenario, report: &SeedReport) -> Option<Self> {
         let expected = |guarantee: &Guarantee| {
             scenario.expect.of(scenario.fencing(), *guarantee) == Expected::Violated
         };

@@ -1,12 +1,12 @@
 //! Ghost state of the model: the replies to clients and the promises between members, against which
 //! the properties are checked.
 //!
-//! The invariants between members are those of `kv_core::invariants`. The replies to clients are
+//! The invariants between members are those of `kv_audit`. The replies to clients are
 //! recorded here.
 
 use std::str::FromStr;
 
-use kv_core::invariants::{Invariants, Violation};
+use kv_audit::{Logs, Promises};
 use kv_core::{NodeId, Offset};
 
 use crate::interned::kept;
@@ -87,17 +87,6 @@ impl Property {
             Self::Assertions => ("assertions of the core", "the assertions of kv_core hold"),
         }
     }
-
-    /// The property that a violation of an invariant breaks.
-    pub fn of(violation: Violation) -> Self {
-        match violation {
-            Violation::TwoWriters { .. } => Self::OneWriter,
-            Violation::TwoLogs { .. } => Self::OneLog,
-            Violation::WriterLacks { .. } | Violation::Removed { .. } => Self::CommittedStays,
-            Violation::PromiseLowered { .. } => Self::PromisesStay,
-            Violation::NotSynced { .. } => Self::ToldIsSynced,
-        }
-    }
 }
 
 impl FromStr for Property {
@@ -141,7 +130,8 @@ impl Placed {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct GhostState {
-    pub invariants: Invariants,
+    pub logs: Logs,
+    pub promises: Promises,
     pub acknowledged: Vec<Placed>,
     /// The values of the writes that ended as `fail`.
     pub failed: Vec<u8>,

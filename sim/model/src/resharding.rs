@@ -13,6 +13,7 @@
 mod checks;
 mod state;
 mod steps;
+mod violation;
 
 use std::fmt::Write as _;
 use std::sync::{Arc, OnceLock};
@@ -21,9 +22,9 @@ use std::time::{Duration, Instant};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use crate::interned::hash_of;
-pub use checks::Violation;
 pub use state::State;
 pub use steps::Action;
+pub use violation::Violation;
 
 /// Limits of an exploration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -58,7 +58,7 @@ pub fn guarantee(property: Property) -> Option<&'static str> {
         Property::NoLostWrite => Some("no_lost_write"),
         Property::NoPhantom => Some("no_phantom"),
         Property::Linearizable => Some("linearizable"),
-        // The simulator checks these through `kv_core::invariants`, as the model does.
+        // The simulator checks these through `kv_audit`, as the model does.
         Property::CommittedStays
         | Property::PromisesStay
         | Property::ToldIsSynced

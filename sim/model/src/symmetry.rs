@@ -175,7 +175,8 @@ fn renamed_service(service: &Service, names: &Permutation) -> Service {
 
 fn renamed_ghost(ghost: &GhostState, names: &Permutation) -> GhostState {
     let mut renamed = ghost.clone();
-    renamed.invariants = ghost.invariants.renamed(&|node| names.node(node));
+    renamed.logs = ghost.logs.renamed(&|node| names.node(node));
+    renamed.promises = ghost.promises.renamed(&|node| names.node(node));
     for (node, _, _) in &mut renamed.reads {
         *node = names.node(*node);
     }

@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 
-use kv_core::invariants::{Incarnation, Violation, chain, check_synced};
+use kv_audit::{Checked, Incarnation, chain, check_synced};
 use kv_core::{
     Body, Effect, Epoch, Event, Input, Level, Message, NodeId, Offset, Outcome, Refusal, SetResult,
     ShardId, Timer, Version,
@@ -110,14 +110,15 @@ impl<'a> Transition<'a> {
     pub fn restart(&mut self, node: NodeId) {
         self.start_again(node);
         let (process, promised) = (self.process(), self.member.replica.promised());
-        let result = self.ghost.invariants.promised(SHARD, process, promised);
-        self.check(result);
+        let result = self.ghost.promises.promised(process, promised);
+        self.check(Property::PromisesStay, result);
     }
 
     /// Like [`Self::restart`], for a disk that may lack a promise.
     pub fn start_again(&mut self, node: NodeId) {
         let gone = self.process();
-        self.ghost.invariants.ended(SHARD, gone);
+        self.ghost.logs.ended(gone);
+        self.ghost.promises.ended(gone);
         *self.member = ModelMember::start(
             node,
             self.bounds.fencing,
@@ -316,7 +317,7 @@ impl<'a> Transition<'a> {
         if answers {
             if !self.bounds.prunes() || self.member.disk.promised < message.epoch {
                 // Else the disk says it as well.
-                self.ghost.invariants.sealed(SHARD, self.node, message.epoch);
+                self.ghost.promises.announced(self.node, message.epoch);
             }
             self.check_synced(message);
             if self.member.incarnation > 0 && matches!(message.body, Body::Prepared { .. }) {
@@ -335,7 +336,7 @@ impl<'a> Transition<'a> {
         let promised = (!self.member.replica.is_unfenced()).then_some(disk.promised);
         let synced = offset_of(disk.log.len()).previous();
         let result = check_synced(self.process(), answer, promised, synced);
-        self.check(result);
+        self.check(Property::ToldIsSynced, result);
     }
 
     /// Performs the conditional set, and delivers the reply.
@@ -358,9 +359,9 @@ impl<'a> Transition<'a> {
         Incarnation { node: self.node, incarnation: u64::from(self.member.incarnation) }
     }
 
-    fn check(&mut self, result: Result<(), Violation>) {
+    fn check(&mut self, property: Property, result: Checked) {
         if let Err(violation) = result {
-            self.break_property(Property::of(violation), || violation.to_string());
+            self.break_property(property, || violation.what);
         }
     }
 
@@ -376,8 +377,7 @@ impl<'a> Transition<'a> {
         for index in length(self.member.applied)..length(upto) {
             let (item, offset) = (log[index], offset_of(index));
             let version = Version::new(Epoch(u64::from(item.epoch)), offset);
-            let is_new =
-                !self.ghost.invariants.committed_log(SHARD).any(|known| known.offset == offset);
+            let is_new = !self.ghost.logs.committed_log().any(|known| known.offset == offset);
             if is_new
                 && item.value != 0
                 && self.member.replica.role_of().is_some_and(|epoch| epoch > version.epoch)
@@ -385,8 +385,8 @@ impl<'a> Transition<'a> {
                 self.marks.hit(Milestone::RolledForward);
             }
             hash = chain(hash, &item.at(offset));
-            let result = self.ghost.invariants.committed(SHARD, process, version, hash);
-            self.check(result);
+            let result = self.ghost.logs.committed(process, version, hash);
+            self.check(Property::OneLog, result);
             if !self.ghost.commit(item.value) {
                 self.break_property(Property::NoPhantom, || {
                     format!("{version} is committed, and its client has received fail")
@@ -471,16 +471,24 @@ impl<'a> Transition<'a> {
 
     fn observe(&mut self, event: &Event) {
         let process = self.process();
-        let result = match *event {
-            Event::Promoted(epoch) | Event::RolledBack { epoch, .. } => self
-                .ghost
-                .invariants
-                .promoted(SHARD, epoch, process, Some(self.member.replica.log())),
-            Event::Promised(epoch) => self.ghost.invariants.promised(SHARD, process, epoch),
-            Event::Truncated { after } => self.ghost.invariants.truncated(SHARD, process, after),
-            _ => return,
-        };
-        self.check(result);
+        match *event {
+            Event::Promoted(epoch) | Event::RolledBack { epoch, .. } => {
+                let result = self.ghost.logs.promoted(epoch, process);
+                self.check(Property::OneWriter, result);
+                let result =
+                    self.ghost.logs.check_complete(epoch, process, self.member.replica.log());
+                self.check(Property::CommittedStays, result);
+            }
+            Event::Promised(epoch) => {
+                let result = self.ghost.promises.promised(process, epoch);
+                self.check(Property::PromisesStay, result);
+            }
+            Event::Truncated { after } => {
+                let result = self.ghost.logs.truncated(process, after);
+                self.check(Property::CommittedStays, result);
+            }
+            _ => {}
+        }
     }
 
     /// Finishes the transition. Returns `None` if it changed nothing.

@@ -2,7 +2,7 @@
 
 use arrayvec::ArrayVec;
 use bytes::Bytes;
-use kv_core::invariants::chain;
+use kv_audit::chain;
 use kv_core::{Entry, Epoch, LogEpochs, Offset, Operation, Version};
 
 /// A compact entry: the epoch that created it and the value that it writes. Value 0 is an

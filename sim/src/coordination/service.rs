@@ -14,10 +14,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use kv::coordination::records::decode_shard;
-use kv::coordination::registry::{CLUSTER, NODES, node_of, node_path, shard_lock, shard_of};
+use kv::coordination::registry::{CLUSTER, NODES, node_of, node_path};
 use kv::coordination::tree::Tree;
-use kv::coordination::{Change, Changed, CoordinationError, CreateMode, Znode};
+use kv::coordination::{Change, CoordinationError, CreateMode, Znode};
 use kv_core::{NodeId, SessionId};
 use madsim::net::Endpoint;
 use rand::rngs::StdRng;
@@ -28,8 +27,8 @@ use tokio::time::Instant;
 
 use self::directed::ManualControl;
 use super::{Call, Envelope, POLLS_PER_TIMEOUT, REQUESTS, Reply, Request, WORDS_PER_TIMEOUT};
+use crate::checks::Checks;
 use crate::lock;
-use crate::recorder::Recorder;
 use crate::tail::Tail;
 
 /// Late replies of a service that is busy now and then.
@@ -69,8 +68,8 @@ struct State {
     rng: Option<StdRng>,
     /// Maximum additional delay of every reply.
     delay_max: Duration,
-    /// Recorder of the sessions and of late replies.
-    recorder: Arc<Recorder>,
+    /// They compare the sessions with the leases.
+    checks: Arc<Checks>,
 }
 
 /// State of a session outside of the tree.
@@ -106,7 +105,7 @@ struct ReplyTo {
 impl CoordinationService {
     /// Creates a service without znodes or sessions. Must be called inside the simulation, whose
     /// clock it uses.
-    pub fn new(session_timeout: Duration, recorder: Arc<Recorder>) -> Self {
+    pub fn new(session_timeout: Duration, checks: Arc<Checks>) -> Self {
         let state = State {
             session_timeout,
             started: Instant::now(),
@@ -119,7 +118,7 @@ impl CoordinationService {
             late: Vec::new(),
             rng: None,
             delay_max: Duration::ZERO,
-            recorder,
+            checks,
         };
         Self { shared: Arc::new(Shared { state: Mutex::new(state), meddled: Notify::new() }) }
     }
@@ -293,7 +292,7 @@ impl State {
             connection.heard.clear();
             // A session that is over stays over.
             let _ = self.tree.keep_session(*session, deadline);
-            self.recorder.session_kept(*session, self.session_timeout);
+            self.checks.session_kept(*session, self.session_timeout);
         }
     }
 
@@ -304,7 +303,7 @@ impl State {
             Request::Open => {
                 let timeout = self.session_timeout;
                 let session = self.tree.open_session(Some(self.now() + timeout));
-                self.recorder.session_kept(session, timeout);
+                self.checks.session_kept(session, timeout);
                 let connection = Connection { number: 1, ..Connection::default() };
                 self.sessions.insert(session, connection);
                 if let Some(control) = &mut self.control {
@@ -345,16 +344,14 @@ impl State {
             let deadline = known + self.session_timeout;
             let kept = self.tree.keep_session(session, Some(deadline));
             assert!(kept.is_ok(), "a session that is over has no connection");
-            self.recorder.session_kept(session, deadline - now);
+            self.checks.session_kept(session, deadline - now);
         }
         let breaks = |rng: &mut StdRng| rng.random_ratio(1, BROKEN_ONE_IN);
         if self.rng.as_mut().is_some_and(breaks) {
             let is_performed = self.rng.as_mut().is_some_and(|rng| rng.random_bool(0.5));
             if is_performed && let Call::Multi(changes) = call {
-                let _ = self.multi(session, changes); // The client never learns the result.
+                let _ = self.tree.multi(session, changes); // The client never learns the result.
             }
-            // The client may pause before it tries again.
-            self.recorder.reply_delayed(self.session_timeout / 4);
             return self.reply(reply_to, Reply::Broken);
         }
         match call {
@@ -374,43 +371,15 @@ impl State {
                 let children = self.tree.children(session, &path);
                 children.map(|children| Reply::Children(self.shuffled(children)))
             }
-            Call::Multi(changes) => self.multi(session, changes).map(Reply::Multi),
+            Call::Multi(changes) => self.tree.multi(session, changes).map(Reply::Multi),
             Call::Close => {
-                self.recorder.lease_given_up(session);
+                self.checks.session_closed(session);
                 self.end_session(session);
                 Ok(Reply::Closed)
             }
             Call::Poll { .. } | Call::Reconnect => unreachable!("the connection handles these"),
         };
         self.reply(reply_to, reply.unwrap_or_else(Reply::Failed));
-    }
-
-    fn multi(
-        &mut self,
-        session: SessionId,
-        changes: Vec<Change>,
-    ) -> Result<Vec<Changed>, CoordinationError> {
-        let is_of_other = |change: &Change| {
-            let Change::Delete { path, .. } = change else {
-                return false;
-            };
-            let owner = self.tree.peek(path).and_then(|znode| znode.owner);
-            owner.is_some_and(|owner| owner != session)
-        };
-        if changes.iter().any(is_of_other) {
-            self.recorder.lock_released();
-        }
-        for change in &changes {
-            if let Change::Set { path, data, .. } = change
-                && let Some(shard) = shard_of(path)
-                && decode_shard(data).is_ok_and(|record| record.writer.is_none())
-            {
-                let queue = self.queue_of(&shard_lock(shard)).into_iter();
-                let waited_for = queue.take_while(|waiting| *waiting != session);
-                self.recorder.election_began(shard, waited_for.count());
-            }
-        }
-        self.tree.multi(session, changes)
     }
 
     /// The sessions in the queue of a lock. The first one holds it.
@@ -480,7 +449,7 @@ impl State {
 
     /// Removes a session's connection. A poll that waits gets `Expired`.
     fn forget_connection(&mut self, session: SessionId) {
-        self.recorder.session_ended(session);
+        self.checks.session_ended(session);
         let is_ignored = self.ignored.remove(&session);
         let connection = self.sessions.remove(&session);
         if let Some(waiting) = connection.and_then(|connection| connection.waiting)
@@ -499,7 +468,6 @@ impl State {
         let delay = self.rng.as_mut().map(draw);
         match delay.filter(|delay| !delay.is_zero()) {
             Some(delay) => {
-                self.recorder.reply_delayed(delay);
                 self.late.push((self.now() + delay, reply_to, reply));
             }
             None => self.outgoing.push((reply_to, reply)),

@@ -5,36 +5,43 @@ use std::collections::BTreeSet;
 
 use super::part::{ENGINE, SNAPSHOT, is_of_the_log};
 use super::{SimDisk, State};
-use crate::monitor::{Checked, require};
 
 impl SimDisk {
+    /// Number of the faults so far that may have destroyed synced data.
+    pub(crate) fn damage(&self) -> u64 {
+        let state = self.state();
+        let counters = &state.counters;
+        state.replacements + counters.syncs_failed + counters.syncs_lied + counters.bits_flipped
+    }
+
     /// Checks that no power loss could change the files whose names begin with the prefix.
-    pub(crate) fn check_synced(&self, prefix: &str) -> Checked {
+    pub(crate) fn check_synced(&self, prefix: &str) -> Result<(), String> {
         let state = self.state();
         let mut files = state.names.list().into_iter().filter(|(name, _)| name.starts_with(prefix));
         files.try_for_each(|(name, inode)| {
             let is_synced = state.names.is_durable(&name) && state.inodes[inode].is_synced();
-            require(is_synced || state.has_ignored_syncs(), || {
-                format!("counts `{name}` as durable, which is not synced")
-            })
+            if is_synced || state.has_ignored_syncs() {
+                return Ok(());
+            }
+            Err(format!("counts `{name}` as durable, which is not synced"))
         })
     }
 
     /// Checks that there is one engine, and at most one offered and one fetched snapshot. No job
     /// may be running.
-    pub(crate) fn check_no_old_files(&self) -> Checked {
+    pub(crate) fn check_no_old_files(&self) -> Result<(), String> {
         let files = self.state().names.list();
         let limits = [(ENGINE, 1), (SNAPSHOT, 2)];
         limits.into_iter().try_for_each(|(kind, max)| {
             let stems = files.iter().filter_map(|(name, _)| name.split('.').next());
             let of_kind = stems.filter(|stem| stem.starts_with(kind) && *stem != kind);
             let kept: BTreeSet<&str> = of_kind.collect();
-            require(kept.len() <= max, || format!("keeps old files: {kept:?}"))
+            if kept.len() <= max { Ok(()) } else { Err(format!("keeps old files: {kept:?}")) }
         })
     }
 
     /// Checks the writes to the log so far.
-    pub(crate) fn check_log_writes(&self) -> Checked {
+    pub(crate) fn check_log_writes(&self) -> Result<(), String> {
         self.state().wrong_write.clone().map_or(Ok(()), Err)
     }
 }

@@ -1,7 +1,7 @@
 //! Checks the labs themselves: the product has all points, the starter none, and typical wrong
 //! solutions some.
 //!
-//! All solutions are planted in one copy of the repository, which is built once (`bugs.rs`). The
+//! All solutions are planted in one copy of the repository, which is built once (`planted.rs`). The
 //! variable `BUG` chooses one.
 
 use std::collections::BTreeMap;
@@ -14,12 +14,11 @@ use std::time::Instant;
 
 use anyhow::{Context, ensure};
 
-use super::definition::{Check, LABS, Lab, starters};
-use super::programs::{PACKAGES, Programs, rendered};
+use super::definition::{Check, LABS, Lab, plant, starters};
+use super::report;
 use super::score::{PartScore, Solution};
-use super::{planted, report};
-use crate::bugs::plant;
 use crate::files::{copy_tree, write_all};
+use crate::programs::{PACKAGES, Programs, rendered};
 
 /// Minimum number of wrong solutions of a lab.
 const WRONG_MIN: usize = 3;
@@ -36,12 +35,7 @@ pub(super) enum Extent {
 
 /// Checks labs, and prints a line for each solution.
 pub(super) fn check(root: &Path, names: &[String], extent: Extent) -> anyhow::Result<()> {
-    let copy = plant(root)?;
-    let target = root.join("target").to_string_lossy().into_owned();
-    let programs = match extent {
-        Extent::Sample => Programs::new(&copy, &["--target-dir", &target]),
-        Extent::All => planted(root, &copy),
-    };
+    let programs = Programs::planted(root, &plant(root)?);
     let labs = names.iter().map(|name| Lab::load(root, name));
     let mut labs = labs.collect::<anyhow::Result<Vec<_>>>()?;
     if extent == Extent::Sample {
@@ -78,9 +72,7 @@ fn check_warnings(root: &Path, labs: &[Lab]) -> anyhow::Result<()> {
     let copy = root.join("target/lab/starters");
     let files = starters(root, labs)?;
     copy_tree(root, &copy, &files, &|_| false)?;
-    // These tests need all packages in which students write functions.
-    let tests = ["check", "--test", "storage", "--test", "command_line"];
-    let messages = planted(root, &copy).cargo(&tests, &PACKAGES);
+    let messages = Programs::planted(root, &copy).cargo(&["check"], &PACKAGES);
     let warnings = rendered(&messages.context("the starters")?, "warning");
     ensure!(warnings.is_empty(), "the starters cause warnings:\n{warnings}");
     Ok(())

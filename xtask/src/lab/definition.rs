@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::bugs::Change;
-use crate::cutter;
+use crate::bugs;
+use crate::cutter::{self, Change};
 use crate::files::{entries, read_toml};
+use crate::planted::{self, Variants};
 
 /// Directory with one directory for each lab.
 pub(super) const LABS: &str = "docs/labs";
@@ -25,7 +26,7 @@ pub(super) struct Lab {
     /// The rule of `docs/protocol.md` that a failing run breaks, unless the failed test names
     /// another.
     pub(super) rule: Option<String>,
-    /// Files that the handout leaves out.
+    /// Directories of test modules that the handout leaves out.
     #[serde(default)]
     pub(super) hide: Vec<String>,
     /// The functions that a student writes, with the bodies from which the student starts.
@@ -58,12 +59,7 @@ pub(super) struct Part {
 #[serde(tag = "check", rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) enum Check {
     /// Tests of the repository; each gives the same share of the points.
-    Tests {
-        package: String,
-        /// The integration test that has them.
-        target: String,
-        tests: Vec<String>,
-    },
+    Tests { package: String, tests: Vec<String> },
     /// A search by `cargo model` that must find nothing.
     Model { arguments: String },
     /// Random runs of a cluster in memory. The later the first failure, the more points.
@@ -180,17 +176,44 @@ pub(super) fn names(root: &Path) -> anyhow::Result<Vec<String>> {
     Ok(names.map(|name| name.to_string_lossy().into_owned()).collect())
 }
 
-/// The changes of every starter and of every wrong solution, by the names `LAB/starter` and
-/// `LAB/SOLUTION`.
-pub(crate) fn variants(root: &Path) -> anyhow::Result<BTreeMap<String, Vec<Change>>> {
-    let mut variants = BTreeMap::new();
+/// Name of the copy for the tests and the labs.
+const COPY: &str = "tests";
+
+/// Copies the repository for the tests and the labs.
+///
+/// # Errors
+/// Names the bug or the solution whose patch no longer applies.
+pub(crate) fn plant(root: &Path) -> anyhow::Result<PathBuf> {
+    planted::plant(root, COPY, &variants(root)?)
+}
+
+/// Like [`plant`], in a clone where a student writes functions. Bugs in these are left out.
+pub(super) fn plant_where_possible(root: &Path) -> anyhow::Result<PathBuf> {
+    let mut variants = variants(root)?;
+    planted::remove_stale(root, &mut variants);
+    planted::plant(root, COPY, &variants)
+}
+
+/// The bugs with `ci = true`, those that the labs need, and the starters and wrong solutions by the
+/// names `LAB/starter` and `LAB/SOLUTION`.
+fn variants(root: &Path) -> anyhow::Result<Variants> {
+    let (mut variants, mut needed) = (Variants::new(), Vec::new());
     for name in names(root)? {
         let lab = Lab::load(root, &name)?;
         variants.insert(format!("{name}/starter"), lab.hole);
         for (attempt, wrong) in lab.wrong {
             variants.insert(format!("{name}/{attempt}"), wrong.place);
         }
+        for part in lab.part {
+            match part.check {
+                Check::Bugs(check) => needed.extend(check.bugs),
+                Check::Stories { .. } => needed.extend(bugs::of_model(root)?),
+                _ => {}
+            }
+        }
     }
     variants.retain(|_, places| !places.is_empty());
+    let bugs = bugs::all(root)?.into_iter().filter(|(name, bug)| bug.ci || needed.contains(name));
+    variants.extend(bugs.map(|(name, bug)| (name, bug.place)));
     Ok(variants)
 }

@@ -4,15 +4,8 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 
-use super::programs::Programs;
 use super::score::{Story, drawn};
-
-/// The planted bugs that the model checker finds, by name.
-pub(super) fn bugs(root: &Path) -> anyhow::Result<Vec<String>> {
-    let mut bugs = crate::bugs::all(root)?;
-    bugs.retain(|_, bug| bug.model.is_some());
-    Ok(bugs.into_keys().collect())
-}
+use crate::programs::Programs;
 
 /// An answer: the broken rule, and the first wrong step.
 pub(super) struct Answer<'a> {
@@ -29,7 +22,9 @@ pub(super) fn hold(
     reveals: bool,
 ) -> anyhow::Result<String> {
     ensure!(!student.trim().is_empty(), "--student needs your ID");
-    let bug = drawn(&bugs(root)?, student, 1).pop().context("there is no planted bug")?;
+    let bug = drawn(&crate::bugs::of_model(root)?, student, 1)
+        .pop()
+        .context("there is no planted bug")?;
     let story = Story::of(programs, &bug)?;
     if reveals {
         let title = &crate::bugs::all(root)?[&bug].title;

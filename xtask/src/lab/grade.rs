@@ -10,11 +10,11 @@ use std::time::Instant;
 use anyhow::{Context, ensure};
 
 use super::definition::Lab;
-use super::programs::Programs;
 use super::report;
 use super::score::{PartScore, Solution};
 use super::submission::{formatted, graft};
 use crate::files::{copy_tree, entries};
+use crate::programs::Programs;
 
 /// Arguments of cargo for foreign code: everything it needs was built or downloaded before.
 const CARGO: [&str; 4] = ["--quiet", "--offline", "--target-dir", "../build"];
@@ -209,7 +209,7 @@ mod tests {
     fn table_is_continued_only_for_the_same_lab() {
         let directory = tempfile::tempdir().unwrap();
         let table = directory.path().join("scores/scores.csv");
-        let lab = |name| Lab::load(&crate::root(), name).unwrap();
+        let lab = |name| Lab::load(&crate::steps::root(), name).unwrap();
         let header = open_table(&table, &lab("elect")).unwrap();
         assert_eq!(header, "student,elect,rules,model,seeds,note\n");
         fs::write(&table, format!("{header}ada,100,40,30,30,")).unwrap();
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn submission_is_taken_or_its_fault_named() {
-        let root = crate::root();
+        let root = crate::steps::root();
         let lab = Lab::load(&root, "elect").unwrap();
         let directory = tempfile::tempdir().unwrap();
         let error = || format!("{:#}", grafted(&root, &lab, directory.path()).unwrap_err());

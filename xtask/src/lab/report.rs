@@ -82,8 +82,10 @@ mod tests {
                 trace: None,
             }),
         };
-        let text =
-            text(&crate::root(), &[part("tests", None), part("model", Some("1  n1 crashes"))]);
+        let text = text(
+            &crate::steps::root(),
+            &[part("tests", None), part("model", Some("1  n1 crashes"))],
+        );
         assert!(text.starts_with("tests        5/50   tests fails\nmodel "), "{text}");
         assert!(text.contains("total       10/100\n"), "{text}");
         assert!(text.contains("model fails\n\n1  n1 crashes\n"), "{text}");

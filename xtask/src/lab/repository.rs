@@ -8,8 +8,9 @@ use std::slice;
 use anyhow::{Context, bail, ensure};
 
 use super::definition::{LABS, Lab, starters};
-use crate::bugs::{self, Change};
-use crate::files::{copy_tree, tracked, write_all};
+use crate::bugs::{self, BUGS};
+use crate::cutter::Change;
+use crate::files::{copy_tree, is_toml, read_toml, tracked, write_all};
 
 /// Prefix of the branches of labs.
 const BRANCH: &str = "lab/";
@@ -130,14 +131,23 @@ pub(super) fn hand_out(root: &Path, names: &[String], out: &Path) -> anyhow::Res
     ensure!(is_free, "{} is not an empty directory; name a new one", out.display());
     let holes: Vec<&Change> = labs.iter().flat_map(|lab| &lab.hole).collect();
     let mut files = starters(root, &labs)?;
-    let hints = bugs::all(root)?;
     let is_hint = |place: &Change| {
         let mut same = holes.iter().filter(|hole| hole.file == place.file);
         same.any(|hole| overlap(root, hole, place))
     };
-    let hints = hints.iter().filter(|(_, bug)| bug.place.iter().any(&is_hint));
-    let mut hidden: Vec<String> = hints.map(|(name, _)| format!("bugs/{name}.toml")).collect();
-    hidden.extend(labs.iter().flat_map(|lab| lab.hide.iter().cloned()));
+    let mut hints = bugs::all(root)?;
+    hints.retain(|_, bug| bug.place.iter().any(&is_hint));
+    for file in tracked(root)?.into_iter().filter(|it| it.starts_with(BUGS) && is_toml(it.as_ref()))
+    {
+        let mut of_file: toml::Table = read_toml(&root.join(&file))?;
+        of_file.retain(|name, _| !hints.contains_key(name));
+        files.insert(file, toml::to_string_pretty(&of_file)?);
+    }
+    let hidden: Vec<&String> = labs.iter().flat_map(|lab| &lab.hide).collect();
+    for module in &hidden {
+        files
+            .insert(format!("{module}.rs"), "//! The handout leaves these tests out.\n".to_owned());
+    }
     for name in super::definition::names(root)? {
         let mut lab = Lab::load(root, &name)?;
         let is_handed_out = names.contains(&name);
@@ -158,7 +168,10 @@ pub(super) fn hand_out(root: &Path, names: &[String], out: &Path) -> anyhow::Res
     let subject = format!("lab: hand out {} of {revision}", names.join(", "));
     commit(out, &subject)?;
     println!("{}: {} of {revision}", out.display(), names.join(", "));
-    println!("left out: {}", hidden.join(", "));
+    println!(
+        "left out: {}",
+        hidden.into_iter().chain(hints.keys()).cloned().collect::<Vec<_>>().join(", ")
+    );
     Ok(())
 }
 

@@ -11,8 +11,8 @@ use anyhow::{Context, bail, ensure};
 use regex::Regex;
 
 use super::definition::{Check, Lab, Part};
-use super::programs::{Ended, Programs, TEST_TIMEOUT};
 use crate::files::entries;
+use crate::programs::{Ended, Programs, TEST_TIMEOUT};
 pub(super) use stories::{Story, drawn};
 
 /// A solution that is checked.
@@ -59,7 +59,7 @@ const MODEL_TIMEOUT: Duration = Duration::from_secs(150);
 /// needs a few milliseconds.
 const SEEDS_TIMEOUT: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(15));
 /// The test that checks random runs.
-const SEEDS_TEST: &str = "the_fenced_protocol_keeps_its_promises_in_random_runs";
+const SEEDS_TEST: &str = "random::the_fenced_protocol_keeps_its_promises_in_random_runs";
 /// Number of failing seeds from which the shortest run is chosen.
 const FAILING_SEEDS: usize = 20;
 
@@ -88,7 +88,7 @@ impl Solution<'_> {
     /// The share of the points, from 0 to 1, and the failure if it is not 1.
     fn check(&self, part: &Part) -> anyhow::Result<(f64, Option<Failure>)> {
         match &part.check {
-            Check::Tests { package, target, tests } => self.run_tests((package, target), tests),
+            Check::Tests { package, tests } => self.run_tests((package, "it"), tests),
             Check::Model { arguments } => self.search(arguments),
             Check::Seeds { count } => self.run_seeds(*count),
             Check::Histories { guarantee } => self.judge_histories(guarantee),
@@ -178,7 +178,7 @@ impl Solution<'_> {
         let arguments = ["--exact", SEEDS_TEST];
         let (start, each) = SEEDS_TIMEOUT;
         let timeout = start + each * u32::try_from(count)?;
-        self.programs.run(("kv-core", "random"), &arguments, &seeds, timeout)
+        self.programs.run(("kv-core", "it"), &arguments, &seeds, timeout)
     }
 
     /// The shortest run among the next failing seeds.
@@ -197,7 +197,7 @@ impl Solution<'_> {
             if shortest.as_ref().is_none_or(|failure| run.lines().count() < length(failure)) {
                 shortest = Some(Failure {
                     summary: format!(
-                        "seed {seed}: {why}\nSEED={seed} cargo test -p kv-core --test random"
+                        "seed {seed}: {why}\nSEED={seed} cargo test -p kv-core random::"
                     ),
                     run: Some(run.to_owned()),
                     rule: self.lab.rule.clone(),

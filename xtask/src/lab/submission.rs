@@ -261,9 +261,9 @@ impl Log {
 
     #[test]
     fn files_are_formatted_before_their_functions_are_searched() {
-        let text = formatted(&crate::root(), "fn is_ready()->bool{true}\r\n").unwrap();
+        let text = formatted(&crate::steps::root(), "fn is_ready()->bool{true}\r\n").unwrap();
         assert_eq!(text, "fn is_ready() -> bool {\n    true\n}\n");
-        let error = formatted(&crate::root(), "fn is_ready( {").unwrap_err();
+        let error = formatted(&crate::steps::root(), "fn is_ready( {").unwrap_err();
         assert!(error.to_string().starts_with("error: "), "{error}");
     }
 

@@ -208,13 +208,6 @@ impl Health {
         periods
     }
 
-    /// Whether members are enough for writes and elections even without one of them.
-    pub(super) fn are_enough_without(&self, members: Members, node: u64) -> bool {
-        let others = self.ids(members).into_iter().filter(|id| *id != node);
-        let least = self.write_quorum.max(self.election_quorum);
-        others.count() >= usize::try_from(least).unwrap_or(usize::MAX)
-    }
-
     fn periods_of(&self, members: Members) -> Vec<Span> {
         let mut periods = Vec::new();
         let mut from = self.states.first().map_or(0, |state| state.span.from);

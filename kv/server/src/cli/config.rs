@@ -22,7 +22,7 @@ use sections::{
 };
 pub(super) use sections::{CoordinationKind, LogFormat};
 
-/// Config as written. `kv.example.toml` describes every key.
+/// Config as written. `kv/server/kv.example.toml` describes every key.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct ConfigFile {

@@ -56,7 +56,7 @@ Examples:
   kv serve --data ./data --node-id 2 --listen 127.0.0.1:7002 \\
       --zookeeper zk1:2181,zk2:2181,zk3:2181/splitbrain
 
-kv.example.toml describes every setting and its default. Flags override the config file.
+kv/server/kv.example.toml describes every setting and its default. Flags override the config file.
 
 Without --zookeeper, the node runs alone and owns every slot. With it, the node joins the cluster whose
 records are there. The cluster creates its shards when enough nodes for all of them are registered.

@@ -72,7 +72,7 @@ impl Wal {
 fn describe(part: &Part<'_>) -> (Value, String) {
     let (mut fields, text) = match part {
         Part::Start { is_restart, end, promised, suspect } => {
-            let (name, start) = if is_restart {
+            let (name, start) = if *is_restart {
                 ("restart", "the log was reset, and continues")
             } else {
                 ("start", "the log continues")

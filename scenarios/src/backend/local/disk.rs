@@ -64,7 +64,7 @@ pub(super) fn copy(from: &Path, to: &Path) -> Result<(), BackendError> {
             if entry.file_type()?.is_dir() {
                 copy_all(&entry.path(), &to)?
             } else {
-                drop(fs::copy(entry.path(), to)?)
+                fs::copy(entry.path(), to)?;
             }
         }
         Ok(())

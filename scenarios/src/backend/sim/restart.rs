@@ -1,12 +1,11 @@
 //! A last test of the disks: after a run, all nodes lose power and start again.
 //!
 //! A scenario restarts only a few nodes, at a few moments. This way, recovery reads what every
-//! scenario leaves on the disks: truncations, snapshots, repairs and migrations. The recorder
-//! checks the new processes like all others. Their events are not part of the run.
+//! scenario leaves on the disks: truncations, snapshots, repairs and migrations. The checks see the
+//! new processes like all others. Their events are not part of the run.
 
 use std::time::Duration;
 
-use kv_core::Event;
 use tokio::time::sleep;
 
 use super::SimCluster;
@@ -40,15 +39,9 @@ impl SimCluster {
             let why = cluster.failure(*node)?;
             Some(format!("{node} has stopped: {why}"))
         });
-        let lost = self.recorder.drain().into_iter().filter_map(|event| {
-            let is_lost = matches!(event.kind.event, Event::DataLost { .. });
-            let node = event.node.filter(|_| is_lost)?;
-            Some(format!("{node} repairs its disk, which has lost nothing"))
-        });
-        let found = self.recorder.violation().into_iter();
         let failure = |what| Failure::Invariant {
             what: format!("when all nodes lose power after the run and start again: {what}"),
         };
-        found.chain(stopped).chain(lost).next().map(failure)
+        self.checks.violation().into_iter().chain(stopped).next().map(failure)
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use kv_core::migration::{MigrationId, SlotChange, SlotRecord, SlotState};
 use kv_core::{Epoch, Offset, Version};
 
-use super::checks::Violation;
+use super::violation::Violation;
 
 pub(super) const SHARDS: usize = 2;
 /// Keys of the slot. A snapshot has two parts, one for each key.

@@ -8,8 +8,8 @@ use kv_core::migration::{
 use kv_core::{Epoch, Offset};
 
 use super::Limits;
-use super::checks::Violation;
 use super::state::{Entry, KEYS, Migration, Operation, SHARDS, State, index};
+use super::violation::Violation;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Action {

@@ -1,155 +1,101 @@
-//! The planted bugs of `bugs/`, with the searches that find them.
+//! The planted bugs of `sim/bugs/` that a model finds, and searches with them.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
+use kv_core::planted::{BUGS, plant};
 use model::bounds::Bounds;
+use model::checked_system::Goal;
+use model::exploration::{Findings, Order, Plan, explore};
 use model::ghost::Property;
 use model::resharding::Limits;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-/// A planted bug.
-pub struct Bug {
-    /// Name of its file.
-    pub name: String,
+/// A planted bug that the model of a shard finds.
+pub(crate) struct Bug {
+    pub(crate) name: String,
     /// The rule that it breaks.
-    pub rule: String,
+    pub(crate) rule: String,
     /// The smallest sufficient bounds.
-    pub bounds: Bounds,
+    pub(crate) bounds: Bounds,
     /// The property that it breaks.
-    pub breaks: Property,
+    pub(crate) breaks: Property,
 }
 
-/// A planted bug in the migration of slots.
-pub struct ReshardingBug {
-    /// Name of its file.
-    pub name: String,
-    /// The rule that it breaks.
-    pub rule: String,
-    /// The smallest sufficient limits.
-    pub limits: Limits,
-}
-
-/// The first run of the suite that finds a bug.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-pub struct Detection {
-    /// The scenario.
-    pub scenario: String,
-    /// The seed.
-    pub seed: u64,
-    /// Number of runs until then.
-    pub runs: usize,
-    /// The check that failed.
-    pub by: String,
-}
-
-/// Result of a search for a bug with the suite.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(untagged)]
-pub enum SuiteResult {
-    /// A run finds it.
-    Detection(Detection),
-    /// No run finds it, for this reason.
-    Missed {
-        /// The reason.
-        missed: String,
-    },
-    /// There was no search yet.
-    Unknown {},
+impl Bug {
+    /// Searches for the shortest path to the property that the bug breaks.
+    pub(crate) fn search(&self) -> Findings {
+        explored(Some(&self.name), self.bounds, Goal::Each(vec![self.breaks]), Order::BreadthFirst)
+    }
 }
 
 #[derive(Deserialize)]
-struct File {
+struct Entry {
     rule: String,
-    title: String,
-    place: Vec<Change>,
-    suite: Option<SuiteResult>,
     model: Option<Search>,
-    resharding: Option<ReshardingSearch>,
-    scenario: Option<ScenarioSearch>,
-}
-
-#[derive(Deserialize)]
-struct Change {
-    file: String,
+    resharding: Option<Search>,
 }
 
 #[derive(Deserialize)]
 struct Search {
+    #[serde(default)]
     breaks: String,
     flags: String,
 }
 
-#[derive(Deserialize)]
-struct ScenarioSearch {
-    file: String,
-}
-
-#[derive(Deserialize)]
-struct ReshardingSearch {
-    flags: String,
-}
-
 /// The bugs that the model of a shard finds, by name.
-pub fn bugs() -> Vec<Bug> {
-    let bug = |(name, file): (String, File)| {
-        let search = file.model?;
+pub(crate) fn bugs() -> Vec<Bug> {
+    let bug = |(name, entry): (String, Entry)| {
+        let search = entry.model?;
         let bounds = model::cli::bounds(&search.flags).unwrap_or_else(|error| panic!("{error}"));
-        Some(Bug {
-            name,
-            rule: file.rule,
-            bounds: Bounds {
-                symmetric: false, // The search goes breadth first, for the shortest path.
-                ..bounds
-            },
-            breaks: search.breaks.parse().unwrap(),
-        })
+        // The search goes breadth first, for the shortest path.
+        let bounds = Bounds { symmetric: false, ..bounds };
+        Some(Bug { name, rule: entry.rule, bounds, breaks: search.breaks.parse().unwrap() })
     };
-    files().into_iter().filter_map(bug).collect()
+    planted().into_iter().filter_map(bug).collect()
 }
 
-/// The bugs that the model of resharding finds, by name.
-#[allow(dead_code, reason = "only one of the tests uses it")]
-pub fn resharding_bugs() -> Vec<ReshardingBug> {
-    let bug = |(name, file): (String, File)| {
-        let flags = file.resharding?.flags;
-        let limits = model::cli::limits(&flags).unwrap_or_else(|error| panic!("{error}"));
-        Some(ReshardingBug { name, rule: file.rule, limits })
+/// The bugs that the model of resharding finds: name, rule, and the smallest sufficient limits.
+pub(crate) fn resharding_bugs() -> Vec<(String, String, Limits)> {
+    let bug = |(name, entry): (String, Entry)| {
+        let limits = model::cli::limits(&entry.resharding?.flags);
+        Some((name, entry.rule, limits.unwrap_or_else(|error| panic!("{error}"))))
     };
-    files().into_iter().filter_map(bug).collect()
+    planted().into_iter().filter_map(bug).collect()
 }
 
-/// The names of the bugs that a scenario finds, and its file.
-#[allow(dead_code, reason = "only one of the tests uses it")]
-pub fn scenario_bugs() -> Vec<(String, PathBuf)> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let bug = |(name, file): (String, File)| Some((name, root.join(file.scenario?.file)));
-    files().into_iter().filter_map(bug).collect()
+/// The entries of the bugs that this copy has.
+fn planted() -> BTreeMap<String, Entry> {
+    let mut entries = BTreeMap::<String, Entry>::new();
+    for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../bugs")).unwrap() {
+        let path = file.unwrap().path();
+        if path.extension().is_some_and(|extension| extension == "toml") {
+            entries.append(&mut toml::from_str(&fs::read_to_string(path).unwrap()).unwrap());
+        }
+    }
+    entries.retain(|name, _| BUGS.contains(&name.as_str()));
+    entries
 }
 
-/// All bugs of the product, with their titles and the results of the last search. Some are only in
-/// the model.
-#[allow(dead_code, reason = "only one of the tests uses it")]
-pub fn suite_results() -> Vec<(String, String, SuiteResult)> {
-    let of_product = files()
-        .into_iter()
-        .filter(|(_, file)| file.place.iter().clone().any(|place| place.file.starts_with("kv/")));
-    let result = |(name, file): (String, File)| {
-        let suite = file.suite.unwrap_or(SuiteResult::Unknown {});
-        (name, file.title, suite)
-    };
-    of_product.map(result).collect()
+/// Calls `act` while a bug, or none, is planted in the whole process. So tests take turns. `act`
+/// gets a new thread, since the model caches steps per thread.
+pub(crate) fn with<T: Send>(bug: Option<&str>, act: impl FnOnce() -> T + Send) -> T {
+    static CHOICE: Mutex<()> = Mutex::new(());
+    let _one_at_a_time = CHOICE.lock().unwrap_or_else(PoisonError::into_inner);
+    plant(bug);
+    std::thread::scope(|scope| scope.spawn(act).join()).expect("what panics is caught")
 }
 
-fn files() -> Vec<(String, File)> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../bugs");
-    let files = fs::read_dir(directory).unwrap();
-    let read = |path: &Path| {
-        let name = path.file_stem().unwrap().to_str().unwrap().to_owned();
-        let file = toml::from_str(&fs::read_to_string(path).unwrap());
-        (name, file.unwrap_or_else(|error| panic!("{}: {error}", path.display())))
-    };
-    let mut files: Vec<(String, File)> = files.map(|file| read(&file.unwrap().path())).collect();
-    files.sort_by(|(one, _), (other, _)| one.cmp(other));
-    files
+/// Explores with a bug, or without any.
+pub(crate) fn explored(bug: Option<&str>, bounds: Bounds, goal: Goal, order: Order) -> Findings {
+    let plan =
+        Plan { bounds, properties: Property::ALL.to_vec(), goal, order, threads: 1, timeout: None };
+    with(bug, || {
+        let hook = std::panic::take_hook();
+        std::panic::set_hook(Box::new(|_| {})); // An assertion of the core that fails is a finding.
+        let findings = explore(&plan, &mut |_| {});
+        std::panic::set_hook(hook);
+        findings.expect("the bounds are right")
+    })
 }

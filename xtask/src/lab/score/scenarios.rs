@@ -1,8 +1,7 @@
 //! Scores of scenario files that a student writes: they show a weakness of the unfenced protocol,
 //! or find planted bugs.
 
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::Path;
 
 use anyhow::ensure;
 use serde_json::Value;
@@ -10,15 +9,10 @@ use serde_json::Value;
 use super::{Failure, Solution};
 use crate::files::{entries, is_toml, read_toml};
 use crate::lab::definition::{BugsCheck, ScenarioCheck};
-use crate::lab::programs::Programs;
+use crate::simulator::{search, summary};
 
-/// Maximum duration of the runs of a file.
-const RUNS_TIMEOUT: Duration = Duration::from_secs(600);
 /// Share of the runs that must break for all points. A few runs always go another way.
 const ENOUGH: f64 = 0.85;
-/// Ends of the series of seeds in which a planted bug is searched: most are found by the first
-/// seeds.
-const SERIES: [u64; 3] = [2, 10, u64::MAX];
 
 /// Scores one file by the share of seeds in which it violates the guarantee.
 pub(super) fn check_one(
@@ -37,7 +31,7 @@ pub(super) fn check_one(
             "{file} has {faults} faults and {operations} scripted operations; allowed are {faults_max} and 1 to {operations_max}"
         ));
     }
-    let unfenced = match run(solution.programs, &path, (1, *seeds), "none")? {
+    let unfenced = match summary(solution.programs, &path, (1, *seeds), "none")? {
         Ok(summary) => summary,
         Err(error) => return fails(error),
     };
@@ -47,7 +41,7 @@ pub(super) fn check_one(
     };
     let count = broken(&unfenced);
     if count > 0 {
-        let fenced = run(solution.programs, &path, (1, *seeds), "epoch")?;
+        let fenced = summary(solution.programs, &path, (1, *seeds), "epoch")?;
         if let Some(guarantee) = fenced.as_ref().ok().and_then(first_violated) {
             return fails(format!("{file} violates `{guarantee}` under the fenced protocol, too"));
         }
@@ -59,7 +53,8 @@ pub(super) fn check_one(
     // A run that does not break shows the student what to change.
     let mut other = 1;
     while other < *seeds
-        && run(solution.programs, &path, (other, other), "none")?.is_ok_and(|one| broken(&one) > 0)
+        && summary(solution.programs, &path, (other, other), "none")?
+            .is_ok_and(|one| broken(&one) > 0)
     {
         other += 1;
     }
@@ -84,9 +79,9 @@ pub(super) fn hunt(
     let mut sound = Vec::new();
     for path in &paths {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let why = match run(solution.programs, path, (1, *seeds), "epoch")? {
+        let why = match summary(solution.programs, path, (1, *seeds), "epoch")? {
             Ok(summary) if summary["outcome"] == "as_expected" => {
-                sound.push(path);
+                sound.push(path.clone());
                 continue;
             }
             Ok(_) => "it fails with the correct store".to_owned(),
@@ -100,7 +95,7 @@ pub(super) fn hunt(
     let planted = crate::bugs::all(&solution.programs.directory)?;
     let bugs: Vec<&String> = bugs.iter().filter(|bug| planted.contains_key(*bug)).collect();
     for (number, bug) in (1..).zip(&bugs) {
-        if is_found(solution.programs, &sound, *seeds, bug)? {
+        if search(&solution.programs.with_variant(bug), &sound, *seeds)?.is_some() {
             found += 1
         } else {
             missed.push(format!("{number}"))
@@ -113,31 +108,6 @@ pub(super) fn hunt(
     Ok((f64::from(found) / bugs.len() as f64, failure))
 }
 
-fn is_found(
-    programs: &Programs,
-    paths: &[&PathBuf],
-    seeds: u64,
-    bug: &str,
-) -> anyhow::Result<bool> {
-    let programs = programs.with_variant(bug);
-    let mut first = 1;
-    for end in SERIES {
-        let last = end.min(seeds);
-        for path in paths {
-            if let Ok(summary) = run(&programs, path, (first, last), "epoch")?
-                && summary["outcome"] == "not_as_expected"
-            {
-                return Ok(true);
-            }
-        }
-        if last == seeds {
-            break;
-        }
-        first = last + 1;
-    }
-    Ok(false)
-}
-
 /// The numbers of faults and of scripted operations of a scenario file.
 fn sizes(path: &Path) -> anyhow::Result<(usize, usize)> {
     let file: toml::Table = read_toml(path)?;
@@ -148,33 +118,7 @@ fn sizes(path: &Path) -> anyhow::Result<(usize, usize)> {
     Ok((length(file.get("fault")), length(script)))
 }
 
-/// Runs a file, and returns the summary as JSON, or the reason why the file is refused.
-fn run(
-    programs: &Programs,
-    path: &Path,
-    (first, last): (u64, u64),
-    fencing: &str,
-) -> anyhow::Result<Result<Value, String>> {
-    let path = path.to_string_lossy();
-    let seeds = format!("{first}..{last}");
-    let arguments = [
-        "run",
-        &path,
-        "--seeds",
-        &seeds,
-        "--fencing",
-        fencing,
-        "--json",
-        "--out",
-        "target/lab/runs",
-    ];
-    let ended = programs.run(("scenarios", "bin"), &arguments, &[], RUNS_TIMEOUT)?;
-    Ok(match serde_json::from_str(&ended.text) {
-        Ok(summary) => Ok(summary),
-        Err(_) => Err(format!("it cannot be run; `cargo sim run {path}` shows the reason")),
-    })
-}
-
+/// The results of the guarantees in a summary.
 fn tallies(summary: &Value) -> impl Iterator<Item = &Value> {
     summary["batches"]
         .as_array()

@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::{Failure, Solution};
 use crate::files::read_toml;
-use crate::lab::programs::Programs;
+use crate::programs::Programs;
 
 /// Maximum duration of the search for the story of a planted bug.
 const STORY_TIMEOUT: Duration = Duration::from_secs(300);
@@ -29,7 +29,8 @@ impl Story {
     /// Finds the story of a planted bug.
     pub(in crate::lab) fn of(programs: &Programs, bug: &str) -> anyhow::Result<Self> {
         let programs = programs.with_variant(bug);
-        let ended = programs.run(("model", "exam"), &["--nocapture"], &[], STORY_TIMEOUT)?;
+        let ended =
+            programs.run(("model", "planted"), &["--nocapture", "exam::"], &[], STORY_TIMEOUT)?;
         let line = ended.text.lines().find(|line| line.starts_with('{'));
         let line = line.with_context(|| format!("the model did not find the bug `{bug}`"))?;
         Ok(serde_json::from_str(line)?)
@@ -82,7 +83,7 @@ pub(super) fn check(
     let answers = read_toml(&solution.files.join(file));
     let Answers { student, story } = answers.with_context(|| file.to_owned())?;
     ensure!(!student.is_empty(), "{file}: enter your ID as `student`");
-    let bugs = drawn(&crate::lab::exam::bugs(&solution.programs.directory)?, &student, count);
+    let bugs = drawn(&crate::bugs::of_model(&solution.programs.directory)?, &student, count);
     let mut share = 0.0;
     let mut failure = None;
     for (index, bug) in bugs.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! Sections of the config file, with their defaults. `kv.example.toml` describes every key, and
-//! `check.rs` validates the values.
+//! Sections of the config file, with their defaults. `kv/server/kv.example.toml` describes every
+//! key, and `check.rs` validates the values.
 
 use std::net::IpAddr;
 use std::path::PathBuf;

@@ -1,0 +1,124 @@
+//! Report of a run: what a reader learns from the page, for valid and for invalid input, and the
+//! size of the page.
+
+pub(crate) mod split_brain;
+
+use checker::report::{Run, diagram_alone, page, trace};
+use serde::Serialize;
+use serde_json::Value;
+
+fn page_of(history: &str) -> String {
+    page(&Run::parse(history.as_bytes(), "history.jsonl", None))
+}
+
+/// Data of the page's script.
+fn data(page: &str) -> Value {
+    let (_, rest) = page.split_once("type=\"application/json\">").expect("the data");
+    let (data, _) = rest.split_once("</script>").expect("the end of the data");
+    serde_json::from_str(data).expect("JSON")
+}
+
+fn outcomes(page: &str) -> Value {
+    data(page)["operations"]["outcome"].clone()
+}
+
+fn lines<T: Serialize>(events: &[T]) -> String {
+    let line = |event| serde_json::to_string(event).expect("JSON") + "\n";
+    events.iter().map(line).collect()
+}
+
+const WRITE: &str = r#"{"process":1,"type":"invoke","f":"write","key":"a","value":7,"time":1}
+{"process":1,"type":"ok","f":"write","key":"a","value":7,"time":2}
+"#;
+
+#[test]
+fn page_names_the_replaced_writer_the_stale_read_and_the_operation_without_a_place() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let run = split_brain::read(dir.path());
+    let page = page(&run);
+    for expected in [
+        "n2 replaced n1 as the writer of shard 0 at 5.000 s. But n1 continued as the writer of epoch 1: until 10.000 s it \
+         acknowledged 0 writes and answered 1 read.",
+        "client 1 read a = 1 at 10.000 s, after a = 2 had been acknowledged to client 2 at 7.000 s",
+        "n1 had been replaced: n2 was the writer since 5.000 s",
+        "n1 is paused",
+        "class=\"misfit\"",
+    ] {
+        assert!(page.contains(expected), "{expected}");
+    }
+    assert_eq!(outcomes(&page), serde_json::json!([0, 2, 0, 1, 0]));
+    assert_eq!(page.matches("cargo checker check").count(), 1);
+    let diagram = diagram_alone(&run).expect("there are messages");
+    assert_eq!(diagram.matches("Seal").count(), 2, "sent at the same time");
+    assert!(
+        diagram.contains("Prepare 2")
+            && diagram.contains("stroke=\"var(--violated)\" stroke-width=\"3\"")
+    );
+}
+
+#[test]
+fn invalid_history_gets_its_timeline_with_the_error() {
+    let cut = page_of(&WRITE.repeat(2)[..WRITE.len() + 40]);
+    assert!(cut.contains("line 3: the file is cut in the middle of this line"));
+    assert_eq!(outcomes(&cut), serde_json::json!([0]));
+    let unsupported = page_of(&WRITE.replace("\"write\"", "\"cas\""));
+    assert!(
+        unsupported.contains("\"cas\" is not supported")
+            || unsupported.contains("&quot;cas&quot; is not supported")
+    );
+    assert_eq!(outcomes(&unsupported), serde_json::json!([0]));
+    let reply_alone = page_of(WRITE.lines().last().expect("a line"));
+    assert!(reply_alone.contains("its invoke is missing"));
+    assert_eq!(outcomes(&reply_alone), serde_json::json!([0]));
+    assert!(page_of("").contains("0 operations"));
+    let valid = page_of(WRITE);
+    assert!(valid.contains("1 operation: 1 ok"));
+    assert!(!valid.contains("node down or paused"), "no nodes are known");
+}
+
+#[test]
+fn history_without_times_is_shown_in_its_order() {
+    let page =
+        page_of(&WRITE.replace("\"time\":1", "\"time\":0").replace("\"time\":2", "\"time\":0"));
+    let data = data(&page);
+    assert_eq!(data["clock"]["unit"], "event");
+    assert_eq!(data["operations"]["length"], serde_json::json!([1]));
+    assert!(!page.contains("id=\"rates\""));
+}
+
+#[test]
+fn texts_are_harmless_and_short() {
+    let script = "</script><script>alert(1)</script><b>";
+    let page = page_of(&WRITE.replace("\"a\"", &format!("\"{script}\"")));
+    assert!(!page.contains("<script>alert") && !page.contains("<b>alert"));
+    assert_eq!(page.matches("<script").count(), 2, "the data and the program");
+    assert_eq!(data(&page)["texts"][1], script);
+    let long = page_of(&WRITE.replace(":7", &format!(":\"{}\"", "x".repeat(1 << 20))));
+    assert!(long.len() < 100_000 && long.contains("(1048576 bytes)"));
+}
+
+#[test]
+fn page_stays_small() {
+    for (operations, bytes_max) in [(1_000, 1_000_000), (5_000, 1_500_000)] {
+        let run = crate::whole_run::run::Run::play(7, operations);
+        let (history, events) = (lines(&run.history), lines(&run.events));
+        let events = Some((events.as_bytes(), "events.jsonl"));
+        let run = Run::parse(history.as_bytes(), "history.jsonl", events);
+        assert!(run.errors().is_empty(), "{:?}", run.errors());
+        let length = page(&run).len();
+        assert!(length <= bytes_max, "{operations} operations: {length} bytes");
+    }
+}
+
+#[test]
+fn trace_has_a_slice_for_each_operation_writer_and_fault() {
+    let files = split_brain::files();
+    let events = Some((files.events.as_bytes(), "events.jsonl"));
+    let run = Run::parse(files.history.as_bytes(), "history.jsonl", events);
+    let trace: Value = serde_json::from_str(&trace(&run)).expect("JSON");
+    let slices =
+        trace["traceEvents"].as_array().expect("events").iter().filter(|event| event["ph"] == "X");
+    let names: Vec<&str> = slices.filter_map(|slice| slice["name"].as_str()).collect();
+    assert_eq!(names.len(), 5 + 2 + 1, "{names:?}");
+    assert!(names.contains(&"writer of shard 0, epoch 2") && names.contains(&"n1 is paused"));
+}

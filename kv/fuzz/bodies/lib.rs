@@ -1,0 +1,7 @@
+//! The bodies of the fuzz targets. Property tests of the other crates call them, too.
+
+pub mod history;
+pub mod scenario;
+pub mod snapshot;
+pub mod wal;
+pub mod wire;

@@ -1,0 +1,169 @@
+//! HTTP API with admission control: over TLS, only for authenticated callers, except for the health
+//! checks.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use kv::admission::AdmissionResult;
+use kv::client::{Client, ClientConfig};
+use kv_server::admission::Limits;
+use kv_server::http::{HttpServer, KnownHosts};
+use kv_server::security::SecurityFiles;
+use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
+
+use crate::support::guarded::{Certs, Guarded, TIMEOUT, client, serves, start, write};
+
+const TOKEN: &str = "a-token-of-a-client-0123456789";
+
+async fn face(node: &Guarded, client: Client) -> HttpServer {
+    let (handle, agent) = (node.node.handle().clone(), node.node.agent_state());
+    let hosts = KnownHosts::default();
+    let face = HttpServer::start("127.0.0.1:0", &node.admission, handle, agent, client, hosts);
+    face.await.unwrap()
+}
+
+/// Sends a request over HTTP. Returns the status, or `None` if no reply arrived.
+async fn get(url: String, tls: Option<TlsConfig>, token: Option<&'static str>) -> Option<u16> {
+    let asked = tokio::task::spawn_blocking(move || {
+        let config = ureq::Agent::config_builder()
+            .http_status_as_error(false)
+            .timeout_global(Some(Duration::from_secs(20)))
+            .tls_config(tls.unwrap_or_default())
+            .build();
+        let mut request = ureq::Agent::new_with_config(config).get(url);
+        if let Some(token) = token {
+            request = request.header("authorization", format!("Bearer {token}"));
+        }
+        request.call().ok().map(|answer| answer.status().as_u16())
+    });
+    asked.await.unwrap()
+}
+
+/// TLS config of a client: its trusted CA, and its certificate if it has one.
+fn tls(certs: &Certs, identity: Option<&str>) -> TlsConfig {
+    let pem = |name: &str| std::fs::read(certs.path(name)).unwrap();
+    let ca = Certificate::from_pem(&pem("peer-ca.pem")).unwrap();
+    let shown = identity.map(|name| {
+        let certificate = Certificate::from_pem(&pem(&format!("{name}.pem"))).unwrap();
+        let key = PrivateKey::from_pem(&pem(&format!("{name}.key"))).unwrap();
+        ClientCert::new_with_certs(&[certificate], key)
+    });
+    TlsConfig::builder().root_certs(RootCerts::new_with_certs(&[ca])).client_cert(shown).build()
+}
+
+fn url(scheme: &str, address: SocketAddr, path: &str) -> String {
+    format!("{scheme}://{address}{path}")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn over_tls_a_client_shows_its_certificate_and_health_is_for_everybody() {
+    let certs = Certs::make();
+    let files = [1, 2, 3].map(|number| certs.of_node(number));
+    let nodes = start(&files, &Limits::default()).await;
+    let mut by_grpc = client(&nodes, certs.access("client"), TIMEOUT);
+    serves(&mut by_grpc, "key").await;
+    let mut faces = Vec::new();
+    for (number, node) in (1..).zip(&nodes) {
+        // A node authenticates to the others as a member.
+        let options = ClientConfig {
+            access: certs.access(&format!("node-{number}")),
+            timeout: TIMEOUT,
+            ..ClientConfig::default()
+        };
+        faces.push(face(node, Client::new(vec![node.address.clone()], options)).await);
+    }
+    for (face, node) in faces.iter().zip(&nodes) {
+        let https = |path: &str| url("https", face.address(), path);
+        for path in ["/kv/key?timeout=20s", "/info", "/metrics"] {
+            let shown = get(https(path), Some(tls(&certs, Some("client"))), None).await;
+            assert_eq!(shown, Some(200), "{path}");
+            let refused = get(https(path), Some(tls(&certs, None)), None).await;
+            assert_eq!(refused, Some(401), "{path}");
+        }
+        for path in ["/healthz", "/readyz"] {
+            let health = get(https(path), Some(tls(&certs, None)), None).await;
+            assert_eq!(health, Some(200), "{path}");
+        }
+        let plain = get(url("http", face.address(), "/healthz"), None, None).await;
+        assert_eq!(plain, None, "nothing in plain text");
+        assert_eq!(node.count(AdmissionResult::Unauthenticated), 3);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_opens_the_face_and_a_wrong_one_does_not() {
+    let certs = Certs::make();
+    let tokens = certs.path("tokens");
+    write(&tokens, &format!("{TOKEN}\n"));
+    let mut files = SecurityFiles::default();
+    files.auth.client_tokens_file = Some(tokens);
+    let nodes = start(&[files], &Limits::default()).await;
+    let face =
+        face(&nodes[0], Client::new(vec![nodes[0].address.clone()], ClientConfig::default())).await;
+    let metrics = url("http", face.address(), "/metrics");
+    assert_eq!(get(metrics.clone(), None, Some(TOKEN)).await, Some(200));
+    let wrong = Some("another-token-0123456789");
+    assert_eq!(get(metrics.clone(), None, wrong).await, Some(401));
+    assert_eq!(get(metrics, None, None).await, Some(401));
+    let health = url("http", face.address(), "/healthz");
+    assert_eq!(get(health, None, None).await, Some(200));
+}
+
+/// Sends a request about the placement. Returns the status and the reply.
+async fn placement(
+    address: SocketAddr,
+    token: &'static str,
+    query: &str,
+    change: Option<&'static str>,
+) -> (u16, serde_json::Value) {
+    let url = url("http", address, &format!("/placement{query}"));
+    let asked = tokio::task::spawn_blocking(move || {
+        let config = ureq::Agent::config_builder().http_status_as_error(false);
+        let agent = ureq::Agent::new_with_config(config.build());
+        let token = format!("Bearer {token}");
+        let reply = match change {
+            None => agent.get(url).header("authorization", token).call(),
+            Some(change) => {
+                let request = agent.post(url).header("authorization", token);
+                request.content_type("application/json").send(change)
+            }
+        };
+        let mut reply = reply.unwrap();
+        let text = reply.body_mut().read_to_string().unwrap();
+        (reply.status().as_u16(), serde_json::from_str(&text).unwrap())
+    });
+    asked.await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_operators_see_and_change_the_placement() {
+    const OPERATOR: &str = "a-token-of-an-operator-0123456789";
+    let certs = Certs::make();
+    let (clients, operators) = (certs.path("tokens"), certs.path("operators"));
+    write(&clients, &format!("{TOKEN}\n"));
+    write(&operators, &format!("{OPERATOR}\n"));
+    let mut files = SecurityFiles::default();
+    files.auth.client_tokens_file = Some(clients);
+    files.auth.operator_tokens_file = Some(operators);
+    let nodes = start(&[files], &Limits::default()).await;
+    let options = ClientConfig::default();
+    let face = face(&nodes[0], Client::new(vec![nodes[0].address.clone()], options)).await;
+    let at = face.address();
+
+    let removal = Some(r#"{"remove_shard":0}"#);
+    for change in [None, removal] {
+        let (status, reply) = placement(at, TOKEN, "", change).await;
+        assert_eq!((status, &reply["error"]), (403, &"forbidden".into()));
+    }
+    while placement(at, OPERATOR, "", None).await.1["shards"] == serde_json::json!([]) {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let (status, reply) = placement(at, OPERATOR, "", removal).await;
+    assert_eq!(status, 409, "{reply}");
+    assert!(reply["message"].as_str().unwrap().contains("the only one"));
+    let (status, reply) = placement(at, OPERATOR, "", Some(r#"{"remove":0}"#)).await;
+    assert_eq!(status, 400, "{reply}");
+    let rebalance = Some(r#""rebalance""#);
+    let (status, reply) = placement(at, OPERATOR, "?dry_run=true", rebalance).await;
+    assert_eq!((status, &reply["dry_run"]), (200, &true.into()), "{reply}");
+}

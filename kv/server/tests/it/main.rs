@@ -1,0 +1,26 @@
+//! Tests of the program `kv`, and of nodes on a real network.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![allow(clippy::disallowed_methods, reason = "real processes take real time")]
+
+mod admission;
+mod catch_up;
+mod cli;
+mod cli_data;
+mod cli_load;
+mod cli_node;
+mod cluster;
+mod crashes;
+mod disk_full;
+mod grpc_tools;
+mod hand_over;
+mod hostile_peers;
+mod http;
+mod http_guarded;
+mod members;
+mod metrics;
+mod settings;
+mod support;
+mod tls;
+mod write_batching;
+mod zookeeper;
+mod zookeeper_cluster;

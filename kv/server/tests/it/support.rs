@@ -1,0 +1,15 @@
+//! Nodes, servers and clients that the tests and the benchmarks start.
+
+pub(crate) mod clients;
+pub(crate) mod distance;
+pub(crate) mod frames;
+pub(crate) mod guarded;
+pub(crate) mod nodes;
+pub(crate) mod ports;
+pub(crate) mod proxy;
+pub(crate) mod served;
+pub(crate) mod shard;
+pub(crate) mod streams;
+pub(crate) mod watched;
+pub(crate) mod zookeeper;
+pub(crate) mod zookeeper_cluster;

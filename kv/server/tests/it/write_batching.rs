@@ -1,0 +1,178 @@
+//! Writes that arrive during a sync of the log: they wait for its end, and then share one sync. A
+//! write that is still waiting at its deadline has not taken effect, and never will.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::join_all;
+use kv::config::ClusterConfig;
+use kv::coordination::embedded::Embedded;
+use kv::fs::memory::MemoryFileSystem;
+use kv::fs::{File, FileSystem};
+use kv::handle::NodeHandle;
+use kv::node::Node;
+use kv::request::{Reply, Request};
+use kv_core::{Epoch, Fencing, Level, Outcome, Refusal};
+use tokio::sync::watch;
+
+const LONG: Duration = Duration::from_secs(20);
+
+/// Control over the syncs of a disk: they wait while the gate is closed.
+#[derive(Debug)]
+struct Gate {
+    is_open: watch::Sender<bool>,
+    begun: AtomicUsize,
+}
+
+/// Disk whose syncs wait for a gate.
+#[derive(Debug)]
+struct Gated {
+    disk: MemoryFileSystem,
+    gate: Arc<Gate>,
+}
+
+struct GatedFile {
+    file: Arc<dyn File>,
+    gate: Arc<Gate>,
+}
+
+#[async_trait]
+impl FileSystem for Gated {
+    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        let (file, gate) = (self.disk.open(name)?, Arc::clone(&self.gate));
+        Ok(Arc::new(GatedFile { file, gate }))
+    }
+    fn list(&self, dir: &str) -> io::Result<Vec<String>> {
+        self.disk.list(dir)
+    }
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.disk.rename(from, to)
+    }
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.disk.remove(name)
+    }
+    async fn sync_names(&self) -> io::Result<()> {
+        self.disk.sync_names().await
+    }
+    fn sync_names_now(&self) -> io::Result<()> {
+        self.disk.sync_names_now()
+    }
+    fn lock(&self) -> io::Result<Box<dyn Send + Sync>> {
+        self.disk.lock()
+    }
+    fn describe(&self) -> String {
+        self.disk.describe()
+    }
+    fn real_dir(&self, name: &str) -> io::Result<PathBuf> {
+        self.disk.real_dir(name)
+    }
+}
+
+#[async_trait]
+impl File for GatedFile {
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+    fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.file.read_at(position, buffer)
+    }
+    fn write_at(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_at(position, bytes)
+    }
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.file.set_len(len)
+    }
+    async fn sync(&self) -> io::Result<()> {
+        self.gate.begun.fetch_add(1, Ordering::SeqCst);
+        let mut gate = self.gate.is_open.subscribe();
+        let _ = gate.wait_for(|is_open| *is_open).await;
+        self.file.sync().await
+    }
+    fn sync_now(&self) -> io::Result<()> {
+        self.file.sync_now()
+    }
+}
+
+/// Starts a single node, waits until it serves, and returns it with the gate of its disk.
+async fn node_behind_a_gate() -> (Node, Arc<Gate>) {
+    let gate = Arc::new(Gate { is_open: watch::Sender::new(true), begun: AtomicUsize::new(0) });
+    let disk = Gated { disk: MemoryFileSystem::default(), gate: Arc::clone(&gate) };
+    let cluster = ClusterConfig::new(1, 1, 1, None, Fencing::Epoch).unwrap();
+    let service = Embedded::in_memory(LONG);
+    let address = crate::support::ports::free_address();
+    let node =
+        crate::support::nodes::start_on(Arc::new(disk), 1, &address, &cluster, &service).await;
+    while !matches!(set(node.handle(), 0, LONG).await, Outcome::Ok(_)) {
+        tokio::task::yield_now().await;
+    }
+    (node, gate)
+}
+
+async fn set(node: &NodeHandle, key: usize, deadline: Duration) -> Outcome<Reply> {
+    let (key, value) = (key.to_string().into(), Bytes::from_static(b"value"));
+    let answered = node.request(Request::Set { key, value }, deadline);
+    answered.await.0
+}
+
+async fn is_there(node: &NodeHandle, key: usize) -> bool {
+    let get = Request::Get {
+        key: key.to_string().into(),
+        level: Level::Quorum,
+        token: None,
+        since: Epoch(0),
+    };
+    match node.request(get, LONG).await.0 {
+        Outcome::Ok(reply) => reply.value.is_some(),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Waits until `count` requests wait in the driver.
+async fn are_waiting(node: &NodeHandle, count: u64) {
+    while node.status().await.unwrap().gauges.requests_in_flight < count {
+        tokio::task::yield_now().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_that_come_during_a_sync_share_the_next_one() {
+    let (node, gate) = node_behind_a_gate().await;
+    let handle = node.handle();
+    gate.is_open.send_replace(false);
+    let before = gate.begun.load(Ordering::SeqCst);
+    let writes = join_all((1..=101).map(|key| set(handle, key, LONG)));
+    let opened = async {
+        are_waiting(handle, 101).await;
+        gate.is_open.send_replace(true);
+    };
+    let (answers, ()) = tokio::join!(writes, opened);
+    for answer in answers {
+        assert!(matches!(answer, Outcome::Ok(_)), "{answer:?}");
+    }
+    let syncs = gate.begun.load(Ordering::SeqCst) - before;
+    assert!(syncs <= 2, "the first one's, and one for all others: {syncs}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_never_reached_the_log_in_time_has_not_happened() {
+    let (node, gate) = node_behind_a_gate().await;
+    let handle = node.handle();
+    gate.is_open.send_replace(false);
+    let short = Duration::from_millis(300);
+    let second = async {
+        are_waiting(handle, 1).await;
+        set(handle, 2, short).await
+    };
+    let (logged, held) = tokio::join!(set(handle, 1, short), second);
+    assert_eq!(logged, Outcome::Info(()), "it is in the log, and may become durable");
+    assert_eq!(held, Outcome::Fail(Refusal::NotReady));
+    gate.is_open.send_replace(true);
+    assert!(matches!(set(handle, 3, LONG).await, Outcome::Ok(_)));
+    assert!(is_there(handle, 1).await);
+    assert!(!is_there(handle, 2).await);
+}

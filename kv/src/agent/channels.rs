@@ -1,0 +1,29 @@
+//! The channels between the agent and the rest of the node.
+
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::{AgentEvent, AgentState};
+use crate::status::ClusterMap;
+
+/// The channels through which the agent reports.
+pub(super) struct AgentChannels {
+    pub(super) agent_events: mpsc::UnboundedSender<AgentEvent>,
+    pub(super) cluster: watch::Sender<ClusterMap>,
+    pub(super) state: watch::Sender<AgentState>,
+    pub(super) joined: watch::Sender<Option<u64>>,
+}
+
+impl AgentChannels {
+    /// Notifies the driver. If the driver has ended, this task ends soon, too.
+    pub(super) fn notify(&self, event: AgentEvent) {
+        let _ = self.agent_events.send(event);
+    }
+
+    pub(super) fn set_state(&self, state: AgentState) {
+        self.state.send_replace(state);
+    }
+}
+
+/// Result when the handle was dropped or closed. If it was closed, the sender reports the end of
+/// the session.
+pub(super) type Closed = Option<oneshot::Sender<()>>;

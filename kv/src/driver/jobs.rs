@@ -1,0 +1,73 @@
+//! Work on the engine's disk, beside the driver.
+//!
+//! Writes to that disk are slow, so each runs as a *job* on a separate thread, one at a time: a
+//! checkpoint, a snapshot to offer, or the loading of a fetched snapshot.
+
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+
+use crate::blocking::blocking;
+use crate::data_dir::DirLock;
+use crate::fs::FileSystem;
+use crate::store::{Generation, Position, StoreError, snapshot};
+
+/// Result of a job.
+pub(crate) enum JobResult {
+    /// A checkpoint is durable. Holds the size of the engine's files in bytes.
+    Checkpoint(Position, u64),
+    /// A snapshot is ready to be offered.
+    Written(snapshot::Snapshot),
+    /// A snapshot is loaded, next to the engine that serves requests.
+    Loaded(Loaded),
+    /// The fetched file is not a valid snapshot.
+    Refused(StoreError),
+}
+
+/// A snapshot that was loaded into a separate engine.
+pub(crate) struct Loaded {
+    pub(crate) snapshot: snapshot::Snapshot,
+    pub(crate) generation: Generation,
+    pub(crate) position: Position,
+}
+
+/// The running job, and the resources that jobs need.
+pub(super) struct Jobs {
+    pub(super) file_system: Arc<dyn FileSystem>,
+    /// Held by each job, so the directory stays locked if a job outlives its node.
+    dir_lock: Arc<DirLock>,
+    done: mpsc::UnboundedSender<Result<JobResult, StoreError>>,
+    pub(super) is_busy: bool,
+}
+
+impl Jobs {
+    pub(super) fn new(
+        file_system: Arc<dyn FileSystem>,
+        dir_lock: Arc<DirLock>,
+        done: mpsc::UnboundedSender<Result<JobResult, StoreError>>,
+    ) -> Self {
+        Self { file_system, dir_lock, done, is_busy: false }
+    }
+
+    /// Starts a job. No other job may be running.
+    pub(super) fn start(
+        &mut self,
+        job: impl FnOnce() -> Result<JobResult, StoreError> + Send + 'static,
+    ) {
+        assert!(!self.is_busy, "one job at a time");
+        self.is_busy = true;
+        let (done, dir_lock) = (self.done.clone(), Arc::clone(&self.dir_lock));
+        let file_system = Arc::clone(&self.file_system);
+        tokio::spawn(async move {
+            file_system.spend_job_time().await;
+            let result = blocking(move || {
+                let result = job();
+                drop(dir_lock);
+                result
+            });
+            let result = result.await;
+            file_system.spend_job_time().await;
+            let _ = done.send(result); // The driver may have ended.
+        });
+    }
+}

@@ -1,0 +1,51 @@
+//! Fills a new engine: from a snapshot, or from another engine.
+
+use bytes::Bytes;
+
+use super::{StoreError, rows};
+use crate::engine::{Change, Engine};
+
+/// Size in bytes of a batch when a snapshot is loaded into an engine.
+const LOAD_BYTES: usize = 8 * 1024 * 1024;
+
+/// Copies the content of one engine to another, empty one. Returns the number of pairs.
+pub(super) fn copy(from: &dyn Engine, to: &dyn Engine) -> Result<u64, StoreError> {
+    let mut changes = Loading::new(to);
+    for found in rows::scan(from, rows::ALL) {
+        let pairs = found?.into_iter().map(|(key, value)| Change { key, value: Some(value) });
+        changes.add(pairs.collect())?;
+    }
+    changes.finish()
+}
+
+/// Batched writer of pairs to an engine.
+pub(super) struct Loading<'a> {
+    engine: &'a dyn Engine,
+    changes: Vec<Change>,
+    bytes: usize,
+    pairs: u64,
+}
+
+impl<'a> Loading<'a> {
+    pub(super) fn new(engine: &'a dyn Engine) -> Self {
+        Self { engine, changes: Vec::new(), bytes: 0, pairs: 0 }
+    }
+
+    pub(super) fn add(&mut self, pairs: Vec<Change>) -> Result<(), StoreError> {
+        let bytes = |pair: &Change| pair.key.len() + pair.value.as_ref().map_or(0, Bytes::len);
+        self.bytes += pairs.iter().map(bytes).sum::<usize>();
+        self.pairs += pairs.len() as u64;
+        self.changes.extend(pairs);
+        if self.bytes > LOAD_BYTES { self.write() } else { Ok(()) }
+    }
+
+    fn write(&mut self) -> Result<(), StoreError> {
+        self.bytes = 0;
+        Ok(self.engine.write(std::mem::take(&mut self.changes))?)
+    }
+
+    pub(super) fn finish(mut self) -> Result<u64, StoreError> {
+        self.write()?;
+        Ok(self.pairs)
+    }
+}

@@ -1,0 +1,191 @@
+//! The white-box checks of a simulated run. They see more than a client does, so they report a
+//! mistake before a second fault makes it visible.
+//!
+//! The rules that need only the replicas are those of `kv_audit`. The others need the environment:
+//!
+//! | file | checks |
+//! |---|---|
+//! | `leases.rs` | a lease ends before its session (R16) |
+//! | `storage.rs` | data that counts as durable is synced; stores agree; only damaged disks are repaired |
+//! | `driver.rs` | each request of a replica gets one result, and only timers that are set fire |
+//! | `rest.rs` | a cluster without faults and clients finishes what it has begun |
+//!
+//! A check states what every correct implementation satisfies. None of them limits how long
+//! something takes, or how many messages it needs. They hold under `Fencing::Epoch` only.
+
+mod driver;
+mod leases;
+#[cfg(madsim)]
+mod rest;
+mod storage;
+
+use std::fmt::Display;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use kv::events::Events;
+use kv::events::messages::Messages;
+use kv::store::{Applied, View};
+use kv_audit::{Audit, Incarnation};
+use kv_core::{
+    Effect, Event, Input, Message, NodeId, RecordedMessage, Replica, SessionId, ShardEvent,
+};
+
+#[cfg(madsim)]
+pub use self::rest::unfinished;
+use crate::clock::SimClock;
+use crate::disk::SimDisk;
+use crate::lock;
+use crate::recorder::Recorder;
+
+/// The checks of one run.
+#[derive(Debug)]
+pub struct Checks {
+    recorder: Arc<Recorder>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    audit: Audit,
+    leases: leases::Leases,
+    storage: storage::Storage,
+    violation: Option<String>,
+    long_lease: Option<String>,
+}
+
+impl Checks {
+    /// Creates the checks of the run that has this recorder.
+    #[must_use]
+    pub fn new(recorder: Arc<Recorder>) -> Arc<Self> {
+        Arc::new(Self { recorder, state: Mutex::default() })
+    }
+
+    /// The first check that has failed, except for those of leases.
+    #[must_use]
+    pub fn violation(&self) -> Option<String> {
+        self.state().violation.clone()
+    }
+
+    /// The first lease that was longer than its session (R16). A clock that drifts beyond the
+    /// configured bound may cause that.
+    #[must_use]
+    pub fn long_lease(&self) -> Option<String> {
+        self.state().long_lease.clone()
+    }
+
+    /// Creates the observer of a process that has this clock and this disk.
+    #[must_use]
+    pub fn observer(
+        self: &Arc<Self>,
+        process: Incarnation,
+        clock: SimClock,
+        disk: SimDisk,
+    ) -> Arc<Observer> {
+        let (checks, duties, sequence) = (self.clone(), Mutex::default(), Mutex::default());
+        Arc::new(Observer { checks, process, clock, disk, duties, sequence })
+    }
+
+    /// The coordination service keeps a session for this time, even if it hears nothing more of it.
+    pub fn session_kept(&self, session: SessionId, time: Duration) {
+        self.state().leases.session_kept(session, self.recorder.now() + time);
+    }
+
+    /// A node that stops closes its session. It answers no more reads.
+    pub fn session_closed(&self, session: SessionId) {
+        self.state().leases.give_up(session);
+    }
+
+    /// The coordination service has ended a session.
+    pub fn session_ended(&self, session: SessionId) {
+        let mut state = self.state();
+        let checked = state.leases.session_ended(session);
+        self.keep_first(&mut state.long_lease, checked);
+    }
+
+    fn check<E: Display>(&self, check: impl FnOnce(&mut State) -> Result<(), E>) {
+        let mut state = self.state();
+        let checked = check(&mut state);
+        self.keep_first(&mut state.violation, checked);
+    }
+
+    fn keep_first<E: Display>(&self, first: &mut Option<String>, checked: Result<(), E>) {
+        if let Err(violation) = checked {
+            first
+                .get_or_insert_with(|| format!("at {:.3} s, {violation}", self.recorder.seconds()));
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+}
+
+/// Passes the events, steps and messages of one process to the checks and to the recorder.
+pub struct Observer {
+    checks: Arc<Checks>,
+    process: Incarnation,
+    clock: SimClock,
+    disk: SimDisk,
+    duties: Mutex<driver::Duties>,
+    /// Number of the events so far.
+    sequence: Mutex<u64>,
+}
+
+impl Events for Observer {
+    fn record(&self, event: ShardEvent, replica: &Replica) {
+        let (checks, process) = (&self.checks, self.process);
+        checks.check(|state| {
+            let checked = state.storage.on_event(process.node, &self.disk, &event.event, replica);
+            checked.map_err(|what| format!("{process} {what}"))
+        });
+        if let (Some(shard), &Event::Committed { version, chain }) = (event.shard, &event.event) {
+            let entry = (version, u64::from(chain));
+            checks.check(|state| state.audit.committed(shard, process, entry, replica));
+        }
+        let mut sequence = lock(&self.sequence);
+        checks.recorder.record(process, *sequence, event);
+        *sequence += 1;
+    }
+
+    fn before_step(&self, input: &Input, replica: &Replica) {
+        self.checks.recorder.step(self.process);
+        self.checks.check(|state| {
+            state.audit.before_step(self.process, input, replica);
+            lock(&self.duties).on_input(input).map_err(|what| format!("{} {what}", self.process))
+        });
+    }
+
+    fn after_step(&self, effects: &[Effect], replica: &Replica) {
+        lock(&self.duties).on_effects(effects, replica, || self.checks.recorder.now());
+        self.checks.check(|state| state.audit.after_step(self.process, effects, replica));
+    }
+
+    fn lease_extended(&self, session: SessionId, until: Duration) {
+        let lease = leases::Lease { node: self.process.node, clock: self.clock.clone(), until };
+        let mut state = self.checks.state();
+        let checked = state.leases.extended(session, lease, self.checks.recorder.now());
+        self.checks.keep_first(&mut state.long_lease, checked);
+    }
+
+    fn stored(&self, at: Applied, content: &View) {
+        // If the data cannot be read, the node fails by itself.
+        if let Ok(Some(digest)) = content.digest() {
+            self.checks.check(|state| state.storage.stored(self.process.node, at, digest));
+        }
+    }
+}
+
+impl Messages for Observer {
+    fn sent(&self, to: NodeId, message: &Message) {
+        if let Some(message) = RecordedMessage::new(self.process.node, to, message) {
+            self.checks.recorder.sent(message);
+        }
+    }
+
+    fn received(&self, from: NodeId, message: &Message) {
+        if let Some(message) = RecordedMessage::new(from, self.process.node, message) {
+            self.checks.recorder.received(message);
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The duties of the driver (`kv_core`): each request of the replica gets one result, and only
+//! timers that are set fire.
+//!
+//! A replica that waits for a result that never comes stops taking part. The other members hide
+//! that until one of them fails.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kv_core::{Effect, Input, Replica, Timer};
+
+/// The timers of a replica, and the times of its requests without a result.
+#[derive(Debug, Default)]
+pub(super) struct Duties {
+    timers: BTreeSet<Timer>,
+    set: Option<Duration>,
+    read: Option<Duration>,
+    lock: Option<Duration>,
+}
+
+impl Duties {
+    /// The error continues a sentence that begins with the name of the process.
+    pub(super) fn on_input(&mut self, input: &Input) -> Result<(), String> {
+        match input {
+            Input::Timer(timer) if !self.timers.remove(timer) => {
+                return Err(format!("fires the timer `{timer:?}`, which is not set"));
+            }
+            Input::Set(_) if self.set.take().is_none() => {
+                return Err("gets a second result of one conditional set".to_owned());
+            }
+            Input::Record(_) => self.read = None,
+            Input::Lock(_) => self.lock = None,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_effects(
+        &mut self,
+        effects: &[Effect],
+        replica: &Replica,
+        now: impl Fn() -> Duration,
+    ) {
+        for effect in effects {
+            match effect {
+                Effect::SetTimer(timer) => drop(self.timers.insert(*timer)),
+                Effect::CancelTimer(timer) => drop(self.timers.remove(timer)),
+                Effect::SetRecord { .. } => self.set = Some(now()),
+                Effect::ReadRecord => self.read = self.read.or_else(|| Some(now())),
+                Effect::Lock => self.lock = Some(now()),
+                Effect::Unlock => self.lock = None,
+                _ => {}
+            }
+        }
+        if replica.session().is_none() {
+            self.read = None; // The next session begins with a reading.
+        }
+    }
+
+    /// Names a request that was made before this time, and has no result yet.
+    #[cfg(madsim)]
+    pub(super) fn unanswered(&self, before: Duration) -> Option<&'static str> {
+        let requests = [
+            (self.set, "the result of a conditional set"),
+            (self.read, "the shard record"),
+            (self.lock, "the lock for elections"),
+        ];
+        let found = requests.into_iter().find(|(since, _)| since.is_some_and(|it| it < before));
+        found.map(|(_, awaited)| awaited)
+    }
+}

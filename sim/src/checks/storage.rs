@@ -1,0 +1,91 @@
+//! Data that counts as durable is synced, stores agree on the content at each position of the log,
+//! and a node repairs its disk if, and as long as, it may have lost data (R18).
+
+use std::collections::BTreeMap;
+
+use kv::store::Applied;
+use kv_core::{Event, NodeId, Offset, Replica, Version};
+
+use crate::disk::{ENGINE, LOG, SimDisk};
+
+/// The disks and the stores of a cluster.
+#[derive(Debug, Default)]
+pub(super) struct Storage {
+    /// The repairs of each node, by the name of the disk. A node and its copy have a disk each.
+    repairs: BTreeMap<NodeId, BTreeMap<String, Repairs>>,
+    /// Digest of a store's content by the position in the log, and the node that had it first.
+    contents: BTreeMap<(Version, u32), (NodeId, u32)>,
+}
+
+/// The repairs of one disk. Damage is counted by [`SimDisk::damage`].
+#[derive(Debug, Default)]
+struct Repairs {
+    /// The damage at the start of the repair that is running.
+    running: Option<u64>,
+    /// The same for a repair whose end may not be durable yet, and the end of the log at its end.
+    finished: Option<(u64, Offset)>,
+    /// The same for the last repair whose end is durable.
+    repaired: u64,
+}
+
+impl Storage {
+    /// The error continues a sentence that begins with the name of the process.
+    pub(super) fn on_event(
+        &mut self,
+        node: NodeId,
+        disk: &SimDisk,
+        event: &Event,
+        replica: &Replica,
+    ) -> Result<(), String> {
+        match event {
+            Event::Started { .. } => disk.check_synced(LOG)?,
+            Event::Synced(_) => disk.check_log_writes()?,
+            Event::Checkpoint(_) | Event::Installed { .. } => {
+                disk.check_synced(ENGINE)?;
+                return disk.check_no_old_files();
+            }
+            Event::DataLost { .. } | Event::RepairFinished => {}
+            _ => return Ok(()),
+        }
+        let disks = self.repairs.entry(node).or_default();
+        let is_copied = disks.len() > 1; // Each of the two lacks what the other has written.
+        let repairs = disks.entry(disk.name()).or_default();
+        match *event {
+            Event::DataLost { .. } => {
+                let damage = disk.damage();
+                (repairs.running, repairs.finished) = (Some(damage), None);
+                if damage == repairs.repaired && !is_copied {
+                    return Err("repairs its disk, which has lost nothing".to_owned());
+                }
+            }
+            Event::RepairFinished => {
+                let end = replica.log().end().offset;
+                repairs.finished = repairs.running.take().map(|damage| (damage, end));
+            }
+            Event::Synced(_) if repairs.running.is_some() && !replica.is_repairing() => {
+                return Err("does not continue the repair of its disk (R18)".to_owned());
+            }
+            // A later entry is synced, so the end of the repair is, too.
+            Event::Synced(synced) if !replica.is_repairing() => {
+                if let Some((damage, _)) = repairs.finished.take_if(|(_, end)| synced.offset > *end)
+                {
+                    repairs.repaired = damage;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// The store of a node has content with this digest at a position of the log.
+    pub(super) fn stored(&mut self, node: NodeId, at: Applied, digest: u32) -> Result<(), String> {
+        let Applied { version, chain } = at;
+        let (first, expected) = *self.contents.entry((version, chain)).or_insert((node, digest));
+        if digest == expected {
+            return Ok(());
+        }
+        Err(format!(
+            "the store of {node} claims entry {version}, but has other data than {first} had there"
+        ))
+    }
+}

@@ -1,0 +1,567 @@
+//! Goal: agents assign the shards once, pass on a lock, and never hold a lease longer than their
+//! session.
+//! Method: real agents run on simulated nodes with drifting clocks, over the simulated service,
+//! while links are cut and messages lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use kv::agent::{AgentEvent, AgentHandle, AgentState, Command, Disk};
+use kv::config::{ClusterConfig, MIGRATION_BYTES_PER_SECOND, NodeConfig, Timing};
+use kv::coordination::{Coordination, CoordinationError, LeaseProof, Session};
+use kv::environment::{Clock, Environment, Transport};
+use kv::events::NoEvents;
+use kv::fs::memory::MemoryFileSystem;
+use kv::message::PeerMessage;
+use kv_core::{Epoch, Fencing, NodeId, ObservedRecord, SessionId};
+use madsim::net::NetSim;
+use madsim::runtime::{Handle, NodeHandle, Runtime};
+use sim::checks::Checks;
+use sim::coordination::{CoordinationService, SimCoordination};
+use sim::recorder::Recorder;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::Instant;
+
+const TIMEOUT: Duration = Duration::from_secs(4);
+const SEEDS: std::ops::Range<u64> = 0..20;
+/// Maximum drift of the simulated nodes' clocks, in parts per million. The config allows as much.
+const DRIFT_PPM: i64 = 10_000;
+
+fn simulate<T: Send + 'static, F: Future<Output = T> + 'static>(
+    seed: u64,
+    run: impl Fn() -> F + Send + 'static,
+) -> T {
+    let simulate = move || {
+        let mut runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
+        runtime.set_time_limit(Duration::from_secs(600));
+        runtime.block_on(run())
+    };
+    match std::thread::spawn(simulate).join() {
+        Ok(result) => result,
+        Err(_) => panic!("failed with seed {seed}"),
+    }
+}
+
+fn for_each_seed<F: Future<Output = ()> + 'static>(run: impl Fn() -> F + Send + Copy + 'static) {
+    for seed in SEEDS {
+        simulate(seed, run);
+    }
+}
+
+struct Nothing;
+
+impl Transport for Nothing {
+    fn set_addresses(&self, _addresses: &BTreeMap<NodeId, String>) {}
+    fn send(&self, _to: NodeId, _message: PeerMessage) {}
+}
+
+/// Clock that runs too slow or too fast.
+#[derive(Clone, Copy)]
+struct Drifting {
+    started: Instant,
+    drift_ppm: i64,
+}
+
+impl Drifting {
+    fn rate(self) -> f64 {
+        1.0 + self.drift_ppm as f64 / 1e6
+    }
+
+    /// Time at which this clock shows `shown`.
+    fn moment(self, shown: Duration) -> Instant {
+        self.started + shown.div_f64(self.rate())
+    }
+}
+
+impl Clock for Drifting {
+    fn now(&self) -> Duration {
+        self.started.elapsed().mul_f64(self.rate())
+    }
+}
+
+struct Agent {
+    id: u64,
+    machine: NodeHandle,
+    handle: AgentHandle,
+    events: UnboundedReceiver<AgentEvent>,
+    clock: Drifting,
+}
+
+fn service_address() -> SocketAddr {
+    SocketAddr::from(([10, 0, 0, 1], 2181))
+}
+
+struct World {
+    service: CoordinationService,
+    server: NodeHandle,
+    agents: Vec<Agent>,
+}
+
+impl World {
+    /// Starts the service and the agents of a cluster.
+    async fn new(node_count: u64, shards: u16, replication_factor: usize) -> Self {
+        let coordination = SimCoordination::client(service_address(), LeaseProof::NextWrite);
+        Self::over(coordination, node_count, shards, replication_factor).await
+    }
+
+    /// Like [`new`](Self::new), with another client of the service.
+    async fn over(
+        coordination: Arc<dyn Coordination>,
+        node_count: u64,
+        shards: u16,
+        replication_factor: usize,
+    ) -> Self {
+        let address = service_address();
+        let service = CoordinationService::new(TIMEOUT, Checks::new(Recorder::new()));
+        let server = Handle::current()
+            .create_node()
+            .ip(address.ip())
+            .init({
+                let service = service.clone();
+                move || {
+                    let service = service.clone();
+                    async move { drop(service.serve(address).await) }
+                }
+            })
+            .build();
+        let mut agents = Vec::new();
+        for id in 1..=node_count {
+            let coordination = coordination.clone();
+            agents.push(Agent::start(id, coordination, shards, replication_factor).await);
+        }
+        Self { service, server, agents }
+    }
+
+    fn cut_off(&self, index: usize) {
+        let machine = self.agents[index].machine.id();
+        NetSim::current().clog_link(machine, self.server.id());
+        NetSim::current().clog_link(self.server.id(), machine);
+    }
+
+    /// Injects one random fault into a random node, or into the service.
+    fn break_something(&self) {
+        let index = usize::from(madsim::rand::random::<u8>()) % self.agents.len();
+        let agent = &self.agents[index];
+        let session = self.service.session_of(NodeId(agent.id));
+        match (madsim::rand::random::<u8>() % 16, session) {
+            (0, _) => self.cut_off(index),
+            (1, _) => NetSim::current().clog_link(agent.machine.id(), self.server.id()),
+            (2, _) => NetSim::current().clog_link(self.server.id(), agent.machine.id()),
+            (3, Some(session)) => self.service.expire_session(session),
+            (4, Some(session)) => self.service.ignore_session(session),
+            (5, _) => {
+                Handle::current().kill(self.server.id());
+                Handle::current().restart(self.server.id());
+            }
+            (6..9, _) => agent.handle.command(Command::Lock),
+            (9, _) => agent.handle.command(Command::Unlock),
+            (10, _) => agent.handle.command(Command::Read),
+            _ => self.heal(index),
+        }
+    }
+
+    fn heal(&self, index: usize) {
+        let machine = self.agents[index].machine.id();
+        NetSim::current().unclog_link(machine, self.server.id());
+        NetSim::current().unclog_link(self.server.id(), machine);
+    }
+}
+
+impl Agent {
+    async fn start(
+        id: u64,
+        coordination: Arc<dyn Coordination>,
+        shards: u16,
+        replication_factor: usize,
+    ) -> Self {
+        let quorum = ClusterConfig::majority(replication_factor);
+        let cluster = ClusterConfig::new(shards, replication_factor, quorum, None, Fencing::Epoch);
+        let config = NodeConfig {
+            id: NodeId(id),
+            listen: String::new(),
+            advertise: format!("10.0.1.{id}:1"),
+            cluster: cluster.unwrap(),
+            timing: Timing {
+                session_timeout: TIMEOUT,
+                clock_drift_ppm_max: DRIFT_PPM as u32,
+                // No agent goes on without the lock here.
+                election_timeout: TIMEOUT * 100,
+                ..Timing::default()
+            },
+            wal: kv::wal::WalConfig::default(),
+            log_retain_bytes: kv::config::LOG_RETAIN_BYTES,
+            engine: kv::engine::EngineKind::Memory,
+            store: kv::store::StoreConfig::default(),
+            allow_kill: false,
+            migration_bytes_per_second: MIGRATION_BYTES_PER_SECOND,
+        };
+        let clock = Drifting {
+            started: Instant::now(),
+            drift_ppm: if id.is_multiple_of(2) { DRIFT_PPM } else { -DRIFT_PPM },
+        };
+        let environment = Environment {
+            file_system: Arc::new(MemoryFileSystem::default()),
+            coordination,
+            transport: Arc::new(Nothing),
+            clock: Arc::new(clock),
+            events: Arc::new(NoEvents),
+            seed: id,
+        };
+        let ip = [10, 0, 1, id as u8].into();
+        let machine = Handle::current().create_node().ip(ip).build();
+        let starting = machine
+            .spawn(async move { AgentHandle::start(&config, &environment, Disk::default()) });
+        let (handle, events) = starting.await.unwrap();
+        Self { id, machine, handle, events, clock }
+    }
+
+    async fn next<T>(&mut self, choose: impl Fn(AgentEvent) -> Option<T>) -> T {
+        let choosing = async {
+            loop {
+                let event = self.events.recv().await.expect("the agent lives");
+                if let Some(chosen) = choose(event) {
+                    return chosen;
+                }
+            }
+        };
+        let chosen = tokio::time::timeout(TIMEOUT * 20, choosing).await;
+        chosen.unwrap_or_else(|_| panic!("node {} hears nothing more", self.id))
+    }
+
+    async fn session(&mut self) -> Option<SessionId> {
+        self.next(|event| match event {
+            AgentEvent::Session(session) => Some(session),
+            _ => None,
+        })
+        .await
+    }
+
+    async fn shard(&mut self) -> ObservedRecord {
+        self.next(|event| match event {
+            AgentEvent::Shard(observed) => Some(observed),
+            _ => None,
+        })
+        .await
+    }
+
+    /// Requests the lock until this agent holds it.
+    async fn lock(&mut self) {
+        loop {
+            self.handle.command(Command::Lock);
+            let granted = self.next(|event| match event {
+                AgentEvent::Lock(granted) => Some(granted),
+                _ => None,
+            });
+            if granted.await {
+                return;
+            }
+            // Without a session, the request is refused at once.
+            tokio::time::sleep(TIMEOUT / 16).await;
+        }
+    }
+
+    fn heard(&mut self) -> Vec<AgentEvent> {
+        std::iter::from_fn(|| self.events.try_recv().ok()).collect()
+    }
+}
+
+#[test]
+fn six_nodes_are_placed_once_though_messages_are_lost() {
+    for_each_seed(|| async {
+        NetSim::current().update_config(|config| config.packet_loss_rate = 0.05);
+        let mut world = World::new(6, 2, 3).await;
+        let mut records = BTreeSet::new();
+        for agent in &mut world.agents {
+            let observed = agent.shard().await;
+            assert_eq!((observed.revision, observed.record.epoch), (0, Epoch(1)));
+            assert!(observed.record.voters.contains(&NodeId(agent.id)));
+            let writer = observed.record.writer.expect("a writer stands in it");
+            records.insert((observed.record.shard, writer));
+        }
+        assert_eq!(records.len(), 2, "all members of a shard read the same");
+        for agent in &world.agents {
+            let mut map = agent.handle.cluster();
+            map.wait_for(|map| map.nodes.len() == 6 && map.shards.len() == 2).await.unwrap();
+        }
+    });
+}
+
+/// Regression: the node paused after the timeout, and was still behind at the end of a run
+/// (`step-down-under-load`, seed 234000047).
+#[test]
+fn a_registration_that_timed_out_is_repeated_at_once() {
+    for_each_seed(|| async {
+        let mut world = World::new(1, 1, 1).await;
+        let mut state = world.agents[0].handle.state();
+        let registers = state.wait_for(|state| *state == AgentState::Registering);
+        registers.await.unwrap();
+        let began = Instant::now();
+        world.cut_off(0);
+        tokio::time::sleep(TIMEOUT / 8).await;
+        world.heal(0);
+        world.agents[0].session().await.unwrap();
+        let (time, call_timeout) = (began.elapsed(), TIMEOUT / 4);
+        assert!((call_timeout..2 * call_timeout).contains(&time), "{time:?}");
+    });
+}
+
+#[test]
+fn an_idle_cluster_says_little() {
+    for_each_seed(|| async {
+        let mut world = World::new(6, 2, 3).await;
+        for agent in &mut world.agents {
+            agent.shard().await;
+        }
+        tokio::time::sleep(TIMEOUT).await;
+        let before = world.service.message_count();
+        let seconds = 60;
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        let requests = world.service.message_count() - before;
+        let rate = requests as f64 / (6 * seconds) as f64;
+        assert!(rate > 1.0 && rate < 4.0, "{rate} requests a node and second");
+    });
+}
+
+#[test]
+fn a_lease_ends_before_anyone_sees_its_session_gone() {
+    for_each_seed(|| async {
+        let mut world = World::new(3, 1, 3).await;
+        let mut first = None;
+        for agent in &mut world.agents {
+            first = Some(agent.shard().await);
+        }
+        let first = first.unwrap();
+        tokio::time::sleep(TIMEOUT * 2 + TIMEOUT / 7).await;
+        let cut_at = Instant::now();
+        world.cut_off(0);
+        let mut seen = world.agents[1].shard().await;
+        while seen.writer_session.is_some() {
+            seen = world.agents[1].shard().await;
+        }
+        let gone_at = Instant::now();
+        assert_eq!(seen.record, first.record, "the record is unchanged");
+        assert!(gone_at < cut_at + TIMEOUT * 3 / 2);
+
+        let writer = &mut world.agents[0];
+        let leases = writer.heard().into_iter().filter_map(|event| match event {
+            AgentEvent::Lease { until, .. } => Some(writer.clock.moment(until)),
+            event => {
+                let is_told = matches!(event, AgentEvent::Session(None));
+                assert!(!is_told, "no message can have told it");
+                None
+            }
+        });
+        let lease_end = leases.max().expect("there was a lease");
+        assert!(lease_end > cut_at, "vacuous: the lease had ended before the cut");
+        assert!(lease_end < gone_at, "the lease outlived the session");
+
+        world.heal(0);
+        assert_eq!(world.agents[0].session().await, None);
+        let next = world.agents[0].session().await;
+        assert!(next > first.writer_session);
+        let seen = world.agents[0].shard().await;
+        assert_eq!(seen.record, first.record);
+        assert_eq!(seen.writer_session, next, "another session of the same node (R11)");
+    });
+}
+
+/// Client that assumes that the last successful write extends a session: a planted bug.
+struct Hasty(Arc<dyn Coordination>);
+
+#[async_trait]
+impl Coordination for Hasty {
+    async fn connect(&self) -> Result<Box<dyn Session>, CoordinationError> {
+        self.0.connect().await
+    }
+
+    fn lease_proof(&self) -> LeaseProof {
+        LeaseProof::Write
+    }
+}
+
+/// Disconnects a node as soon as its lease is renewed. Returns the end of the lease and that of the
+/// session.
+async fn cut_off_when_renewed(coordination: Arc<dyn Coordination>) -> [Instant; 2] {
+    let mut world = World::over(coordination, 3, 1, 3).await;
+    for agent in &mut world.agents {
+        agent.shard().await;
+    }
+    tokio::time::sleep(TIMEOUT * 2).await;
+    let cut_off = &mut world.agents[0];
+    cut_off.heard();
+    let until = cut_off.next(|event| match event {
+        AgentEvent::Lease { until, .. } => Some(until),
+        _ => None,
+    });
+    let until = until.await;
+    let lease_end = cut_off.clock.moment(until);
+    world.cut_off(0);
+    assert!(lease_end > Instant::now(), "vacuous: there was no lease");
+    while world.service.session_of(NodeId(1)).is_some() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    [lease_end, Instant::now()]
+}
+
+/// A node is disconnected at the worst moment. A lease that counts from the write before the last
+/// successful one ends in time. One that counts from the last one does not.
+#[test]
+fn a_lease_from_the_last_write_would_outlive_its_session() {
+    for seed in SEEDS {
+        let client = || SimCoordination::client(service_address(), LeaseProof::NextWrite);
+        let [lease_end, gone_at] = simulate(seed, move || cut_off_when_renewed(client()));
+        assert!(lease_end < gone_at, "seed {seed}: it outlives the session");
+        let hasty = move || cut_off_when_renewed(Arc::new(Hasty(client())));
+        let [lease_end, gone_at] = simulate(seed, hasty);
+        assert!(lease_end > gone_at, "seed {seed}: the bug is not found");
+    }
+}
+
+#[test]
+fn a_lock_has_one_holder_and_passes_on_when_that_is_cut_off() {
+    for_each_seed(|| async {
+        let mut world = World::new(3, 1, 3).await;
+        for agent in &mut world.agents {
+            agent.shard().await;
+        }
+        for agent in &world.agents {
+            agent.handle.command(Command::Lock);
+        }
+        tokio::time::sleep(TIMEOUT * 3 / 2).await;
+        let mut holders = Vec::new();
+        for (index, agent) in world.agents.iter_mut().enumerate() {
+            let heard = agent.heard();
+            let mut answers = heard.iter().filter(|event| matches!(event, AgentEvent::Lock(_)));
+            match answers.next() {
+                Some(answer) => {
+                    assert!(matches!(answer, AgentEvent::Lock(true)));
+                    holders.push(index);
+                }
+                None => agent.handle.command(Command::Unlock),
+            }
+            assert_eq!(answers.count(), 0, "each command has one answer");
+        }
+        assert_eq!(holders.len(), 1, "exactly one holds it");
+
+        let holder = holders[0];
+        let other = (holder + 1) % 3;
+        let cut_at = Instant::now();
+        world.cut_off(holder);
+        world.agents[other].lock().await;
+        assert!(cut_at.elapsed() > TIMEOUT / 2, "a holder that may live keeps it");
+        world.heal(holder);
+        assert_eq!(
+            world.agents[holder].session().await,
+            None,
+            "with the session, the lock is lost"
+        );
+
+        world.agents[other].handle.command(Command::Unlock);
+        let given_back_at = Instant::now();
+        world.agents[holder].lock().await;
+        assert!(given_back_at.elapsed() < TIMEOUT * 2);
+    });
+}
+
+/// A `Set` without a reply returns `Unknown`, and does not delay a later command. A request for the
+/// lock is answered when the node is connected again.
+#[test]
+fn every_command_is_answered_though_the_service_is_not() {
+    for_each_seed(|| async {
+        let mut world = World::new(1, 1, 1).await;
+        let observed = world.agents[0].shard().await;
+        world.cut_off(0);
+        let mut record = observed.record.clone();
+        record.epoch = record.epoch.next();
+        let set =
+            Command::Set { revision: observed.revision, record: Box::new(record), ends: None };
+        for _ in 0..3 {
+            world.agents[0].handle.command(set.clone());
+            world.agents[0].handle.command(Command::Lock);
+        }
+        let asked_at = Instant::now();
+        for _ in 0..3 {
+            let answer = world.agents[0].next(|event| match event {
+                AgentEvent::Set(result) => Some(result),
+                _ => None,
+            });
+            assert_eq!(answer.await, kv_core::SetResult::Unknown);
+        }
+        assert!(asked_at.elapsed() <= TIMEOUT * 5 / 4);
+        world.heal(0);
+        let answer = world.agents[0].next(|event| match event {
+            AgentEvent::Lock(_) => Some(()),
+            _ => None,
+        });
+        answer.await;
+    });
+}
+
+/// Random faults and commands are injected, then all faults are healed. After that, each node in
+/// turn can acquire the lock, so no entry was left in its queue. The number of requests stays
+/// small, so no agent retried without a pause.
+#[test]
+fn after_any_faults_the_cluster_finds_itself_again() {
+    for_each_seed(|| async {
+        let mut world = World::new(6, 2, 3).await;
+        for agent in &mut world.agents {
+            agent.shard().await;
+        }
+        let started_at = Instant::now();
+        for _ in 0..60 {
+            world.break_something();
+            tokio::time::sleep(TIMEOUT.mul_f64(madsim::rand::random::<f64>() / 2.0)).await;
+        }
+        for index in 0..6 {
+            world.heal(index);
+            world.agents[index].handle.command(Command::Unlock);
+        }
+        for agent in &world.agents {
+            let mut state = agent.handle.state();
+            let registered = state.wait_for(|state| matches!(state, AgentState::Registered(_)));
+            registered.await.unwrap();
+        }
+        tokio::time::sleep(TIMEOUT * 3).await;
+        for agent in &mut world.agents {
+            let mut map = agent.handle.cluster();
+            map.wait_for(|map| map.nodes.len() == 6).await.unwrap();
+            agent.heard();
+            let asked_at = Instant::now();
+            agent.lock().await;
+            assert!(asked_at.elapsed() < TIMEOUT, "the queue is empty");
+            agent.handle.command(Command::Unlock);
+        }
+        let rate = world.service.message_count() as f64 / started_at.elapsed().as_secs_f64() / 6.0;
+        assert!(rate < 10.0, "{rate} requests a node and second");
+    });
+}
+
+#[test]
+fn the_same_seed_tells_the_same_story() {
+    let story = || async {
+        NetSim::current().update_config(|config| config.packet_loss_rate = 0.1);
+        let mut world = World::new(6, 2, 3).await;
+        let mut told = Vec::new();
+        for round in 0..12 {
+            tokio::time::sleep(TIMEOUT / 3).await;
+            match round {
+                4 => world.cut_off(0),
+                8 => world.heal(0),
+                _ => world.agents[round % 6].handle.command(Command::Lock),
+            }
+            for agent in &mut world.agents {
+                let heard = agent.heard();
+                told.push(format!("{} {heard:?}", agent.id));
+            }
+        }
+        told.push(world.service.message_count().to_string());
+        told
+    };
+    for seed in SEEDS {
+        assert_eq!(simulate(seed, story), simulate(seed, story), "seed {seed}");
+    }
+    assert_ne!(simulate(1, story), simulate(2, story), "vacuous: the seed changes nothing");
+}

@@ -1,0 +1,182 @@
+//! A copy of the repository with variants of the product: planted bugs, and solutions of labs.
+//!
+//! In the copy, each changed piece becomes `if bug(N) { changed } else { original }`, so it is
+//! built once. `kv_core::planted`, which exists only there, chooses the variant at run time.
+//! Without a variant, the copy behaves like the product.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+
+use crate::cutter::{self, Change, Cut};
+use crate::files::copy_tree;
+
+/// The changes of each variant, by its name.
+pub(crate) type Variants = BTreeMap<String, Vec<Change>>;
+
+/// The call that chooses a variant, without its number.
+const CHOICE: &str = "::planted::bug(";
+
+/// Removes the variants whose pieces are no longer in the sources. Returns the reason for each.
+pub(crate) fn remove_stale(root: &Path, variants: &mut Variants) -> BTreeMap<String, String> {
+    let mut stale = BTreeMap::new();
+    variants.retain(|name, places| {
+        let found = places.iter().try_for_each(|place| {
+            let source = fs::read_to_string(root.join(&place.file)).map_err(anyhow::Error::from);
+            let range = source.and_then(|source| place.range(&source));
+            range.map(drop).with_context(|| place.file.clone())
+        });
+        found.map_err(|why| stale.insert(name.clone(), format!("{why:#}"))).is_ok()
+    });
+    stale
+}
+
+/// Copies the repository to `target/planted/NAME`, with these variants.
+///
+/// # Errors
+/// Names the variant whose piece is no longer found.
+pub(crate) fn plant(root: &Path, name: &str, variants: &Variants) -> anyhow::Result<PathBuf> {
+    let mut files = planted_files(root, variants)?;
+    let core = files.entry("kv/core/src/lib.rs".to_owned());
+    let core = core.or_insert(fs::read_to_string(root.join("kv/core/src/lib.rs"))?);
+    core.push_str("\npub mod planted;\n");
+    files.insert("kv/core/src/planted.rs".to_owned(), chooser(variants.keys().map(String::as_str)));
+    // All copies share one target directory with the original. Cargo distinguishes them by version.
+    let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
+    let manifest = manifest.replacen("\nversion = \"", &format!("\nversion = \"0.0.0-{name}."), 1);
+    // The generated code has needless parentheses and unreachable statements.
+    let lints = "[workspace.lints.rust]\n";
+    let manifest = manifest.replacen(lints, &format!("{lints}unused = \"allow\"\n"), 1);
+    files.insert("Cargo.toml".to_owned(), manifest);
+    let copy = root.join("target/planted").join(name);
+    copy_tree(root, &copy, &files, &|_| false)?;
+    Ok(copy)
+}
+
+/// The variant that was planted last before a byte of a file of the copy. An error of the compiler
+/// at that byte is its fault.
+pub(crate) fn variant_at<'v>(
+    variants: &'v Variants,
+    source: &str,
+    byte: usize,
+) -> Option<&'v String> {
+    let (_, choice) = source.get(..byte)?.rsplit_once(CHOICE)?;
+    let number: usize = choice.split(')').next()?.parse().ok()?;
+    variants.keys().nth(number - 1)
+}
+
+/// The files that the variants change, by their paths, with all of them planted.
+fn planted_files(root: &Path, variants: &Variants) -> anyhow::Result<BTreeMap<String, String>> {
+    let mut changes: BTreeMap<&str, Vec<(usize, &str, &Change)>> = BTreeMap::new();
+    for (number, (name, places)) in (1..).zip(variants) {
+        for change in places {
+            let of_file = changes.entry(&change.file).or_default();
+            of_file.push((number, name, change));
+        }
+    }
+    let planted = |(file, changes): (&str, Vec<(usize, &str, &Change)>)| {
+        let source = fs::read_to_string(root.join(file)).with_context(|| file.to_owned())?;
+        let cut = |(number, name, change): (usize, &str, &Change)| {
+            let range = change.range(&source);
+            Ok(Cut {
+                range: range.with_context(|| format!("planted bug `{name}`: {file}"))?,
+                condition: condition(file, number),
+                replacement: change.replace.clone(),
+            })
+        };
+        let cuts = changes.into_iter().map(cut);
+        let cuts: Vec<Cut> = cuts.collect::<anyhow::Result<_>>()?;
+        let text = cutter::apply(&source, &cuts).with_context(|| format!("bugs in {file}"))?;
+        Ok((file.to_owned(), text))
+    };
+    changes.into_iter().map(planted).collect()
+}
+
+fn condition(file: &str, number: usize) -> String {
+    let core = if file.starts_with("kv/core/") { "crate" } else { "kv_core" };
+    format!("{core}{CHOICE}{number})")
+}
+
+/// The module that chooses a bug in the copy.
+fn chooser<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    let names: Vec<_> = names.collect();
+    format!(
+        r#"//! Chooses the planted bug of this process: none, the one that the environment variable `BUG` names, or that of the last call of [`plant`].
+#![allow(missing_docs, clippy::all, reason = "generated by xtask/src/planted.rs")]
+
+use std::sync::atomic::{{AtomicUsize, Ordering}};
+
+pub const BUGS: [&str; {count}] = {names:#?};
+
+static PLANTED: AtomicUsize = AtomicUsize::new(usize::MAX);
+
+pub fn plant(name: Option<&str>) {{
+    let number = name.map_or(0, |name| {{
+        let place = BUGS.iter().position(|bug| *bug == name);
+        place.unwrap_or_else(|| panic!("there is no bug `{{name}}`")) + 1
+    }});
+    PLANTED.store(number, Ordering::SeqCst);
+}}
+
+#[inline]
+pub fn bug(number: usize) -> bool {{
+    let planted = PLANTED.load(Ordering::Relaxed);
+    if planted == usize::MAX {{
+        plant(std::env::var("BUG").ok().as_deref());
+        return bug(number);
+    }}
+    planted == number
+}}
+"#,
+        count = names.len()
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    fn repository() -> tempfile::TempDir {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir_all(root.path().join("kv/core/src")).unwrap();
+        let source = "//! Log.\nfn is_ready(a: u8) -> bool {\n    a > 1\n}\n";
+        fs::write(root.path().join("kv/core/src/lib.rs"), source).unwrap();
+        let manifest = "[workspace.package]\nversion = \"1.2.3\"\n";
+        fs::write(root.path().join("Cargo.toml"), manifest).unwrap();
+        let init = Command::new("git").args(["init", "-q"]).current_dir(&root).status();
+        assert!(init.unwrap().success());
+        root
+    }
+
+    fn early(find: &str) -> Variants {
+        let change = format!("file = 'kv/core/src/lib.rs'\nfind = '{find}'\nreplace = 'true'");
+        [("early".to_owned(), vec![toml::from_str(&change).unwrap()])].into()
+    }
+
+    #[test]
+    fn copy_chooses_between_the_bug_and_the_original() {
+        let (root, variants) = (repository(), early("a > 1"));
+        let copy = plant(root.path(), "some", &variants).unwrap();
+        let source = fs::read_to_string(copy.join("kv/core/src/lib.rs")).unwrap();
+        assert!(source.contains("(if crate::planted::bug(1) { true } else { a > 1 })"));
+        assert!(source.ends_with("pub mod planted;\n"));
+        assert!(copy.join("kv/core/src/planted.rs").is_file());
+        let manifest = fs::read_to_string(copy.join("Cargo.toml")).unwrap();
+        assert!(manifest.contains("version = \"0.0.0-some.1.2.3\""));
+        assert_eq!(variant_at(&variants, &source, source.find("true").unwrap()).unwrap(), "early");
+        assert_eq!(variant_at(&variants, &source, 0), None);
+    }
+
+    #[test]
+    fn bug_whose_piece_is_gone_is_named() {
+        let (root, mut variants) = (repository(), early("a > 2"));
+        let error = format!("{:#}", plant(root.path(), "some", &variants).unwrap_err());
+        assert!(error.contains("`early`") && error.contains("`a > 2` does not occur"), "{error}");
+        assert!(remove_stale(root.path(), &mut variants)["early"].contains("does not occur"));
+        assert!(variants.is_empty());
+    }
+}

@@ -1,0 +1,115 @@
+//! Commands as named steps, one after the other or side by side.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Instant;
+
+use anyhow::{Context, bail};
+
+use crate::programs::SIMULATED;
+
+/// Root directory of the repository.
+pub(crate) fn root() -> PathBuf {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    package.parent().unwrap_or(package).to_path_buf()
+}
+
+/// A cargo command in the repository.
+pub(crate) fn cargo(arguments: &[&str]) -> Command {
+    let mut command = Command::new(env!("CARGO"));
+    command.args(arguments).current_dir(root());
+    command
+}
+
+/// A cargo command of the simulated build, in the repository or in a copy of it. They share what
+/// they compile of other projects.
+pub(crate) fn simulated(directory: &Path, verb: &str, arguments: &[&str]) -> Command {
+    let mut command = cargo(&[verb]);
+    command.args(SIMULATED).arg("--target-dir").arg(root().join("target/sim"));
+    command.args(arguments).current_dir(directory);
+    command
+}
+
+/// The same command with the lowest priority.
+pub(crate) fn with_low_priority(command: &Command) -> Command {
+    let mut nice = Command::new("nice");
+    nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
+    nice.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    if let Some(directory) = command.get_current_dir() {
+        nice.current_dir(directory);
+    }
+    nice
+}
+
+/// Does one named piece of work, and prints its duration.
+pub(crate) fn timed<T>(name: &str, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    eprintln!("── {name}");
+    let start = Instant::now();
+    let result = work();
+    let failed = if result.is_ok() { "" } else { "FAILED after " };
+    eprintln!("── {name}: {failed}{} s", start.elapsed().as_secs());
+    result.with_context(|| name.to_owned())
+}
+
+/// Runs a command that prints to the terminal.
+pub(crate) fn step(name: &str, mut command: Command) -> anyhow::Result<()> {
+    timed(name, || match command.status().with_context(|| format!("cannot start {command:?}"))? {
+        status if status.success() => Ok(()),
+        _ => bail!("{command:?} failed"),
+    })
+}
+
+/// Runs a command, and returns its standard output.
+///
+/// # Errors
+/// Contains the whole output, so that steps that run beside this one do not hide it.
+pub(crate) fn captured(command: &mut Command) -> anyhow::Result<String> {
+    let output = command.stdin(Stdio::null()).output();
+    let output = output.with_context(|| format!("cannot start {command:?}"))?;
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    if !output.status.success() {
+        bail!("{command:?} failed\n{}{stdout}", String::from_utf8_lossy(&output.stderr));
+    }
+    Ok(stdout)
+}
+
+/// Runs two jobs at the same time. Returns the errors of both.
+pub(crate) fn in_parallel(
+    first: impl FnOnce() -> anyhow::Result<()>,
+    second: impl FnOnce() -> anyhow::Result<()> + Send,
+) -> anyhow::Result<()> {
+    std::thread::scope(|scope| {
+        let second = scope.spawn(second);
+        match (first(), second.join().expect("no step panics")) {
+            (Err(first), Err(second)) => bail!("{first:#}\nerror: {second:#}"),
+            (first, second) => first.and(second),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_of_parallel_steps_has_the_output_of_each_failed_step() {
+        let fail = |sum| {
+            captured(Command::new("sh").args(["-c", &format!("echo result $(({sum})); exit 1")]))
+                .map(drop)
+        };
+        let error = in_parallel(|| fail("1 + 1"), || fail("1 + 2")).unwrap_err();
+        for output in ["result 2", "result 3"] {
+            assert!(error.to_string().contains(output), "{error}");
+        }
+        assert!(in_parallel(|| Ok(()), || fail("0")).is_err());
+        assert!(in_parallel(|| fail("0"), || Ok(())).is_err());
+    }
+
+    #[test]
+    fn alias_and_tests_turn_the_simulator_on_alike() {
+        let aliases = std::fs::read_to_string(root().join(".cargo/config.toml")).unwrap();
+        for argument in SIMULATED {
+            assert!(aliases.contains(argument), "{argument} is missing from the alias `cargo sim`");
+        }
+    }
+}

@@ -1,0 +1,267 @@
+//! The test command, in two sizes.
+//!
+//! Two builds run side by side. The normal one has the tests with real clocks, processes and
+//! servers, which often wait. The simulated one is optimized, and uses the processors meanwhile. In
+//! the short size it is that of `cargo sim`, in the long one a copy with planted bugs
+//! (`planted.rs`).
+//!
+//! A test that `cargo test` ignores gives its reason: `#[ignore = "long"]` runs in the long size
+//! only, and `#[ignore = "needs TOOL"]` where the machine has that tool (`test/tools.rs`). A test
+//! may be both: `"long, needs ZooKeeper"`.
+
+mod tally;
+pub(crate) mod tools;
+
+use std::process::{Command, ExitCode, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use anyhow::{Context, bail, ensure};
+use serde_json::Value;
+
+use self::tally::{Tally, results};
+use crate::programs::{Executable, PACKAGES, Programs, executables};
+use crate::steps::{captured, cargo, in_parallel, root, simulated, timed, with_low_priority};
+use crate::{lab, score, tidy};
+
+/// Packages whose integration tests run in the simulated build only.
+const SIMULATED_ONLY: [&str; 2] = ["model", "sim"];
+
+/// Three scenarios of the suite, each run once with real processes and once with containers. They
+/// run in parallel, since they mostly wait.
+const REAL_SCENARIOS: [&str; 3] =
+    ["writer-isolated", "pause-past-lease", "writer-cut-from-coordination"];
+
+/// Runs the tests, and prints their numbers in the last line. A failure does not stop the others.
+pub(crate) fn run(is_long: bool) -> ExitCode {
+    let run = Run { is_long, tally: Mutex::default() };
+    run.step("tidy", || tidy::check(&root()));
+    let ended =
+        in_parallel(|| run.normal(), || if is_long { run.planted() } else { run.simulated() });
+    let mut tally = run.tally();
+    if let Err(error) = ended {
+        tally.failed.push("build".to_owned());
+        tally.errors.push(format!("{error:#}"));
+    }
+    for error in &tally.errors {
+        eprintln!("error: {error}");
+    }
+    println!("{tally}");
+    if tally.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// One run of the test command.
+struct Run {
+    is_long: bool,
+    tally: Mutex<Tally>,
+}
+
+impl Run {
+    fn normal(&self) -> anyhow::Result<()> {
+        let with_rocksdb = self.is_long && self.has("RocksDB", "tests of the engine")?;
+        let test = |arguments: &[&str]| {
+            let mut command = cargo(&[&["test", "--workspace"], arguments].concat());
+            if with_rocksdb {
+                enable_rocksdb(&mut command);
+            } else if !self.is_long {
+                // The allocator takes two minutes to build.
+                command.args(["--no-default-features"]);
+                command
+                    .args(["bench", "model", "sim"].into_iter().flat_map(|it| ["--exclude", it]));
+            }
+            command
+        };
+        for program in timed("build", || build(test(&["--tests", "--no-run"])))? {
+            if program.target == "unit" || !SIMULATED_ONLY.contains(&&*program.package) {
+                self.test(&program, false);
+            }
+        }
+        if self.is_long {
+            self.step("examples in the documentation", || {
+                captured(&mut test(&["--doc"])).map(drop)
+            });
+            self.real_backends()?;
+        }
+        Ok(())
+    }
+
+    /// Runs the programs that cargo has built for the tests.
+    fn real_backends(&self) -> anyhow::Result<()> {
+        let run = |backend: &str| {
+            let mut command = Command::new(root().join("target/debug/scenarios"));
+            command.arg("run").args(REAL_SCENARIOS).args(["--backend", backend, "--jobs", "3"]);
+            captured(&mut command).map(drop)
+        };
+        let name = "scenarios with real processes";
+        if self.has("ZooKeeper", name)? {
+            self.step(name, || run("local"));
+        }
+        let name = "scenarios with containers";
+        if self.has("Docker", name)? {
+            self.step(name, || {
+                let mut images = Command::new(root().join("docker/offline-images.sh"));
+                captured(images.arg("--binary").arg(root().join("target/debug/kv")))?;
+                run("docker")
+            });
+        }
+        Ok(())
+    }
+
+    fn simulated(&self) -> anyhow::Result<()> {
+        let test = simulated(&root(), "test", &["--no-run", "-p", "scenarios", "--test", "it"]);
+        for program in timed("build, simulated", || build(with_low_priority(&test)))? {
+            self.test(&program, true);
+        }
+        Ok(())
+    }
+
+    fn planted(&self) -> anyhow::Result<()> {
+        let root = root();
+        let copy = lab::plant(&root)?;
+        let mut test = simulated(&copy, "test", &["--no-run", "--features", "model/planted"]);
+        test.args(["--test", "it", "--test", "planted"]);
+        test.args(PACKAGES.iter().flat_map(|package| ["-p", package]));
+        let mut tests = timed("build, simulated", || build(with_low_priority(&test)))?;
+        // The normal build runs those of the other packages. Only the labs need them here.
+        tests.retain(|it| it.package == "scenarios" || SIMULATED_ONLY.contains(&&*it.package));
+        let programs = Programs::planted(&root, &copy);
+        let run_tests = || {
+            tests.iter().for_each(|program| self.test(program, true));
+            Ok(())
+        };
+        // Many of the tests use one core. These steps use what they leave.
+        in_parallel(run_tests, || {
+            self.step("labs", lab::check_sample);
+            self.step("planted bugs", || score::check(&root, &programs));
+            // It succeeds if it visits every state, every property holds, and every milestone is
+            // reached.
+            self.step("the model within the quick bounds", || {
+                let mut quick = Command::new(programs.build("model", "bin")?);
+                captured(&mut with_low_priority(quick.args(["check", "--preset", "quick"])))
+                    .map(drop)
+            });
+            Ok(())
+        })
+    }
+
+    /// Runs the tests of a program, then those of its ignored tests that belong to this run.
+    fn test(&self, program: &Executable, is_simulated: bool) {
+        let Executable { package, target, .. } = program;
+        let name = format!("{package}, {target}{}", if is_simulated { ", simulated" } else { "" });
+        let failed_before = self.tally().failed.len();
+        let tested = timed(&name, || {
+            let (output, passed) = self.execute(program, is_simulated, &[])?;
+            let mut chosen = Vec::new();
+            for (test, result) in results(&output) {
+                if result.starts_with("ignored") && self.wants(package, test, result)? {
+                    chosen.push(test);
+                }
+            }
+            if chosen.is_empty() {
+                return passed;
+            }
+            chosen.extend(["--ignored", "--exact"]);
+            let (_, also_passed) = self.execute(program, is_simulated, &chosen)?;
+            if let (Err(first), Err(second)) = (&passed, &also_passed) {
+                bail!("{first}\n{second}");
+            }
+            passed.and(also_passed)
+        });
+        if let Err(error) = tested {
+            let mut tally = self.tally();
+            if tally.failed.len() == failed_before {
+                tally.failed.push(name); // The program itself has failed.
+            }
+            tally.errors.push(format!("{error:#}"));
+        }
+    }
+
+    /// Runs a test program, and counts its tests. Returns its output, and the failures in it.
+    fn execute(
+        &self,
+        program: &Executable,
+        is_simulated: bool,
+        arguments: &[&str],
+    ) -> anyhow::Result<(String, anyhow::Result<()>)> {
+        let mut command = Command::new(&program.path);
+        command.args(arguments).current_dir(&program.directory).env_remove("BUG");
+        if is_simulated {
+            command = with_low_priority(&command);
+        }
+        let ended = command.stdin(Stdio::null()).output();
+        let ended = ended.with_context(|| format!("cannot start {command:?}"))?;
+        let output = String::from_utf8_lossy(&ended.stdout).into_owned();
+        self.tally().add(&output);
+        let failures =
+            output.split_once("\nfailures:\n").map_or(&*output, |(_, failures)| failures);
+        let passed = if ended.status.success() {
+            Ok(())
+        } else {
+            let stderr = String::from_utf8_lossy(&ended.stderr);
+            Err(anyhow::anyhow!(
+                "{} ({})\n{stderr}{failures}",
+                program.path.display(),
+                ended.status
+            ))
+        };
+        Ok((output, passed))
+    }
+
+    /// Whether an ignored test belongs to this run. `result` has its reasons.
+    fn wants(&self, package: &str, test: &str, result: &str) -> anyhow::Result<bool> {
+        let needs = |tool| self.has(tool, &format!("{package}::{test}"));
+        match result.split(", ").collect::<Vec<_>>()[1..] {
+            ["long"] => Ok(self.is_long),
+            ["long", _] if !self.is_long => Ok(false),
+            ["long", reason] | [reason] if let Some(tool) = reason.strip_prefix("needs ") => {
+                needs(tool)
+            }
+            _ => bail!("{test} is {result}; the reason must be `long`, `needs TOOL`, or both"),
+        }
+    }
+
+    /// Whether the machine has a tool. If not, the test counts as skipped.
+    fn has(&self, tool: &str, test: &str) -> anyhow::Result<bool> {
+        let is_there = tools::is_there(tool)?;
+        if !is_there {
+            self.tally().skipped.entry(tool.to_owned()).or_default().push(test.to_owned());
+        }
+        Ok(is_there)
+    }
+
+    /// Runs a step that counts as one test.
+    fn step(&self, name: &str, work: impl FnOnce() -> anyhow::Result<()>) {
+        let ended = timed(name, work);
+        let mut tally = self.tally();
+        match ended {
+            Ok(()) => tally.passed += 1,
+            Err(error) => {
+                tally.failed.push(name.to_owned());
+                tally.errors.push(format!("{error:#}"));
+            }
+        }
+    }
+
+    fn tally(&self) -> MutexGuard<'_, Tally> {
+        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Adds the engine RocksDB to a cargo command, with Debian's library. The crate's own copy takes
+/// many minutes to build.
+pub(crate) fn enable_rocksdb(command: &mut Command) {
+    command.args(["--features", "kv-server/rocksdb"]);
+    command.env("ROCKSDB_LIB_DIR", format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH));
+    command.env("ROCKSDB_INCLUDE_DIR", "/usr/include");
+}
+
+/// Runs a cargo command that builds tests. Returns the test programs.
+fn build(mut command: Command) -> anyhow::Result<Vec<Executable>> {
+    command.arg("--message-format=json-render-diagnostics").stderr(Stdio::inherit());
+    let output = command.output().context("cannot start cargo")?;
+    ensure!(output.status.success(), "the tests do not compile: see the messages above");
+    let messages = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
+    let mut programs = executables(&messages.collect::<Result<Vec<Value>, _>>()?);
+    programs.retain(|program| program.target != "bin");
+    programs.sort_by(|a, b| (&b.target, &a.package).cmp(&(&a.target, &b.package)));
+    Ok(programs)
+}

@@ -1,0 +1,67 @@
+//! The results of all tests, for the last line of the test command.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// Numbers of tests, and the names of those that did not pass.
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    pub(super) passed: usize,
+    /// The names of the failed tests and steps.
+    pub(super) failed: Vec<String>,
+    /// The output of these.
+    pub(super) errors: Vec<String>,
+    /// The names of the skipped tests, by the tool that is missing.
+    pub(super) skipped: BTreeMap<String, Vec<String>>,
+}
+
+impl Tally {
+    /// Counts the tests in the output of a test program.
+    pub(super) fn add(&mut self, output: &str) {
+        for (name, result) in results(output) {
+            match result {
+                "ok" => self.passed += 1,
+                "FAILED" => self.failed.push(name.to_owned()),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// The name and the result of each test in the output of a test program, such as `ok` or
+/// `ignored, needs ZooKeeper`.
+pub(super) fn results(output: &str) -> impl Iterator<Item = (&str, &str)> {
+    output.lines().filter_map(|line| line.strip_prefix("test ")?.split_once(" ... "))
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let skipped: usize = self.skipped.values().map(Vec::len).sum();
+        write!(f, "{} passed, {} failed, {skipped} skipped", self.passed, self.failed.len())?;
+        if !self.failed.is_empty() {
+            write!(f, "; failed: {}", self.failed.join(", "))?;
+        }
+        for (tool, names) in &self.skipped {
+            write!(f, "; skipped without {tool}: {}", names.join(", "))?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn last_line_counts_and_names_what_did_not_pass() {
+        let mut tally = Tally::default();
+        tally.add(
+            "running 3 tests\ntest a::b ... ok\ntest a::c ... ignored, needs X\ntest result: ok",
+        );
+        assert_eq!(tally.to_string(), "1 passed, 0 failed, 0 skipped");
+        tally.add("test d ... FAILED\n");
+        tally.skipped.insert("X".to_owned(), vec!["a::c".to_owned(), "e".to_owned()]);
+        let line = "1 passed, 1 failed, 2 skipped; failed: d; skipped without X: a::c, e";
+        assert_eq!(tally.to_string(), line);
+    }
+}

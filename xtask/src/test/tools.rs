@@ -1,0 +1,55 @@
+//! The tools that some tests need. Such a test has the attribute `#[ignore = "needs NAME"]`.
+
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, ensure};
+
+use crate::steps::root;
+
+/// Something that a machine may lack.
+struct Tool {
+    name: &'static str,
+    /// A shell command that succeeds if it is there.
+    probe: &'static str,
+    /// The Debian packages that have it. CI installs these, so there it must not be missing.
+    packages: Option<&'static str>,
+}
+
+const TOOLS: [Tool; 8] = [
+    Tool { name: "Chromium", probe: "test -x /usr/bin/chromium", packages: Some("chromium") },
+    Tool { name: "Docker", probe: "docker info", packages: None },
+    Tool {
+        name: "RocksDB",
+        probe: "test -f /usr/include/rocksdb/c.h",
+        packages: Some("clang libclang-dev g++ librocksdb-dev"),
+    },
+    Tool {
+        name: "ZooKeeper",
+        probe: "test -f /usr/share/java/zookeeper.jar && command -v java",
+        packages: Some("zookeeper default-jre-headless"),
+    },
+    Tool { name: "../shared/corpora", probe: "test -d ../shared/corpora", packages: None },
+    Tool {
+        name: "grpcio-reflection",
+        probe: "python3 -c 'import grpc_reflection'",
+        packages: None,
+    },
+    Tool { name: "promtool", probe: "command -v promtool", packages: Some("prometheus") },
+    Tool { name: "user namespaces", probe: "unshare -Urmpf --kill-child true", packages: None },
+];
+
+/// Whether this machine has a tool.
+///
+/// # Errors
+/// If there is no tool of this name, or if CI lacks one that it installs.
+pub(crate) fn is_there(name: &str) -> anyhow::Result<bool> {
+    let tool = TOOLS.iter().find(|tool| tool.name == name);
+    let tool = tool.with_context(|| format!("a test needs `{name}`; add it to {}", file!()))?;
+    let mut probe = Command::new("sh");
+    probe.args(["-c", tool.probe]).current_dir(root()).stdout(Stdio::null()).stderr(Stdio::null());
+    let is_there = probe.status().context("cannot start sh")?.success();
+    if let (Some(packages), Some(_)) = (tool.packages, std::env::var_os("CI")) {
+        ensure!(is_there, "{name} is not installed; run `apt-get install {packages}`");
+    }
+    Ok(is_there)
+}
