@@ -1,5 +1,5 @@
 //! Generates the Rust code of `proto/kv.proto` from its descriptors. Compiling those as well would
-//! take a tenth of a clean build, so they are kept beside it; `xtask/tests/proto.rs` checks that
+//! take a tenth of a clean build, so they are kept beside it; `xtask/tests/it.rs` checks that
 //! they are current.
 
 fn main() -> std::io::Result<()> {

@@ -78,7 +78,7 @@ pub(super) fn run(flags: &ShrinkFlags) -> Result<ExitCode, Error> {
 }
 
 /// Chooses the protocol and the seed that the flags and the file leave open: those of the first run
-/// that fails. If none does, shrinking the first one reports that.
+/// that fails. If none does, shrinking any of them reports that.
 fn failing_run(
     backend: &dyn Backend,
     scenario: &Scenario,
@@ -107,7 +107,7 @@ fn failing_run(
     };
     let mut runs =
         seeds.iter().flat_map(|seed| batches.iter().map(|it| (it.scenario.clone(), *seed)));
-    Ok(runs.find(fails).unwrap_or((batches[0].scenario.clone(), seeds[0])))
+    Ok(runs.find(fails).unwrap_or((batches[batches.len() - 1].scenario.clone(), seeds[0])))
 }
 
 fn default_path(scenario: &Scenario, seed: u64, symptom: &Symptom) -> PathBuf {

@@ -245,7 +245,9 @@ fn example_of_the_docs_works_as_printed() {
         let output = sim(&arguments);
         let shown = text(&output.stdout);
         assert_eq!(output.status.code(), Some(0), "{line}: {shown}{}", text(&output.stderr));
-        assert!(shown.contains("no_lost_write"), "{line}: {shown}");
+        let shows_it =
+            |it: &str| it.contains("no_lost_write") && it.contains("violate") && !it.contains('=');
+        assert!(shown.lines().any(shows_it), "{line}: {shown}");
     }
 }
 

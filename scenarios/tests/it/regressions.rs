@@ -54,6 +54,11 @@ fn a_member_copies_a_long_log_over_a_stream_in_time() {
 }
 
 #[test]
+fn idle_node_with_a_new_disk_is_no_unfinished_repair() {
+    holds("idle-disk-replaced.toml");
+}
+
+#[test]
 fn a_restarted_node_is_not_compared_with_its_dead_copy() {
     let scenario = load("original-outlives-its-copy.toml");
     for seed in (1..=20).chain(scenario.seed) {

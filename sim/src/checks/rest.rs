@@ -25,27 +25,29 @@ pub async fn unfinished(
 ) -> Vec<String> {
     let mut unfinished = Vec::new();
     let before = checks.recorder.now().saturating_sub(timing.session_timeout);
-    for (handle, observer) in processes {
-        if let Some(awaited) = lock(&observer.duties).unanswered(before) {
-            let process = observer.process;
-            unfinished.push(format!(
-                "{process} has waited for {awaited} for more than a session timeout"
-            ));
-        }
-        let status = timeout(STATUS_TIMEOUT, handle.status()).await;
-        if status.ok().flatten().is_some_and(|it| it.is_repairing) {
-            unfinished.push(format!("{} still repairs its disk", handle.node));
-        }
-    }
     let operator = coordination.operator();
     for shard in registry::shards(&operator).await.unwrap_or_default() {
         if let Some(node) = coordination.holder_of(&shard_lock(shard)) {
             unfinished.push(format!("{node} holds the lock for elections of {shard}"));
         }
         let Ok(Some((_, record))) = registry::record(&operator, shard).await else { continue };
-        for (handle, _) in processes {
+        for (handle, observer) in processes {
+            let node = handle.node;
             if handle.cluster().shards.get(&shard).map(|view| view.epoch) != Some(record.epoch) {
-                unfinished.push(format!("{} has an old record of {shard}", handle.node));
+                unfinished.push(format!("{node} has an old record of {shard}"));
+            }
+            // A node without a shard has no record to read, and no writer that could repair it.
+            if !record.has_member(node) {
+                continue;
+            }
+            if let Some(awaited) = lock(&observer.duties).unanswered(before) {
+                unfinished.push(format!(
+                    "{node} has waited for {awaited} for more than a session timeout"
+                ));
+            }
+            let status = timeout(STATUS_TIMEOUT, handle.status()).await;
+            if status.ok().flatten().is_some_and(|it| it.is_repairing) {
+                unfinished.push(format!("{node} still repairs its disk"));
             }
         }
         // A late reply of the coordination service may delay one renewal.
