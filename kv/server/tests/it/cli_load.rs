@@ -9,6 +9,8 @@ use checker::{Event, EventKind, Function, Guarantee, History, Limits, Verdict};
 use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 use serde_json::Value;
 
+use crate::support::ports;
+
 /// Guarantees that can be checked with the clients' history alone.
 const SEEN: [Guarantee; 7] = [
     Guarantee::ReadYourWrites,
@@ -40,7 +42,7 @@ impl Drop for Cluster {
 
 impl Cluster {
     fn start(dir: &Path) -> Self {
-        let base_port = crate::support::ports::free_ports(3).start;
+        let base_port = ports::free_ports(3).start;
         let mut command = kv();
         command.args(["cluster", "--shards", "1", "--base-port"]);
         command.arg(base_port.to_string()).arg("--data").arg(dir);

@@ -18,6 +18,7 @@ use rand::{Rng as _, SeedableRng as _};
 
 use crate::support::clients::{Clients, GUARANTEES, KEYS};
 use crate::support::served::Served;
+use crate::support::{ports, served};
 
 const KILLS: u32 = 50;
 /// One in this number of incarnations is killed while the node starts.
@@ -49,7 +50,7 @@ struct Run {
 
 impl Run {
     fn start(engine: &'static str, seed: u64) -> Self {
-        let address = crate::support::ports::free_address();
+        let address = ports::free_address();
         Self {
             engine,
             seed,
@@ -115,7 +116,7 @@ impl Run {
 
     /// Reads the checkpoint with `kv data stat`.
     fn stat(&mut self) {
-        let output = crate::support::served::data(&["stat", "--json"], &self.data());
+        let output = served::data(&["stat", "--json"], &self.data());
         assert!(output.status.success(), "{output:?}");
         let told: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!(told["engine"], self.engine);

@@ -20,6 +20,8 @@ use kv::request::{Reply, Request};
 use kv_core::{Epoch, Fencing, Level, Outcome, Refusal};
 use tokio::sync::watch;
 
+use crate::support::{nodes, ports};
+
 const LONG: Duration = Duration::from_secs(20);
 
 /// Control over the syncs of a disk: they wait while the gate is closed.
@@ -104,9 +106,8 @@ async fn node_behind_a_gate() -> (Node, Arc<Gate>) {
     let disk = Gated { disk: MemoryFileSystem::default(), gate: Arc::clone(&gate) };
     let cluster = ClusterConfig::new(1, 1, 1, None, Fencing::Epoch).unwrap();
     let service = Embedded::in_memory(LONG);
-    let address = crate::support::ports::free_address();
-    let node =
-        crate::support::nodes::start_on(Arc::new(disk), 1, &address, &cluster, &service).await;
+    let address = ports::free_address();
+    let node = nodes::start_on(Arc::new(disk), 1, &address, &cluster, &service).await;
     while !matches!(set(node.handle(), 0, LONG).await, Outcome::Ok(_)) {
         tokio::task::yield_now().await;
     }

@@ -16,6 +16,7 @@ use kv_core::{NodeId, SessionId};
 use kv_server::zookeeper::{Identity, ZooKeeper};
 
 use crate::support::proxy::Proxy;
+use crate::support::zookeeper;
 use crate::support::zookeeper::Server;
 
 const SESSION_TIMEOUT: Duration = Duration::from_millis(2000);
@@ -28,7 +29,7 @@ fn client(address: &str) -> ZooKeeper {
 /// A server, and a session with enough time to reconnect on a busy machine.
 async fn long_session() -> (Server, Box<dyn Session>) {
     // A server grants at most 20 ticks.
-    let server = Server::with_tick(crate::support::zookeeper::TICK * 3);
+    let server = Server::with_tick(zookeeper::TICK * 3);
     let service = ZooKeeper::new(server.address().parse().unwrap(), None, SESSION_TIMEOUT * 3);
     (server, service.connect().await.unwrap())
 }
@@ -67,9 +68,8 @@ fn expire_at(server: &Server) -> conformance::Expire {
     let port = server.port();
     Arc::new(move |session: SessionId| {
         Box::pin(async move {
-            let ending = tokio::task::spawn_blocking(move || {
-                crate::support::zookeeper::end_session(port, session.0)
-            });
+            let ending =
+                tokio::task::spawn_blocking(move || zookeeper::end_session(port, session.0));
             ending.await.unwrap();
         })
     })
@@ -209,7 +209,7 @@ async fn who_is_cut_off_loses_its_session_after_its_lease_and_learns_it_when_bac
 async fn a_session_outlives_any_one_server_of_three() {
     let starting = tokio::task::spawn_blocking(Server::ensemble);
     let mut servers = starting.await.unwrap();
-    let address = crate::support::zookeeper::addresses(&servers);
+    let address = zookeeper::addresses(&servers);
     // An ensemble that loses its leader needs some time to elect another one.
     let timeout = Duration::from_secs(20);
     let service = ZooKeeper::new(address.parse().unwrap(), None, timeout);

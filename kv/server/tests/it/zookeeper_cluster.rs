@@ -14,6 +14,7 @@ use crate::support::ports::free_address;
 use crate::support::served::Served;
 use crate::support::zookeeper::Server;
 use crate::support::zookeeper_cluster::Cluster;
+use crate::support::{served, zookeeper};
 
 const SESSION_TIMEOUT: &str = "1s";
 const KILLS: usize = 4;
@@ -36,8 +37,7 @@ fn a_cluster_over_zookeeper_outlives_its_writers() {
 #[test]
 #[ignore = "long, needs ZooKeeper"]
 fn a_writer_that_is_asked_to_stop_hands_over_and_leaves_nothing_behind() {
-    let mut cluster =
-        Cluster::start(Server::with_tick(crate::support::zookeeper::TICK * 2), "4s", 3);
+    let mut cluster = Cluster::start(Server::with_tick(zookeeper::TICK * 2), "4s", 3);
     let (node, said) = cluster.stop_writer();
     assert!(said.contains("is the writer now"), "{said}");
     let address = cluster.zookeeper_address().parse().unwrap();
@@ -57,8 +57,7 @@ fn a_writer_that_is_asked_to_stop_hands_over_and_leaves_nothing_behind() {
 #[test]
 #[ignore = "long, needs ZooKeeper"]
 fn writer_is_replaced_by_a_new_node_while_clients_write() {
-    let mut cluster =
-        Cluster::start(Server::with_tick(crate::support::zookeeper::TICK * 2), "4s", 5);
+    let mut cluster = Cluster::start(Server::with_tick(zookeeper::TICK * 2), "4s", 5);
     let (new, old) = (cluster.add_node(), cluster.writer());
     let [with, node] = [new, old].map(|index| (index + 1).to_string());
     let said = cluster.admin(&["replace", &node, "--with", &with]);
@@ -76,8 +75,7 @@ fn writer_is_replaced_by_a_new_node_while_clients_write() {
 #[test]
 #[ignore = "long, needs ZooKeeper"]
 fn cluster_grows_and_shrinks_by_a_shard_while_clients_write() {
-    let mut cluster =
-        Cluster::start(Server::with_tick(crate::support::zookeeper::TICK * 2), "4s", 6);
+    let mut cluster = Cluster::start(Server::with_tick(zookeeper::TICK * 2), "4s", 6);
     for _ in 0..3 {
         cluster.add_node();
     }
@@ -101,8 +99,7 @@ fn cluster_grows_and_shrinks_by_a_shard_while_clients_write() {
 #[test]
 #[ignore = "long, needs ZooKeeper"]
 fn all_nodes_asked_to_stop_at_once_stop_soon() {
-    let mut cluster =
-        Cluster::start(Server::with_tick(crate::support::zookeeper::TICK * 2), "4s", 4);
+    let mut cluster = Cluster::start(Server::with_tick(zookeeper::TICK * 2), "4s", 4);
     let took = cluster.stop_all();
     eprintln!("all have stopped after {took:?}");
     // Two seconds, and two more for a busy machine.
@@ -150,11 +147,11 @@ fn node_whose_disk_fails_exits_with_the_reason() {
         limited.args(["--replication-factor", "1", "--engine", "memory"]);
         let node = Served::run(&mut limited).wait();
         let to_node = ["--node", &address, "--timeout", "60s"];
-        let set = crate::support::served::kv().args(["set", "a", "b"]).args(to_node).output();
+        let set = served::kv().args(["set", "a", "b"]).args(to_node).output();
         assert!(set.as_ref().unwrap().status.success(), "{set:?}");
         // Many clients wait when the disk fails. The node needs a moment to end all of their
         // requests.
-        let mut load = crate::support::served::kv();
+        let mut load = served::kv();
         load.args(["load", "--mix", "get=0,set=100,delete=0", "--value-bytes", "4000"]);
         load.args(["--warm-up", "0s", "--duration", "60s"]).args(to_node);
         let load = load.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
@@ -162,7 +159,7 @@ fn node_whose_disk_fails_exits_with_the_reason() {
         let mut load = load.unwrap();
         load.kill().unwrap();
         load.wait().unwrap();
-        let line = crate::support::served::refusal(code, &said);
+        let line = served::refusal(code, &said);
         assert!(line.contains("File too large"), "{round}: {line}");
         assert!(said.trim_end().ends_with(&line), "not the last line: {said}");
     }
@@ -176,7 +173,7 @@ fn serve(data: &Path, flags: &[&str]) -> Served {
 /// Error line of a node that is refused.
 fn refusal(data: &Path, flags: &[&str]) -> String {
     let (code, stderr) = serve(data, flags).stops();
-    crate::support::served::refusal(code, &stderr)
+    served::refusal(code, &stderr)
 }
 
 #[test]
@@ -192,7 +189,7 @@ fn a_node_waits_for_zookeeper_and_says_so_once() {
     std::thread::sleep(Duration::from_secs(4));
     server.run();
     server.wait();
-    let set = crate::support::served::kv()
+    let set = served::kv()
         .args(["set", "greeting", "hello", "--timeout", "60s", "--node", &address])
         .output()
         .unwrap();
@@ -219,7 +216,7 @@ fn whoever_does_not_belong_is_turned_away_by_name() {
     let _first = Served::spawn(&at("first"), &address, &flags).wait();
     // The first node to register has the id. A node that acknowledges a write has registered.
     let set = ["set", "a", "b", "--timeout", "60s", "--node", &address];
-    assert!(crate::support::served::kv().args(set).status().unwrap().success());
+    assert!(served::kv().args(set).status().unwrap().success());
     let twin = refusal(&at("twin"), &flags);
     assert!(twin.contains("another running node has the id 1"), "{twin}");
 
@@ -229,7 +226,7 @@ fn whoever_does_not_belong_is_turned_away_by_name() {
         let address = free_address();
         let node = Served::spawn(&at("moved"), &address, flags).wait();
         let info = ["info", "--timeout", "20s", "--node", &address];
-        assert!(crate::support::served::kv().args(info).output().unwrap().status.success());
+        assert!(served::kv().args(info).output().unwrap().status.success());
         until_joined(&at("moved"));
         node.kill();
     };
