@@ -1,6 +1,6 @@
 //! Ports for tests that start servers, and restart them at the same address.
 
-use std::net::TcpListener;
+use std::net::TcpStream;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -17,7 +17,9 @@ pub(crate) fn free_ports(count: u16) -> Range<u16> {
         let spread = begin.wrapping_add(given) % (PORTS.end - PORTS.start);
         let first = u16::try_from(PORTS.start + spread).expect("it is below 30,000");
         let ports = first..first + count;
-        if ports.clone().all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
+        // No trial bind: a process that another test is starting would inherit that socket for a
+        // moment, and the port would be in use.
+        if ports.clone().all(|port| TcpStream::connect(("127.0.0.1", port)).is_err()) {
             return ports;
         }
     }
