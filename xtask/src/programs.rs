@@ -148,9 +148,10 @@ impl Programs {
     }
 
     fn build_target(&self, package: &str, target: &str) -> anyhow::Result<Vec<Value>> {
-        // With `--examples`, the dependencies have the same features as for the tests.
         let mut arguments = match target {
-            "bin" => vec!["build", "--bins", "--examples"],
+            // With `--examples`, the dependencies have the same features as for the copy's tests.
+            "bin" if self.has_bugs => vec!["build", "--bins", "--examples"],
+            "bin" => vec!["build"],
             test => vec!["test", "--no-run", "--test", test],
         };
         if self.is_student {
