@@ -125,6 +125,21 @@ impl History {
         &self.operations
     }
 
+    /// The same history in which some operations show nothing: writes among them are indeterminate,
+    /// and reads have failed.
+    pub(crate) fn without_outcomes(&self, is_chosen: impl Fn(&Operation) -> bool) -> Self {
+        let mut history = self.clone();
+        for operation in history.operations.iter_mut().filter(|operation| is_chosen(operation)) {
+            (operation.version, operation.version_shard) = (None, None);
+            if operation.is_write() {
+                (operation.outcome, operation.completed) = (EventKind::Info, NEVER);
+            } else if operation.is_ok() {
+                (operation.outcome, operation.value) = (EventKind::Fail, ValueId::ABSENT);
+            }
+        }
+        history
+    }
+
     /// The `ok` writes and deletes.
     pub(crate) fn acknowledged_writes(&self) -> impl Iterator<Item = &Operation> {
         self.operations.iter().filter(|operation| operation.is_write() && operation.is_ok())

@@ -8,6 +8,7 @@
 
 #![warn(missing_docs)]
 
+mod accepted_loss;
 pub mod error;
 pub mod explain;
 pub mod guarantee;
@@ -50,6 +51,9 @@ pub fn check_all(
     guarantees: &[Guarantee],
     limits: &Limits,
 ) -> Vec<(Guarantee, Verdict)> {
+    // A loss changes what was written, not when the store answered.
+    let (answered, remains) = (history, accepted_loss::remains(history, events));
+    let (history, events) = remains.as_ref().map_or((history, events), |(it, of)| (it, of));
     let records = NodeEventIndex::new(events);
     let versions = VersionIndex::new(history);
     let check = |guarantee| {
@@ -70,7 +74,7 @@ pub fn check_all(
             Guarantee::NoPhantom => phantom::check(history),
             Guarantee::OneLog => one_log::check(history, &records),
             Guarantee::Convergence => convergence::check(history, &records),
-            Guarantee::Availability => availability::check(history, &records),
+            Guarantee::Availability => availability::check(answered, &records),
             Guarantee::Recovery => recovery::check(history, &records),
             Guarantee::Linearizable => linearizable::check(history, limits),
         }

@@ -27,7 +27,7 @@ mod text;
 
 use std::{fs, path::Path};
 
-use kv_core::{Event, NodeId, RecordedEvent, ShardEvent, ShardId};
+use kv_core::{Event, NodeId, RecordedEvent, ShardEvent, ShardId, SlotRange};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser::SerializeMap};
 use serde_json::{Map, Value};
 
@@ -75,6 +75,19 @@ pub enum NodeEventKind {
         /// The nodes that cannot exchange messages with the clients.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         without_clients: Option<Vec<u64>>,
+        /// The nodes whose disks are so slow that they do not count as healthy.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        slow_disks: Vec<u64>,
+        /// The same for links, each in one direction.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        slow_links: Vec<(u64, u64)>,
+    },
+    /// An operator has given up data of a shard before this event.
+    AcceptedLoss {
+        /// The shard.
+        shard: u32,
+        /// Its slots.
+        slots: Vec<SlotRange>,
     },
     /// Maximum time that clients may wait for an acknowledged write of a shard while enough of its
     /// members are healthy.
@@ -122,7 +135,8 @@ pub enum NodeEventKind {
 }
 
 /// Kinds that the test records, and that the checks use.
-const TEST_KINDS: [&str; 5] = ["final_log", "links", "availability", "probe", "final_state"];
+const TEST_KINDS: [&str; 6] =
+    ["accepted_loss", "final_log", "links", "availability", "probe", "final_state"];
 
 /// Former names of kinds, with the present ones. They are errors, since an ignored event can change
 /// a verdict.
@@ -160,6 +174,7 @@ impl NodeEventKind {
             Self::Node(recorded) => u32::try_from(recorded.shard?.0).ok(),
             Self::FinalLog { shard, .. }
             | Self::Probe { shard, .. }
+            | Self::AcceptedLoss { shard, .. }
             | Self::FinalState { shard, .. } => Some(*shard),
             Self::Links { .. } | Self::Availability { .. } => None,
             Self::Other { fields, .. } => fields.get("shard")?.as_u64()?.try_into().ok(),

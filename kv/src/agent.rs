@@ -19,6 +19,8 @@
 //! - `lock.rs` is the agent's position in the queue of a lock.
 //! - `disk.rs` checks, before the node registers, whether the node's disk has all data that it had
 //!   synced.
+//! - `mismatch.rs` checks that neither the node's settings nor its stored records contradict the
+//!   cluster.
 //!
 //! No call blocks another: each runs as its own future and ends with the session's timeout at the
 //! latest.
@@ -27,21 +29,27 @@ mod cache;
 mod channels;
 mod disk;
 mod lock;
+mod mismatch;
 mod session;
 mod task;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use disk::Disk;
 use kv_core::migration::EndedMigration;
 use kv_core::{ObservedRecord, SessionId, SetResult, ShardRecord};
+pub use mismatch::check_settings;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 
 use crate::config::NodeConfig;
 use crate::coordination::CoordinationError;
 use crate::environment::Environment;
+use crate::error::Mismatch;
+use crate::operator::Commands;
 use crate::status::ClusterMap;
+use crate::stored_records::StoredRecords;
 
 /// A lease is shorter than the granted timeout by this fraction (1/20), the resolution of the
 /// service's clock (R16).
@@ -119,6 +127,8 @@ pub enum AgentState {
     NoDir,
     /// The data on the disk was abandoned. The next start moves it aside.
     Abandoned,
+    /// The node contradicts its cluster.
+    Mismatch(Mismatch),
     /// The service refuses the node, or holds data that the agent cannot read.
     Refused(CoordinationError),
     /// Another running process is registered under this node's id: the earlier session has not
@@ -138,6 +148,7 @@ pub struct AgentHandle {
     cluster: watch::Receiver<ClusterMap>,
     state: watch::Receiver<AgentState>,
     joined: watch::Receiver<Option<u64>>,
+    commands: Commands,
     task: AbortHandle,
 }
 
@@ -154,13 +165,19 @@ impl AgentHandle {
         config: &NodeConfig,
         environment: &Environment,
         disk: Disk,
+        stored: Arc<StoredRecords>,
     ) -> (Self, mpsc::UnboundedReceiver<AgentEvent>) {
         let (requests, incoming) = mpsc::unbounded_channel();
         let (outgoing, agent_events) = mpsc::unbounded_channel();
         let (cluster_sender, cluster) = watch::channel(ClusterMap::default());
         let (state_sender, state) = watch::channel(AgentState::Connecting);
         let (joined_sender, joined) = watch::channel(None);
+        let (session_sender, session) = watch::channel(None);
+        let commands = Commands::new(session, stored.clone());
         let channels = channels::AgentChannels {
+            session: session_sender,
+            commands: commands.clone(),
+            stored,
             agent_events: outgoing,
             cluster: cluster_sender,
             state: state_sender,
@@ -168,7 +185,7 @@ impl AgentHandle {
         };
         let (config, environment) = (config.clone(), environment.clone());
         let task = tokio::spawn(task::run(config, environment, disk, incoming, channels));
-        let handle = Self { requests, cluster, state, joined, task: task.abort_handle() };
+        let handle = Self { requests, cluster, state, joined, commands, task: task.abort_handle() };
         (handle, agent_events)
     }
 
@@ -195,6 +212,12 @@ impl AgentHandle {
     #[must_use]
     pub fn joined(&self) -> watch::Receiver<Option<u64>> {
         self.joined.clone()
+    }
+
+    /// Returns the access of operators, which uses the agent's session.
+    #[must_use]
+    pub fn commands(&self) -> Commands {
+        self.commands.clone()
     }
 
     /// Ends the session and with it the registration at once, best effort.

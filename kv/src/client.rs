@@ -23,6 +23,7 @@ use crate::request::{Reply, Request};
 use crate::status::ClusterMap;
 use crate::wire::{Info, check_key, check_value};
 
+mod admin;
 mod pool;
 mod retry;
 mod routes;
@@ -31,6 +32,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
+pub use admin::AdminError;
 use pool::ConnectionPool;
 use retry::RetryState;
 use routes::Routes;
@@ -111,6 +113,8 @@ pub struct Client {
     /// The node that did not answer the last operation. It may be paused or disconnected, and no
     /// longer the writer.
     silent: Option<String>,
+    /// Position of the node that gets the commands of an operator, among all addresses.
+    admin_node: usize,
     rng: StdRng,
 }
 
@@ -130,6 +134,7 @@ impl Client {
             tokens: BTreeMap::new(),
             owners: BTreeMap::new(),
             silent: None,
+            admin_node: 0,
             rng: StdRng::seed_from_u64(config.seed),
             config,
         }
@@ -157,6 +162,7 @@ impl Client {
             tokens: BTreeMap::new(),
             owners: BTreeMap::new(),
             silent: None,
+            admin_node: 0,
             rng: StdRng::seed_from_u64(seed),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kv_core::placement::{PlacementMode, Setting};
 use kv_core::{Fencing, NodeId, QuorumError, SLOT_COUNT, election_quorum};
 
 use crate::engine::EngineKind;
@@ -21,20 +22,17 @@ pub struct ClusterConfig {
     /// E: replicas that must be sealed before one is promoted; at least N − Q + 1.
     pub election_quorum: usize,
     pub fencing: Fencing,
+    /// Who changes the placement after the first assignment.
     pub placement: PlacementMode,
+    /// Time after which the automatic placement replaces a missing member.
+    pub replace_after: Duration,
+    /// The settings that the operator has stated, unlike defaults. A cluster that has never had
+    /// them refuses the node.
+    pub stated: Vec<Setting>,
 }
 
-/// Reason for which nodes change the placement of nodes and slots, after the first assignment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum PlacementMode {
-    /// They never change it.
-    #[default]
-    Fixed,
-    /// An operator has requested it.
-    OnRequest,
-    /// Idle nodes are there, or a member has been missing for this time.
-    Automatic { replace_after: Duration },
-}
+/// Default time after which the automatic placement replaces a missing member.
+pub const REPLACE_AFTER: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
@@ -65,6 +63,8 @@ impl ClusterConfig {
             election_quorum,
             fencing,
             placement: PlacementMode::default(),
+            replace_after: REPLACE_AFTER,
+            stated: Vec::new(),
         })
     }
 
@@ -89,7 +89,7 @@ pub struct Timing {
     /// Heartbeat interval of an idle writer, which sends empty Prepares (R7).
     pub heartbeat_interval: Duration,
     /// Time that a write may wait for Q voters before the writer rolls it back (R9). Shorter than
-    /// the clients' deadline.
+    /// the clients' deadline. A writer whose commits keep taking about that long is slow (R36).
     pub commit_timeout: Duration,
     /// Time without Q voters after which a writer releases the role (R17).
     pub quorum_timeout: Duration,

@@ -6,6 +6,7 @@
 //!
 //! ```text
 //! registry.rs (lock.rs, records.rs)   what the store keeps there: nodes, shards, locks
+//! snapshot.rs                         all of it at once, for decisions about the placement
 //! ───────────────────────── Coordination, Session ─────────────────────────
 //! embedded.rs        the simulated service      zookeeper.rs
 //!        └───── tree.rs ─────┘
@@ -21,6 +22,7 @@ pub mod embedded;
 pub mod lock;
 pub mod records;
 pub mod registry;
+pub mod snapshot;
 pub mod tree;
 
 use std::time::Duration;
@@ -181,4 +183,10 @@ pub enum CoordinationError {
          identity that owns the cluster's znodes"
     )]
     Forbidden,
+    /// Anyone may change the cluster's data in the service, and the node's config forbids that.
+    #[error(
+        "anyone who reaches ZooKeeper may change this cluster's records, since they or their chroot were created without \
+         credentials; use a new chroot, to which `kv admin restore-records` can move an existing cluster, or allow this with coordination.allow_open = true"
+    )]
+    Open,
 }

@@ -6,9 +6,8 @@
 //! a line of JSON. The coordination service stores the disk id, too, so that the node detects a
 //! replaced disk (`agent/disk.rs`).
 //!
-//! Two more files help after a restart. `session` names the last session with the coordination
-//! service. `shard` holds the last shard record that the node observed, in case the service loses
-//! its data.
+//! The file `session` names the last session with the coordination service, so that a restart can
+//! end it.
 
 use std::io::{self, ErrorKind};
 
@@ -30,7 +29,6 @@ const SESSION: &str = "session";
 /// Sessions under which the node may be registered, one in each line. It is also the temporary file
 /// of [`remember_session`], which removes them that way.
 const NEW_SESSIONS: &str = "session.new";
-const SHARD: &str = "shard";
 
 /// Reason why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -314,17 +312,6 @@ pub fn earlier_sessions(file_system: &dyn FileSystem) -> Vec<SessionId> {
     let stored = lines.filter_map(|line| serde_json::from_slice::<SessionFile>(line).ok());
     let here = stored.filter(|stored| instance.as_ref() == Some(&stored.instance));
     here.map(|stored| SessionId(stored.session)).collect()
-}
-
-/// Stores the last shard record that the node observed.
-pub async fn remember_shard(file_system: &dyn FileSystem, record: &[u8]) -> io::Result<()> {
-    files::replace(file_system, SHARD, |file| file.write_at(0, record)).await
-}
-
-/// Returns the last shard record that the node observed, as it was stored.
-#[must_use]
-pub fn last_shard(file_system: &dyn FileSystem) -> Option<Vec<u8>> {
-    files::read(file_system, SHARD).ok()?
 }
 
 fn read_identity(file_system: &dyn FileSystem) -> Result<Option<Identity>, DataDirError> {

@@ -10,6 +10,7 @@ mod copies;
 mod elections;
 mod imports;
 mod jobs;
+mod pace;
 mod perform;
 mod phases;
 mod requests;
@@ -47,6 +48,7 @@ use elections::ElectionRate;
 use imports::Imports;
 pub(crate) use jobs::JobResult;
 use jobs::Jobs;
+use pace::Pace;
 use perform::Chains;
 use phases::Phases;
 use requests::Waiting;
@@ -144,6 +146,9 @@ pub(crate) struct Driver {
     /// Newest revision of the shard's record that was logged as an event.
     recorded_revision: Option<u64>,
     phases: Phases,
+    pace: Pace,
+    /// Time at which files that are no longer needed are removed next.
+    next_clean_up: Instant,
     queued: Queued,
     /// Notified when the node has stopped after a `Leave`.
     leaving: Option<oneshot::Sender<()>>,
@@ -163,6 +168,7 @@ impl Driver {
             engine_bytes: store.engine().bytes_on_disk().unwrap_or_default(),
             rng: StdRng::seed_from_u64(environment.seed),
             chains: Chains::new(config.cluster.fencing),
+            next_clean_up: Instant::now() + config.timing.transfer_timeout,
             config,
             replica,
             log,
@@ -184,6 +190,7 @@ impl Driver {
             shard: None,
             recorded_revision: None,
             phases: Phases::new(metrics),
+            pace: Pace::new(),
             queued: Queued::default(),
             leaving: None,
         }
@@ -250,6 +257,7 @@ impl Driver {
             }
             () = tokio::time::sleep_until(wake) => {}
         }
+        self.check_pace()?;
         self.fire_due(Instant::now())?;
         self.put_held()?;
         self.request_copies();
@@ -282,13 +290,21 @@ impl Driver {
             PeerMessage::CopyRequest { epoch, request } => {
                 self.on_copy_request(from, epoch, request)
             }
-            PeerMessage::CopyReply { epoch, reply } => self.on_copy_reply(epoch, reply),
+            PeerMessage::CopyReply { epoch, reply } => self.on_copy_reply(from, epoch, reply),
             _ if !self.replica.accepts_from(from) => Ok(()),
             PeerMessage::SnapshotRequest { epoch, at, position } => {
                 self.step(Input::SnapshotRequested { by: from, epoch })?;
                 self.send_chunk(from, epoch, at, position)
             }
             PeerMessage::SnapshotChunk { chunk, .. } => self.store_chunk(&chunk),
+            PeerMessage::Probe { epoch, sent } => {
+                self.on_probe(from, epoch, sent);
+                Ok(())
+            }
+            PeerMessage::ProbeReply { sent, sync, commit, .. } => {
+                self.on_probe_reply(from, sent, sync, commit);
+                Ok(())
+            }
         }
     }
 
@@ -326,6 +342,7 @@ impl Driver {
     }
 
     fn on_synced(&mut self, count: usize) -> Result<(), NodeError> {
+        self.pace.on_synced(count);
         let synced = self.unsynced.drain(..count).flatten().last();
         if let Some(version) = synced {
             self.record(Event::Synced(version));
@@ -399,7 +416,16 @@ impl Driver {
         if self.elections.is_due(now) {
             self.ask_agent(Command::Lock);
         }
+        if self.next_clean_up <= now {
+            self.next_clean_up = now + self.config.timing.transfer_timeout;
+            self.remove_unused_snapshots()?;
+            self.trim_log();
+        }
         while let Some((&timer, _)) = self.timers.iter().find(|(_, at)| **at <= now) {
+            if matches!(timer, Timer::Rollback | Timer::Release) && self.is_quorum_slow() {
+                self.timers.insert(timer, now + self.config.timing.heartbeat_interval);
+                continue;
+            }
             self.timers.remove(&timer);
             self.step(Input::Timer(timer))?;
         }
@@ -422,10 +448,10 @@ impl Driver {
     fn next_wake(&self) -> Instant {
         let timer = self.timers.values().min().copied();
         let deadline = self.deadlines.first().map(|(at, _)| *at);
-        let far = Instant::now() + Duration::from_secs(3600);
+
         let import = self.imports.next_at(self.replica.committed());
-        let wakes = [timer, deadline, self.elections.waiting, import];
-        wakes.into_iter().flatten().min().unwrap_or(far)
+        let wakes = [timer, deadline, self.elections.waiting, import, self.next_probe()];
+        wakes.into_iter().flatten().fold(self.next_clean_up, Instant::min)
     }
 
     fn perform_set_timer(&mut self, timer: Timer) {

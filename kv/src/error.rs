@@ -3,7 +3,8 @@
 //! The checker relies on the difference between `fail` and `info`, so in doubt an outcome is
 //! [`Outcome::Info`].
 
-use kv_core::{NodeId, Refusal, Slot};
+use kv_core::placement::Setting;
+use kv_core::{Fencing, NodeId, Refusal, ShardId, Slot};
 
 use crate::coordination::CoordinationError;
 use crate::data_dir::DataDirError;
@@ -209,6 +210,57 @@ impl ServerError {
     }
 }
 
+/// A contradiction between a node and its cluster, because of which the node must not serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Mismatch {
+    /// R34.
+    #[error(
+        "the records in the coordination service went back in time: a node has seen newer ones; stop all nodes, and restore the \
+         records from their directories (`kv admin restore-records --help`)"
+    )]
+    WentBack,
+    /// The directory has data that the restored records do not account for.
+    #[error(
+        "the cluster's records were restored without this directory, which may have data that no other node has; to use that \
+         data, stop all nodes and run `kv admin restore-records` again with it; otherwise keep it, and start the node with a new one"
+    )]
+    NotRestored,
+    /// The directory has data that its description did not show.
+    #[error(
+        "the cluster's records were restored from an outdated description of this directory; stop all nodes, describe their \
+         directories again, and repeat `kv admin restore-records`"
+    )]
+    OutdatedDescription,
+    /// The directory belongs to another shard than the node.
+    #[error(
+        "the data directory belongs to shard {dir}, but the node is a member of shard {member}; start it with the directory that \
+         it used in {member}, or with a new one"
+    )]
+    OtherShard {
+        /// Shard of the directory.
+        dir: ShardId,
+        /// Shard whose record names the node.
+        member: ShardId,
+    },
+    /// The node runs the other protocol.
+    #[error(
+        "the cluster has fencing = \"{name}\", which cannot change, and this node has the other value; set cluster.fencing \
+         (--fencing) to \"{name}\"", name = .0.name()
+    )]
+    Fencing(Fencing),
+    /// The config states a value that the cluster has never had.
+    #[error(
+        "cluster.{} is {stated} in this node's config, but {cluster} in the cluster; correct or remove the setting, which only \
+         applies to a new cluster; `kv admin` changes an existing one", stated.name()
+    )]
+    Setting {
+        /// The value in the config.
+        stated: Setting,
+        /// The value in the cluster.
+        cluster: Setting,
+    },
+}
+
 /// Reason why a node does not start, or why it stopped by itself.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
@@ -235,8 +287,8 @@ pub enum NodeError {
     IdTaken(NodeId),
     /// The data directory belongs to another cluster.
     #[error(
-        "the data directory belongs to cluster {dir:016x}, and the coordination service to {service:016x}; start the node with the \
-         coordination service of its cluster, or with an empty directory; if the service has lost its data, see `kv admin restore-records --help`"
+        "the data directory belongs to cluster {dir:016x}, and the coordination service to {service:016x}; check the address of \
+         the service; if it has lost its data, stop all nodes and see `kv admin restore-records --help`"
     )]
     OtherCluster {
         /// Cluster of the data directory.
@@ -244,6 +296,9 @@ pub enum NodeError {
         /// Cluster of the coordination service.
         service: u64,
     },
+    /// The node contradicts its cluster.
+    #[error(transparent)]
+    Mismatch(#[from] Mismatch),
     /// The cluster id cannot be written to the data directory.
     #[error(
         "the data directory cannot be written; see that there is space and that it is not read-only"

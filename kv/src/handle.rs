@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use crate::admission::{ReplyPermit, RequestLimiter, RequestPermit};
 use crate::blocking::blocking;
-use crate::coordination::CoordinationError;
+
 use crate::fs::File;
 use crate::metrics::{self, Metrics};
-use crate::operator::command::{Command, CommandError, Commands};
+use crate::operator::{CommandError, Commands};
 use crate::request::{Reply, Request};
 use crate::status::{ClusterMap, Status};
 use crate::store::View;
@@ -78,6 +78,17 @@ impl std::fmt::Debug for OfferedSnapshot {
     }
 }
 
+/// The slots that a check of readiness is about.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Scope {
+    /// All slots.
+    #[default]
+    Cluster,
+    /// Those of the node's own shard.
+    Node,
+}
+
 /// Handle to a running node, for use within the process.
 #[derive(Clone, Debug)]
 pub struct NodeHandle {
@@ -126,30 +137,12 @@ impl NodeHandle {
         Self { commands, ..self }
     }
 
-    /// Requests a change of the shards, their slots or their replicas, as [`Commands::run`].
+    /// Returns the access of operators to the cluster.
     ///
     /// # Errors
-    /// If the change is not possible. Nothing has changed then, unless the coordination service did
-    /// not answer.
-    pub async fn change(
-        &self,
-        command: Command,
-        is_dry_run: bool,
-    ) -> Result<Vec<String>, CommandError> {
-        self.commands()?.run(command, is_dry_run).await
-    }
-
-    /// The shards, the migrations and the idle nodes as JSON.
-    ///
-    /// # Errors
-    /// If the coordination service does not answer.
-    pub async fn placement(&self) -> Result<serde_json::Value, CommandError> {
-        self.commands()?.placement().await
-    }
-
-    fn commands(&self) -> Result<&Commands, CommandError> {
-        let commands = self.commands.as_ref();
-        commands.ok_or(CoordinationError::Unreachable.into())
+    /// `Unavailable`, if the node has none.
+    pub fn commands(&self) -> Result<&Commands, CommandError> {
+        self.commands.as_ref().ok_or(CommandError::Unavailable)
     }
 
     /// Sets the source of the cluster id, which the node learns later.
@@ -272,31 +265,28 @@ impl NodeHandle {
         tokio::time::timeout(STATUS_TIMEOUT, asked).await.ok()?
     }
 
-    /// Checks whether clients should use this node: it responds, is not shutting down, needs no
-    /// repair, and its shard has a serving writer, as far as the node knows.
+    /// Checks whether clients should use this node: it responds, is not shutting down, and serves
+    /// the slots of its shard. With [`Scope::Cluster`], all other slots must be served, too, as far
+    /// as the node knows.
     ///
     /// # Errors
     /// Returns the reason why they should not.
-    pub async fn readiness(&self) -> Result<&'static str, &'static str> {
+    pub async fn readiness(&self, scope: Scope) -> Result<&'static str, String> {
         let Some(status) = self.status_soon().await else {
-            return Err("the node does not answer, or has stopped");
+            return Err("the node does not answer, or has stopped".to_owned());
         };
         if self.is_leaving() {
-            return Err("the node is about to stop");
-        }
-        if status.is_repairing {
-            return Err("the node is being repaired by its writer");
+            return Err("the node is about to stop".to_owned());
         }
         let map = self.cluster();
-        let Some(shard) = status.shard.and_then(|shard| map.shards.get(&shard)) else {
-            return Ok("idle: the node is a member of no shard");
-        };
-        match shard.writer {
-            Some(writer) if writer == self.node && status.writer_of.is_none() => {
-                Err("the node has just become the writer and does not serve yet")
-            }
-            Some(_) => Ok("ok"),
-            None => Err("the shard has no writer: an election runs"),
+        if let Some(problem) = status.problem(&map) {
+            return Err(problem.why);
+        }
+        let outage = map.outages().into_iter().next().filter(|_| scope == Scope::Cluster);
+        match (outage, status.view(&map)) {
+            (Some(why), _) => Err(why),
+            (None, Some(_)) => Ok("ok"),
+            (None, None) => Ok("idle: the node is a member of no shard"),
         }
     }
 

@@ -48,6 +48,7 @@ pub mod request;
 pub mod server;
 pub mod status;
 pub mod store;
+pub mod stored_records;
 pub mod transport;
 pub mod units;
 pub mod wal;

@@ -1,6 +1,8 @@
 //! Messages between nodes: those of the protocol, the bytes of snapshots, and the data that a
 //! migration copies to another shard.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use kv_core::migration::{Migration, MigrationId, SlotEntry};
 use kv_core::{Epoch, Message, Offset, Version};
@@ -39,6 +41,24 @@ pub enum PeerMessage {
         epoch: Epoch,
         /// The data.
         reply: CopyReply,
+    },
+    /// Voter to voter, while commits are slow (R36).
+    Probe {
+        /// Epoch of the writer.
+        epoch: Epoch,
+        /// Time on a clock of the sender.
+        sent: Duration,
+    },
+    /// Reply to a `Probe`.
+    ProbeReply {
+        /// Epoch of the request.
+        epoch: Epoch,
+        /// Time in the request.
+        sent: Duration,
+        /// Time that the voter's disk takes to sync its log.
+        sync: Duration,
+        /// Time that a commit would take if this voter replaced the writer. `None` if it cannot.
+        commit: Option<Duration>,
     },
 }
 

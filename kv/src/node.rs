@@ -6,23 +6,23 @@ pub mod shutdown;
 use std::sync::Arc;
 
 use kv_core::migration::LogSlots;
-use kv_core::{Event, Fencing, Recovered, Replica, ShardEvent, Version};
+use kv_core::{Event, Fencing, Recovered, Replica, ShardEvent};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::admission::{AdmissionResult, RequestLimiter};
-use crate::agent::{AgentHandle, AgentState, Disk};
-use crate::config::NodeConfig;
-use crate::coordination::records::decode_shard;
+use crate::agent::{AgentHandle, AgentState, Disk, check_settings};
+use crate::config::{ClusterConfig, NodeConfig};
+use crate::data_dir::DataDirError;
 use crate::driver::{self, Driver, Parts, Sources};
 use crate::environment::{Environment, MessageHandler};
 use crate::error::NodeError;
 use crate::fs::Context as _;
 use crate::handle::NodeHandle;
 use crate::metrics::{CountedEvents, Metrics};
-use crate::operator::command::Commands;
 use crate::server::{self, GrpcServer, PlainServer, Server, ServerEnd};
 use crate::store::{Store, StoreError};
+use crate::stored_records::StoredRecords;
 use crate::{data_dir, integrity, wal};
 
 /// Maximum number of requests about the node itself that wait for the driver, beside clients'
@@ -66,6 +66,10 @@ impl Node {
         let file_system = &environment.file_system;
         let config = config.fitting(file_system.disk_space());
         let dir_lock = Arc::new(data_dir::lock_dir(&**file_system, config.id).await?);
+        let stored = StoredRecords::open(file_system.clone()).map_err(DataDirError::Io)?;
+        // Before the store is opened for the wrong protocol. The other settings may have changed.
+        let fencing_only = ClusterConfig { stated: Vec::new(), ..config.cluster.clone() };
+        check_settings(&fencing_only, &stored.known().records)?;
         integrity::check_or_begin(&**file_system).await?;
         let cleaned = driver::snapshots::clean_up(&**file_system);
         cleaned.context("remove old snapshots").map_err(StoreError::Io)?;
@@ -103,12 +107,9 @@ impl Node {
             found_end: Some(recovered.found_end),
             sent_ends: [].into(),
             log: log.durable(),
-            is_blank: end == Version::ZERO,
-            shard: data_dir::last_shard(&**file_system)
-                .filter(|_| end != Version::ZERO)
-                .and_then(|record| Some(decode_shard(&record).ok()?.shard)),
+            first_end: end,
         };
-        let (agent, agent_events) = AgentHandle::start(&config, &environment, disk);
+        let (agent, agent_events) = AgentHandle::start(&config, &environment, disk, stored);
         let counters = requests.counters().clone();
         let deliver: MessageHandler = Arc::new(move |from, message| {
             // If the queue is full, the message is dropped, as on a lossy network.
@@ -118,7 +119,7 @@ impl Node {
         });
         let mut handle = NodeHandle::new(config.id, to_driver, agent.cluster())
             .with_cluster_id(agent.joined())
-            .with_commands(Commands::new(environment.coordination.clone()))
+            .with_commands(agent.commands())
             .with_limiter(requests);
         handle.metrics = metrics.clone();
         let deliver = environment.transport.listen(deliver);
@@ -169,6 +170,7 @@ impl Node {
             AgentState::OtherCluster { dir, service } => {
                 Some(NodeError::OtherCluster { dir: *dir, service: *service })
             }
+            AgentState::Mismatch(mismatch) => Some((*mismatch).into()),
             AgentState::NoDir => Some(NodeError::NoDir),
             AgentState::Abandoned => Some(NodeError::Abandoned),
             AgentState::Refused(error) => Some(NodeError::Coordination(*error)),

@@ -1,23 +1,137 @@
-//! Changes by an operator through the coordination service.
+//! A node's part in the commands of operators.
 //!
-//! - `command.rs`: the changes below as an operator requests them at a node, over gRPC or HTTP.
-//! - `members.rs`: a replica is added, removed or replaced, or the write quorum changes (R18).
-//! - `placement.rs`: slots move between shards, shards come and go, nodes are drained. An
-//!   operator's request is kept in the service, and the nodes carry it out.
-//! - `restore.rs`: the coordination service has lost its data, and the nodes still have theirs.
+//! ```text
+//! kv admin ──gRPC──▶ any node: read the cluster, submit the command, write the difference
+//!                    the first node: read the cluster, reconcile it, write the difference
+//! ```
+//!
+//! `kv_core::placement` makes all decisions. Every write is conditional on the data from which it
+//! was computed, so it does not matter which node makes it, or whether two try.
+//!
+//! `describe.rs` and `restore.rs` need no running node: they restore the records after the
+//! coordination service has lost them.
 
-pub mod command;
-pub mod members;
-pub mod placement;
+pub mod describe;
 pub mod restore;
 
 use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
 
+use futures::try_join;
 use kv_core::NodeId;
+use kv_core::placement::{Accepted, Cluster, Command, Overview, PlacementMode, Refused};
+use tokio::sync::watch;
 
-/// Names of nodes as a list for people.
-#[must_use]
-pub fn names(nodes: &BTreeSet<NodeId>) -> String {
-    let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
-    if names.is_empty() { "no node".to_owned() } else { names.join(", ") }
+use crate::coordination::registry::is_outdated;
+use crate::coordination::snapshot::Snapshot;
+use crate::coordination::{CoordinationError, Session};
+use crate::stored_records::StoredRecords;
+
+/// Attempts to change data that others change, too.
+const ATTEMPTS_MAX: u32 = 20;
+
+/// Reason that a node has no result for a command.
+#[derive(Debug, thiserror::Error)]
+pub enum CommandError {
+    /// The command is not possible. Nothing has changed.
+    #[error(transparent)]
+    Refused(#[from] Refused),
+    /// This node cannot use the coordination service now. Nothing has changed.
+    #[error("the node cannot use the coordination service now; check that the service runs")]
+    Unavailable,
+    /// The command may have been accepted, or may be later.
+    #[error("the node has no confirmation of the change; the command may have been accepted")]
+    Unknown,
+}
+
+/// Access of operators to a cluster, through the session of a node.
+#[derive(Clone)]
+pub struct Commands {
+    session: watch::Receiver<Option<Arc<dyn Session>>>,
+    stored: Arc<StoredRecords>,
+}
+
+impl fmt::Debug for Commands {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Commands")
+    }
+}
+
+impl Commands {
+    pub(crate) fn new(
+        session: watch::Receiver<Option<Arc<dyn Session>>>,
+        stored: Arc<StoredRecords>,
+    ) -> Self {
+        Self { session, stored }
+    }
+
+    /// Summarizes the cluster.
+    ///
+    /// # Errors
+    /// `Unavailable`.
+    pub async fn overview(&self) -> Result<Overview, CommandError> {
+        let overview = self.update(|cluster| Ok(cluster.overview())).await?;
+        self.stored.store().await.map_err(|_| CommandError::Unavailable)?;
+        Ok(overview)
+    }
+
+    /// Adds the request of a command. The nodes carry it out afterwards. A command with the token
+    /// of an earlier one is that command again. With `is_dry_run`, nothing changes.
+    pub async fn submit(
+        &self,
+        command: &Command,
+        token: Option<u64>,
+        is_dry_run: bool,
+    ) -> Result<Accepted, CommandError> {
+        if is_dry_run {
+            return self.update(|cluster| cluster.clone().submit(command, token)).await;
+        }
+        let accepted = self.update(|cluster| cluster.submit(command, token)).await?;
+        self.stored.store().await.map_err(|_| CommandError::Unknown)?;
+        Ok(accepted)
+    }
+
+    /// Takes the next steps towards the desired state, as [`Cluster::automate`].
+    pub(crate) async fn reconcile(
+        &self,
+        mode: PlacementMode,
+        lost: &BTreeSet<NodeId>,
+    ) -> Result<(), CommandError> {
+        let automate = |cluster: &mut Cluster| {
+            cluster.automate(mode, lost);
+            Ok(())
+        };
+        self.update(automate).await
+    }
+
+    /// Reads the cluster, changes it, and writes it. Starts again if others were faster.
+    async fn update<T>(
+        &self,
+        change: impl Fn(&mut Cluster) -> Result<T, Refused>,
+    ) -> Result<T, CommandError> {
+        let session = self.session.borrow().clone().ok_or(CommandError::Unavailable)?;
+        for _ in 0..ATTEMPTS_MAX {
+            let known = self.stored.known();
+            let session = session.as_ref();
+            let snapshot = match try_join!(Snapshot::read(session), is_outdated(session)) {
+                Ok((snapshot, false)) if !snapshot.records.are_behind(&known.records) => snapshot,
+                Ok(_) => break, // R34: the agent is about to stop the node.
+                Err(CoordinationError::Conflict) => continue,
+                Err(_) => break,
+            };
+            let mut cluster = snapshot.cluster.clone();
+            let result = change(&mut cluster)?;
+            match snapshot.write(session, cluster).await {
+                Ok(records) => {
+                    self.stored.note(&records);
+                    return Ok(result);
+                }
+                Err(CoordinationError::Conflict) => {}
+                Err(CoordinationError::Unreachable | CoordinationError::Forbidden) => break,
+                Err(_) => return Err(CommandError::Unknown),
+            }
+        }
+        Err(CommandError::Unavailable)
+    }
 }

@@ -1,11 +1,14 @@
 //! Reports of a node: its own state, and the cluster as it knows it.
 
+mod health;
 mod json;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::migration::{Migration, MigrationId};
-use kv_core::{Epoch, Fencing, NodeId, Offset, OwnedSlots, ShardId, Slot, Version};
+use kv_core::{Epoch, Fencing, NodeId, Offset, OwnedSlots, ShardId, Slot, SlotRange, Version};
+
+pub use health::Problem;
 
 /// The cluster, as one node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,6 +18,8 @@ pub struct ClusterMap {
     pub nodes: BTreeMap<NodeId, String>,
     /// The shards.
     pub shards: BTreeMap<ShardId, ShardView>,
+    /// The members that are not registered.
+    pub down: BTreeSet<NodeId>,
     /// Number of nodes that must be up before the first shards are created.
     pub nodes_needed: usize,
 }
@@ -85,6 +90,9 @@ pub struct Status {
     pub is_repairing: bool,
     /// Progress of the migrations whose data the node copies.
     pub imports: Vec<ImportProgress>,
+    /// The slots that the record gives to its shard, and that its committed log does not let it
+    /// serve (R23).
+    pub unserved: Vec<SlotRange>,
 }
 
 /// Progress of a migration, as the target's writer knows it.

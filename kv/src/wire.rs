@@ -21,7 +21,7 @@ mod request;
 #[cfg(test)]
 mod tests;
 
-pub use change::change_from_proto;
+pub use change::{command_from_proto, command_to_proto};
 pub use cluster::{Info, info_from_proto, info_to_proto};
 pub use many::{
     pipeline_rejected_to_proto, pipeline_reply_from_proto, pipeline_reply_to_proto,

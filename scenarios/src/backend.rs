@@ -16,7 +16,6 @@ pub mod local;
 pub mod real;
 #[cfg(madsim)]
 pub mod sim;
-mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -26,7 +25,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use checker::{EventKind, Function, Level, NodeEvent, Version};
-use kv_core::{RecordedMessage, SlotRange};
+use kv_core::RecordedMessage;
 use rand::rngs::StdRng;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -120,13 +119,7 @@ pub trait TestCluster: Send + Sync {
 
     /// Current roles in a shard, from the newest published record.
     fn shard(&self, shard: u32) -> Option<Roles>;
-    /// Waits until no slot moves, and returns the slots of each shard.
-    ///
-    /// # Errors
-    /// If slots still move after a minute, or the backend does not know them.
-    async fn slots(&self) -> Result<BTreeMap<u32, Vec<SlotRange>>, String> {
-        Err("this backend does not know the slots of the shards".to_owned())
-    }
+
     /// Status of each node that is up, by the id of the node.
     async fn statuses(&self) -> BTreeMap<u64, NodeStatus>;
     /// Nodes that stopped by themselves, with the reasons.
@@ -140,6 +133,11 @@ pub trait TestCluster: Send + Sync {
     /// Client of a session. Sessions are numbered from 0 to the scenario's `clients`, inclusive:
     /// the last one is for the final checks.
     fn client(&self, session: u64) -> Box<dyn Client>;
+    /// Client of an operator, whose calls are not part of the history. It runs on the machine of
+    /// the last session.
+    fn operator_client(&self) -> Option<kv::client::Client> {
+        None
+    }
     /// Runs the work of a session on the session's machine.
     async fn spawn(&self, session: u64, work: Work<()>) -> JoinHandle<()>;
 
@@ -158,7 +156,11 @@ pub trait TestCluster: Send + Sync {
     /// sentence. `rng` decides all that the fault leaves open. [`heal`](Self::heal) repairs the
     /// disk, also after this call was cancelled.
     async fn break_disk(&self, node: u64, fault: DiskFault, rng: StdRng) -> String;
-    /// Errors of these three methods as text.
+    /// Takes a step of the fault `lost_records`. Returns the reason if that is not possible now.
+    async fn lose_records(&self, _fault: usize, _step: RecordsStep) -> Result<(), String> {
+        Err("this backend cannot lose the records".to_owned())
+    }
+    /// Errors of the methods that inject and heal faults, as text.
     fn failed_faults(&self) -> Vec<String> {
         Vec::new()
     }
@@ -180,6 +182,20 @@ pub trait TestCluster: Send + Sync {
     async fn artifacts(&self) -> BTreeMap<String, Vec<u8>> {
         BTreeMap::new()
     }
+}
+
+/// Step of the fault `lost_records`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordsStep {
+    /// Makes a backup of the coordination service.
+    BackUp,
+    /// Replaces the data of the service by the backup, or by nothing if there is none. Running
+    /// nodes must have seen its present data.
+    Lose,
+    /// Checks that the nodes have stopped by themselves, if one of them has seen newer records.
+    AwaitNotice,
+    /// Restores the records from the directories of all nodes, which are down.
+    Restore,
 }
 
 /// Command for a directed run.

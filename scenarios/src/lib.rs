@@ -23,6 +23,7 @@ pub mod error;
 pub mod matrix;
 pub mod messages;
 pub mod nemesis;
+pub mod operator;
 pub mod record;
 pub mod result;
 pub mod run;

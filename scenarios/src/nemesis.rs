@@ -6,9 +6,11 @@
 //!
 //! The run records each fault with its targets. A fault that never fired makes the run worthless,
 //! so each task reports whether its fault fired. Disk faults are separate (`nemesis/disk.rs`): they
-//! take effect only when the node uses the disk.
+//! take effect only when the node uses the disk. So are the faults after which an operator has to
+//! recover the cluster (`nemesis/recovery.rs`).
 
 mod disk;
+mod recovery;
 mod resolve;
 mod targets;
 
@@ -26,6 +28,7 @@ use tokio::time::{sleep, timeout};
 use self::resolve::resolve;
 use self::targets::ResolvedTargets;
 use crate::backend::{Endpoint, TestCluster};
+use crate::operator::Operator;
 use crate::record::RunRecorder;
 use crate::scenario::{
     End, Fault, FaultKind, Scenario, ScheduledFault, Start, Target, WriterEvent,
@@ -36,6 +39,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Poll interval for elections, which take only a few round trips.
 const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
+/// Delay of a disk or a link above which it counts as failed. The bound of `availability` includes
+/// the cost of shorter ones.
+const SLOW: Duration = Duration::from_millis(300);
+
 /// The nemesis of one run.
 pub struct Nemesis {
     scenario: Arc<Scenario>,
@@ -43,10 +50,11 @@ pub struct Nemesis {
     record: Arc<RunRecorder>,
     seed: u64,
     active: Mutex<ActiveFaults>,
+    operator: Arc<Operator>,
 }
 
 /// Result of a fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FaultResult {
     /// The fault fired, or did not have to.
     Fired,
@@ -54,6 +62,8 @@ pub enum FaultResult {
     Never,
     /// The fault fired, but this node kept running although it had to stop by itself.
     NodeKeptRunning(u64),
+    /// The fault fired, but a command or a recovery of the operator did not work, for this reason.
+    Failed(String),
 }
 
 /// Active faults. The wanted state of each process and link follows from all faults on it: a link
@@ -122,12 +132,20 @@ impl Nemesis {
         record: Arc<RunRecorder>,
         seed: u64,
     ) -> Arc<Self> {
-        Arc::new(Self { scenario, cluster, record, seed, active: Mutex::default() })
+        let operator = Operator::new(scenario.clone(), cluster.clone(), record.clone(), seed);
+        Arc::new(Self { scenario, cluster, record, seed, active: Mutex::default(), operator })
+    }
+
+    /// The operator who runs the commands of the scenario.
+    #[must_use]
+    pub fn operator(&self) -> &Arc<Operator> {
+        &self.operator
     }
 
     /// Records the availability timeout, which applies while enough members are healthy, and that
     /// no fault is active yet.
     pub async fn begin(&self) {
+        self.operator.begin().await;
         let timeout = self.scenario.workload.availability_timeout;
         let timeout_ns = u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX);
         self.record.note(None, NodeEventKind::Availability { timeout_ns });
@@ -149,11 +167,16 @@ impl Nemesis {
         };
         let faults = resolve(&scheduled.fault, &targets);
         self.note("begin", index, &scheduled.fault, &targets);
+        let nodes = faults.iter().flat_map(Fault::targets).filter_map(Endpoint::node).collect();
         let mut result = FaultResult::Fired;
-        if let Fault::Disk { fault, .. } = scheduled.fault {
-            let nodes = faults.iter().flat_map(Fault::targets);
-            let nodes = nodes.filter_map(Endpoint::node).collect();
+        if let Some(command) = faults.first().filter(|fault| fault.kind().is_command()) {
+            return self.command(index, command).await;
+        } else if let Fault::Disk { fault, .. } = scheduled.fault {
             result = self.break_disks(index, fault, nodes).await;
+        } else if let Fault::LostDisks(_) = scheduled.fault {
+            result = self.lose_disks(index, nodes).await;
+        } else if let Fault::LostRecords { backup, while_running } = scheduled.fault {
+            result = self.lose_records(index, backup, while_running).await;
         } else {
             for fault in &faults {
                 self.inject(index, fault.clone()).await;
@@ -173,6 +196,22 @@ impl Nemesis {
         self.note_links().await;
         self.note("end", index, &scheduled.fault, &targets);
         result
+    }
+
+    /// Runs a command until it is accepted, and waits for its report.
+    async fn command(&self, index: usize, command: &Fault<Endpoint>) -> FaultResult {
+        let scheduled = &self.scenario.faults[index];
+        let now = self.record.now();
+        let (accepted_by, done_by) =
+            (now + self.start_timeout(scheduled), now + self.time_until(scheduled.end));
+        match self.operator.run(index, command.clone(), accepted_by, done_by).await {
+            Some(Ok(())) => FaultResult::Fired,
+            Some(Err(error)) if scheduled.end != End::WithTheWorkload => {
+                FaultResult::Failed(error.to_string())
+            }
+            None if scheduled.start_by.is_none() => FaultResult::Never,
+            Some(Err(_)) | None => FaultResult::Fired,
+        }
     }
 
     /// Maximum time that a fault may still wait for its start and its targets.
@@ -263,6 +302,7 @@ impl Nemesis {
     fn note_links_of(&self, active: &mut ActiveFaults) {
         let mut down = BTreeSet::new();
         let mut cut = BTreeSet::new();
+        let (mut slow_disks, mut slow_links) = (BTreeSet::new(), BTreeSet::new());
         for (_, fault) in &active.faults {
             match fault {
                 Fault::Kill(process)
@@ -277,8 +317,14 @@ impl Nemesis {
                 Fault::SessionLoss(node) => {
                     cut.insert((*node, Endpoint::Coordination));
                 }
+                Fault::SlowDisk { node, delay } if *delay > SLOW => slow_disks.extend(node.node()),
+                Fault::Network { conditions, from: Some(from), to: Some(to) }
+                    if conditions.delay > SLOW =>
+                {
+                    slow_links.extend(from.node().zip(to.node()));
+                }
                 // An election takes several replies.
-                Fault::SlowCoordination(_) => {
+                Fault::SlowCoordination(_) | Fault::LostRecords { .. } => {
                     down.insert(Endpoint::Coordination);
                 }
                 _ => {}
@@ -312,6 +358,8 @@ impl Nemesis {
             grace_ns: LINK_GRACE_NS,
             without_coordination: without(Endpoint::Coordination),
             without_clients: without(Endpoint::Clients),
+            slow_disks: slow_disks.into_iter().collect(),
+            slow_links: slow_links.into_iter().collect(),
         };
         if active.recorded.as_ref() != Some(&links) {
             self.record.note(None, links.clone());
@@ -322,9 +370,6 @@ impl Nemesis {
     async fn inject(&self, index: usize, fault: Fault<Endpoint>) {
         let mut active = self.active.lock().await;
         match fault {
-            Fault::ReplaceMember(_) | Fault::Drain(_) | Fault::Reshard(_) => {
-                return self.cluster.inject(&fault).await;
-            }
             Fault::Restart(node) => {
                 active.killed.insert(node);
                 self.cluster.inject(&Fault::Kill(node)).await;

@@ -3,12 +3,13 @@
 //! All sessions and the nemesis share one recorder. It also counts completed operations and notices
 //! events of the cluster, since faults wait for these.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use checker::{Event, EventKind, Function, NodeEvent, NodeEventKind};
 use kv_core::migration::SlotChange;
-use kv_core::{NodeId, RecordedMessage};
+use kv_core::{Configuration, NodeId, RecordedMessage};
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -30,6 +31,8 @@ struct State {
     events: Vec<NodeEvent>,
     /// Events of writers since the workload began.
     turns: Vec<Trigger>,
+    /// The first record of each shard.
+    first_records: BTreeMap<u32, Configuration>,
     next_value: i64,
     /// First broken invariant of a client.
     violation: Option<String>,
@@ -172,7 +175,8 @@ impl RunRecorder {
         let origin = nanoseconds(self.origin);
         for mut event in self.cluster.drain() {
             event.time = event.time.saturating_sub(origin);
-            state.turns.extend(turn(&event));
+            let turn = turn(&event, &mut state.first_records);
+            state.turns.extend(turn);
             state.events.push(event);
         }
     }
@@ -232,12 +236,21 @@ impl RunRecorder {
 }
 
 /// Returns the change of the shard's writer that a node's event means, if any.
-fn turn(event: &NodeEvent) -> Option<Trigger> {
+fn turn(event: &NodeEvent, first_records: &mut BTreeMap<u32, Configuration>) -> Option<Trigger> {
     let turn = match event.kind.node_event()? {
         kv_core::Event::Promoted(_) => WriterEvent::Elected,
         kv_core::Event::Demoted(_) => WriterEvent::Demoted,
         kv_core::Event::Released(_) => WriterEvent::Released,
         kv_core::Event::RolledBack { .. } => WriterEvent::RolledBack,
+        kv_core::Event::DataLost { .. } => WriterEvent::RepairStarted,
+        kv_core::Event::Installed { .. } => WriterEvent::SnapshotInstalled,
+        kv_core::Event::ShardRecord(record) => {
+            let first = first_records.entry(event.kind.shard()?).or_insert_with(|| record.clone());
+            if (&first.voters, first.write_quorum) == (&record.voters, record.write_quorum) {
+                return None;
+            }
+            WriterEvent::MembersChanged
+        }
         kv_core::Event::Slots { change, .. } => match change {
             SlotChange::Begin { .. } => WriterEvent::SlotsImporting,
             SlotChange::Freeze => WriterEvent::SlotsFrozen,

@@ -9,6 +9,7 @@
 
 mod directed;
 mod final_checks;
+mod promises;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::backend::{NodeStatus, RunFn, TestCluster};
 use crate::nemesis::{FaultResult, Nemesis};
+use crate::operator::Operator;
 use crate::record::RunRecorder;
 use crate::result::{Failure, RunResult};
 use crate::scenario::{Expected, Scenario};
@@ -47,7 +49,9 @@ async fn run(scenario: Arc<Scenario>, cluster: Arc<dyn TestCluster>, seed: u64) 
         };
     }
     let record = RunRecorder::begin(cluster.clone());
+    let nemesis = Nemesis::new(scenario.clone(), cluster.clone(), record.clone(), seed);
     let mut run = RunContext {
+        operator: nemesis.operator().clone(),
         scenario,
         cluster,
         record,
@@ -60,7 +64,7 @@ async fn run(scenario: Arc<Scenario>, cluster: Arc<dyn TestCluster>, seed: u64) 
         let missed = directed::run(&run).await;
         run.failures.extend(missed);
     } else {
-        run.workload().await
+        run.workload(&nemesis).await
     }
     let counts = *run.record.counts().borrow();
     if !is_directed {
@@ -86,6 +90,7 @@ async fn run(scenario: Arc<Scenario>, cluster: Arc<dyn TestCluster>, seed: u64) 
     let failed = run.cluster.failed_faults().into_iter().map(|why| Failure::FaultFailed { why });
     run.failures.extend(failed);
     let (history, events) = run.record.finish();
+    run.failures.extend(promises::check(&run.scenario, &history, &events));
     RunResult {
         history,
         events,
@@ -143,6 +148,7 @@ struct RunContext {
     scenario: Arc<Scenario>,
     cluster: Arc<dyn TestCluster>,
     record: Arc<RunRecorder>,
+    operator: Arc<Operator>,
     seed: u64,
     /// Nodes that may stop, because their data is damaged.
     damaged: BTreeSet<u64>,
@@ -161,13 +167,7 @@ impl RunContext {
     }
 
     /// Runs the clients and the nemesis at the same time. All faults are healed when this returns.
-    async fn workload(&mut self) {
-        let nemesis = Nemesis::new(
-            self.scenario.clone(),
-            self.cluster.clone(),
-            self.record.clone(),
-            self.seed,
-        );
+    async fn workload(&mut self, nemesis: &Arc<Nemesis>) {
         nemesis.begin().await;
         let faults: Vec<_> = (0..self.scenario.faults.len())
             .map(|index| tokio::spawn(nemesis.clone().run(index)))
@@ -186,6 +186,9 @@ impl RunContext {
             let fault = index + 1;
             match result {
                 FaultResult::Fired => {}
+                FaultResult::Failed(why) => {
+                    self.failures.push(Failure::Operator { what: format!("{}: {why}", what()) })
+                }
                 FaultResult::Never => {
                     self.failures.push(Failure::NeverFired { fault, what: what() })
                 }

@@ -27,7 +27,7 @@ mod write;
 use std::path::Path;
 use std::time::Duration;
 
-use kv::config::{ClusterConfig, PlacementMode, Timing};
+use kv::config::{ClusterConfig, Timing};
 use kv::engine::EngineKind;
 use kv_core::{Fencing, SLOT_COUNT, SlotRange, slot_of};
 
@@ -36,8 +36,8 @@ pub use kv::units::{ByteSize, HumanDuration};
 pub use directed::{DirectedStep, MessageKind, MessageMatcher, Numbers, StepKind};
 pub use error::ScenarioError;
 pub use expect::{Expectations, Expected, SEEDS_TO_SHOW_VIOLATION};
+pub use fault::command::{AdminAction, Resharding, UnknownResharding};
 pub use fault::disk::{BitFlipTarget, DiskFault, UnknownDiskFault};
-pub use fault::reshard::{Resharding, UnknownResharding};
 pub use fault::{Fault, FaultKind, LinkConditions};
 pub use problem::Problem;
 pub use random::Random;
@@ -102,9 +102,7 @@ impl Cluster {
     #[must_use]
     pub fn shards_max(&self) -> u16 {
         let shards = self.config.shards;
-        if self.config.placement == PlacementMode::Fixed {
-            return shards;
-        }
+
         let members = usize::from(shards) * self.config.replication_factor;
         let sets = usize::from(self.nodes).saturating_sub(members) / self.config.replication_factor;
         u16::try_from(sets).map_or(u16::MAX, |sets| shards.saturating_add(sets))
@@ -268,12 +266,7 @@ impl Scenario {
     /// slots.
     #[must_use]
     pub fn protocols(&self) -> &'static [Fencing] {
-        let kinds = self.faults.iter().map(|scheduled| scheduled.fault.kind());
-        if kinds.into_iter().any(FaultKind::needs_fencing) {
-            &[Fencing::Epoch]
-        } else {
-            &[Fencing::Epoch, Fencing::None]
-        }
+        if self.has_operator() { &[Fencing::Epoch] } else { &[Fencing::Epoch, Fencing::None] }
     }
 
     /// The protocol that the file names, and any other for which it states expectations.
@@ -328,10 +321,10 @@ impl Scenario {
         keys.collect()
     }
 
-    /// Whether slots may move to other shards.
+    /// Whether an operator takes part, so that members and slots may change.
     #[must_use]
-    pub fn reshards(&self) -> bool {
-        self.cluster.config.placement != PlacementMode::Fixed
+    pub fn has_operator(&self) -> bool {
+        self.faults.iter().any(|scheduled| scheduled.fault.kind().needs_fencing())
     }
 
     /// One key per shard that no client uses, for the probe writes after the last fault.

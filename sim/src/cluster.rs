@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kv::config::{ClusterConfig, LOG_RETAIN_BYTES, MIGRATION_BYTES_PER_SECOND, NodeConfig, Timing};
-use kv::coordination::LeaseProof;
+use kv::coordination::{LeaseProof, registry};
 use kv::engine::EngineKind;
 use kv::environment::Environment;
 use kv::error::NodeError;
@@ -21,7 +21,7 @@ use kv::node::Node;
 use kv::status::Status;
 use kv::{store, wal};
 use kv_audit::Incarnation;
-use kv_core::NodeId;
+use kv_core::{NodeId, ShardId, placement};
 use madsim::runtime::Handle;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -358,7 +358,15 @@ impl Cluster {
         let id = machine.id;
         let (sender, shutdown) = oneshot::channel();
         lock(&state).shutdown = Some(sender);
+        let cluster = &self.config.cluster;
+        let needed = placement::nodes_needed(cluster.shards, cluster.replication_factor);
+        let is_spare = node.0 > needed as u64 && incarnation == 1;
+        let service = self.coordination.clone();
         self.on_machine(id).spawn(async move {
+            // The first shards get the nodes with the lowest ids, whichever registers first.
+            while is_spare && service.peek(&registry::shard_path(ShardId(0))).is_none() {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
             let failure = match Node::start(config, environment).await {
                 Ok(node) => {
                     lock(&state).handle = Some(node.handle().clone());

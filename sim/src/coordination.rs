@@ -28,9 +28,9 @@
 //!   ends it immediately, as only an administrator can. This breaks the guarantee of every lease
 //!   (R16).
 //!
-//! The service never loses state for which it has replied, and never shows two sessions different
-//! histories. Except on request, it never ends a session that the leader heard of within the
-//! timeout.
+//! Except by [`CoordinationService::lose_data`], the service never loses state for which it has
+//! replied, and never shows two sessions different histories. Except on request, it never ends a
+//! session that the leader heard of within the timeout.
 //!
 //! ```text
 //! client                                   service

@@ -17,9 +17,10 @@
 //! in which no client writes does not count. A write without an `ok` counts for a second longer,
 //! since its client would retry: a shard that refuses everything at once is not available.
 //!
-//! Links that lose or delay messages count as up, and a slow disk as intact: the bound includes the
-//! cost of such faults. The verdict is `unknown` without an `availability` event, and if the
-//! `links` events do not show which nodes reach the coordination service and the clients.
+//! A disk or a link that the `links` event lists as slow counts as failed. Other links that lose or
+//! delay messages count as up: the bound includes the cost of such faults. The verdict is `unknown`
+//! without an `availability` event, and if the `links` events do not show which nodes reach the
+//! coordination service and the clients.
 
 mod health;
 

@@ -50,6 +50,7 @@ pub(crate) struct Configuration<'e> {
     revision: Option<u64>,
     pub(crate) voters: Vec<u64>,
     pub(crate) write_quorum: usize,
+    pub(crate) election_quorum: usize,
     pub(crate) writer: Option<u64>,
     /// The slots of the shard; `None` if they are unknown.
     pub(crate) slots: Option<&'e [SlotRange]>,
@@ -88,6 +89,8 @@ pub(crate) struct Links<'e> {
     pub(crate) grace_ns: u64,
     pub(crate) without_coordination: Option<&'e [u64]>,
     pub(crate) without_clients: Option<&'e [u64]>,
+    pub(crate) slow_disks: &'e [u64],
+    pub(crate) slow_links: &'e [(u64, u64)],
     pub(crate) event: &'e NodeEvent,
 }
 
@@ -196,6 +199,8 @@ impl<'e> NodeEventIndex<'e> {
                 grace_ns,
                 ref without_coordination,
                 ref without_clients,
+                ref slow_disks,
+                ref slow_links,
             } => {
                 self.links.push(Links {
                     down,
@@ -203,6 +208,8 @@ impl<'e> NodeEventIndex<'e> {
                     grace_ns,
                     without_coordination: without_coordination.as_deref(),
                     without_clients: without_clients.as_deref(),
+                    slow_disks,
+                    slow_links,
                     event,
                 });
                 self.conditions.push(event);
@@ -226,7 +233,7 @@ impl<'e> NodeEventIndex<'e> {
                 self.final_states.insert((shard, node), state);
             }
             Kind::Other { ref kind, .. } if kind == "healed" => self.healed = Some(event),
-            Kind::Other { .. } => {}
+            Kind::AcceptedLoss { .. } | Kind::Other { .. } => {}
         }
     }
 
@@ -253,6 +260,9 @@ impl<'e> NodeEventIndex<'e> {
                     revision: published.revision,
                     voters: numbers(&published.voters),
                     write_quorum: published.write_quorum,
+                    election_quorum: published.election_quorum.unwrap_or(
+                        (published.voters.len() + 1).saturating_sub(published.write_quorum),
+                    ),
                     writer: published.writer.map(|writer| writer.0),
                     slots: published.slots.as_deref(),
                     event,

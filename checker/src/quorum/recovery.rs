@@ -105,8 +105,8 @@ impl Attempts<'_, '_> {
         let Some(configuration) = self.records.newest(self.shard) else {
             return Err("no shard_record describes it".to_owned());
         };
-        let Configuration { voters, write_quorum, .. } = configuration;
-        let needed = write_quorum.max((voters.len() + 1).saturating_sub(write_quorum));
+        let Configuration { voters, write_quorum, election_quorum, .. } = configuration;
+        let needed = write_quorum.max(election_quorum);
         let mut states = self.records.final_states(self.shard).peekable();
         let live = if states.peek().is_some() {
             states.filter(|state| state.live && voters.contains(&state.node)).count()

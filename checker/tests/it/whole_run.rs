@@ -45,6 +45,20 @@ fn what_is_written_out_reads_back_and_holds() {
     assert_eq!(read.expect("possible events"), run.events);
 }
 
+#[test]
+fn an_accepted_loss_excuses_only_the_writes_of_its_shard() {
+    let mut run = Run::play(7, OPERATIONS);
+    for event in &mut run.events {
+        if let Kind::FinalLog { shard: 1, committed, .. } = &mut event.kind {
+            *committed -= 1;
+        }
+    }
+    for (shard, is_excused) in [(0, false), (1, true)] {
+        run.record(None, Kind::AcceptedLoss { shard, slots: Vec::new() });
+        assert_eq!(violated(&run).contains(&Guarantee::NoLostWrite), !is_excused);
+    }
+}
+
 /// Each case corrupts the last matching event of the run, and names the guarantee that must then be
 /// violated.
 #[test]

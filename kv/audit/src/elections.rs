@@ -23,7 +23,7 @@ pub(crate) struct Elections {
     with_repair: BTreeSet<Epoch>,
     /// The epoch in the conditional set that is in flight.
     proposed: Option<Epoch>,
-    /// Whether the input of this step is the timeout for replies of a quorum.
+    /// Whether the input of this step makes a writer step down at once.
     is_quorum_timeout: bool,
     /// The highest epoch from which it has stepped down.
     left: Epoch,
@@ -31,7 +31,7 @@ pub(crate) struct Elections {
 
 impl Elections {
     pub(crate) fn on_input(&mut self, input: &Input) {
-        self.is_quorum_timeout = matches!(input, Input::Timer(Timer::Release));
+        self.is_quorum_timeout = matches!(input, Input::Timer(Timer::Release) | Input::TooSlow);
         match input {
             Input::Set(_) => self.proposed = None,
             Input::Message { from, message } => match message.body {

@@ -121,6 +121,8 @@ struct Shard {
     reported: durability::Reported,
     writer_logs: replication::WriterLogs,
     slots: slots::Tables,
+    /// The epoch of the last accepted loss that any member has seen.
+    loss_epoch: Epoch,
 }
 
 /// What the rules remember of a process.
@@ -179,6 +181,11 @@ impl Audit {
             return Ok(()); // Without a record, a replica takes no part in the protocol.
         };
         let shard = self.shards.entry(seen.record.shard).or_default();
+        if seen.record.loss_epoch > shard.loss_epoch {
+            // R35: committed entries may be gone, and others may take their offsets.
+            let (promises, loss_epoch) = (shard.promises.clone(), seen.record.loss_epoch);
+            *shard = Shard { promises, loss_epoch, ..Shard::default() };
+        }
         let step = &Step { process, replica, keeps_role: own.role_before == replica.role_of() };
         if !std::mem::replace(&mut own.has_joined, true) {
             shard.promises.on_joined(step)?;

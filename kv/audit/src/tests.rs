@@ -48,6 +48,7 @@ fn join(audit: &mut Audit, incarnation: u64, disk: Recovered, effects: &[Effect]
         requested: None,
         migrations: Vec::new(),
         replaced_disks: [].into(),
+        loss_epoch: Epoch(0),
     };
     let input = Input::Record(ObservedRecord { revision: 1, record, writer_session: None });
     let (process, mut replica) = (process(1, incarnation), Replica::new(disk));

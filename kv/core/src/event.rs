@@ -151,6 +151,9 @@ pub struct Configuration {
     pub voters: BTreeSet<NodeId>,
     /// The number of voters that must commit a write before it is acknowledged.
     pub write_quorum: usize,
+    /// E, if it is above N − Q + 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub election_quorum: Option<usize>,
     /// The writer; `None` during an election and after a release.
     pub writer: Option<NodeId>,
     /// The slots of the shard; `None` if they are unknown.
@@ -175,6 +178,8 @@ impl From<&ObservedRecord> for Configuration {
             revision: Some(observed.revision),
             voters: record.voters.clone(),
             write_quorum: record.write_quorum,
+            election_quorum: Some(record.election_quorum)
+                .filter(|it| it + record.write_quorum > record.voters.len() + 1),
             writer: record.writer.map(|writer| writer.node),
             slots: Some(OwnedSlots::ranges(&record.slots)),
         }

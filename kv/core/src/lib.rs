@@ -34,6 +34,8 @@
 //! 10. **Migrations.** The driver fetches the data that [`Replica::imports`] names from members of
 //!     the source, and passes it as [`Input::Copied`]. It reads a key for a client only if
 //!     [`Replica::slot_state`] allows that at that moment (R23).
+//! 11. **Pace.** The driver passes [`Input::TooSlow`] if another voter would be a much faster
+//!     writer (R36).
 
 #![warn(missing_docs)]
 

@@ -36,6 +36,11 @@ pub use table::{LogSlots, SlotTable};
 )]
 pub struct MigrationId(pub u64);
 
+impl MigrationId {
+    /// The number of entries that belong to no migration.
+    pub const NONE: Self = Self(0);
+}
+
 impl fmt::Display for MigrationId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
@@ -135,6 +140,11 @@ pub enum SlotChange {
         /// The epoch in which the record gave them to the shard.
         since: Epoch,
     },
+    /// The shard serves the slots with whatever data it has of them, after an accepted loss (R35).
+    Reclaim {
+        /// The epoch of the loss.
+        since: Epoch,
+    },
 }
 
 /// The part of a shard's own record that is about one slot.
@@ -202,6 +212,7 @@ impl SlotState {
             (Self::Imported { .. }, SlotChange::Adopt { since }) if is_in_migration => {
                 Self::Owned { since }
             }
+            (_, SlotChange::Reclaim { since }) if since <= epoch => Self::Owned { since },
             _ => return None,
         })
     }

@@ -1,14 +1,58 @@
-//! Placement: the assignment of nodes to shards, and of slots to shards. Pure functions compute a
-//! plan from the registered nodes; the node that holds the coordinator lock carries it out.
+//! Placement: the assignment of nodes to shards, and of slots to shards (R33).
+//!
+//! ```text
+//! Command ──submit──▶ Desired: pending requests ──reconcile──▶ shard records ──▶ writers
+//!                        ▲                                          │
+//!                        └──── a request is done once they show it ─┘
+//! ```
+//!
+//! The design is that of a Kubernetes controller. A command changes the desired state, and one
+//! function compares that state with the shard records and takes the next steps. Both are pure: a
+//! node reads the [`Cluster`], changes its copy, and writes the difference by one conditional set.
+//!
+//! | file | content |
+//! |---|---|
+//! | `desired.rs` | the desired state, and its requests |
+//! | `cluster.rs` | the desired state together with the records and the nodes |
+//! | `command.rs`, `submit.rs` | the commands of operators, and the requests that they become |
+//! | `spread.rs` | which slots move, so that the shards have about equally many |
+//! | `reconcile.rs` | the steps towards the desired state |
+//! | `overview.rs` | what an operator sees |
 
-mod plan;
+mod cluster;
+mod command;
+mod desired;
+mod overview;
+mod reconcile;
+mod spread;
+mod submit;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::{NodeId, ShardId, SlotRange};
 
-pub use plan::{Change, Cluster, Shard, plan};
+pub use cluster::{Cluster, LossRecord, Node};
+pub use command::{Command, Refused};
+pub use desired::{Change, Desired, PlacementMode, Request, RequestState, Setting};
+pub use overview::{Overview, ShardOverview, quorum_warning};
+pub use submit::Accepted;
+
+/// Names of nodes as a list for people.
+#[must_use]
+pub fn names(nodes: &BTreeSet<NodeId>) -> String {
+    let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
+    if names.is_empty() { "no node".to_owned() } else { names.join(", ") }
+}
+
+/// Slots as a list for people.
+#[must_use]
+pub fn slot_list(slots: &[SlotRange]) -> String {
+    let slots: Vec<String> = slots.iter().map(SlotRange::to_string).collect();
+    if slots.is_empty() { "none".to_owned() } else { slots.join(", ") }
+}
 
 /// The initial configuration of one shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,71 +122,4 @@ pub fn first_assignment(
             slots: vec![range],
         })
         .collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Slot;
-
-    fn nodes(ids: impl IntoIterator<Item = u64>) -> BTreeSet<NodeId> {
-        ids.into_iter().map(NodeId).collect()
-    }
-
-    #[test]
-    fn six_nodes_make_two_shards_of_three() {
-        let plan = first_assignment(&nodes(1..=6), 2, 3).unwrap();
-        assert_eq!(plan.len(), 2);
-        assert_eq!(plan[0].shard, ShardId(0));
-        assert_eq!(plan[0].writer, NodeId(1));
-        assert_eq!(plan[0].voters, nodes(1..=3));
-        assert_eq!(plan[0].slots, [SlotRange::new(0, 512).unwrap()]);
-        assert_eq!(plan[1].shard, ShardId(1));
-        assert_eq!(plan[1].writer, NodeId(4));
-        assert_eq!(plan[1].voters, nodes(4..=6));
-        assert_eq!(plan[1].slots, [SlotRange::new(512, 1024).unwrap()]);
-    }
-
-    #[test]
-    fn the_nodes_that_are_left_over_stay_idle() {
-        let plan = first_assignment(&nodes([2, 3, 5, 7, 11]), 1, 3).unwrap();
-        assert_eq!(plan.len(), 1);
-        assert_eq!(plan[0].voters, nodes([2, 3, 5]));
-    }
-
-    #[test]
-    fn a_replication_factor_of_one_makes_shards_of_a_writer_alone() {
-        let plan = first_assignment(&nodes([9, 4]), 2, 1).unwrap();
-        assert_eq!(plan[0].writer, NodeId(4));
-        assert_eq!(plan[0].voters, nodes([4]));
-        assert_eq!(plan[1].writer, NodeId(9));
-        assert_eq!(plan[1].voters, nodes([9]));
-    }
-
-    #[test]
-    fn too_few_nodes_are_counted_and_nothing_is_assigned() {
-        let refused = first_assignment(&nodes(1..=5), 2, 3).unwrap_err();
-        assert_eq!(refused, NotEnough { have: 5, need: 6 });
-        assert_eq!(refused.to_string(), "5 nodes are registered; the shards need 6");
-    }
-
-    #[test]
-    fn every_slot_has_one_shard_and_every_node_at_most_one() {
-        for (count, shards, replication_factor) in [(1, 1, 1), (7, 7, 1), (10, 3, 3), (15, 3, 5)] {
-            let plan = first_assignment(&nodes(1..=count), shards, replication_factor).unwrap();
-            assert_eq!(plan.len(), usize::from(shards));
-            for number in 0..crate::SLOT_COUNT {
-                let slot = Slot::new(number).unwrap();
-                let owners = plan
-                    .iter()
-                    .filter(|shard| shard.slots.iter().any(|range| range.contains(slot)));
-                assert_eq!(owners.count(), 1);
-            }
-            let members: Vec<NodeId> = plan.iter().flat_map(|s| s.voters.clone()).collect();
-            let distinct: BTreeSet<NodeId> = members.iter().copied().collect();
-            assert_eq!(members.len(), distinct.len());
-            assert!(plan.iter().all(|s| s.voters.len() == replication_factor));
-            assert!(plan.iter().all(|s| s.voters.contains(&s.writer)));
-        }
-    }
 }

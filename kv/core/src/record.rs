@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
+
 use crate::migration::{Migration, SlotRecord};
 use crate::{Epoch, Fencing, NodeId, SessionId, ShardId, Slot, SlotRange};
 
@@ -39,6 +41,9 @@ pub struct ShardRecord {
     /// The members whose disks were replaced, with the id of the present disk of each. The process
     /// on the earlier disk may still run, and must get no messages of later epochs (R18).
     pub replaced_disks: BTreeMap<NodeId, u64>,
+    /// The epoch in which an operator last accepted a loss of data; zero if none has. What the log
+    /// says about earlier ownerships of slots no longer counts (R35).
+    pub loss_epoch: Epoch,
 }
 
 /// Slots that a shard owns.
@@ -77,7 +82,8 @@ impl OwnedSlots {
 }
 
 /// The voters of a shard, and Q.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Membership {
     /// The voters.
     pub voters: BTreeSet<NodeId>,
@@ -85,7 +91,48 @@ pub struct Membership {
     pub write_quorum: usize,
 }
 
+impl std::fmt::Display for Membership {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let voters = crate::placement::names(&self.voters);
+        write!(f, "{voters} (write quorum {})", self.write_quorum)
+    }
+}
+
 impl ShardRecord {
+    /// The record of a new fenced shard without slots.
+    #[must_use]
+    pub fn new(shard: ShardId, members: Membership, writer: Option<WriterRecord>) -> Self {
+        let Membership { voters, write_quorum } = members;
+        Self {
+            shard,
+            epoch: OwnedSlots::FIRST,
+            writer,
+            released_by: None,
+            last_writer: writer.map(|writer| writer.node),
+            election_quorum: (voters.len() + 1).saturating_sub(write_quorum),
+            voters,
+            write_quorum,
+            slots: Vec::new(),
+            fencing: Fencing::Epoch,
+            requested: None,
+            migrations: Vec::new(),
+            replaced_disks: BTreeMap::new(),
+            loss_epoch: Epoch(0),
+        }
+    }
+
+    /// The voters and Q.
+    #[must_use]
+    pub fn membership(&self) -> Membership {
+        Membership { voters: self.voters.clone(), write_quorum: self.write_quorum }
+    }
+
+    /// The slots that the shard owns, as few ranges as possible.
+    #[must_use]
+    pub fn ranges(&self) -> Vec<SlotRange> {
+        SlotRange::joined(OwnedSlots::ranges(&self.slots))
+    }
+
     /// The members whose disks were replaced since an earlier record, or at any time if there is
     /// none.
     #[must_use]

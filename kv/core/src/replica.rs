@@ -265,6 +265,11 @@ impl Replica {
                     writer.is_stepping_down = true;
                 }
             }
+            Input::TooSlow => {
+                if let Role::Writer(_) = role {
+                    self.step_down(effects);
+                }
+            }
         }
     }
 

@@ -105,6 +105,19 @@ impl SlotRange {
         rest
     }
 
+    /// The slots that are in both.
+    #[must_use]
+    pub fn common(one: &[Self], other: &[Self]) -> Vec<Self> {
+        Self::without(one, &Self::without(one, other))
+    }
+
+    /// The slots for which a condition holds.
+    #[must_use]
+    pub fn with(holds: impl Fn(Slot) -> bool) -> Vec<Self> {
+        let slots = (0..SLOT_COUNT).map(Slot).filter(|slot| holds(*slot));
+        Self::joined(slots.map(Self::of).collect())
+    }
+
     /// The slots of some ranges, in order. Ranges that touch or overlap are joined.
     #[must_use]
     pub fn joined(mut ranges: Vec<Self>) -> Vec<Self> {

@@ -9,13 +9,11 @@
 //! | `net.rs` | connections: TLS, handshakes, authentication |
 //! | `security.rs` | certificates, tokens and permissions |
 //! | `zookeeper.rs` | coordination by a real ZooKeeper |
-//! | `admin.rs` | commands that change or restore the records of a cluster |
 //! | `repair.rs` | copies the data of a member to one with a damaged directory |
 //! | `main.rs`, `cli.rs` | the program |
 
 #![allow(missing_docs, reason = "only the program uses this library; many names say enough")]
 
-pub mod admin;
 pub mod admission;
 pub mod grpc;
 pub mod http;

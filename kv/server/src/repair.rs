@@ -16,11 +16,11 @@ use kv::data_dir::{self, DataDirError};
 use kv::engine::{self, EngineKind};
 use kv::error::ClientError;
 use kv::fs::FileSystem;
-use kv::operator::names;
 use kv::store::{self, StoreError, snapshot};
 use kv::wal;
 use kv::wire::proto::{self, peer_client::PeerClient};
 use kv::wire::{self, MESSAGE_BYTES_MAX};
+use kv_core::placement::names;
 use kv_core::{NodeId, ShardId, Version};
 
 /// File for the snapshot until it is loaded.

@@ -34,6 +34,7 @@ pub struct ZooKeeper {
     address: ZooKeeperAddress,
     identity: Option<Identity>,
     session_timeout: Duration,
+    must_be_private: bool,
 }
 
 impl ZooKeeper {
@@ -46,7 +47,33 @@ impl ZooKeeper {
         identity: Option<Identity>,
         session_timeout: Duration,
     ) -> Self {
-        Self { address, identity, session_timeout }
+        Self { address, identity, session_timeout, must_be_private: false }
+    }
+
+    /// The same service, but no session opens while anyone can change the cluster's records.
+    #[must_use]
+    pub fn only_private(self) -> Self {
+        Self { must_be_private: true, ..self }
+    }
+
+    /// Whether a client without credentials may change the chroot or the znodes in it. Existing
+    /// znodes keep their access lists, whichever identity uses them.
+    async fn is_open(client: &zk::Client) -> Result<bool, zk::Error> {
+        let children = client.list_children("/").await?;
+        let paths = children.into_iter().map(|name| format!("/{name}"));
+        for path in ["/".to_owned()].into_iter().chain(paths) {
+            let acls = match client.get_acl(&path).await {
+                Err(zk::Error::NoNode) => continue,
+                found => found?.0,
+            };
+            if acls
+                .iter()
+                .any(|acl| acl.scheme() == "world" && acl.permission() != zk::Permission::READ)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Connector with the session timeout and the identity. Its session ends with the client,
@@ -93,12 +120,16 @@ impl Coordination for ZooKeeper {
         let opening = async {
             let client = self.reach(connector).await?;
             self.make_root(&client).await?;
-            Ok(client)
+            let is_open = self.must_be_private && Self::is_open(&client).await?;
+            Ok((client, is_open))
         };
-        let client = opening.await.map_err(|error| match calls::meaning(error) {
+        let (client, is_open) = opening.await.map_err(|error| match calls::meaning(error) {
             CoordinationError::Forbidden => CoordinationError::Forbidden,
             _ => CoordinationError::Unreachable,
         })?;
+        if is_open {
+            return Err(CoordinationError::Open);
+        }
         Ok(Box::new(ZooKeeperSession::start(self.clone(), client)))
     }
 

@@ -7,15 +7,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kv_core::{NodeId, ObservedRecord, ShardId, ShardRecord};
+use kv_core::placement::Desired;
+use kv_core::{Fencing, NodeId, ObservedRecord, ShardId, ShardRecord};
 
+use crate::coordination::records::{Records, Revised};
 use crate::coordination::registry::{self, Registration};
 use crate::coordination::{CoordinationError, Session};
+use crate::error::Mismatch;
 use crate::status::{ClusterMap, ShardView};
 
 /// Key of a cached entry, which one call reads. The order is that of reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum CacheKey {
+    /// The mark of records that went back in time.
+    Outdated,
+    Desired,
     Shards,
     /// Record of one shard. If this node is a member, includes the liveness of its writer.
     Shard(ShardId),
@@ -35,7 +41,9 @@ pub(super) struct Cache {
 struct Content {
     node: NodeId,
     nodes: BTreeMap<NodeId, Registration>,
-    shards: BTreeMap<ShardId, ShardRecord>,
+    records: Records,
+    /// Whether the service has returned older data than before (R34).
+    went_back: bool,
     own: Option<ObservedRecord>,
     /// The shard whose data this node has. It joins no other one.
     home: Option<ShardId>,
@@ -62,7 +70,8 @@ impl Cache {
         let content = Content {
             node,
             nodes: BTreeMap::new(),
-            shards: BTreeMap::new(),
+            records: Records::default(),
+            went_back: false,
             own: None,
             home,
             last_known: BTreeMap::new(),
@@ -80,9 +89,14 @@ impl Cache {
     }
 
     pub(super) fn invalidate_all(&mut self) {
-        let Content { shards, nodes, .. } = &self.content;
-        self.stale.extend([CacheKey::Shards, CacheKey::Nodes]);
-        self.stale.extend(shards.keys().copied().map(CacheKey::Shard));
+        let Content { records, nodes, .. } = &self.content;
+        self.stale.extend([
+            CacheKey::Outdated,
+            CacheKey::Desired,
+            CacheKey::Shards,
+            CacheKey::Nodes,
+        ]);
+        self.stale.extend(records.shards.keys().copied().map(CacheKey::Shard));
         self.stale.extend(nodes.keys().copied().map(CacheKey::Node));
     }
 
@@ -98,6 +112,10 @@ impl Cache {
     pub(super) fn on_changed(&mut self, path: &str) {
         if path == registry::SHARDS {
             self.stale.insert(CacheKey::Shards);
+        } else if path == registry::PLACEMENT {
+            self.stale.insert(CacheKey::Desired);
+        } else if path == registry::OUTDATED {
+            self.stale.insert(CacheKey::Outdated);
         } else if path == registry::NODES {
             self.stale.insert(CacheKey::Nodes);
         } else if let Some(shard) = registry::shard_of(path) {
@@ -144,10 +162,21 @@ impl Cache {
 
     /// Returns the members that are not registered.
     pub(super) fn missing_members(&self) -> BTreeSet<NodeId> {
-        let Content { shards, nodes, .. } = &self.content;
-        let voters = shards.values().flat_map(|shard| &shard.voters);
-        let missing = voters.filter(|voter| !nodes.contains_key(voter));
-        missing.copied().collect()
+        let members = self.content.shards().flat_map(ShardRecord::members);
+        members.filter(|member| !self.content.nodes.contains_key(member)).collect()
+    }
+
+    /// Whether a registered node is a member of no shard.
+    pub(super) fn has_spare_nodes(&self) -> bool {
+        self.content.nodes.keys().any(|node| !self.content.is_member(*node))
+    }
+
+    pub(super) fn has_shards(&self) -> bool {
+        self.content.shards().next().is_some()
+    }
+
+    pub(super) fn desired(&self) -> &Desired {
+        &self.content.records.desired
     }
 
     /// Reads the stale entries. At most one refresh runs at a time, so its result is never older
@@ -165,16 +194,24 @@ impl Cache {
         refresh.run(session)
     }
 
-    pub(super) fn learn(&mut self, refresh: Refresh) {
+    /// Takes the result of a refresh. Returns whether the records or the nodes have changed.
+    pub(super) fn learn(&mut self, refresh: Refresh) -> bool {
         self.stale.extend(refresh.left);
-        self.content = refresh.content;
+        let before = std::mem::replace(&mut self.content, refresh.content);
+        before.records != self.content.records || before.nodes != self.content.nodes
     }
 
     pub(super) fn cluster(&self) -> ClusterMap {
-        let Content { shards, nodes, .. } = &self.content;
+        // A writer that has registered again is none, although no election may have replaced it.
+        let writer = |record: &ShardRecord| {
+            let writer = record.writer?;
+            let registered = self.content.nodes.get(&writer.node);
+            let is_gone = registered.is_some_and(|it| it.session != writer.session);
+            (!is_gone || record.fencing != Fencing::Epoch).then_some(writer.node)
+        };
         let view = |record: &ShardRecord| ShardView {
             epoch: record.epoch,
-            writer: record.writer.map(|writer| writer.node),
+            writer: writer(record),
             voters: record.voters.clone(),
             joining: &record.members() - &record.voters,
             write_quorum: record.write_quorum,
@@ -182,24 +219,40 @@ impl Cache {
             migrations: record.migrations.clone(),
             fencing: record.fencing,
         };
-        let is_member = |node: &NodeId| shards.values().any(|s| s.has_member(*node));
-        let members = self.content.last_known.iter().filter(|(node, _)| is_member(node));
-        let registered = nodes.iter().map(|(node, r)| (node, &r.address));
+        let content = &self.content;
+        let members = content.last_known.iter().filter(|(node, _)| content.is_member(**node));
+        let registered = content.nodes.iter().map(|(node, r)| (node, &r.address));
         let addresses = members.chain(registered); // The later one of a node counts.
-        let shards = shards.iter().map(|(shard, record)| (*shard, view(record)));
+        let shards = content.shards().map(|record| (record.shard, view(record)));
         ClusterMap {
             nodes: addresses.map(|(node, at)| (*node, at.clone())).collect(),
             shards: shards.collect(),
+            down: self.missing_members(),
             nodes_needed: self.nodes_needed,
         }
     }
 }
 
 impl Refresh {
+    /// R34: checks that the service has returned no older data than before.
+    pub(super) fn check(&self) -> Result<(), Mismatch> {
+        if self.content.went_back { Err(Mismatch::WentBack) } else { Ok(()) }
+    }
+
+    pub(super) fn records(&self) -> &Records {
+        &self.content.records
+    }
+
+    /// The record of the shard that this node is a member of.
+    pub(super) fn own(&self) -> Option<&Revised> {
+        self.content.records.shards.get(&self.content.own_shard()?)
+    }
+
     async fn run(mut self, session: Arc<dyn Session>) -> Self {
         while let Some(key) = self.left.first().copied() {
             let read = self.content.read(session.as_ref(), key, &mut self.left);
             match read.await {
+                Ok(()) if key == CacheKey::Outdated => {}
                 Ok(()) => self.content.is_new = false,
                 // It stays unreadable until it changes, and then the watch fires. The rest is
                 // valid.
@@ -220,6 +273,14 @@ impl Content {
         self.own.as_ref().map(|observed| observed.record.shard)
     }
 
+    fn shards(&self) -> impl Iterator<Item = &ShardRecord> {
+        self.records.shards.values().map(|it| &it.record)
+    }
+
+    fn is_member(&self, node: NodeId) -> bool {
+        self.shards().any(|record| record.has_member(node))
+    }
+
     /// Reads one entry again. Adds the entries that a list names for the first time to `left`.
     async fn read(
         &mut self,
@@ -228,11 +289,18 @@ impl Content {
         left: &mut BTreeSet<CacheKey>,
     ) -> Result<(), CoordinationError> {
         match key {
+            CacheKey::Outdated => self.went_back |= registry::is_outdated(session).await?,
+            CacheKey::Desired => {
+                let (_, desired) = registry::desired(session).await?;
+                self.went_back |= desired.position() < self.records.desired.position();
+                self.records.desired = desired;
+            }
             CacheKey::Shards => {
                 let ids = registry::shards(session).await?;
                 self.shards_listed = Some(ids.len());
-                self.shards.retain(|shard, _| ids.contains(shard));
-                let new = ids.into_iter().filter(|id| !self.shards.contains_key(id));
+                let shards = &mut self.records.shards;
+                shards.retain(|shard, _| ids.contains(shard));
+                let new = ids.into_iter().filter(|id| !shards.contains_key(id));
                 left.extend(new.map(CacheKey::Shard));
             }
             CacheKey::Shard(shard) => self.read_shard(session, shard, left).await?,
@@ -261,11 +329,13 @@ impl Content {
         left: &mut BTreeSet<CacheKey>,
     ) -> Result<(), CoordinationError> {
         let Some((revision, record)) = registry::record(session, shard).await? else {
-            self.shards.remove(&shard);
+            self.records.shards.remove(&shard);
             return Ok(());
         };
+        let known = self.records.shards.get(&shard);
+        self.went_back |= known.is_some_and(|known| (record.epoch, revision) < known.position());
         // R18: the known address may be that of the process on the earlier disk.
-        for node in record.replaced_since(self.shards.get(&shard)) {
+        for node in record.replaced_since(known.map(|it| &it.record)) {
             self.nodes.remove(&node);
             self.last_known.remove(&node);
             left.insert(CacheKey::Node(node));
@@ -280,7 +350,11 @@ impl Content {
             let observed = registry::observe(session, revision, record.clone()).await?;
             self.own = Some(observed);
         }
-        self.shards.insert(shard, record);
+        // A restore needs the members of the other shard of each migration (R32).
+        let others = record.migrations.iter().flat_map(|it| [it.source, it.target]);
+        let unknown = others.filter(|it| *it != shard && !self.records.shards.contains_key(it));
+        left.extend(unknown.map(CacheKey::Shard));
+        self.records.shards.insert(shard, Revised { revision, record });
         Ok(())
     }
 }

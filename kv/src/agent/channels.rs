@@ -1,9 +1,14 @@
 //! The channels between the agent and the rest of the node.
 
+use std::sync::Arc;
+
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{AgentEvent, AgentState};
+use crate::coordination::Session;
+use crate::operator::Commands;
 use crate::status::ClusterMap;
+use crate::stored_records::StoredRecords;
 
 /// The channels through which the agent reports.
 pub(super) struct AgentChannels {
@@ -11,6 +16,10 @@ pub(super) struct AgentChannels {
     pub(super) cluster: watch::Sender<ClusterMap>,
     pub(super) state: watch::Sender<AgentState>,
     pub(super) joined: watch::Sender<Option<u64>>,
+    /// The session under which the node is registered, for the commands of operators.
+    pub(super) session: watch::Sender<Option<Arc<dyn Session>>>,
+    pub(super) commands: Commands,
+    pub(super) stored: Arc<StoredRecords>,
 }
 
 impl AgentChannels {

@@ -29,7 +29,7 @@
 
 use std::collections::BTreeSet;
 
-use kv_core::{NodeId, ShardId};
+use kv_core::{NodeId, ShardId, Version};
 
 use crate::coordination::registry::{self, DiskRecord};
 use crate::coordination::{Change, CoordinationError, Session};
@@ -46,10 +46,8 @@ pub struct Disk {
     pub sent_ends: BTreeSet<LogPosition>,
     /// Part of the log that is on the disk now.
     pub log: DurableLog,
-    /// Whether no data was ever stored on it.
-    pub is_blank: bool,
-    /// The shard whose data it has, if that was known when the node started.
-    pub shard: Option<ShardId>,
+    /// The last entry of the log when the node started.
+    pub first_end: Version,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,45 +67,51 @@ pub(super) struct Comparison {
     pub(super) finding: Finding,
     /// The shard that has the node as a member.
     pub(super) shard: Option<ShardId>,
+    /// The shard to which the disk belongs.
+    pub(super) home: Option<ShardId>,
     /// Version of the disk's record, for the change that updates it. None if there is no record.
     pub(super) version: Option<u64>,
     /// Number of data losses that operators have accepted.
     pub(super) losses: u64,
 }
 
-/// Compares the disk of a node with its record.
+/// Compares the disk of a node with its record. `home` is the shard that its directory names.
 pub(super) async fn compare(
     session: &dyn Session,
     node: NodeId,
     identity: DiskIdentity,
     disk: &Disk,
+    home: Option<ShardId>,
 ) -> Result<Comparison, CoordinationError> {
     let shard = registry::shard_with(session, node).await?;
+    let recorded = registry::disk(session, node).await?;
+    let own_record = recorded.filter(|(_, record)| record.disk == identity.id);
+    let home = shard.or(home).or(own_record.and_then(|(_, record)| record.shard).map(ShardId));
     let losses = match shard {
         Some(shard) => registry::losses(session, shard).await?.1.len() as u64,
-        None => 0,
+        // A former member keeps its number, by which it cannot return after a later loss.
+        None => own_record.map_or(identity.losses, |(_, record)| record.losses),
     };
-    let recorded = registry::disk(session, node).await?;
     let end = disk.found_end.unwrap_or_else(|| disk.log.end());
     let is_own = |record: &DiskRecord| (record.disk, record.losses) == (identity.id, losses);
     let is_ahead = |record: &DiskRecord| record.end > end && !disk.sent_ends.contains(&record.end);
     let finding = match &recorded {
         Some((_, record)) if is_own(record) && is_ahead(record) => Finding::DataLost,
         Some((_, record)) if is_own(record) => {
-            if identity.losses < losses {
+            if identity.losses < losses && !record.is_repairing {
                 Finding::LossAccepted
             } else {
                 Finding::Intact
             }
         }
-        _ if identity.losses < losses && !disk.is_blank => Finding::Abandoned,
+        _ if identity.losses < losses && disk.first_end != Version::ZERO => Finding::Abandoned,
         Some(_) => Finding::DataLost,
         None if identity.predates_ids => Finding::Intact,
         None if shard.is_some() => Finding::DataLost,
         None => Finding::Intact,
     };
     let version = recorded.map(|(version, _)| version);
-    Ok(Comparison { finding, shard, version, losses })
+    Ok(Comparison { finding, shard, home, version, losses })
 }
 
 /// Disk of a registered node, and its record.
@@ -120,6 +124,8 @@ pub(super) struct RegisteredDisk {
     pub(super) shard: Option<ShardId>,
     /// The record and its version. If `None`, it has to be read first.
     pub(super) recorded: Option<(u64, DiskRecord)>,
+    /// Whether the last reading of the record showed a newly accepted loss.
+    pub(super) is_loss_accepted: bool,
 }
 
 impl RegisteredDisk {
@@ -153,12 +159,13 @@ impl RegisteredDisk {
         if known.disk != self.id {
             return Err(CoordinationError::Conflict);
         }
-        self.losses = known.losses; // An operator may have accepted a loss in the meantime.
-        let record = self.record();
+        self.is_loss_accepted = known.losses > self.losses && !known.is_repairing;
+        self.losses = known.losses;
+        self.shard = self.shard.or(known.shard.map(ShardId));
+        // Until the replica knows of an accepted loss, its log would undo the operator's change.
+        let record = if self.is_loss_accepted { known } else { self.record() };
         self.recorded = Some((version, record));
         let change = registry::set_disk(self.node, Some(version), &record);
-        // The shard is written with the first data.
-        let shard = known.shard;
-        Ok((DiskRecord { shard, ..record } != known).then_some(change))
+        Ok((record != known).then_some(change))
     }
 }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use kv_core::{NodeId, ObservedRecord, SetResult, placement};
+use kv_core::placement::{self, PlacementMode};
+use kv_core::{NodeId, ObservedRecord, SetResult};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -17,16 +18,16 @@ use super::channels::{AgentChannels, Closed};
 use super::disk::RegisteredDisk;
 use super::lock::{LockRequest, Step};
 use super::{
-    AgentEvent, AgentState, Command, Request, TOUCH_AFTER_PERCENT, lease_duration,
+    AgentEvent, AgentState, Command, Request, TOUCH_AFTER_PERCENT, check_settings, lease_duration,
     lease_renewal_interval,
 };
-use crate::config::{ClusterConfig, NodeConfig, PlacementMode};
+use crate::config::{ClusterConfig, NodeConfig};
 use crate::coordination::lock::LockPosition;
-use crate::coordination::records::encode_shard;
+use crate::coordination::records::Revised;
 use crate::coordination::{CoordinationError, LeaseProof, Session, SessionEvent, lock, registry};
 use crate::data_dir;
 use crate::environment::Environment;
-use crate::operator::placement::advance;
+use crate::error::Mismatch;
 
 /// Polls of the own shard per session timeout. They back up the watches, which report every change.
 const POLLS_PER_TIMEOUT: u32 = 2;
@@ -40,6 +41,8 @@ pub(super) enum Ended {
     Closed(Closed),
     /// The disk has failed, so the node must stop.
     DiskFailed,
+    /// The node contradicts its cluster, so it must stop.
+    Mismatch(Mismatch),
 }
 
 enum Done {
@@ -50,18 +53,14 @@ enum Done {
         /// The disk with its updated record.
         result: Result<RegisteredDisk, CoordinationError>,
     },
-    /// Result of a write to the data directory.
-    Noted {
-        is_ok: bool,
-    },
+    /// A write to the data directory has ended.
+    Noted,
     Set(SetResult),
     Entered(Lock, Result<LockPosition, CoordinationError>),
     Left(Lock, Result<(), CoordinationError>),
     Placed,
-    /// The placement was changed, or nothing had to change.
-    Advanced {
-        has_changed: bool,
-    },
+    Reconciled,
+    Ended(Ended),
 }
 
 /// One of the agent's two locks.
@@ -102,15 +101,17 @@ pub(super) struct SessionLoop<'a> {
     /// The refresh in progress answers a `Read`.
     read_under_way: bool,
     notified: Option<ObservedRecord>,
-    /// Newest record of the own shard, if it is not stored in the data directory yet.
-    unwritten: Option<Vec<u8>>,
+    /// Whether the record of the disk has to be read, since an operator may have changed it.
+    must_read_disk: bool,
     /// Whether a write to the data directory is in progress.
     writing: bool,
     /// Lock for the own shard's elections, once the driver has requested it.
     election: Option<LockRequest>,
     coordinator: LockRequest,
-    /// Whether a change of the placement is in progress.
-    advancing: bool,
+    /// Whether the reconciler runs.
+    reconciling: bool,
+    /// Whether the cluster may have changed since it last began.
+    must_reconcile: bool,
     /// The members that are not registered, and the time at which that was noticed.
     missing: BTreeMap<NodeId, Instant>,
     next_touch: Instant,
@@ -148,11 +149,12 @@ impl<'a> SessionLoop<'a> {
             read_asked: false,
             read_under_way: false,
             notified: None,
-            unwritten: None,
+            must_read_disk: false,
             writing: false,
             election: None,
             coordinator: LockRequest::new(coordinator_lock, pause, timeout),
-            advancing: false,
+            reconciling: false,
+            must_reconcile: false,
             missing: BTreeMap::new(),
             next_touch: now,
             next_poll: now,
@@ -185,7 +187,7 @@ impl<'a> SessionLoop<'a> {
                     }
                 },
                 Some(done) = self.calls.next() => match done {
-                    Done::Noted { is_ok: false } => return Ended::DiskFailed,
+                    Done::Ended(ended) => return ended,
                     done => self.on_done(done),
                 },
                 () = tokio::time::sleep_until(wake_at) => {}
@@ -202,7 +204,10 @@ impl<'a> SessionLoop<'a> {
         if now >= self.next_poll {
             self.next_poll = now + timeout / POLLS_PER_TIMEOUT;
             self.poll();
-            self.advance_placement(now);
+            self.must_reconcile = true;
+        }
+        if self.must_reconcile && !self.reconciling {
+            self.reconcile(now);
         }
         if self.wants_refresh() && now >= self.refresh_at {
             self.refresh();
@@ -276,10 +281,17 @@ impl<'a> SessionLoop<'a> {
             Command::Set { revision, record, ends } => {
                 let session = self.session.clone();
                 self.sets_under_way += 1;
+                let stored = self.channels.stored.clone();
                 self.call(async move {
                     let set =
                         registry::set_shard(session.as_ref(), revision, &record, ends.as_ref());
-                    Done::Set(set.await)
+                    let result = set.await;
+                    if let SetResult::Done(revision) = result
+                        && stored.note_own(&Revised { revision, record: *record }).await.is_err()
+                    {
+                        return Done::Ended(Ended::DiskFailed);
+                    }
+                    Done::Set(result)
                 });
             }
         }
@@ -312,16 +324,12 @@ impl<'a> SessionLoop<'a> {
                     queue.on_left(result, now);
                 }
             }
-            Done::Noted { .. } => {
+            Done::Noted => {
                 self.writing = false;
                 self.write_record();
             }
-            Done::Advanced { has_changed } => {
-                self.advancing = false;
-                if has_changed {
-                    self.advance_placement(now);
-                }
-            }
+            Done::Reconciled => self.reconciling = false,
+            Done::Ended(_) => unreachable!("it ends the loop"),
             Done::Placed => {
                 self.coordinator.release();
                 self.cache.invalidate_all();
@@ -356,40 +364,30 @@ impl<'a> SessionLoop<'a> {
 
     /// Stores the recorded disk. Its record may show that an operator has accepted a data loss.
     fn on_recorded(&mut self, disk: RegisteredDisk) {
-        let is_accepted = disk.losses > self.disk.losses;
         self.disk = disk;
-        if is_accepted {
+        if self.disk.is_loss_accepted {
             self.channels.notify(AgentEvent::LossAccepted);
-            self.write_record();
         }
+        self.write_record();
     }
 
-    /// Stores the newest record of the own shard, in case the service loses its data. Stores the
-    /// number of accepted data losses that the disk has seen, too. One write is in progress at a
-    /// time.
+    /// Stores the newest records, and the number of accepted data losses that the disk has seen.
+    /// One write is in progress at a time.
     fn write_record(&mut self) {
-        if self.writing {
-            return;
-        }
-        let record = self.unwritten.take();
         let losses = (self.disk.losses != self.noted_losses).then_some(self.disk.losses);
-        if record.is_none() && losses.is_none() {
+        if self.writing || (losses.is_none() && !self.channels.stored.has_changes()) {
             return;
         }
         self.writing = true;
         self.noted_losses = self.disk.losses;
         let file_system = self.environment.file_system.clone();
+        let stored = self.channels.stored.clone();
         self.call(async move {
-            let mut is_ok = true;
-            if let Some(record) = record {
-                let kept = data_dir::remember_shard(file_system.as_ref(), &record).await;
-                is_ok &= kept.is_ok();
-            }
+            let mut is_ok = stored.store().await.is_ok();
             if let Some(losses) = losses {
-                let noted = data_dir::registered(file_system.as_ref(), losses).await;
-                is_ok &= noted.is_ok();
+                is_ok &= data_dir::registered(file_system.as_ref(), losses).await.is_ok();
             }
-            Done::Noted { is_ok }
+            if is_ok { Done::Noted } else { Done::Ended(Ended::DiskFailed) }
         });
     }
 
@@ -419,7 +417,7 @@ impl<'a> SessionLoop<'a> {
             let refused = AgentState::Refused(CoordinationError::Unreadable);
             self.channels.set_state(refused);
         }
-        self.cache.learn(found);
+        self.must_reconcile |= self.cache.learn(found);
         if failed {
             self.refresh_at = now + self.session.timeout() / RETRIES_PER_TIMEOUT;
         }
@@ -438,11 +436,10 @@ impl<'a> SessionLoop<'a> {
         {
             let notified = self.notified.replace(own.clone());
             self.channels.notify(AgentEvent::Shard(own.clone()));
-            if notified.is_none_or(|notified| notified.record != own.record) {
-                self.unwritten = Some(encode_shard(&own.record));
-                self.write_record();
-            }
+            let loss_epoch = notified.map(|it| it.record.loss_epoch).unwrap_or_default();
+            self.must_read_disk |= loss_epoch != own.record.loss_epoch;
         }
+        self.write_record();
         self.consider_placement();
     }
 
@@ -456,38 +453,44 @@ impl<'a> SessionLoop<'a> {
         }
     }
 
-    /// Makes the next change of the placement. Only the first registered node does this, to save
-    /// calls: two nodes would do no harm.
-    fn advance_placement(&mut self, now: Instant) {
-        let (is_automatic, replace_after) = match self.config.cluster.placement {
-            PlacementMode::Fixed => return,
-            PlacementMode::OnRequest => (false, None),
-            PlacementMode::Automatic { replace_after } => (true, Some(replace_after)),
-        };
+    /// Takes the next steps towards the desired state, if there may be any. Only the first
+    /// registered node does this, to save calls: two nodes would do no harm.
+    fn reconcile(&mut self, now: Instant) {
+        self.must_reconcile = false;
         let missing = self.cache.missing_members();
         self.missing.retain(|node, _| missing.contains(node));
         for node in missing {
             self.missing.entry(node).or_insert(now);
         }
-        if self.advancing || !self.cache.is_first_node() {
-            return;
-        }
-        let is_lost = |since: &Instant| replace_after.is_some_and(|time| *since + time <= now);
-        let lost = self.missing.iter().filter(|(_, since)| is_lost(since));
+        let ClusterConfig { placement: mode, replace_after, .. } = self.config.cluster;
+        let lost = self.missing.iter().filter(|(_, since)| **since + replace_after <= now);
         let lost: BTreeSet<NodeId> = lost.map(|(node, _)| *node).collect();
-        let session = self.session.clone();
-        self.advancing = true;
-        self.call(async move {
-            let advanced = advance(session.as_ref(), &lost, is_automatic).await;
-            let has_changed = advanced.unwrap_or(false);
-            Done::Advanced { has_changed }
-        });
+        let desired = self.cache.desired();
+        let has_work = match desired.mode {
+            _ if desired.pending().next().is_some() || !desired.kept.is_empty() => true,
+            _ if desired.revision == 0 => self.cache.has_shards(),
+            Some(PlacementMode::OnRequest) => false,
+            Some(PlacementMode::Automatic) => !lost.is_empty() || self.cache.has_spare_nodes(),
+            None => true,
+        };
+        if has_work && self.cache.is_first_node() {
+            let commands = self.channels.commands.clone();
+            self.reconciling = true;
+            self.call(async move {
+                // After a failure, the next poll or the next change leads to another attempt.
+                let _ = commands.reconcile(mode, &lost).await;
+                Done::Reconciled
+            });
+        }
     }
 
     fn touch(&mut self) {
         self.touching = true;
         let (session, mut disk) = (self.session.clone(), self.disk.clone());
         disk.shard = self.cache.own_shard().or(disk.shard);
+        if std::mem::take(&mut self.must_read_disk) {
+            disk.recorded = None;
+        }
         let clock = self.environment.clock.clone();
         self.call(async move {
             let change = disk.change(session.as_ref()).await;
@@ -527,7 +530,18 @@ impl<'a> SessionLoop<'a> {
             self.cache.invalidate_own();
         }
         let reading = self.cache.refresh(self.session.clone());
-        self.call(async move { Done::Refreshed(Box::new(reading.await)) });
+        let (stored, config) = (self.channels.stored.clone(), self.config.cluster.clone());
+        self.call(async move {
+            let found = reading.await;
+            if let Err(mismatch) = found.check().and(check_settings(&config, found.records())) {
+                return Done::Ended(Ended::Mismatch(mismatch));
+            }
+            stored.note(found.records());
+            match found.own() {
+                Some(own) if stored.note_own(own).await.is_err() => Done::Ended(Ended::DiskFailed),
+                _ => Done::Refreshed(Box::new(found)),
+            }
+        });
     }
 
     fn queue(&mut self, lock: Lock) -> Option<&mut LockRequest> {

@@ -13,12 +13,13 @@ use super::cache::Cache;
 use super::channels::{AgentChannels, Closed};
 use super::disk::{self, Disk, Finding, RegisteredDisk};
 use super::session::{Ended, SessionLoop};
-use super::{AgentEvent, AgentState, Command, Request};
+use super::{AgentEvent, AgentState, Command, Request, mismatch};
 use crate::config::NodeConfig;
 use crate::coordination::registry::{self, Registered};
 use crate::coordination::{CoordinationError, Session, SessionEvent};
 use crate::data_dir::{self, DiskIdentity};
 use crate::environment::Environment;
+use crate::error::Mismatch;
 
 /// Number of timeouts within which an earlier session of the node must end. After that, another
 /// process uses the id.
@@ -41,7 +42,7 @@ pub(super) async fn run(
 ) {
     let mut rng = StdRng::seed_from_u64(environment.seed);
     let nodes_needed = usize::from(config.cluster.shards) * config.cluster.replication_factor;
-    let mut cache = Cache::new(config.id, disk.shard, nodes_needed);
+    let mut cache = Cache::new(config.id, channels.stored.known().home, nodes_needed);
     let closed = loop {
         channels.set_state(AgentState::Connecting);
         let opening = Opening {
@@ -67,7 +68,18 @@ pub(super) async fn run(
             registered,
             &mut cache,
         );
-        match serving.run(&mut requests).await {
+        channels.session.send_replace(Some(session.clone()));
+        let ended = serving.run(&mut requests).await;
+        channels.session.send_replace(None);
+        match ended {
+            Ended::Mismatch(mismatch) => {
+                if mismatch == Mismatch::WentBack {
+                    // If this fails, the next start of the node repeats it.
+                    let _ = registry::mark_outdated(session.as_ref(), config.id).await;
+                }
+                channels.set_state(AgentState::Mismatch(mismatch));
+                break None;
+            }
             Ended::Expired => channels.notify(AgentEvent::Session(None)),
             Ended::DiskFailed => {
                 // The session ends by its timeout: until the node has stopped, it may rely on its
@@ -138,7 +150,9 @@ impl Opening<'_> {
             let bound = self.config.timing.session_timeout;
             match tokio::time::timeout(bound, connect).await {
                 Ok(Ok(session)) => {
-                    if self.join(session.as_ref(), rng).await {
+                    if self.join(session.as_ref(), rng).await
+                        && self.matches(session.as_ref()).await
+                    {
                         self.channels.set_state(AgentState::Registering);
                         match self.register(session.as_ref()).await {
                             Ok(registered) => return (session, registered),
@@ -186,6 +200,22 @@ impl Opening<'_> {
         }
     }
 
+    /// Returns whether the node agrees with the records of its cluster.
+    async fn matches(&self, session: &dyn Session) -> bool {
+        let stored = &self.channels.stored;
+        match mismatch::check(session, self.config, self.disk, stored).await {
+            // The check of a restore holds only until the log grows.
+            Ok(Ok(records)) if stored.known().is_before_restore(&records) => {
+                stored.note(&records);
+                return stored.store().await.map_err(|_| self.dir_failed()).is_ok();
+            }
+            Ok(Ok(_)) => return true,
+            Ok(Err(mismatch)) => self.channels.set_state(AgentState::Mismatch(mismatch)),
+            Err(error) => self.refuse(error),
+        }
+        false
+    }
+
     /// Reports that the data directory cannot be read or written, so the node stops.
     fn dir_failed(&self) -> CoordinationError {
         self.channels.set_state(AgentState::NoDir);
@@ -194,7 +224,8 @@ impl Opening<'_> {
 
     /// Reports an error that retries do not fix.
     fn refuse(&self, error: CoordinationError) {
-        if let CoordinationError::Forbidden | CoordinationError::Unreadable = error {
+        use CoordinationError::{Forbidden, Open, Unreadable};
+        if let Forbidden | Open | Unreadable = error {
             self.channels.set_state(AgentState::Refused(error));
         }
     }
@@ -249,7 +280,8 @@ impl Opening<'_> {
         let identity = data_dir::disk(file_system, self.disk_id(0)).await;
         let mut identity = identity.map_err(|_| self.dir_failed())?;
         let node = self.config.id;
-        let compared = disk::compare(session, node, identity, self.disk).await?;
+        let home = self.channels.stored.known().home;
+        let compared = disk::compare(session, node, identity, self.disk, home).await?;
         match compared.finding {
             Finding::Intact => {}
             Finding::DataLost if attempts.is_marked => {}
@@ -269,8 +301,9 @@ impl Opening<'_> {
             id: identity.id,
             losses: compared.losses,
             log: self.disk.log.clone(),
-            shard: self.disk.shard,
+            shard: compared.home,
             recorded: None,
+            is_loss_accepted: false,
         };
         let record = registered.record();
         let mut changes = vec![registry::set_disk(node, compared.version, &record)];

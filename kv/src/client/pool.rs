@@ -35,6 +35,9 @@ use crate::wire::{self, Info, MESSAGE_BYTES_MAX, proto};
 /// Interval of keepalive pings on an idle connection, and the timeout of each.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
+/// The generated client of the service.
+pub(super) type Rpc = KvClient<Channel>;
+
 /// Connection pool of a client. A clone shares the connections.
 #[derive(Clone, Debug)]
 pub(super) struct ConnectionPool {
@@ -49,7 +52,7 @@ type PooledConnection = Arc<tokio::sync::Mutex<Option<Connection>>>;
 
 #[derive(Clone, Debug)]
 struct Connection {
-    client: KvClient<Channel>,
+    client: Rpc,
     /// The stream for requests, if they are not separate calls.
     stream: Option<RequestStream>,
     /// Distinguishes it from later connections to the same address.
@@ -118,6 +121,27 @@ impl ConnectionPool {
             self.drop_failed(address, &connection).await;
         }
         info
+    }
+
+    /// Makes a call of an operator at an address. The outer error means that it was not sent.
+    pub(super) async fn operate<M, R, F>(
+        &self,
+        address: &str,
+        (connecting, answering): (Duration, Duration),
+        message: M,
+        call: impl FnOnce(Rpc, tonic::Request<M>) -> F,
+    ) -> Result<Result<R, tonic::Status>, ClientError>
+    where
+        F: Future<Output = Result<tonic::Response<R>, tonic::Status>>,
+    {
+        let connection = self.connect(address, connecting).await?;
+        let asked = call(connection.client.clone(), self.access.request(message));
+        let late = || Err(tonic::Status::deadline_exceeded(format!("{address} does not answer")));
+        let replied = tokio::time::timeout(answering, asked).await.unwrap_or_else(|_| late());
+        if replied.is_err() {
+            self.drop_failed(address, &connection).await;
+        }
+        Ok(replied.map(tonic::Response::into_inner))
     }
 
     /// Requests the node at an address to stop.

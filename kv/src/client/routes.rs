@@ -72,6 +72,7 @@ impl Routes {
     pub(super) fn merge(&mut self, map: ClusterMap) {
         if !map.nodes.is_empty() {
             self.map.nodes = map.nodes;
+            self.map.down = map.down;
             self.map.nodes_needed = map.nodes_needed;
         }
         for (shard, view) in map.shards {

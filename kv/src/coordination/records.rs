@@ -1,37 +1,110 @@
 //! Format of the znodes' data: JSON, so that an operator can read it with any ZooKeeper browser.
 //!
-//! The types here mirror those of `kv_core`, which does not support serialization. Decoding is
-//! strict: an unknown field is an error, since a conditional set by this version would drop it.
+//! Decoding is strict: an unknown field is an error, since a conditional set by this version would
+//! drop it.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::migration::{Migration, MigrationId};
+use kv_core::placement::{Command, Desired, PlacementMode};
 use kv_core::{
     Epoch, Fencing, Membership, NodeId, OwnedSlots, SessionId, ShardId, ShardRecord, SlotRange,
     WriterRecord, election_quorum,
 };
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::coordination::CoordinationError;
 use crate::wal::LogPosition;
 
-/// Requests of operators that are not carried out yet, and the number of the last migration.
+/// The desired state and the shard records, as some node has read them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Records {
+    pub desired: Desired,
+    pub shards: BTreeMap<ShardId, Revised>,
+}
+
+/// A shard record with its revision.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Revised {
+    pub revision: u64,
+    #[serde(serialize_with = "serialize_shard", deserialize_with = "deserialize_shard")]
+    pub record: ShardRecord,
+}
+
+impl Revised {
+    /// Position among the records of a shard: a later one has a higher position. A restore raises
+    /// the epoch, but may lower the revision.
+    #[must_use]
+    pub fn position(&self) -> (Epoch, u64) {
+        (self.record.epoch, self.revision)
+    }
+}
+
+impl Records {
+    /// Takes from `other` what is newer there.
+    pub fn merge(&mut self, other: &Self) {
+        match other.desired.generation.cmp(&self.desired.generation) {
+            Ordering::Less => return,
+            Ordering::Equal => {}
+            Ordering::Greater => self.shards.clear(),
+        }
+        if other.desired.position() >= self.desired.position() {
+            self.desired.clone_from(&other.desired);
+        }
+        other.shards.values().for_each(|shard| self.merge_shard(shard));
+        self.shards.retain(|shard, _| !self.desired.is_removed(*shard));
+    }
+
+    /// Takes a shard record if it is newer.
+    pub fn merge_shard(&mut self, other: &Revised) {
+        let known = self.shards.entry(other.record.shard).or_insert_with(|| other.clone());
+        if other.position() > known.position() {
+            known.clone_from(other);
+        }
+    }
+
+    /// R34: whether these records, all that the service has, lack a change that `seen` has.
+    #[must_use]
+    pub fn are_behind(&self, seen: &Self) -> bool {
+        let is_behind = |(shard, seen): (&ShardId, &Revised)| match self.shards.get(shard) {
+            Some(present) => present.position() < seen.position(),
+            None => self.shards.is_empty(), // A removal would have changed the desired state.
+        };
+        self.desired.position() < seen.desired.position() || seen.shards.iter().any(is_behind)
+    }
+}
+
+/// Content of `placement` in earlier versions of the program.
+#[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Requests {
-    /// The last migration. No number is used again (R24).
-    pub last_migration: MigrationId,
-    /// The nodes that leave their shards and get no other role.
-    pub drained: BTreeSet<NodeId>,
-    /// The shards that give up their slots and end.
-    pub removed: BTreeSet<ShardId>,
-    /// Slots that move to a shard.
-    pub moves: Vec<(Vec<SlotRange>, ShardId)>,
-    /// Whether idle nodes get a role, and the slots are spread evenly.
-    pub is_balancing: bool,
-    /// Whether nodes change nothing without a request.
-    pub is_paused: bool,
+struct EarlierRequests {
+    last_migration: MigrationId,
+    drained: BTreeSet<NodeId>,
+    removed: BTreeSet<ShardId>,
+    moves: Vec<(Vec<SlotRange>, ShardId)>,
+    is_balancing: bool,
+    is_paused: bool,
+}
+
+/// Decodes the content of `placement`, in the format of this version or of an earlier one.
+pub(super) fn decode_desired(data: &[u8]) -> Result<Desired, CoordinationError> {
+    decode(data).or_else(|_| {
+        let earlier: EarlierRequests = decode(data)?;
+        let removals = earlier.removed.into_iter().map(Command::RemoveShard);
+        let moves = earlier.moves.into_iter().map(|(slots, to)| Command::Move { slots, to });
+        let balancing = earlier.is_balancing.then_some(Command::Rebalance);
+        Ok(Desired {
+            last_migration: earlier.last_migration,
+            drained: earlier.drained,
+            mode: earlier.is_paused.then_some(PlacementMode::OnRequest),
+            inherited: removals.chain(moves).chain(balancing).collect(),
+            ..Desired::default()
+        })
+    })
 }
 
 /// Content of `nodes/<id>`.
@@ -74,11 +147,13 @@ struct ShardJson {
     slots: Vec<SlotsJson>,
     fencing: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    requested: Option<MembershipJson>,
+    requested: Option<Membership>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     migrations: Vec<Migration>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     replaced_disks: BTreeMap<u64, u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    loss_epoch: Option<Epoch>,
 }
 
 /// A half-open range of slots: the first one, and the one after the last. After a migration, the
@@ -111,30 +186,11 @@ impl SlotsJson {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct MembershipJson {
-    voters: BTreeSet<u64>,
-    write_quorum: usize,
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct WriterJson {
     node: u64,
     session: u64,
-}
-
-/// Element of the list in `losses/<shard>`: a data loss that an operator has accepted.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct LossRecord {
-    /// Time in seconds since 1970, by the operator's clock.
-    pub at: u64,
-    /// The nodes whose data was abandoned.
-    pub lost: BTreeSet<u64>,
-    /// The nodes whose data is valid from then on.
-    pub kept: BTreeSet<u64>,
 }
 
 /// Encodes the data of a znode as JSON.
@@ -149,8 +205,21 @@ pub(super) fn decode<T: DeserializeOwned>(data: &[u8]) -> Result<T, Coordination
 
 #[must_use]
 pub fn encode_shard(record: &ShardRecord) -> Vec<u8> {
+    encode(&shard_to_json(record))
+}
+
+fn serialize_shard<S: Serializer>(record: &ShardRecord, to: S) -> Result<S::Ok, S::Error> {
+    shard_to_json(record).serialize(to)
+}
+
+fn deserialize_shard<'de, D: Deserializer<'de>>(from: D) -> Result<ShardRecord, D::Error> {
+    let record = shard_from_json(ShardJson::deserialize(from)?);
+    record.map_err(|_| serde::de::Error::custom("a shard record has invalid quorums or slots"))
+}
+
+fn shard_to_json(record: &ShardRecord) -> ShardJson {
     let disks = record.replaced_disks.iter();
-    let json = ShardJson {
+    ShardJson {
         shard: record.shard.0,
         epoch: record.epoch.0,
         writer: record
@@ -163,14 +232,11 @@ pub fn encode_shard(record: &ShardRecord) -> Vec<u8> {
         election_quorum: record.election_quorum,
         slots: record.slots.iter().map(SlotsJson::from).collect(),
         fencing: record.fencing.name().to_owned(),
-        requested: record.requested.as_ref().map(|requested| MembershipJson {
-            voters: requested.voters.iter().map(|node| node.0).collect(),
-            write_quorum: requested.write_quorum,
-        }),
+        requested: record.requested.clone(),
         migrations: record.migrations.clone(),
         replaced_disks: disks.map(|(node, disk)| (node.0, *disk)).collect(),
-    };
-    encode(&json)
+        loss_epoch: Some(record.loss_epoch).filter(|epoch| *epoch != Epoch(0)),
+    }
 }
 
 /// Decodes a shard record from JSON, and validates it.
@@ -178,7 +244,10 @@ pub fn encode_shard(record: &ShardRecord) -> Vec<u8> {
 /// # Errors
 /// `Unreadable`, if it is not in the format of this version, or its quorums or slots are invalid.
 pub fn decode_shard(data: &[u8]) -> Result<ShardRecord, CoordinationError> {
-    let json: ShardJson = decode(data)?;
+    shard_from_json(decode(data)?)
+}
+
+fn shard_from_json(json: ShardJson) -> Result<ShardRecord, CoordinationError> {
     let (n, q, e) = (json.voters.len(), json.write_quorum, json.election_quorum);
     election_quorum(n, q, Some(e)).map_err(|_| CoordinationError::Unreadable)?;
     if let Some(requested) = &json.requested {
@@ -203,10 +272,8 @@ pub fn decode_shard(data: &[u8]) -> Result<ShardRecord, CoordinationError> {
         election_quorum: e,
         slots: slots.ok_or(CoordinationError::Unreadable)?,
         fencing: fencing.ok_or(CoordinationError::Unreadable)?,
-        requested: json.requested.map(|requested| Membership {
-            voters: requested.voters.into_iter().map(NodeId).collect(),
-            write_quorum: requested.write_quorum,
-        }),
+        requested: json.requested,
+        loss_epoch: json.loss_epoch.unwrap_or_default(),
         migrations: json.migrations,
         replaced_disks: disks.map(|(node, disk)| (NodeId(node), disk)).collect(),
     })
@@ -233,6 +300,7 @@ mod tests {
             requested: None,
             migrations: Vec::new(),
             replaced_disks: [].into(),
+            loss_epoch: Epoch(0),
         }
     }
 
@@ -244,6 +312,7 @@ mod tests {
             last_writer: Some(NodeId(4)),
             replaced_disks: [(NodeId(4), u64::MAX)].into(),
             fencing: Fencing::None,
+            loss_epoch: Epoch(5),
             ..record()
         };
         let changing = ShardRecord {
@@ -277,6 +346,16 @@ mod tests {
                 .to_string()
                 + r#""voters":[4,5,6],"write_quorum":2,"election_quorum":2,"slots":[[512,1024]],"fencing":"epoch"}"#
         );
+    }
+
+    #[test]
+    fn the_requests_of_an_earlier_version_are_read() {
+        let json = r#"{"last_migration":4,"drained":[3],"removed":[2],"moves":[[[[0,9]],1]],
+            "is_balancing":false,"is_paused":true}"#;
+        let desired = decode_desired(json.as_bytes()).unwrap();
+        assert_eq!((desired.last_migration, desired.inherited.len()), (MigrationId(4), 2));
+        assert_eq!(desired.drained, [NodeId(3)].into());
+        assert_eq!(decode_desired(&encode(&desired)), Ok(desired));
     }
 
     #[test]

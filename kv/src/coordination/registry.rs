@@ -5,8 +5,9 @@
 //! nodes/<id>        ephemeral    the node's RPC address; owned by the session under which the node is registered
 //! leases/<id>       ephemeral    written periodically by the node, and never read (R16)
 //! disks/<id>        persistent   the disk that the node used last, and the synced end of its log (R18); written with the lease
-//! losses/<shard>    persistent   the data losses that operators have accepted (`crate::admin`)
-//! placement         persistent   the requests of operators about nodes and slots (`crate::operator`)
+//! losses/<shard>    persistent   the data losses that operators have accepted
+//! placement         persistent   the desired state (`kv_core::placement`)
+//! outdated          persistent   exists once a node has found that the records went back in time (R34)
 //! shards/<id>       persistent   the shard record; its revision is the znode's version, on which every change is conditional
 //! locks/<name>/…    ephemeral    the queue of a lock: `shard-<id>` for elections, `coordinator` for placement
 //! ```
@@ -17,24 +18,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::migration::EndedMigration;
-use kv_core::placement::Assignment;
+use kv_core::placement::{Assignment, Desired, LossRecord, Setting};
 use kv_core::{
-    Epoch, Fencing, NodeId, ObservedRecord, OwnedSlots, SessionId, SetResult, ShardId, ShardRecord,
-    WriterRecord,
+    Fencing, Membership, NodeId, ObservedRecord, OwnedSlots, SessionId, SetResult, ShardId,
+    ShardRecord, WriterRecord,
 };
 use serde::de::DeserializeOwned;
 
-use super::records::Requests;
 use crate::config::ClusterConfig;
-pub use crate::coordination::records::{DiskRecord, LossRecord};
-use crate::coordination::records::{NodeJson, decode, decode_shard, encode, encode_shard};
+pub use crate::coordination::records::DiskRecord;
+use crate::coordination::records::{
+    NodeJson, decode, decode_desired, decode_shard, encode, encode_shard,
+};
 use crate::coordination::{Change, CoordinationError, CreateMode, Session, lock};
 use crate::credentials::cluster_name;
 
 pub const CLUSTER: &str = "cluster";
 pub const NODES: &str = "nodes";
 pub const SHARDS: &str = "shards";
-const PLACEMENT: &str = "placement";
+pub const PLACEMENT: &str = "placement";
+pub const OUTDATED: &str = "outdated";
+pub const DISKS: &str = "disks";
+pub const LOSSES: &str = "losses";
 const LOCKS: &str = "locks";
 /// Lock that a node holds while it assigns shards.
 pub const COORDINATOR_LOCK: &str = "locks/coordinator";
@@ -60,11 +65,12 @@ fn lease_path(node: NodeId) -> String {
 
 #[must_use]
 pub fn disk_path(node: NodeId) -> String {
-    format!("disks/{}", node.0)
+    format!("{DISKS}/{}", node.0)
 }
 
-fn losses_path(shard: ShardId) -> String {
-    format!("losses/{}", shard.0)
+#[must_use]
+pub fn losses_path(shard: ShardId) -> String {
+    format!("{LOSSES}/{}", shard.0)
 }
 
 /// The node that a path under `nodes` names.
@@ -284,6 +290,11 @@ pub async fn nodes(session: &dyn Session) -> Result<BTreeSet<NodeId>, Coordinati
     Ok(ids(session, NODES).await?.map(NodeId).collect())
 }
 
+/// The nodes that have ever been registered.
+pub async fn known_nodes(session: &dyn Session) -> Result<BTreeSet<NodeId>, CoordinationError> {
+    Ok(ids(session, DISKS).await?.map(NodeId).collect())
+}
+
 /// The existing shards. Sets a watch on the list.
 pub async fn shards(session: &dyn Session) -> Result<BTreeSet<ShardId>, CoordinationError> {
     Ok(ids(session, SHARDS).await?.map(ShardId).collect())
@@ -346,19 +357,42 @@ pub async fn read_shard(
     }
 }
 
-/// The requests about the placement, and the version of their znode.
-pub async fn placement(
-    session: &dyn Session,
-) -> Result<(Option<u64>, Requests), CoordinationError> {
-    let (version, requests) = read(session, PLACEMENT).await?.unzip();
-    Ok((version, requests.unwrap_or_default()))
+/// The desired state, and the version of its znode. Sets a watch.
+pub async fn desired(session: &dyn Session) -> Result<(Option<u64>, Desired), CoordinationError> {
+    match session.read(PLACEMENT).await? {
+        Some(znode) => Ok((Some(znode.version), decode_desired(&znode.data)?)),
+        None => Ok((None, Desired::default())),
+    }
 }
 
-/// The change that replaces the requests about the placement, under the same condition as
-/// [`set_disk`].
+/// Whether a node has found that the records went back in time. Sets a watch.
+pub async fn is_outdated(session: &dyn Session) -> Result<bool, CoordinationError> {
+    Ok(session.read(OUTDATED).await?.is_some())
+}
+
+/// R34: tells the nodes that never saw newer records that these went back in time. Only a restore
+/// removes the mark.
+pub async fn mark_outdated(session: &dyn Session, by: NodeId) -> Result<(), CoordinationError> {
+    let text = format!("{by} has seen newer records; see `kv admin restore-records --help`");
+    match session.multi(vec![write(OUTDATED.to_owned(), None, encode(&text))]).await {
+        Ok(_) | Err(CoordinationError::Conflict) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Makes later reads of the session show every change so far. Before its first write, a session may
+/// read from a server that lags.
+pub async fn catch_up(session: &dyn Session) -> Result<(), CoordinationError> {
+    let path = format!("session-{}", session.id().0);
+    let create =
+        Change::Create { path: path.clone(), data: Vec::new(), mode: CreateMode::Ephemeral };
+    session.multi(vec![create, Change::Delete { path, version: None }]).await.map(drop)
+}
+
+/// The change that replaces the desired state, under the same condition as [`set_disk`].
 #[must_use]
-pub fn set_placement(version: Option<u64>, requests: &Requests) -> Change {
-    write(PLACEMENT.to_owned(), version, encode(requests))
+pub fn set_desired(version: Option<u64>, desired: &Desired) -> Change {
+    write(PLACEMENT.to_owned(), version, encode(desired))
 }
 
 /// The change that creates a shard.
@@ -421,8 +455,8 @@ async fn end_in_other(
     Ok(change_shard(revision, &record))
 }
 
-/// Creates the records of all shards of the first assignment atomically. `Conflict`, if one of the
-/// shards already exists.
+/// Creates the records of all shards of the first assignment, and the desired state, atomically.
+/// `Conflict`, if one of them already exists.
 pub async fn create_shards(
     session: &dyn Session,
     plan: &[Assignment],
@@ -433,24 +467,30 @@ pub async fn create_shards(
         let node = assignment.writer;
         let session = sessions.get(&node);
         let writer = session.map(|&session| WriterRecord { node, session });
-        let record = ShardRecord {
-            shard: assignment.shard,
-            epoch: Epoch(1),
-            writer,
-            released_by: None,
-            last_writer: Some(node),
-            voters: assignment.voters.clone(),
-            write_quorum: config.write_quorum,
+        let members =
+            Membership { voters: assignment.voters.clone(), write_quorum: config.write_quorum };
+        create_shard(&ShardRecord {
             election_quorum: config.election_quorum,
             slots: OwnedSlots::first(&assignment.slots),
             fencing: config.fencing,
-            requested: None,
-            migrations: Vec::new(),
-            replaced_disks: [].into(),
-        };
-        create_shard(&record)
+            ..ShardRecord::new(assignment.shard, members, writer)
+        })
     });
-    session.multi(changes.collect()).await.map(|_| ())
+    let settings = [
+        Setting::Shards(plan.len()),
+        Setting::ReplicationFactor(config.replication_factor),
+        Setting::WriteQuorum(config.write_quorum),
+        Setting::Placement(config.placement),
+    ];
+    let desired = Desired {
+        revision: 1,
+        shards: plan.iter().map(|assignment| assignment.shard).collect(),
+        next_shard: ShardId(plan.len() as u64),
+        mode: Some(config.placement),
+        settings: settings.into(),
+        ..Desired::default()
+    };
+    session.multi(changes.chain([set_desired(None, &desired)]).collect()).await.map(drop)
 }
 
 #[cfg(test)]
@@ -458,7 +498,7 @@ mod tests {
     use super::*;
     use crate::coordination::{Changed, SessionEvent, Znode};
     use async_trait::async_trait;
-    use kv_core::SlotRange;
+    use kv_core::{Epoch, SlotRange};
     use std::sync::Mutex;
     use std::time::Duration;
 
@@ -508,6 +548,7 @@ mod tests {
             requested: None,
             migrations: Vec::new(),
             replaced_disks: [].into(),
+            loss_epoch: Epoch(0),
         }
     }
 

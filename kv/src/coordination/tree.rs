@@ -225,6 +225,16 @@ impl Tree {
         Ok(changed)
     }
 
+    /// Replaces the znodes that no session owns by those of a backup, and fires all watches.
+    pub fn restore(&mut self, backup: &Self) {
+        self.znodes.retain(|_, znode| znode.owner.is_some());
+        let persistent = backup.znodes.iter().filter(|(_, znode)| znode.owner.is_none());
+        self.znodes.extend(persistent.map(|(path, znode)| (path.clone(), znode.clone())));
+        self.revision += 1;
+        let data = self.data_watches.keys().cloned().collect();
+        self.fire(&Touched { data, children: self.child_watches.keys().cloned().collect() });
+    }
+
     /// The events that a session has not acknowledged yet, oldest first, each with its number.
     #[must_use]
     pub fn events(&self, session: SessionId) -> Vec<(u64, String)> {

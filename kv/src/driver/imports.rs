@@ -11,9 +11,9 @@ use tokio::time::Instant;
 
 use super::Driver;
 use crate::error::NodeError;
-use crate::message::{CopyPosition, CopyReply, CopyRequest, PeerMessage};
-use crate::status::ImportProgress;
-use crate::store::slot_of_row;
+use crate::message::{Copied, CopyPosition, CopyReply, CopyRequest, PeerMessage};
+use crate::status::{ImportProgress, ShardView};
+use crate::store::{decode_copied, slot_of_row};
 
 /// Time after which a request without a reply is sent again, to another member.
 const COPY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -133,10 +133,14 @@ impl Driver {
     /// Appends the data, if the log needs it next.
     pub(super) fn on_copy_reply(
         &mut self,
+        from: NodeId,
         epoch: Epoch,
         reply: CopyReply,
     ) -> Result<(), NodeError> {
         let id = reply.migration;
+        if !self.can_be_from_source(from, &reply) {
+            return Ok(());
+        }
         let Some(import) = self.imports.running.get_mut(&id) else {
             return Ok(());
         };
@@ -173,17 +177,22 @@ impl Driver {
         Ok(())
     }
 
-    fn slots_of(&self, id: MigrationId) -> Option<Vec<SlotRange>> {
+    fn can_be_from_source(&self, from: NodeId, reply: &CopyReply) -> bool {
+        let cluster = self.cluster.borrow();
+        let source = self.migration(reply.migration).and_then(|it| cluster.shards.get(&it.source));
+        source.is_some_and(|source| can_have_sent(source, from, reply))
+    }
+
+    fn migration(&self, id: MigrationId) -> Option<&Migration> {
         let record = &self.replica.observed()?.record;
-        let migration = record.migrations.iter().find(|migration| migration.id == id)?;
-        Some(migration.slots.clone())
+        record.migrations.iter().find(|migration| migration.id == id)
     }
 
     /// Progress of the migrations that bring slots.
     pub(super) fn import_progress(&self) -> Vec<ImportProgress> {
         let progress = |(id, import): (&MigrationId, &Import)| {
             let reached = import.last_row.as_ref().map_or(0, |row| slot_of_row(row));
-            let slots = self.slots_of(*id).unwrap_or_default();
+            let slots = self.migration(*id).map(|it| it.slots.clone()).unwrap_or_default();
             let below = SlotRange::new(0, reached);
             let left = SlotRange::without(&slots, &below.into_iter().collect::<Vec<_>>());
             ImportProgress {
@@ -194,5 +203,43 @@ impl Driver {
             }
         };
         self.imports.running.iter().map(progress).collect()
+    }
+}
+
+/// Whether the sender of a reply is a voter of the migration's source, and the reply names no epoch
+/// that the source has not reached. A reply that is only ahead of this node's map is requested
+/// again.
+fn can_have_sent(source: &ShardView, from: NodeId, reply: &CopyReply) -> bool {
+    let is_possible = |Copied { entry, .. }: &Copied| {
+        let rows = decode_copied(entry.rows.clone()).unwrap_or_default();
+        let mut epochs: Vec<Epoch> = rows.iter().map(|(_, row)| row.version.epoch).collect();
+        if let SlotChange::Finish { frozen_in } = entry.change {
+            epochs.push(frozen_in);
+        }
+        entry.migration == reply.migration && epochs.iter().all(|it| *it <= source.epoch)
+    };
+    source.voters.contains(&from) && reply.copied.as_ref().is_none_or(is_possible)
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use kv_core::ShardId;
+    use kv_core::migration::SlotEntry;
+
+    use super::*;
+    use crate::server::mock::one_shard;
+
+    #[test]
+    fn reply_of_another_node_or_of_a_future_epoch_is_refused() {
+        let source = &one_shard(&["a", "b"], Some(1), 7).shards[&ShardId(0)];
+        let reply = |frozen_in| {
+            let (migration, change) = (MigrationId(1), SlotChange::Finish { frozen_in });
+            let entry = SlotEntry { migration, slots: Vec::new(), change, rows: Bytes::new() };
+            let copied = Some(Copied { entry, last: Bytes::new(), is_caught_up: true });
+            CopyReply { migration, from: CopyPosition::Entries { after: Offset(1) }, copied }
+        };
+        assert!(can_have_sent(source, NodeId(2), &reply(Epoch(7))));
+        assert!(!can_have_sent(source, NodeId(3), &reply(Epoch(7))));
+        assert!(!can_have_sent(source, NodeId(2), &reply(Epoch(8))));
     }
 }

@@ -15,21 +15,32 @@ use crate::store::{Applied, Batch};
 
 impl Driver {
     pub(super) fn perform(&mut self, effect: Effect) -> Result<(), NodeError> {
+        if let Effect::Append(_)
+        | Effect::Truncate { .. }
+        | Effect::Promise(_)
+        | Effect::ResetLog(_) = effect
+        {
+            self.pace.on_issued();
+        }
         match effect {
             Effect::Append(entries) => {
                 self.unsynced.push_back(entries.last().map(|entry| entry.version));
                 let is_written_here = self.replica.role_of().is_some();
                 if let Some(last) = entries.last()
                     && is_written_here
-                    && last.operation.key().is_some()
                 {
-                    self.phases.on_appended(last.version.offset);
+                    let has_writes = last.operation.key().is_some();
+                    self.pace.on_appended(last.version.offset, has_writes);
+                    if has_writes {
+                        self.phases.on_appended(last.version.offset);
+                    }
                 }
                 self.log.append(entries);
             }
             Effect::Truncate { after } => {
                 self.phases.forget();
                 self.imports.forget();
+                self.pace.on_truncated();
                 self.unsynced.push_back(Some(self.replica.log().end()));
                 self.log.truncate(after);
             }

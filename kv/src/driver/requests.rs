@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kv_core::migration::SlotState;
 use kv_core::{
-    Epoch, Input, Level, Operation, Outcome, Refusal, RequestId, Slot, Version, slot_of,
+    Epoch, Input, Level, Operation, Outcome, Refusal, RequestId, Slot, SlotRange, Version, slot_of,
 };
 use tokio::time::Instant;
 
@@ -236,6 +236,10 @@ impl Driver {
             gauges: self.gauges(),
             is_repairing: self.replica.is_repairing(),
             imports: self.import_progress(),
+            unserved: self.replica.observed().map_or_else(Vec::new, |seen| {
+                let is_served = |slot| self.replica.slot_state(slot).admits_read();
+                SlotRange::with(|slot| seen.record.since(slot).is_some() && !is_served(slot))
+            }),
         }
     }
 }

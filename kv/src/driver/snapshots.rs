@@ -102,6 +102,28 @@ impl Snapshots {
 }
 
 impl Driver {
+    /// Removes the offered snapshot once no member asks for it any more, and parts of fetched ones
+    /// that the store has passed.
+    pub(super) fn remove_unused_snapshots(&mut self) -> Result<(), StoreError> {
+        if self.jobs.is_busy {
+            return Ok(()); // The job may use the files.
+        }
+        let timeout = self.config.timing.transfer_timeout;
+        let applied = self.store.applied().version.offset;
+        let unused = self.snapshots.offered.take_if(|it| it.last_asked.elapsed() >= timeout);
+        self.snapshots.fetching.take_if(|it| it.snapshot.at.offset <= applied);
+        let is_passed = |name: &String| {
+            let at = name.strip_prefix(PREFIX).and_then(|it| it.split('-').nth(1)?.parse().ok());
+            name.ends_with(UNFINISHED) && at.is_some_and(|at: u64| at <= applied.0)
+        };
+        let (file_system, failed) = (&self.jobs.file_system, || io("remove an old snapshot"));
+        let parts = file_system.list("").map_err(failed())?.into_iter().filter(is_passed);
+        for name in parts.chain(unused.map(|offered| offered.snapshot.name)) {
+            file_system.remove(&name).map_err(failed())?;
+        }
+        Ok(())
+    }
+
     // Writer's side.
 
     /// Offers a snapshot to a follower that lacks entries which the log no longer has.

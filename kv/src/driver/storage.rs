@@ -81,7 +81,7 @@ impl Driver {
 
     /// Removes the log that the engine has durably applied, unless another member needs it. The log
     /// kept for other members is limited by the config.
-    fn trim_log(&mut self) {
+    pub(super) fn trim_log(&mut self) {
         let durable = self.store.durable().applied().version.offset;
         let held = self.replica.min_matched().unwrap_or(Offset::ZERO);
         let mut upto = durable.min(held.max(self.retained_after(durable)));

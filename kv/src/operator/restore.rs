@@ -1,53 +1,49 @@
-//! Restores the shard records after the coordination service has lost its data.
+//! R32: restores the records after the coordination service has lost its data, or has returned with
+//! an older copy.
 //!
-//! Each node stores the last record of its shard that it saw, the id of its cluster, and the id of
-//! its disk. From the directories of stopped nodes, this module restores the id of the cluster, the
-//! shard records, the disk records, and the number of accepted losses. A restored record has no
-//! writer, and an epoch far above every promise, also above those of nodes whose directories are
-//! missing. So no earlier writer and no earlier election is valid any more (R3).
+//! Any node may be the only one that has seen a change, or that has an acknowledged write. So a
+//! restore needs the description of every node that any description names, unless the operator
+//! declares that node lost. It takes the newest record of each shard, and the owners of the slots
+//! from the logs. One conditional set then replaces whatever the service has.
 //!
-//! Slots may have moved since a node saw its record. So their owners follow from the logs (R32),
-//! and the records are restored only when E members of each shard are known. Until then the reports
-//! of the nodes are kept in the service, so that the command can run on several machines. Later
-//! runs add the disks of further nodes. A voter whose directory is never given counts as one that
-//! may have lost data (`agent/disk.rs`), and is repaired by the others.
+//! A restored record has no writer, and an epoch far above every promise, so no earlier writer and
+//! no earlier election is valid any more (R3). A member without a disk record counts as one that
+//! may have lost data (`agent/disk.rs`), and the others repair it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use kv_core::migration::{MigrationId, SlotTable, last_migration, restore_slots};
-use kv_core::{Epoch, NodeId, ShardId, ShardRecord, SlotRange, Version};
-use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
-use serde::{Deserialize, Serialize};
+use kv_core::placement::{LossRecord, names, slot_list};
+use kv_core::{Epoch, NodeId, OwnedSlots, ShardId, ShardRecord, SlotRange};
+use serde::Serialize;
 
-use crate::coordination::records::Requests;
-use crate::coordination::records::{decode_shard, encode};
-use crate::coordination::registry::{self, DiskRecord, LossRecord};
+use super::describe::Description;
+use crate::coordination::records::{Records, encode, encode_shard};
+use crate::coordination::registry::{self, DiskRecord};
+use crate::coordination::snapshot::read_records;
 use crate::coordination::{Change, CoordinationError, Session};
 use crate::credentials::cluster_name;
-use crate::data_dir::{self, DirLock};
-use crate::engine::EngineConfig;
-use crate::error::NodeError;
-use crate::fs::FileSystem;
-use crate::wal::inspection::{Inspection, inspect};
-use crate::{integrity, store};
 
-/// Reason that records cannot be restored.
+/// Distance of a restored number above every known one: of epochs, since a lost node may have
+/// promised higher ones, and of migrations.
+const NUMBERS_AHEAD: u64 = 1_000_000;
+
+/// Reason that the records were not restored. Nothing has changed, unless the service did not
+/// answer.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     #[error(transparent)]
-    Directory(#[from] NodeError),
-    #[error(transparent)]
     Coordination(#[from] CoordinationError),
-    #[error("{0} belongs to no cluster yet; use that of a node that has joined one")]
-    NoCluster(String),
-    #[error(
-        "{directory} belongs to cluster {}, the others to {}; use the directories of one cluster",
-        cluster_name(*cluster),
-        cluster_name(*others)
-    )]
-    OtherDirectory { directory: String, cluster: u64, others: u64 },
+    #[error("none of the directories has a shard record; add that of a member of a shard")]
+    NoRecord,
+    #[error("there are two different descriptions of {0}; name only that of its present directory")]
+    Twice(NodeId),
+    #[error("{0} is both described and declared lost; leave out one of the two")]
+    DescribedAndLost(NodeId),
+    #[error("no description names {0}; leave it out of --lost")]
+    UnknownLost(NodeId),
+    #[error("{0} and {1} belong to different clusters; name the nodes of one cluster")]
+    OtherCluster(NodeId, NodeId),
     #[error(
         "the coordination service has the shards of cluster {}, but the directories belong to {}; use another chroot",
         cluster_name(*service),
@@ -55,255 +51,350 @@ pub enum RestoreError {
     )]
     OtherService { service: u64, directories: u64 },
     #[error(
-        "none of the directories has a shard record; add that of a node that was a member of a shard"
+        "the descriptions of {} are missing, and any node may have data that no other one has; add them, or name the nodes \
+         whose directories are permanently lost with --lost",
+        names(.0)
     )]
-    NoRecord,
+    MissingNodes(BTreeSet<NodeId>),
     #[error(
-        "the znode `{REPORTS}` is not of this version; delete it, and name all directories again"
+        "slots {} belong or move to a shard of which no node is described; add the descriptions of its nodes, or use \
+         --others-are-lost if their directories are permanently lost",
+        slot_list(.0)
     )]
-    Reports,
+    MissingShard(Vec<SlotRange>),
+    #[error("no log has the data of slots {}; describe the nodes again after they have all stopped", slot_list(.0))]
+    MissingData(Vec<SlotRange>),
+    #[error("{} still run, or their sessions have not ended yet; stop all nodes first", names(.0))]
+    Running(BTreeSet<NodeId>),
+    #[error("{0} has run since it was described; describe it again")]
+    Outdated(NodeId),
 }
 
-/// Distance of a restored number above every known one: of epochs, since each promise comes from a
-/// record and an unknown one is at most a few epochs higher, and of migrations.
-const NUMBERS_AHEAD: u64 = 1_000_000;
-
-/// Znode with the reports of stopped nodes, while those of others are missing.
-const REPORTS: &str = "restoring";
+/// The nodes whose directories are permanently lost.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Lost {
+    Nodes(BTreeSet<NodeId>),
+    /// All that are not described.
+    Others,
+}
 
 /// Result of [`restore_records`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Restored {
-    pub cluster: u64,
-    /// The shards, with their voters and the epoch from which they continue.
-    pub shards: BTreeMap<ShardId, (Epoch, BTreeSet<NodeId>)>,
-    /// The nodes whose disks the service knows now.
+    /// The id of the cluster, in hexadecimal.
+    pub cluster: String,
+    /// The described nodes.
     pub nodes: BTreeSet<NodeId>,
-    /// The shards of which too few members are known for an election, with the others. Nothing is
-    /// restored then.
-    pub incomplete: BTreeMap<ShardId, BTreeSet<NodeId>>,
-    /// The slots of which no known node has all data. Nothing is restored then.
-    pub missing: Vec<SlotRange>,
+    /// The nodes that were left out as lost.
+    pub lost: BTreeSet<NodeId>,
+    pub shards: Vec<RestoredShard>,
+    /// What may be lost, and what to do about it.
+    pub warnings: Vec<String>,
 }
 
-/// Content of the directory of a stopped node.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-struct Report {
-    cluster: u64,
-    disk: DiskRecord,
-    promised: Epoch,
-    end: Version,
-    /// The last record of its shard that the node saw, as in the coordination service.
-    record: Option<String>,
-    slots: SlotTable,
+/// A restored shard.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct RestoredShard {
+    pub shard: ShardId,
+    /// The epoch from which it continues.
+    pub epoch: Epoch,
+    pub voters: BTreeSet<NodeId>,
+    pub write_quorum: usize,
+    pub slots: Vec<SlotRange>,
 }
 
-/// Restores the records that the coordination service held of the cluster of these directories.
-/// Their nodes must be down.
-///
-/// With `are_others_lost`, the shards continue without the members that are unknown, and may need
-/// `accept_loss`.
-///
-/// # Errors
-/// If a directory or the service cannot be used. Nothing has changed then, unless the service did
-/// not answer.
+/// Replaces the records in the coordination service by those that follow from the descriptions of
+/// the cluster's nodes, which must all be stopped. With `is_dry_run`, only returns the result.
 pub async fn restore_records(
     session: &dyn Session,
-    directories: &[Arc<dyn FileSystem>],
-    are_others_lost: bool,
-    seed: u64,
+    descriptions: &[Description],
+    lost: &Lost,
+    is_dry_run: bool,
 ) -> Result<Restored, RestoreError> {
-    let mut rng = StdRng::seed_from_u64(seed);
-    let mut locks = Vec::new();
-    let (version, mut reports) = read_reports(session).await?;
-    for directory in directories {
-        let (lock, node, report) = read(directory, rng.random()).await?;
-        let others = reports.values().next().map_or(report.cluster, |it| it.cluster);
-        if report.cluster != others {
-            return Err(RestoreError::OtherDirectory {
-                directory: directory.describe(),
-                cluster: report.cluster,
-                others,
-            });
-        }
-        locks.push(lock);
-        reports.insert(node, report);
-    }
-    let cluster = reports.values().next().ok_or(RestoreError::NoRecord)?.cluster;
-    let mut restored =
-        Restored { cluster, nodes: reports.keys().copied().collect(), ..Restored::default() };
-    let mut changes: Vec<Change> = name_cluster(session, cluster).await?.into_iter().collect();
-    let existing = registry::shards(session).await?;
-    if existing.is_empty() {
-        changes.extend(restored.restore_shards(&reports, are_others_lost)?);
-        if restored.shards.is_empty() {
-            return Err(RestoreError::NoRecord);
-        }
-        if !restored.is_complete() {
-            let kept = registry::write(REPORTS.to_owned(), version, encode(&reports));
-            session.multi(vec![kept]).await?;
-            return Ok(restored);
-        }
-    }
-    for shard in existing {
-        if let Some((_, record)) = registry::record(session, shard).await? {
-            restored.shards.insert(shard, (record.epoch, record.voters));
-        }
-    }
-    for (node, report) in &reports {
-        if registry::disk(session, *node).await?.is_none() {
-            changes.push(registry::set_disk(*node, None, &report.disk));
-        }
-    }
-    changes.extend(
-        version.map(|version| Change::Delete { path: REPORTS.to_owned(), version: Some(version) }),
-    );
-    if !changes.is_empty() {
-        session.multi(changes).await?;
+    let mut restore = Restore::new(descriptions, lost)?;
+    registry::catch_up(session).await?;
+    let present = restore.read_service(session).await?;
+    let (restored, znodes) = restore.plan(&present)?;
+    if !is_dry_run {
+        session.multi(replace(session, znodes).await?).await?;
     }
     Ok(restored)
 }
 
-/// The reports of earlier runs, and the version of their znode.
-async fn read_reports(
-    session: &dyn Session,
-) -> Result<(Option<u64>, BTreeMap<NodeId, Report>), RestoreError> {
-    let Some(znode) = session.read(REPORTS).await? else {
-        return Ok((None, BTreeMap::new()));
-    };
-    let reports = serde_json::from_slice(&znode.data);
-    let reports = reports.map_err(|_| RestoreError::Reports)?;
-    Ok((Some(znode.version), reports))
+/// The checked input of a restore.
+struct Restore<'a> {
+    cluster: u64,
+    nodes: BTreeMap<NodeId, &'a Description>,
+    lost: BTreeSet<NodeId>,
+    are_others_lost: bool,
+    /// The newest records that any node has seen.
+    newest: Records,
+    /// The disks that count from now on.
+    disks: BTreeMap<NodeId, DiskRecord>,
+    warnings: Vec<String>,
 }
 
-async fn read(
-    directory: &Arc<dyn FileSystem>,
-    fresh: u64,
-) -> Result<(DirLock, NodeId, Report), RestoreError> {
-    let (lock, node) =
-        data_dir::claim_as_owner(directory.as_ref()).await.map_err(NodeError::from)?;
-    let cluster = data_dir::cluster(directory.as_ref()).map_err(NodeError::from)?;
-    let cluster = cluster.ok_or_else(|| RestoreError::NoCluster(directory.describe()))?;
-    let identity = data_dir::disk(directory.as_ref(), fresh).await.map_err(NodeError::from)?;
-    let log = inspect(directory.as_ref(), &mut |_, _, _| {}).map_err(NodeError::from)?;
-    let record = data_dir::last_shard(directory.as_ref());
-    let shard = record.as_deref().map(decode_shard).transpose()?;
-    let report = Report {
-        cluster,
-        disk: DiskRecord {
-            disk: identity.id,
-            end: log.found_end,
-            is_repairing: log.suspect.is_some() || log.damaged.is_some(),
-            losses: identity.losses,
-            shard: shard.map(|record| record.shard.0),
-        },
-        promised: log.promised,
-        end: log.end,
-        record: record.map(|record| String::from_utf8_lossy(&record).into_owned()),
-        slots: slots(directory, &log)?,
-    };
-    Ok((lock, node, report))
-}
-
-/// The states of the slots by the whole log of a directory.
-fn slots(directory: &Arc<dyn FileSystem>, log: &Inspection) -> Result<SlotTable, RestoreError> {
-    let Some(generation) = integrity::check(directory.as_ref())? else {
-        return Ok(SlotTable::default()); // The node has never applied an entry.
-    };
-    let (position, _) =
-        store::inspect(directory, generation, EngineConfig::default()).map_err(NodeError::from)?;
-    let (applied, mut slots) = (position.names.end().offset, position.slots);
-    for (version, entry) in log.slots.iter().filter(|(version, _)| version.offset > applied) {
-        slots.apply(version.epoch, entry);
-    }
-    Ok(slots)
-}
-
-/// Change that gives the service the id of the cluster, if it has none, or that of a cluster
-/// without shards.
-async fn name_cluster(session: &dyn Session, cluster: u64) -> Result<Option<Change>, RestoreError> {
-    let name = |version| {
-        let data = registry::encode_cluster(cluster);
-        registry::write(registry::CLUSTER.to_owned(), version, data)
-    };
-    let Some(znode) = session.read(registry::CLUSTER).await? else {
-        return Ok(Some(name(None)));
-    };
-    let service = registry::decode_cluster(&znode.data)?;
-    if service == cluster {
-        return Ok(None);
-    }
-    // The first node that started after the loss has created an id for a cluster without shards.
-    if !registry::shards(session).await?.is_empty() {
-        return Err(RestoreError::OtherService { service, directories: cluster });
-    }
-    Ok(Some(name(Some(znode.version))))
-}
-
-/// The newest record of each shard that any of the nodes has seen.
-fn newest_records(reports: &BTreeMap<NodeId, Report>) -> Result<Vec<ShardRecord>, RestoreError> {
-    let mut newest: BTreeMap<ShardId, ShardRecord> = BTreeMap::new();
-    for record in reports.values().filter_map(|report| report.record.as_ref()) {
-        let record = decode_shard(record.as_bytes())?;
-        let known = newest.get(&record.shard);
-        if known.is_none_or(|known| known.epoch < record.epoch) {
-            newest.insert(record.shard, record);
+impl<'a> Restore<'a> {
+    fn new(descriptions: &'a [Description], lost: &Lost) -> Result<Self, RestoreError> {
+        let first = descriptions.iter().find_map(|it| Some((it.node, it.cluster?)));
+        let (first, cluster) = first.ok_or(RestoreError::NoRecord)?;
+        let (mut nodes, mut newest) = (BTreeMap::new(), Records::default());
+        for description in descriptions {
+            let node = description.node;
+            if description.cluster.is_some_and(|other| other != cluster) {
+                return Err(RestoreError::OtherCluster(first, node));
+            }
+            if nodes.insert(node, description).is_some_and(|other| other != description) {
+                return Err(RestoreError::Twice(node));
+            }
+            newest.merge(&description.known.records);
         }
+        if newest.shards.is_empty() {
+            return Err(RestoreError::NoRecord);
+        }
+        let records = descriptions.iter().flat_map(|it| it.known.records.shards.values());
+        let mut missing: BTreeSet<NodeId> = records.flat_map(|it| it.record.members()).collect();
+        missing.retain(|node| !nodes.contains_key(node));
+        if let Lost::Nodes(lost) = lost {
+            match lost.difference(&missing).next() {
+                Some(node) if nodes.contains_key(node) => {
+                    return Err(RestoreError::DescribedAndLost(*node));
+                }
+                Some(node) => return Err(RestoreError::UnknownLost(*node)),
+                None if missing != *lost => {
+                    return Err(RestoreError::MissingNodes(&missing - lost));
+                }
+                None => {}
+            }
+        }
+        let disks = nodes.iter().filter(|(_, it)| it.known != Default::default());
+        Ok(Self {
+            cluster,
+            disks: disks.map(|(node, it)| (*node, it.disk)).collect(),
+            nodes,
+            lost: missing,
+            are_others_lost: *lost == Lost::Others,
+            newest,
+            warnings: Vec::new(),
+        })
     }
-    Ok(newest.into_values().collect())
-}
 
-impl Restored {
-    /// Whether the records are restored.
-    #[must_use]
-    pub fn is_complete(&self) -> bool {
-        self.incomplete.is_empty() && self.missing.is_empty()
+    /// Checks that the service may be overwritten. Returns what it has of this cluster.
+    async fn read_service(&self, session: &dyn Session) -> Result<Records, RestoreError> {
+        let running = registry::nodes(session).await?;
+        if !running.is_empty() {
+            return Err(RestoreError::Running(running));
+        }
+        let (_, present) = read_records(session).await?;
+        let service = session.read(registry::CLUSTER).await?;
+        let service = service.map(|it| registry::decode_cluster(&it.data)).transpose()?;
+        // A node that started after the loss has created an id for a cluster without shards.
+        if let Some(service) =
+            service.filter(|id| *id != self.cluster && !present.shards.is_empty())
+        {
+            return Err(RestoreError::OtherService { service, directories: self.cluster });
+        }
+        for (node, Description { disk, .. }) in &self.nodes {
+            let recorded = registry::disk(session, *node).await?;
+            if recorded.is_some_and(|(_, it)| it.disk == disk.disk && it.end > disk.end) {
+                return Err(RestoreError::Outdated(*node));
+            }
+        }
+        Ok(present)
     }
 
-    /// Returns the changes that create the shards.
-    fn restore_shards(
+    /// The result, and the content of all znodes.
+    fn plan(
         &mut self,
-        reports: &BTreeMap<NodeId, Report>,
-        are_others_lost: bool,
-    ) -> Result<Vec<Change>, RestoreError> {
-        let mut shards = Vec::new();
-        let mut changes = Vec::new();
-        for newest in newest_records(reports)? {
-            let voters = newest.voters.iter().filter_map(|node| reports.get(node));
-            let highest = voters.clone().map(|it| it.promised).max().unwrap_or_default();
-            let record = ShardRecord {
-                epoch: Epoch(highest.max(newest.epoch).0 + NUMBERS_AHEAD),
-                writer: None,
-                released_by: None,
-                last_writer: None,
-                requested: None,
-                ..newest.clone()
-            };
-            let losses = voters.clone().map(|it| it.disk.losses).max().unwrap_or(0);
-            if losses > 0 {
-                // Only their number is known.
-                let list =
-                    vec![LossRecord::default(); usize::try_from(losses).unwrap_or(usize::MAX)];
-                changes.push(registry::set_losses(record.shard, None, &list));
-            }
-            // A member that may have lost data takes part in no election.
-            let intact = voters.filter(|report| !report.disk.is_repairing);
-            if intact.clone().count() < record.election_quorum && !are_others_lost {
-                let is_unknown = |node: &&NodeId| !reports.contains_key(node);
-                let others = record.voters.iter().filter(is_unknown).copied().collect();
-                self.incomplete.insert(record.shard, others);
-            }
-            let best = intact.max_by_key(|report| report.end);
-            let slots = best.map_or_else(SlotTable::default, |report| report.slots.clone());
-            self.shards.insert(record.shard, (record.epoch, record.voters.clone()));
-            shards.push((record, slots));
+        present: &Records,
+    ) -> Result<(Restored, BTreeMap<String, Vec<u8>>), RestoreError> {
+        let unknown = self.slots_of_unknown_shards();
+        if !unknown.is_empty() && !self.are_others_lost {
+            return Err(RestoreError::MissingShard(unknown));
         }
-        let last = last_migration(&shards);
-        self.missing = restore_slots(&mut shards);
-        let requests =
-            Requests { last_migration: MigrationId(last.0 + NUMBERS_AHEAD), ..Requests::default() };
-        changes.push(registry::set_placement(None, &requests));
-        changes.extend(shards.iter().map(|(record, _)| registry::create_shard(record)));
-        Ok(changes)
+        let mut znodes = BTreeMap::new();
+        let mut shards = Vec::new();
+        for newest in self.newest.shards.clone().into_values() {
+            let losses = self.count_losses(newest.record.shard);
+            if losses > 0 {
+                let list: Vec<_> = (0..losses).map(|_| LossRecord::default()).collect();
+                znodes.insert(registry::losses_path(newest.record.shard), encode(&list));
+            }
+            shards.push(self.shard(newest.record, losses));
+        }
+        let records = self.newest.shards.values().chain(present.shards.values());
+        let promises = self.nodes.values().map(|it| it.promised);
+        let highest = records.map(|it| it.record.epoch).chain(promises).max().unwrap_or_default();
+        let epoch = Epoch(highest.0 + NUMBERS_AHEAD);
+        let mut desired = self.newest.desired.clone();
+        let known =
+            [last_migration(&shards), desired.last_migration, present.desired.last_migration];
+        let last = known.into_iter().max().unwrap_or_default();
+        let missing = restore_slots(&mut shards, epoch);
+        let mut shards: Vec<ShardRecord> = shards.into_iter().map(|(record, _)| record).collect();
+        self.give_up(&missing, &unknown, &mut shards)?;
+
+        desired.generation = desired.generation.max(present.desired.generation) + 1;
+        desired.last_migration = MigrationId(last.0 + NUMBERS_AHEAD);
+        desired.restored_logs = self.nodes.iter().map(|(id, it)| (*id, it.log.end())).collect();
+        // Records of an earlier version of the program have no such numbers yet.
+        if desired.revision > 0 {
+            desired.shards = shards.iter().map(|record| record.shard).collect();
+            let next = shards.last().map(|last| ShardId(last.shard.0 + 1)).unwrap_or_default();
+            desired.next_shard = next.max(desired.next_shard).max(present.desired.next_shard);
+        }
+        znodes.insert(registry::CLUSTER.to_owned(), registry::encode_cluster(self.cluster));
+        znodes.insert(registry::PLACEMENT.to_owned(), encode(&desired));
+        znodes.extend(shards.iter().map(|it| (registry::shard_path(it.shard), encode_shard(it))));
+        znodes.extend(self.disks.iter().map(|(id, it)| (registry::disk_path(*id), encode(it))));
+        Ok((self.summary(&shards), znodes))
     }
+
+    /// The slots that no known record gives to its shard, or that move to or from an unknown shard.
+    fn slots_of_unknown_shards(&self) -> Vec<SlotRange> {
+        let records = self.newest.shards.values().map(|it| &it.record);
+        let is_known = |shard: &ShardId| {
+            self.newest.shards.contains_key(shard) || self.newest.desired.is_removed(*shard)
+        };
+        let migrations = records.clone().flat_map(|record| &record.migrations);
+        let (known, unknown): (Vec<_>, Vec<_>) =
+            migrations.partition(|it| is_known(&it.source) && is_known(&it.target));
+        let owned = records.flat_map(ShardRecord::ranges);
+        let named: Vec<SlotRange> =
+            owned.chain(known.iter().flat_map(|it| it.slots.clone())).collect();
+        let mut slots = SlotRange::without(&SlotRange::with(|_| true), &named);
+        slots.extend(unknown.iter().flat_map(|it| &it.slots));
+        SlotRange::joined(slots)
+    }
+
+    /// The number of a shard's accepted losses. The disks that have seen the last one count. The
+    /// nodes of the others abandon their data when they start.
+    fn count_losses(&mut self, shard: ShardId) -> u64 {
+        let of_shard = self.nodes.values().filter(|it| it.known.home == Some(shard));
+        let seen = |it: &Description| it.known.own().map(|record| record.loss_epoch);
+        let last = of_shard.clone().map(|it| seen(it)).max().flatten();
+        let count = |it: &&Description| it.disk.losses + u64::from(seen(it) < last);
+        let count = of_shard.clone().map(|it| count(&it)).max().unwrap_or(0);
+        for description in of_shard.filter(|it| seen(it) == last && last > Some(Epoch(0))) {
+            self.disks.entry(description.node).and_modify(|disk| disk.losses = count);
+        }
+        count
+    }
+
+    /// The record of a shard without a writer, and the states of the slots by its best log.
+    fn shard(&mut self, newest: ShardRecord, losses: u64) -> (ShardRecord, SlotTable) {
+        let (shard, voters) = (newest.shard, &newest.voters);
+        let counts = |node: &NodeId| self.disks.get(node).is_some_and(|it| it.losses == losses);
+        let logs = voters.iter().filter(|node| counts(node)).map(|node| self.nodes[node]);
+        let logs: Vec<&Description> = logs.collect();
+        let mut intact = logs.clone();
+        intact.retain(|it| !it.disk.is_repairing);
+        let can_elect = intact.len() >= newest.election_quorum;
+        let candidates = if can_elect { &intact } else { &logs };
+        let best = candidates.iter().copied().max_by_key(|it| it.log.end());
+        let others = voters - &intact.iter().map(|it| it.node).collect();
+        if !can_elect {
+            self.warnings.push(format!(
+                "shard {shard} may have lost acknowledged writes: the data of {} is missing or incomplete, and a write \
+                 needed {} of its replicas. It serves nothing until these nodes run, with new directories if they have none, \
+                 and `kv admin accept-loss --shard {} --lost {}` gives those writes up",
+                names(&others),
+                newest.write_quorum,
+                shard.0,
+                others.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(","),
+            ));
+        }
+        // An election must not choose a log whose uncommitted entries give the slots other states.
+        for other in intact {
+            if best.is_some_and(|it| !it.log.holds(other.log.end()) && it.slots != other.slots) {
+                self.disks.remove(&other.node);
+            }
+        }
+        // Like a last writer, the best of E intact logs has every committed entry (R18).
+        let last_writer = best.filter(|_| can_elect).map(|it| it.node);
+        // The reconciler repeats what is still wanted. An earlier version has no other note of it.
+        let requested = newest.requested.clone().filter(|_| self.newest.desired.revision == 0);
+        let record =
+            ShardRecord { writer: None, released_by: None, last_writer, requested, ..newest };
+        (record, best.map(|it| it.slots.clone()).unwrap_or_default())
+    }
+
+    /// R35: lets the shards serve the `missing` slots, of which no log has all data. Those without
+    /// any owner go to the first shard.
+    fn give_up(
+        &mut self,
+        missing: &[SlotRange],
+        unknown: &[SlotRange],
+        shards: &mut [ShardRecord],
+    ) -> Result<(), RestoreError> {
+        let affected = SlotRange::joined([missing, unknown].concat());
+        if affected.is_empty() {
+            return Ok(());
+        }
+        let is_damaged = self.nodes.values().any(|it| it.disk.is_repairing);
+        if self.lost.is_empty() && !self.are_others_lost && !is_damaged {
+            return Err(RestoreError::MissingData(affected));
+        }
+        let slots = slot_list(&affected);
+        self.warnings.push(format!("the data of slots {slots} is lost, or older than it was"));
+        let owned: Vec<SlotRange> = shards.iter().flat_map(ShardRecord::ranges).collect();
+        let mut without_owner = SlotRange::without(missing, &owned);
+        for record in shards {
+            let slots = [record.ranges(), std::mem::take(&mut without_owner)].concat();
+            if !SlotRange::common(&slots, missing).is_empty() {
+                let (slots, since) = (SlotRange::joined(slots).into_iter(), record.epoch);
+                record.slots = slots.map(|range| OwnedSlots { range, since }).collect();
+                record.loss_epoch = since;
+            }
+        }
+        Ok(())
+    }
+
+    fn summary(&self, shards: &[ShardRecord]) -> Restored {
+        let mut warnings = self.warnings.clone();
+        if !self.lost.is_empty() {
+            warnings.push(format!(
+                "if only {} saw the last changes of members, quorums or slots, these changes are lost, and so may be the \
+                 writes since then",
+                names(&self.lost)
+            ));
+        }
+        let shard = |record: &ShardRecord| RestoredShard {
+            shard: record.shard,
+            epoch: record.epoch,
+            voters: record.voters.clone(),
+            write_quorum: record.write_quorum,
+            slots: record.ranges(),
+        };
+        Restored {
+            cluster: cluster_name(self.cluster),
+            nodes: self.nodes.keys().copied().collect(),
+            lost: self.lost.clone(),
+            shards: shards.iter().map(shard).collect(),
+            warnings,
+        }
+    }
+}
+
+/// The changes after which the service has these persistent znodes, and no others of their kinds.
+async fn replace(
+    session: &dyn Session,
+    mut znodes: BTreeMap<String, Vec<u8>>,
+) -> Result<Vec<Change>, CoordinationError> {
+    let mut paths: BTreeSet<String> = znodes.keys().cloned().collect();
+    paths.insert(registry::OUTDATED.to_owned());
+    for parent in [registry::SHARDS, registry::DISKS, registry::LOSSES] {
+        let children = session.children(parent).await?;
+        paths.extend(children.into_iter().map(|name| format!("{parent}/{name}")));
+    }
+    let mut changes = Vec::new();
+    for path in paths {
+        let version = session.read(&path).await?.map(|znode| znode.version);
+        match znodes.remove(&path) {
+            Some(data) => changes.push(registry::write(path, version, data)),
+            None if version.is_some() => changes.push(Change::Delete { path, version }),
+            None => {}
+        }
+    }
+    Ok(changes)
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::stream::BoxStream;
+use kv_core::placement::Accepted;
 use kv_core::{Outcome, Slot, slot_of};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
@@ -11,6 +12,7 @@ use super::shutdown::stopping;
 use super::{DEADLINE_DEFAULT, DEADLINE_MAX, ServerEnd, Shutdown, pipeline};
 use crate::admission::{Caller, ONLY_OPERATORS, ReplyPermit};
 use crate::handle::NodeHandle;
+use crate::operator::CommandError;
 use crate::request::{self, Reply};
 use crate::wire::proto::kv_server::Kv;
 use crate::wire::{self, Info, WireError, proto};
@@ -150,14 +152,24 @@ impl Kv for KvService {
         if !is_operator(&request) {
             return Err(Status::permission_denied(ONLY_OPERATORS));
         }
-        let (command, is_dry_run) = wire::change_from_proto(request.into_inner())
+        let proto::ChangeRequest { change, token, dry_run } = request.into_inner();
+        let command = wire::command_from_proto(change)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let done = tokio::time::timeout(DEADLINE_MAX, self.handle.change(command, is_dry_run));
-        match done.await {
-            Ok(Ok(plan)) => Ok(Response::new(proto::ChangeReply { plan })),
-            Ok(Err(error)) => Err(Status::failed_precondition(error.to_string())),
-            Err(_) => Err(Status::deadline_exceeded("the coordination service does not answer")),
+        let accepted = self.handle.commands()?.submit(&command, token, dry_run).await?;
+        let Accepted { request, plan, warnings } = accepted;
+        Ok(Response::new(proto::ChangeReply { plan, request, warnings }))
+    }
+
+    async fn placement(
+        &self,
+        request: Request<proto::PlacementRequest>,
+    ) -> Result<Response<proto::PlacementReply>, Status> {
+        if !is_operator(&request) {
+            return Err(Status::permission_denied(ONLY_OPERATORS));
         }
+        let overview = self.handle.commands()?.overview().await?;
+        let json = serde_json::to_string(&overview).expect("text and numbers are JSON");
+        Ok(Response::new(proto::PlacementReply { json }))
     }
 
     async fn info(
@@ -202,6 +214,16 @@ impl Kv for KvService {
             let _ = ended.try_send(ServerEnd::Killed);
         });
         Ok(Response::new(wire::kill_to_proto(self.handle.node)))
+    }
+}
+
+impl From<CommandError> for Status {
+    fn from(error: CommandError) -> Self {
+        match error {
+            CommandError::Refused(_) => Self::failed_precondition(error.to_string()),
+            CommandError::Unavailable => Self::aborted(error.to_string()),
+            CommandError::Unknown => Self::deadline_exceeded(error.to_string()),
+        }
     }
 }
 

@@ -107,6 +107,7 @@ pub(crate) fn one_shard(addresses: &[&str], writer: Option<u64>, epoch: u64) -> 
         fencing: Fencing::Epoch,
     };
     ClusterMap {
+        down: [].into(),
         nodes,
         shards: BTreeMap::from([(ShardId(0), view)]),
         nodes_needed: addresses.len(),
@@ -138,6 +139,7 @@ fn status(node: u64) -> Status {
         digest: Some(7),
         gauges: NodeStats::default(),
         is_repairing: false,
+        unserved: Vec::new(),
         imports: Vec::new(),
     }
 }

@@ -2,7 +2,7 @@
 //! them.
 
 use kv_core::migration::SlotEntry;
-use kv_core::{Epoch, Offset, Version};
+use kv_core::{Epoch, LogEpochs, Offset, Version};
 
 pub use super::recovery::{Part, Visit};
 use super::segment::{self, named};
@@ -21,6 +21,8 @@ pub struct Inspection {
     pub first: Offset,
     /// The last entry; `Version::ZERO` for an empty log.
     pub end: Version,
+    /// The versions of all entries, also of those that the files no longer hold.
+    pub names: LogEpochs,
     /// The end of the intact records.
     pub found_end: LogPosition,
     /// Start of a torn tail: file and byte. It was never synced, and recovery would cut it off.
@@ -62,6 +64,7 @@ pub fn inspect(
         promised: state.log_state.promised,
         first: state.first,
         end: state.log_state.names.end(),
+        names: state.log_state.names,
         found_end: state.found_end,
         torn: end_if(Tail::Torn),
         damaged: end_if(Tail::MaybeSynced),

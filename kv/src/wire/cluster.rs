@@ -27,6 +27,7 @@ pub fn info_to_proto(info: &Info) -> proto::InfoReply {
     proto::InfoReply {
         cluster: Some(proto::ClusterMap {
             nodes: nodes.collect(),
+            down: info.cluster.down.iter().map(|node| node.0).collect(),
             shards: shards.map(|(id, view)| shard_to_proto(*id, view)).collect(),
             nodes_needed: u32::try_from(info.cluster.nodes_needed).unwrap_or(u32::MAX),
         }),
@@ -46,6 +47,7 @@ pub fn info_from_proto(reply: proto::InfoReply) -> Result<Info, WireError> {
         cluster: ClusterMap {
             nodes: nodes.map(|node| (NodeId(node.id), node.address)).collect(),
             shards: shards.map(shard_from_proto).collect::<Result<_, _>>()?,
+            down: cluster.down.into_iter().map(NodeId).collect(),
             nodes_needed: cluster.nodes_needed as usize,
         },
         status: reply.status.map(status_from_proto).transpose()?,
@@ -105,7 +107,7 @@ fn shard_from_proto(shard: proto::Shard) -> Result<(ShardId, ShardView), WireErr
     Ok((ShardId(shard.id), view))
 }
 
-fn range_to_proto(range: SlotRange, since: Epoch) -> proto::SlotRange {
+pub(super) fn range_to_proto(range: SlotRange, since: Epoch) -> proto::SlotRange {
     proto::SlotRange {
         start: u32::from(range.start()),
         end: u32::from(range.end()),
@@ -162,6 +164,7 @@ fn status_to_proto(status: &Status) -> proto::Status {
         runs: runs.collect(),
         digest: status.digest,
         repairing: status.is_repairing,
+        unserved: status.unserved.iter().map(|range| range_to_proto(*range, Epoch(0))).collect(),
         gauges: Some(gauges_to_proto(&status.gauges)),
         imports: status
             .imports
@@ -198,6 +201,7 @@ fn status_from_proto(status: proto::Status) -> Result<Status, WireError> {
         digest: status.digest,
         gauges: gauges_from_proto(status.gauges.unwrap_or_default())?,
         is_repairing: status.repairing,
+        unserved: status.unserved.iter().map(slot_range).collect::<Result<_, _>>()?,
         imports: status
             .imports
             .iter()

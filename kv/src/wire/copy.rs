@@ -6,7 +6,7 @@ use kv_core::migration::{MigrationId, SlotEntry};
 use super::cluster::{migration_from_proto, migration_to_proto};
 use super::{WireError, offset, proto};
 use crate::message::{Copied, CopyPosition, CopyReply, CopyRequest};
-use crate::store::decode_copied;
+use crate::store::{decode_copied, slot_of_row};
 use crate::wal::record::{decode_change, encode_change};
 
 type ProtoPosition = proto::copy_position::After;
@@ -17,8 +17,16 @@ pub(super) fn change_to_proto(entry: &SlotEntry) -> proto::SlotsOperation {
 
 pub(super) fn change_from_proto(change: proto::SlotsOperation) -> Result<SlotEntry, WireError> {
     let rows = Bytes::copy_from_slice(&change.rows);
-    decode_copied(rows.clone()).map_err(|_| WireError::Missing("rows"))?;
-    decode_change(&change.change, rows).ok_or(WireError::Missing("change"))
+    let decoded = decode_copied(rows.clone()).map_err(|_| WireError::Missing("rows"))?;
+    let entry = decode_change(&change.change, rows).ok_or(WireError::Missing("change"))?;
+    let is_of_slots =
+        |slot: u16| entry.slots.iter().any(|it| (it.start()..it.end()).contains(&slot));
+    // In order and without overlaps, or a count of them could overflow.
+    let are_ordered = entry.slots.is_sorted_by(|one, next| one.end() <= next.start());
+    if !are_ordered || !decoded.iter().all(|(row, _)| is_of_slots(slot_of_row(row))) {
+        return Err(WireError::Missing("slots"));
+    }
+    Ok(entry)
 }
 
 pub(super) fn request_to_proto(request: &CopyRequest) -> proto::CopyRequest {

@@ -1,5 +1,7 @@
 //! Conversion of messages between the members of a shard.
 
+use std::time::Duration;
+
 use kv_core::limits::BATCH_ENTRIES_MAX;
 use kv_core::{Body, Entry, Message, NodeId, Operation, SessionId};
 
@@ -61,6 +63,13 @@ pub(super) fn message_to_proto(message: &PeerMessage) -> proto::PeerMessage {
         PeerMessage::CopyReply { epoch, reply } => {
             (*epoch, ProtoBody::CopyReply(copy::reply_to_proto(reply)))
         }
+        PeerMessage::Probe { epoch, sent } => {
+            (*epoch, ProtoBody::Probe(proto::Probe { sent: micros(*sent) }))
+        }
+        PeerMessage::ProbeReply { epoch, sent, sync, commit } => {
+            let (sent, sync, commit) = (micros(*sent), micros(*sync), commit.map(micros));
+            (*epoch, ProtoBody::ProbeReply(proto::ProbeReply { sent, sync, commit }))
+        }
         PeerMessage::SnapshotRequest { epoch, at, position } => {
             let request =
                 proto::SnapshotRequest { at: Some(version_to_proto(*at)), position: *position };
@@ -72,6 +81,10 @@ pub(super) fn message_to_proto(message: &PeerMessage) -> proto::PeerMessage {
         }
     };
     proto::PeerMessage { epoch: epoch.0, body: Some(body) }
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 fn body_to_proto(body: &Body) -> ProtoBody {
@@ -154,6 +167,18 @@ pub(super) fn message_from_proto(message: proto::PeerMessage) -> Result<PeerMess
             return Ok(PeerMessage::SnapshotChunk {
                 epoch: message_epoch,
                 chunk: chunk_from_proto(body)?,
+            });
+        }
+        ProtoBody::Probe(body) => {
+            let sent = Duration::from_micros(body.sent);
+            return Ok(PeerMessage::Probe { epoch: message_epoch, sent });
+        }
+        ProtoBody::ProbeReply(body) => {
+            return Ok(PeerMessage::ProbeReply {
+                epoch: message_epoch,
+                sent: Duration::from_micros(body.sent),
+                sync: Duration::from_micros(body.sync),
+                commit: body.commit.map(Duration::from_micros),
             });
         }
         ProtoBody::CopyRequest(body) => {

@@ -60,11 +60,11 @@ fn any_change() -> impl Strategy<Value = SlotEntry> {
     let row = (any_key(), any_value(), any_version());
     (any::<u64>(), vec(any_range(), 0..4), any_offset(), row).prop_map(
         |(migration, slots, at, (key, value, version))| {
-            let operation = Operation::Set { key, value };
-            let entry = Entry { version, operation };
+            let entry = Entry { version, operation: Operation::Set { key, value } };
+            let slots = SlotRange::joined(slots);
             SlotEntry {
                 migration: MigrationId(migration),
-                rows: copied_entries(&[entry], &SlotRange::partition(1).unwrap(), ShardId(3)),
+                rows: copied_entries(&[entry], &slots, ShardId(3)),
                 slots,
                 change: SlotChange::Begin { at },
             }
@@ -152,7 +152,13 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
             chunk: SnapshotChunk { at, position, bytes, crc },
         }
     });
-    prop_oneof![14 => body, 1 => request, 1 => chunk]
+    let time = || any::<u32>().prop_map(|micros| Duration::from_micros(micros.into()));
+    let probe = (0..=NUMBER_MAX, time(), option::of((time(), option::of(time()))));
+    let probe = probe.prop_map(|(epoch, sent, reply)| match reply {
+        None => PeerMessage::Probe { epoch: Epoch(epoch), sent },
+        Some((sync, commit)) => PeerMessage::ProbeReply { epoch: Epoch(epoch), sent, sync, commit },
+    });
+    prop_oneof![14 => body, 1 => request, 1 => chunk, 1 => probe]
 }
 
 fn any_refusal() -> impl Strategy<Value = Outcome<Reply>> {
@@ -283,6 +289,7 @@ fn any_status() -> impl Strategy<Value = Status> {
                     digest,
                     gauges,
                     is_repairing,
+                    unserved: SlotRange::new(3, 9).into_iter().collect(),
                     imports: vec![ImportProgress {
                         migration: MigrationId(node),
                         slots_copied: 7,
@@ -302,7 +309,12 @@ fn any_info() -> impl Strategy<Value = Info> {
         option::of(any_status()),
     )
         .prop_map(|(nodes, shards, nodes_needed, status)| Info {
-            cluster: ClusterMap { nodes, shards, nodes_needed },
+            cluster: ClusterMap {
+                down: nodes.keys().copied().skip(1).collect(),
+                nodes,
+                shards,
+                nodes_needed,
+            },
             status,
         })
 }
@@ -386,6 +398,20 @@ proptest! {
             bytes[at] = byte;
         }
         let _ = decode(Bytes::from(bytes));
+    }
+}
+
+#[test]
+fn copied_rows_of_other_slots_are_refused() {
+    let (key, value) = (Bytes::from("k"), Bytes::from("v"));
+    let slot = kv_core::slot_of(&key);
+    let entry = Entry { version: Version::default(), operation: Operation::Set { key, value } };
+    let rows = copied_entries(&[entry], &SlotRange::partition(1).unwrap(), ShardId(3));
+    for half in SlotRange::partition(2).unwrap() {
+        let (slots, change) = (vec![half], SlotChange::Begin { at: Offset(1) });
+        let entry = SlotEntry { migration: MigrationId(1), slots, change, rows: rows.clone() };
+        let read = copy::change_from_proto(copy::change_to_proto(&entry));
+        assert_eq!(read.is_ok(), half.contains(slot));
     }
 }
 

@@ -17,6 +17,7 @@ use kv::events::NoEvents;
 use kv::fs::FileSystem;
 use kv::fs::memory::MemoryFileSystem;
 use kv::message::PeerMessage;
+use kv::stored_records::StoredRecords;
 use kv::wal::LogPosition;
 use kv_core::{Epoch, Fencing, NodeId, ObservedRecord, SessionId, SetResult, ShardId};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -101,7 +102,8 @@ impl Agent {
             events: Arc::new(NoEvents),
             seed: id,
         };
-        let (handle, notices) = AgentHandle::start(&config, &environment, disk);
+        let stored = StoredRecords::open(environment.file_system.clone()).unwrap();
+        let (handle, notices) = AgentHandle::start(&config, &environment, disk, stored);
         Self { handle, notices, clock }
     }
 

@@ -76,6 +76,8 @@ impl Backend for DockerBackend {
             | FaultKind::ReplaceMember
             | FaultKind::Drain
             | FaultKind::Reshard
+            | FaultKind::RemoveMember
+            | FaultKind::Admin
             | FaultKind::Kill
             | FaultKind::Restart
             | FaultKind::Stop
@@ -93,6 +95,9 @@ impl Backend for DockerBackend {
                 "all containers of a machine have one clock, which cannot stop; use `pause`, or the backend sim"
             }
             FaultKind::Clone => "a container has its data directory to itself; use the backend sim",
+            FaultKind::LostDisks | FaultKind::LostRecords => {
+                "only simulated runs include the recovery; use the backend sim"
+            }
             FaultKind::SlowCoordination => {
                 "ZooKeeper cannot be slowed down; use `pause = \"coordination\"`, or the backend sim"
             }

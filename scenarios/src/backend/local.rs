@@ -95,6 +95,9 @@ impl Backend for LocalBackend {
             FaultKind::Clone => {
                 "a process has its data directory to itself; use `disk` with `old-copy`, or the backend sim"
             }
+            FaultKind::LostDisks | FaultKind::LostRecords => {
+                "only simulated runs include the recovery; use the backend sim"
+            }
             FaultKind::SlowCoordination => {
                 "ZooKeeper cannot be slowed down; use `pause = \"coordination\"`, or the backend sim"
             }
@@ -109,6 +112,8 @@ impl Backend for LocalBackend {
             | FaultKind::ReplaceMember
             | FaultKind::Drain
             | FaultKind::Reshard
+            | FaultKind::RemoveMember
+            | FaultKind::Admin
             | FaultKind::Disk => return None,
         };
         Some(why.to_owned())

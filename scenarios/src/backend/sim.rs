@@ -7,6 +7,7 @@ mod direct_client;
 mod direction;
 mod disk;
 mod messages;
+mod records;
 mod restart;
 
 use std::collections::BTreeMap;
@@ -16,12 +17,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use checker::{Guarantee, NodeEvent, NodeEventKind};
 use kv::client::ClientConfig;
-use kv::config::Timing;
+use kv::config::{ClusterConfig, Timing};
 use kv::coordination::registry::shard_lock;
+use kv::coordination::tree::Tree;
 use kv::engine::EngineKind;
-use kv::operator::members::replace_by_idle;
-use kv::operator::placement::{Request, request};
-use kv_core::{Fencing, NodeId, RecordedMessage, ShardId, SlotRange};
+
+use kv_core::{Fencing, NodeId, RecordedMessage, ShardId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use sim::checks::{self, Checks};
@@ -36,9 +37,9 @@ use tokio::time::{Instant, timeout};
 use self::direct_client::DirectClient;
 use self::direction::Sessions;
 use super::client::{StoreClient, status};
-use super::slots::settled;
+
 use super::{
-    Backend, Client, Direction, Endpoint, NodeStatus, Roles, RunFn, TestCluster, Work,
+    Backend, Client, Direction, Endpoint, NodeStatus, RecordsStep, Roles, RunFn, TestCluster, Work,
     wait_for_stop,
 };
 use crate::result::{Failure, RunResult};
@@ -51,6 +52,10 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for which members keep their logs for a node that fetches data. With the default, a run
 /// would have a single snapshot.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time after which the automatic placement replaces a missing member. With the default, no run
+/// would see that.
+const REPLACE_AFTER: Duration = Duration::from_secs(2);
 
 /// Poll interval of the watchdog, in real time.
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
@@ -109,7 +114,7 @@ fn simulate(
         seed,
         nodes: u64::from(scenario.cluster.nodes),
         clients: u64::from(scenario.workload.clients) + 1, // One for the final checks.
-        cluster: scenario.cluster.config.clone(),
+        cluster: ClusterConfig { replace_after: REPLACE_AFTER, ..scenario.cluster.config.clone() },
         timing: if is_directed {
             direction::timing(scenario)
         } else {
@@ -147,6 +152,7 @@ fn simulate(
             coordination,
             cluster: Mutex::new(cluster),
             sessions: Mutex::default(),
+            backups: Mutex::default(),
         });
         let mut played = script(cluster.clone()).await;
         // In a directed run, steps end sessions before their time.
@@ -181,6 +187,8 @@ struct SimCluster {
     coordination: CoordinationService,
     cluster: Mutex<Cluster>,
     sessions: Mutex<Sessions>,
+    /// Backups of the coordination service, by the index of their fault.
+    backups: Mutex<BTreeMap<usize, Tree>>,
 }
 
 #[async_trait]
@@ -226,9 +234,12 @@ impl TestCluster for SimCluster {
         })
     }
 
-    async fn slots(&self) -> Result<BTreeMap<u32, Vec<SlotRange>>, String> {
-        let operator = self.coordination.operator();
-        settled(&operator).await
+    fn operator_client(&self) -> Option<kv::client::Client> {
+        Some(new_client(&self.addresses, 0, false))
+    }
+
+    async fn lose_records(&self, fault: usize, step: RecordsStep) -> Result<(), String> {
+        self.take_records_step(fault, step).await
     }
 
     async fn statuses(&self) -> BTreeMap<u64, NodeStatus> {
@@ -256,8 +267,7 @@ impl TestCluster for SimCluster {
             return Vec::new();
         }
         let processes = self.cluster.lock().await.processes();
-        checks::unfinished(&self.checks, &processes, &self.coordination, &self.settings.timing)
-            .await
+        checks::unfinished(&self.checks, &processes, &self.coordination, &self.settings).await
     }
 
     fn client(&self, session: u64) -> Box<dyn Client> {
@@ -311,18 +321,6 @@ impl TestCluster for SimCluster {
                 if let Some(session) = cluster.coordination().session_of(NodeId(node)) {
                     cluster.coordination().ignore_session(session);
                 }
-            }
-            Fault::Drain(Endpoint::Node(node)) => {
-                drop(cluster);
-                self.operate(Request::Drain(NodeId(node))).await;
-            }
-            Fault::Reshard(resharding) => {
-                drop(cluster);
-                self.operate(resharding.request()).await;
-            }
-            Fault::ReplaceMember(Endpoint::Node(node)) => {
-                let operator = cluster.coordination().operator();
-                let _ = replace_by_idle(&operator, NodeId(node)).await; // No node may be idle.
             }
             Fault::Clock { node: Endpoint::Node(node), offset, drift_ppm } => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
@@ -405,12 +403,6 @@ impl TestCluster for SimCluster {
 }
 
 impl SimCluster {
-    /// Makes a request as an operator. The unfenced protocol refuses it.
-    async fn operate(&self, wanted: Request) {
-        let operator = self.coordination.operator();
-        let _ = request(&operator, &wanted, false).await;
-    }
-
     /// Simulated links between two endpoints. In the simulator, each client is an endpoint of its
     /// own.
     fn links(&self, from: Endpoint, to: Endpoint) -> Vec<(network::Endpoint, network::Endpoint)> {

@@ -73,7 +73,7 @@ impl Nemesis {
             End::For(_) | End::WithTheWorkload => start_timeout,
         };
         let results = join_all(disks.iter().map(|disk| self.break_disk(*disk, timeout))).await;
-        let mut unexpected = results.iter().copied().find(|result| *result != FaultResult::Fired);
+        let mut unexpected = results.iter().find(|result| **result != FaultResult::Fired).cloned();
         if unexpected == Some(FaultResult::Never) && self.may_miss(scheduled, fault) {
             unexpected = None;
         }

@@ -33,8 +33,9 @@ pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Vec<Fault<End
             });
             return network.collect();
         }
-        Fault::Reshard(resharding) => return vec![Fault::Reshard(*resharding)],
-        Fault::SlowCoordination(delay) => return vec![Fault::SlowCoordination(*delay)],
+        _ if fault.targets().is_empty() => {
+            return vec![fault.clone().map(|_| unreachable!("it has no target"))];
+        }
         Fault::Suspend(group) => {
             let suspend = endpoints(group)
                 .into_iter()

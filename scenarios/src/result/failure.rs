@@ -52,6 +52,22 @@ pub enum Failure {
         /// The shard.
         shard: u64,
     },
+    /// A key or a slot cannot be read after the last fault.
+    Unreadable {
+        /// The key or the slot.
+        what: String,
+    },
+    /// A command of an operator did not end, reported something false, or left another state than
+    /// the requested one.
+    Operator {
+        /// Description of the difference.
+        what: String,
+    },
+    /// Operations failed during a fault although the documentation promises that they work.
+    BrokenPromise {
+        /// The operations and the fault.
+        what: String,
+    },
     /// A node stopped by itself.
     NodeStopped {
         /// The node.
@@ -102,6 +118,9 @@ impl Failure {
             Self::Interrupted
             | Self::NotReady { .. }
             | Self::NotRecovered { .. }
+            | Self::Unreadable { .. }
+            | Self::Operator { .. }
+            | Self::BrokenPromise { .. }
             | Self::NodeStopped { .. }
             | Self::NodeKeptRunning { .. }
             | Self::Unfinished { .. }
@@ -125,6 +144,9 @@ impl Failure {
             Self::FaultFailed { .. } => "a fault failed",
             Self::StepMissed { .. } => "a step was missed",
             Self::NotRecovered { .. } => "not recovered",
+            Self::Unreadable { .. } => "not readable",
+            Self::Operator { .. } => "a command failed",
+            Self::BrokenPromise { .. } => "not available during a fault",
             Self::NodeStopped { .. } => "a node stopped",
             Self::NodeKeptRunning { .. } => "a node kept running after its disk failed",
             Self::BadHistory { .. } => "bad history",
@@ -168,6 +190,8 @@ impl fmt::Display for Failure {
                     "shard {shard} accepted no write within recovery_timeout after the last fault"
                 )
             }
+            Self::Unreadable { what } => write!(f, "{what} cannot be read after the last fault"),
+            Self::Operator { what } | Self::BrokenPromise { what } => f.write_str(what),
             Self::NodeStopped { node, why } => write!(f, "n{node} stopped by itself: {why}"),
             Self::NodeKeptRunning { node, what } => {
                 write!(f, "n{node} kept running after its disk had failed ({what})")

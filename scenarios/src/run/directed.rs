@@ -23,6 +23,8 @@ pub(super) async fn run(run: &RunContext) -> Vec<Failure> {
         grace_ns: LINK_GRACE_NS,
         without_coordination: None,
         without_clients: None,
+        slow_disks: Vec::new(),
+        slow_links: Vec::new(),
     };
     run.record.note(None, links);
     let mut operations = Vec::new();

@@ -1,14 +1,17 @@
 //! Final checks of a run, after all faults are healed. They make losses visible.
 //!
+//! 0. All requests of the operator end, and leave the requested state.
 //! 1. A write to each shard, until it is `ok`, shows that the shard works again.
-//! 2. One read of each key shows the remaining values.
+//! 2. One read of each key shows the remaining values. Every range of slots can be read.
 //! 3. After a quiet period, the log of each writer and the state of each member are recorded.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use checker::{EventKind, NodeEventKind};
-use kv_core::{SlotRange, slot_of};
+use kv::client::Client;
+use kv_core::placement::ShardOverview;
+use kv_core::{Level, SlotRange, slot_of};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -23,20 +26,25 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// Quiet period before the members' states are compared: several heartbeats of an idle writer.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// Runs the final checks. Returns the shards that took no write in time.
+/// Runs the final checks. Returns what has not recovered in time.
 pub(super) async fn run(run: &RunContext) -> Vec<Failure> {
     let session = u64::from(run.scenario.workload.clients);
     let within = run.scenario.workload.recovery_timeout;
     let mut shards: Vec<u32> = run.scenario.shards().collect();
     let mut probes: Vec<(u32, String)> =
         shards.iter().copied().zip(run.scenario.probe_keys()).collect();
-    if run.scenario.reshards() {
-        match run.cluster.slots().await {
-            Ok(slots) => {
-                probes = slots.iter().filter_map(probe).collect();
-                shards = slots.into_keys().collect();
+    let mut ranges = SlotRange::partition(run.scenario.cluster.config.shards).unwrap_or_default();
+    if run.scenario.has_operator() {
+        match run.operator.check_rest().await {
+            Ok(Some(cluster)) => {
+                let number = |it: &ShardOverview| u32::try_from(it.shard.0).unwrap_or(u32::MAX);
+                let probe = |it| Some((number(it), key_in(*it.slots.first()?)));
+                probes = cluster.shards.iter().filter_map(probe).collect();
+                shards = cluster.shards.iter().map(number).collect();
+                ranges = cluster.shards.into_iter().flat_map(|it| it.slots).collect();
             }
-            Err(why) => return vec![Failure::FaultFailed { why }],
+            Ok(None) => {}
+            Err(what) => return vec![Failure::Operator { what }],
         }
     }
     let healed_at = run.record.now();
@@ -58,20 +66,39 @@ pub(super) async fn run(run: &RunContext) -> Vec<Failure> {
     });
     let task = run.cluster.spawn(session, work).await;
     task.await.expect("the last session does not panic");
-    let not_recovered = reported.await.expect("the last session reports");
+    let mut failures = reported.await.expect("the last session reports");
+    if failures.is_empty() {
+        failures.extend(
+            run.operator.with_client(|client| read_ranges(client, ranges, within)).await.flatten(),
+        );
+    }
     let written_at = run.record.now();
     sleep(SILENCE).await;
     write_down(run, &shards, run.record.now().saturating_sub(written_at)).await;
-    let failure = |shard| Failure::NotRecovered { shard };
-    not_recovered.into_iter().map(failure).collect()
+    failures
 }
 
-/// A key of the shard that no client uses. `None` if the shard has no slots.
-fn probe((shard, slots): (&u32, &Vec<SlotRange>)) -> Option<(u32, String)> {
-    let first = slots.first()?;
+/// A key in one of these slots that no client uses.
+fn key_in(slots: SlotRange) -> String {
     let mut candidates = (0..).map(|number| format!("probe{number}"));
-    let key = candidates.find(|key| first.contains(slot_of(key.as_bytes())));
-    Some((*shard, key?))
+    let key = candidates.find(|key| slots.contains(slot_of(key.as_bytes())));
+    key.expect("some key hashes into every slot")
+}
+
+/// Reads a key at both ends of each range. Returns the first slot that is not served in time.
+async fn read_ranges(
+    mut client: Client,
+    ranges: Vec<SlotRange>,
+    within: Duration,
+) -> Option<Failure> {
+    client.set_timeout(within);
+    for slot in ranges.iter().flat_map(|range| [range.start(), range.end() - 1]) {
+        let key = key_in(SlotRange::new(slot, slot + 1)?);
+        if client.get(key.into(), Level::Quorum).await.ok().is_none() {
+            return Some(Failure::Unreadable { what: format!("slot {slot}") });
+        }
+    }
+    None
 }
 
 /// Records the log of each writer and the state of each member.
@@ -120,24 +147,27 @@ struct LastSession {
 }
 
 impl LastSession {
-    /// Probes the shards and reads the keys. Returns the shards that took no write.
-    async fn work(mut self) -> Vec<u64> {
-        let mut not_recovered = Vec::new();
+    /// Probes the shards and reads the keys. Returns what did not work in time.
+    async fn work(mut self) -> Vec<Failure> {
+        let mut failures = Vec::new();
         for (shard, key) in std::mem::take(&mut self.probes) {
             if !self.probe(&key).await {
-                not_recovered.push(u64::from(shard));
+                failures.push(Failure::NotRecovered { shard: u64::from(shard) });
             }
             self.keys.push(key);
         }
         for key in &self.keys {
             while self.session.read(key).await.kind != EventKind::Ok {
                 if self.record.now() >= self.give_up_at {
+                    if failures.is_empty() {
+                        failures.push(Failure::Unreadable { what: format!("the key {key}") });
+                    }
                     break;
                 }
                 sleep(RETRY_AFTER).await;
             }
         }
-        not_recovered
+        failures
     }
 
     /// Writes a key until the write is `ok`. Returns whether that happened in time.

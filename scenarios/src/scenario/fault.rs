@@ -3,15 +3,16 @@
 //! A scenario names roles, so its faults have the type `Fault<Group>`. When a fault starts, the
 //! nemesis resolves it to faults of single endpoints, which the backend injects.
 
+pub(super) mod command;
 pub(super) mod disk;
 pub(super) mod file;
-pub(super) mod reshard;
 
 use std::fmt;
 use std::time::Duration;
 
+use self::command::{AdminAction, Resharding};
 use self::disk::DiskFault;
-use self::reshard::Resharding;
+
 use super::HumanDuration;
 use super::target::Group;
 
@@ -77,6 +78,21 @@ pub enum Fault<T = Group> {
     Drain(T),
     /// An operator moves slots, or adds or removes a shard.
     Reshard(Resharding),
+    /// An operator removes the member from its shard.
+    RemoveMember(T),
+    /// An operator runs another command.
+    Admin(AdminAction),
+    /// The nodes lose their disks at once, and start on empty ones at the end. If their shard
+    /// cannot elect a writer then, an operator accepts the loss.
+    LostDisks(T),
+    /// The coordination service loses its data. At the end, an operator restores the records as the
+    /// runbook says.
+    LostRecords {
+        /// The age of the backup with which the service returns. Without one, it returns empty.
+        backup: Option<Duration>,
+        /// Whether it returns before the operator has stopped the nodes. They must notice.
+        while_running: bool,
+    },
     /// Moves the clock forward and changes its rate.
     Clock {
         /// Nodes whose clocks change.
@@ -147,6 +163,14 @@ pub enum FaultKind {
     Drain,
     /// Moves slots between shards.
     Reshard,
+    /// Removes a member of a shard.
+    RemoveMember,
+    /// Runs another command of an operator.
+    Admin,
+    /// Loses disks for good.
+    LostDisks,
+    /// Loses the data of the coordination service.
+    LostRecords,
     /// Changes a clock.
     Clock,
     /// Delays the replies of the coordination service.
@@ -159,7 +183,7 @@ pub enum FaultKind {
 
 impl FaultKind {
     /// All types, in the order in which messages list them.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 21] = [
         Self::Partition,
         Self::Network,
         Self::PowerLoss,
@@ -173,6 +197,10 @@ impl FaultKind {
         Self::ReplaceMember,
         Self::Drain,
         Self::Reshard,
+        Self::RemoveMember,
+        Self::Admin,
+        Self::LostDisks,
+        Self::LostRecords,
         Self::Clock,
         Self::SlowCoordination,
         Self::SlowDisk,
@@ -196,6 +224,10 @@ impl FaultKind {
             Self::ReplaceMember => "replace_member",
             Self::Drain => "drain",
             Self::Reshard => "reshard",
+            Self::RemoveMember => "remove_member",
+            Self::Admin => "admin",
+            Self::LostDisks => "lost_disks",
+            Self::LostRecords => "lost_records",
             Self::Clock => "clock",
             Self::SlowCoordination => "slow_coordination",
             Self::SlowDisk => "slow_disk",
@@ -206,16 +238,20 @@ impl FaultKind {
     /// Whether the fault is over at once and therefore has no end.
     #[must_use]
     pub fn is_instantaneous(self) -> bool {
-        matches!(
-            self,
-            Self::Restart | Self::SessionLoss | Self::ReplaceMember | Self::Drain | Self::Reshard
-        )
+        matches!(self, Self::Restart | Self::SessionLoss) || self.is_command()
     }
 
-    /// Whether the fault changes members or slots, which only the fenced protocol can.
+    /// Whether the fault is a command of an operator.
+    #[must_use]
+    pub fn is_command(self) -> bool {
+        use FaultKind::{Admin, Drain, RemoveMember, ReplaceMember, Reshard};
+        matches!(self, ReplaceMember | Drain | Reshard | RemoveMember | Admin)
+    }
+
+    /// Whether the fault needs an operator, and so the fenced protocol.
     #[must_use]
     pub fn needs_fencing(self) -> bool {
-        matches!(self, Self::ReplaceMember | Self::Drain | Self::Reshard)
+        self.is_command() || matches!(self, Self::LostDisks | Self::LostRecords)
     }
 }
 
@@ -247,6 +283,10 @@ impl<T> Fault<T> {
             Self::ReplaceMember(_) => FaultKind::ReplaceMember,
             Self::Drain(_) => FaultKind::Drain,
             Self::Reshard(_) => FaultKind::Reshard,
+            Self::RemoveMember(_) => FaultKind::RemoveMember,
+            Self::Admin(_) => FaultKind::Admin,
+            Self::LostDisks(_) => FaultKind::LostDisks,
+            Self::LostRecords { .. } => FaultKind::LostRecords,
             Self::Clock { .. } => FaultKind::Clock,
             Self::SlowCoordination(_) => FaultKind::SlowCoordination,
             Self::SlowDisk { .. } => FaultKind::SlowDisk,
@@ -254,11 +294,12 @@ impl<T> Fault<T> {
         }
     }
 
-    /// Time from the start of the fault until it affects its nodes: the age of an `old-copy`.
+    /// Time from the start of the fault until it affects its nodes: the age of a copy or a backup.
     #[must_use]
     pub fn delay(&self) -> Duration {
         match self {
             Self::Disk { fault, .. } => fault.age().unwrap_or_default(),
+            Self::LostRecords { backup, .. } => backup.unwrap_or_default(),
             _ => Duration::ZERO,
         }
     }
@@ -288,6 +329,12 @@ impl<T> Fault<T> {
             Self::ReplaceMember(target) => Fault::ReplaceMember(change(target)),
             Self::Drain(target) => Fault::Drain(change(target)),
             Self::Reshard(resharding) => Fault::Reshard(resharding),
+            Self::RemoveMember(target) => Fault::RemoveMember(change(target)),
+            Self::Admin(action) => Fault::Admin(action),
+            Self::LostDisks(target) => Fault::LostDisks(change(target)),
+            Self::LostRecords { backup, while_running } => {
+                Fault::LostRecords { backup, while_running }
+            }
             Self::Clock { node, offset, drift_ppm } => {
                 Fault::Clock { node: change(node), offset, drift_ppm }
             }
@@ -348,6 +395,16 @@ impl<T: fmt::Display> fmt::Display for Fault<T> {
             }
             Self::Drain(target) => write!(f, "an operator drains {target}"),
             Self::Reshard(resharding) => write!(f, "resharding: {resharding}"),
+            Self::RemoveMember(target) => write!(f, "an operator removes {target} from its shard"),
+            Self::Admin(action) => write!(f, "an operator's command: {action}"),
+            Self::LostDisks(target) => write!(f, "the disks of {target} are lost for good"),
+            Self::LostRecords { backup, while_running } => {
+                match backup.map(HumanDuration) {
+                    Some(age) => write!(f, "coordination returns with a backup that is {age} old")?,
+                    None => f.write_str("coordination loses its data")?,
+                }
+                f.write_str(if *while_running { " while the nodes run" } else { "" })
+            }
             Self::SessionLoss(target) => {
                 write!(f, "{target} loses the session with the coordination service")
             }

@@ -10,21 +10,28 @@
 //! the seeds, most faults start about one timeout after the start or the end of an earlier fault,
 //! and last for about one timeout.
 //!
+//! Some seeds have idle nodes and an operator (`random/operator.rs`). A fault that leads the
+//! cluster onto a rare path, such as a repair or a migration, is often followed by another one
+//! right there.
+//!
 //! Some seeds begin with a copy of a machine. A fault of the original then lets the copy take its
 //! place, and the other faults follow.
+
+mod operator;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kv::config::{ClusterConfig, Timing};
+use kv_core::Fencing;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
 use super::{
-    Count, Counted, DiskFault, End, Fault, FaultKind, Group, Levels, LinkConditions, Mix, Scenario,
-    ScheduledFault, Start, Target, Trigger, WriterEvent,
+    AdminAction, Count, Counted, DiskFault, End, Fault, FaultKind, Group, Levels, LinkConditions,
+    Mix, Scenario, ScheduledFault, Start, Target, Trigger, WriterEvent,
 };
 use crate::seed::stream;
 
@@ -66,6 +73,10 @@ const CLONES_ONE_IN: u32 = 6;
 /// Time for which a copy runs after the fault of its original. A process that waits three session
 /// timeouts for its id stops.
 const CLONE_STAYS_MS: RangeInclusive<u64> = 2_000..=7_500;
+/// Share of the fenced seeds that have an operator.
+const OPERATOR_SHARE: f64 = 0.4;
+/// Share of the slow disks and links whose delay is near a timeout.
+const VERY_SLOW_SHARE: f64 = 0.5;
 /// Maximum number of operations for which a fault waits.
 const OK_COUNT_MAX: u64 = 300;
 /// Earliest start of a fault. Half of it is the minimum duration.
@@ -87,11 +98,17 @@ impl Scenario {
         drawn.random = None;
         let (n, q) = *SHAPES.choose(&mut rng).expect("there are shapes");
         let shards_max = u16::try_from((NODES_MAX / n).clamp(1, 3)).expect("three at most");
+        let has_operator = stream(seed, "operator", 0).random_bool(OPERATOR_SHARE)
+            && self.fencing() == Fencing::Epoch;
         let shards = rng.random_range(1..=shards_max);
         let fencing = self.fencing();
         drawn.cluster.config =
             ClusterConfig::new(shards, n, q, None, fencing).expect("every shape is valid");
         drawn.cluster.nodes = shards * u16::try_from(n).expect("five at most");
+        if has_operator {
+            let idle = *[1, 2, n, n + 1].choose(&mut rng).expect("there are some");
+            drawn.cluster.nodes += u16::try_from(idle).expect("six at most");
+        }
         drawn.draw_workload(&mut rng);
         drawn.cluster.grpc_links |= rng.random_ratio(1, 8);
         drawn.cluster.vary_sizes |= rng.random_bool(0.5);
@@ -113,8 +130,10 @@ impl Scenario {
             replacements_left: q - 1,
             copies_disks: false,
             calm_until_ms: None,
+            has_operator,
             rng: &mut rng,
         };
+        let count = draw.rng.random_range(1..=random.faults) as usize;
         let all = Vec::from_iter(drawn_kinds());
         let mut kinds = all.clone();
         kinds.retain(|_| draw.rng.random_bool(0.4));
@@ -122,13 +141,19 @@ impl Scenario {
             kinds.push(*all.choose(draw.rng).expect("there are kinds"));
         }
         draw.copies_disks = !WITHOUT_LEASE_WRITES.iter().any(|kind| kinds.contains(kind));
-        let count = draw.rng.random_range(1..=random.faults) as usize;
         let has_clone = count >= 2 && stream(seed, "clone", 0).random_ratio(1, CLONES_ONE_IN);
-        let first = if has_clone { draw.takeover() } else { vec![] };
-        let rest = count - first.len();
-        drawn.faults.extend(first);
-        for _ in 0..rest {
-            let fault = draw.scheduled(&kinds);
+        let (first, rest) = match (has_operator, has_clone) {
+            (true, _) => draw.operations(count),
+            (false, true) => {
+                let first = draw.takeover();
+                let rest = count - first.len();
+                (first, rest)
+            }
+            (false, false) => (Vec::new(), count),
+        };
+        let mut first = first.into_iter();
+        for _ in 0..first.len() + rest {
+            let fault = first.next().unwrap_or_else(|| draw.scheduled(&kinds, &drawn.faults));
             if !drawn.faults.contains(&fault) {
                 drawn.faults.push(fault); // A duplicate has no effect.
             }
@@ -158,13 +183,25 @@ impl Scenario {
     }
 }
 
-/// The types of faults that are drawn at any time. A drawn cluster has no idle node that could
-/// replace a member. For copies of machines, see [`Draw::takeover`].
+/// The types of faults that are drawn at any time. For the others, see [`Draw::takeover`] and
+/// [`Draw::operations`].
 fn drawn_kinds() -> impl Iterator<Item = FaultKind> {
-    let kinds = FaultKind::ALL.into_iter();
-    let not_drawn =
-        [FaultKind::ReplaceMember, FaultKind::Drain, FaultKind::Reshard, FaultKind::Clone];
-    kinds.filter(move |kind| !not_drawn.contains(kind))
+    FaultKind::ALL.into_iter().filter(|kind| !kind.needs_fencing() && *kind != FaultKind::Clone)
+}
+
+/// The events that show that a fault has led the cluster onto a rare path.
+fn rare_events(fault: &Fault) -> &'static [WriterEvent] {
+    use WriterEvent as Event;
+    match fault {
+        Fault::Reshard(_) | Fault::Admin(AdminAction::Automate) => {
+            &[Event::SlotsImporting, Event::SlotsFrozen, Event::SlotsImported, Event::SlotsAdopted]
+        }
+        Fault::Disk { fault: DiskFault::Replaced | DiskFault::OldCopy(_), .. }
+        | Fault::LostDisks(_) => &[Event::RepairStarted, Event::SnapshotInstalled],
+        Fault::SlowDisk { .. } => &[Event::Released],
+        fault if fault.kind().is_command() => &[Event::MembersChanged, Event::SnapshotInstalled],
+        _ => &[],
+    }
 }
 
 fn millis(time: Duration) -> u64 {
@@ -190,6 +227,7 @@ struct Draw<'a> {
     copies_disks: bool,
     /// Time before which no further fault may start.
     calm_until_ms: Option<u64>,
+    has_operator: bool,
     rng: &'a mut StdRng,
 }
 
@@ -227,7 +265,7 @@ impl Draw<'_> {
         vec![during(clone, copied_at, removed_at), during(failure, fails_at, healed_at)]
     }
 
-    fn scheduled(&mut self, kinds: &[FaultKind]) -> ScheduledFault {
+    fn scheduled(&mut self, kinds: &[FaultKind], earlier: &[ScheduledFault]) -> ScheduledFault {
         let kind = *kinds.choose(self.rng).expect("some kind is on");
         let fault = self.fault(kind);
         let delay = millis(fault.delay());
@@ -241,13 +279,17 @@ impl Draw<'_> {
         };
         let start = match self.calm_until_ms {
             Some(_) => Start::At(Duration::from_millis(at)),
-            None => self.start(at),
+            None => self.start(at, earlier),
         };
-        let is_elector = |target: Target| matches!(target, Target::Elector(_));
+        let may_be_vacant = |target: Target| match target {
+            Target::Elector(_) => true,
+            Target::Writer(_) | Target::Replica(..) => self.has_operator,
+            _ => false,
+        };
         let mut targets = fault.targets().into_iter().flat_map(|group| group.0);
         // A disk fault waits for the next use of the disk, which may come too late.
         let is_sure = matches!(start, Start::At(_))
-            && !targets.any(is_elector)
+            && !targets.any(may_be_vacant)
             && !matches!(fault, Fault::Disk { .. });
         let (start_by, end) = match (kind.is_instantaneous(), is_sure) {
             (true, true) => (None, End::WithTheWorkload),
@@ -262,7 +304,7 @@ impl Draw<'_> {
                 (Some(self.latest_ms - lasts), end)
             }
         };
-        if is_sure {
+        if let Start::At(_) = start {
             self.changes_ms.push(at);
         }
         if let End::Until(end) = end {
@@ -290,11 +332,17 @@ impl Draw<'_> {
     }
 
     /// Usually this time, sometimes an event, which may never occur.
-    fn start(&mut self, at_ms: u64) -> Start {
+    fn start(&mut self, at_ms: u64, earlier: &[ScheduledFault]) -> Start {
         let shard = self.shard();
+        let rare: Vec<_> = earlier.iter().flat_map(|it| rare_events(&it.fault)).collect();
+        if let Some(&&turn) = rare.choose(self.rng).filter(|_| self.rng.random_bool(0.4)) {
+            return Start::When(Trigger { shard, turn });
+        }
         match self.rng.random_range(0..10) {
             0 | 1 if self.n > 1 => {
-                let (turn, ..) = *WriterEvent::ALL.choose(self.rng).expect("there are turns");
+                use WriterEvent::{Demoted, Elected, ElectionStarted, Released, RolledBack};
+                let turns = [Elected, Demoted, Released, RolledBack, ElectionStarted];
+                let turn = *turns.choose(self.rng).expect("there are turns");
                 Start::When(Trigger { shard, turn })
             }
             2 => {
@@ -314,7 +362,7 @@ impl Draw<'_> {
                     loss: self.chance(30),
                     duplicate: self.chance(20),
                     reorder: self.chance(40),
-                    delay: Duration::from_millis(self.rng.random_range(1..=150)),
+                    delay: self.delay(1..=150),
                 },
                 from: self.rng.random_bool(0.5).then(|| self.group()),
                 to: self.rng.random_bool(0.5).then(|| Group(vec![Target::All])),
@@ -326,21 +374,16 @@ impl Draw<'_> {
             FaultKind::Pause => Fault::Pause(self.process()),
             FaultKind::Suspend => Fault::Suspend(self.group()),
             FaultKind::SessionLoss => Fault::SessionLoss(self.group()),
-            FaultKind::ReplaceMember | FaultKind::Drain | FaultKind::Reshard | FaultKind::Clone => {
-                unreachable!("it is not drawn")
-            }
+
             FaultKind::Clock => Fault::Clock {
                 node: self.group(),
                 offset: Duration::from_millis(self.rng.random_range(1..=10_000)),
                 drift_ppm: self.rng.random_range(-DRIFT_PPM_MAX..=DRIFT_PPM_MAX),
             },
-            FaultKind::SlowCoordination => {
-                Fault::SlowCoordination(Duration::from_millis(self.rng.random_range(10..=2_000)))
+            FaultKind::SlowCoordination => Fault::SlowCoordination(self.delay(10..=2_000)),
+            FaultKind::SlowDisk => {
+                Fault::SlowDisk { node: self.group(), delay: self.delay(5..=300) }
             }
-            FaultKind::SlowDisk => Fault::SlowDisk {
-                node: self.group(),
-                delay: Duration::from_millis(self.rng.random_range(5..=300)),
-            },
             FaultKind::Disk if self.replacements_left > 0 && self.rng.random_bool(0.5) => {
                 self.replacements_left -= 1;
                 let age = self.rng.random_range(COPY_AGE_MS);
@@ -357,6 +400,7 @@ impl Draw<'_> {
                 node: self.group(),
                 fault: *DISK_FAULTS.choose(self.rng).expect("there are some"),
             },
+            _ => unreachable!("it is not drawn at any time"),
         }
     }
 
@@ -388,6 +432,16 @@ impl Draw<'_> {
             }
             _ => Fault::Bridge(group),
         }
+    }
+
+    /// A delay of a disk or a link: a usual one, or one near a timeout or near half of it, since a
+    /// round trip has two.
+    fn delay(&mut self, usual_ms: RangeInclusive<u64>) -> Duration {
+        Duration::from_millis(if self.rng.random_bool(VERY_SLOW_SHARE) {
+            self.near_timeout() / self.rng.random_range(1..=2)
+        } else {
+            self.rng.random_range(usual_ms)
+        })
     }
 
     /// A probability between 0 and this percentage.
@@ -472,7 +526,7 @@ mod tests {
                 assert!(over <= Duration::from_secs(24), "{fault:?}");
             }
         }
-        assert_eq!(kinds, drawn_kinds().chain([FaultKind::Clone]).collect());
+        assert_eq!(kinds, FaultKind::ALL.into());
         for word in [
             "when = ",
             "after = ",
@@ -486,6 +540,10 @@ mod tests {
             "\"replaced\"",
             "old-copy",
             "lease_reads = false",
+            "withdraw",
+            "backup",
+            "while_running = true",
+            "repair(",
             "grpc_links = true",
             "vary_sizes = true",
         ] {

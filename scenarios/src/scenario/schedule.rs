@@ -76,10 +76,16 @@ pub enum WriterEvent {
     SlotsImported,
     /// A writer serves slots that it got from another shard.
     SlotsAdopted,
+    /// A writer has published other voters or another write quorum.
+    MembersChanged,
+    /// A member has found that its disk lacks data.
+    RepairStarted,
+    /// A member has installed a snapshot.
+    SnapshotInstalled,
 }
 
 impl WriterEvent {
-    pub(super) const ALL: [(Self, &'static str, &'static str); 9] = [
+    pub(super) const ALL: [(Self, &'static str, &'static str); 12] = [
         (Self::Elected, "writer", "elected"),
         (Self::Demoted, "writer", "demoted"),
         (Self::Released, "writer", "released"),
@@ -89,6 +95,9 @@ impl WriterEvent {
         (Self::SlotsFrozen, "slots", "frozen"),
         (Self::SlotsImported, "slots", "imported"),
         (Self::SlotsAdopted, "slots", "adopted"),
+        (Self::MembersChanged, "members", "changed"),
+        (Self::RepairStarted, "repair", "started"),
+        (Self::SnapshotInstalled, "snapshot", "installed"),
     ];
 }
 
@@ -125,7 +134,8 @@ pub enum UnknownTrigger {
     #[error(
         "unknown trigger \"{0}\"; allowed: \"writer(SHARD) elected\", \"writer(SHARD) demoted\", \
          \"writer(SHARD) released\", \"writer(SHARD) rolled back\", \"election(SHARD) started\", \
-         \"slots(SHARD) importing\", \"slots(SHARD) frozen\", \"slots(SHARD) imported\", \"slots(SHARD) adopted\""
+         \"slots(SHARD) importing\", \"slots(SHARD) frozen\", \"slots(SHARD) imported\", \"slots(SHARD) adopted\", \
+         \"members(SHARD) changed\", \"repair(SHARD) started\", \"snapshot(SHARD) installed\""
     )]
     When(String),
     /// Invalid value of `after`.

@@ -231,7 +231,7 @@ impl Target {
 
     /// Whether the target is always a single node, the coordination service, or the clients. The
     /// machines of the clients have no links between them.
-    pub(super) fn is_single(&self) -> bool {
+    pub(crate) fn is_single(&self) -> bool {
         match self {
             Self::Writer(_)
             | Self::Replica(..)

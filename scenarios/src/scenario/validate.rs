@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use checker::Guarantee;
-use kv::config::{ClusterConfig, ConfigError, PlacementMode};
+use kv::config::{ClusterConfig, ConfigError};
 use kv::engine::EngineKind;
 use kv_core::{Fencing, QuorumError};
 use toml::Spanned;
@@ -62,7 +62,7 @@ fn scenario(id: &str, address: &str, written: file::File) -> Located<Scenario> {
         let allowed = "one line that says what happens";
         return Err(out_of_range(&written.name, "name", allowed));
     }
-    let mut cluster = cluster(written.cluster)?;
+    let cluster = cluster(written.cluster)?;
     let operations = written.step.iter().map(|step| step.get_ref());
     let operations = operations.filter(|step| step.write.is_some() || step.read.is_some());
     let operations = (!written.step.is_empty()).then_some(operations.count());
@@ -70,10 +70,7 @@ fn scenario(id: &str, address: &str, written: file::File) -> Located<Scenario> {
     let has_faults = !written.fault.is_empty();
     let random = written.random.map(|random| self::random(random, has_faults, &workload));
     let random = random.transpose()?;
-    let faults = written.fault.iter().map(|fault| fault.get_ref());
-    if faults.into_iter().any(FaultFields::moves_slots) {
-        cluster.config.placement = PlacementMode::OnRequest;
-    }
+
     let rules = Rules { cluster: &cluster, workload: &workload };
     let faults = self::faults(&rules, written.fault)?;
     directed::check_alone(&written.step, &cluster, &workload, &faults, random)?;

@@ -22,4 +22,6 @@ mod resharding;
 mod runner;
 mod shrink;
 #[cfg(madsim)]
+mod slow;
+#[cfg(madsim)]
 mod suite;

@@ -358,6 +358,7 @@ fn first_state(bounds: &Bounds, marks: &Marks) -> Result<State, Error> {
         requested: None,
         migrations: Vec::new(),
         replaced_disks: [].into(),
+        loss_epoch: Epoch(0),
     };
     let service = Service {
         revision: 1,

@@ -1,19 +1,24 @@
-//! A cluster without faults and clients finishes what it has begun.
+//! A cluster without faults and clients finishes what it has begun, and releases what it no longer
+//! needs.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv::config::Timing;
 use kv::coordination::registry::{self, shard_lock};
 use kv::handle::NodeHandle;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{Checks, Observer};
+use crate::cluster::SimConfig;
 use crate::coordination::CoordinationService;
+use crate::disk::SNAPSHOT;
 use crate::lock;
 
 /// Timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Longest wait for the timeout of a transfer.
+const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Describes what the running processes of a cluster have left unfinished. Call it some seconds
 /// after the last fault and the last operation.
@@ -21,9 +26,19 @@ pub async fn unfinished(
     checks: &Checks,
     processes: &[(NodeHandle, Arc<Observer>)],
     coordination: &CoordinationService,
-    timing: &Timing,
+    config: &SimConfig,
 ) -> Vec<String> {
+    let timing = &config.timing;
     let mut unfinished = Vec::new();
+    for (handle, observer) in processes {
+        // A node keeps files for a transfer until that has been silent for its timeout.
+        let mut excess = excess(handle, observer, config).await;
+        if excess.is_some() {
+            sleep(2 * timing.transfer_timeout.min(TRANSFER_WAIT_MAX)).await;
+            excess = self::excess(handle, observer, config).await;
+        }
+        unfinished.extend(excess.map(|what| format!("{} {what}", handle.node)));
+    }
     let before = checks.recorder.now().saturating_sub(timing.session_timeout);
     let operator = coordination.operator();
     for shard in registry::shards(&operator).await.unwrap_or_default() {
@@ -58,4 +73,25 @@ pub async fn unfinished(
         }
     }
     unfinished
+}
+
+/// Describes what a quiet node holds beyond the bounds of its config.
+async fn excess(handle: &NodeHandle, observer: &Observer, config: &SimConfig) -> Option<String> {
+    let gauges = timeout(STATUS_TIMEOUT, handle.status()).await.ok()??.gauges;
+    let storage = &config.storage;
+    // The log since the last checkpoint and the log for other members, in whole files. One entry
+    // may exceed each limit.
+    let files = 2 * (storage.wal.segment_bytes + storage.wal.preallocate_bytes);
+    let entries = 4 * storage.store.part_bytes as u64;
+    let log_max = 2 * storage.store.checkpoint_bytes + storage.log_retain_bytes + files + entries;
+    let names = observer.disk.mount().list("").unwrap_or_default();
+    if let Some(snapshot) = names.iter().find(|name| name.starts_with(SNAPSHOT)) {
+        Some(format!("keeps the file {snapshot}, which no member needs"))
+    } else if gauges.log_bytes > log_max {
+        Some(format!("keeps {} bytes of log, and its config allows {log_max}", gauges.log_bytes))
+    } else if gauges.requests_in_flight > 0 {
+        Some(format!("still has {} requests of clients", gauges.requests_in_flight))
+    } else {
+        None
+    }
 }

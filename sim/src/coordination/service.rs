@@ -133,10 +133,29 @@ impl CoordinationService {
         self.state().delay_max = max;
     }
 
-    /// Removes all znodes, as if the service were set up again. It must be down, and so must all
-    /// nodes.
-    pub fn lose_data(&self) {
-        self.state().tree = Tree::default();
+    /// Makes a backup of the znodes.
+    pub fn backup(&self) -> Tree {
+        self.state().tree.clone()
+    }
+
+    /// Replaces the znodes by those of a backup, which has the present sessions, too. Without a
+    /// backup, removes them all and drops the messages of the sessions.
+    pub fn lose_data(&self, backup: Option<&Tree>) {
+        let mut state = self.state();
+        state.tree.restore(backup.unwrap_or(&Tree::default()));
+        if backup.is_none() {
+            state.ignored = state.sessions.keys().copied().collect();
+        }
+        self.shared.meddled.notify_one();
+    }
+
+    /// Ends the sessions of all nodes, which must be down.
+    pub fn end_sessions(&self) {
+        let mut state = self.state();
+        for session in state.sessions.keys().copied().collect::<Vec<_>>() {
+            state.checks.session_closed(session);
+            state.end_session(session);
+        }
     }
 
     /// Serves at an address of the current node until that node is killed. Call it again after a

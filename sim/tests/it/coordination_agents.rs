@@ -16,6 +16,7 @@ use kv::environment::{Clock, Environment, Transport};
 use kv::events::NoEvents;
 use kv::fs::memory::MemoryFileSystem;
 use kv::message::PeerMessage;
+use kv::stored_records::StoredRecords;
 use kv_core::{Epoch, Fencing, NodeId, ObservedRecord, SessionId};
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle, Runtime};
@@ -212,8 +213,10 @@ impl Agent {
         };
         let ip = [10, 0, 1, id as u8].into();
         let machine = Handle::current().create_node().ip(ip).build();
-        let starting = machine
-            .spawn(async move { AgentHandle::start(&config, &environment, Disk::default()) });
+        let stored = StoredRecords::open(environment.file_system.clone()).unwrap();
+        let starting = machine.spawn(async move {
+            AgentHandle::start(&config, &environment, Disk::default(), stored)
+        });
         let (handle, events) = starting.await.unwrap();
         Self { id, machine, handle, events, clock }
     }

@@ -5,6 +5,6 @@
 mod cluster;
 mod coordination;
 mod coordination_agents;
-mod lost_records;
+
 mod replaced_disk;
 mod storage;

@@ -70,7 +70,7 @@ impl Health {
         configurations.sort_by_key(|known| (known.epoch, known.event.index));
         let shape = |known: &Configuration<'_>| {
             let voters: BTreeSet<u64> = known.voters.iter().copied().collect();
-            (voters, known.write_quorum)
+            (voters, known.write_quorum, known.election_quorum)
         };
         configurations.dedup_by_key(|known| shape(known));
         let ends = configurations.iter().skip(1).map(|next| next.event.time);
@@ -86,14 +86,13 @@ impl Health {
 
     fn during(
         era: Span,
-        (voters, write_quorum): (BTreeSet<u64>, usize),
+        (voters, write_quorum, election_quorum): (BTreeSet<u64>, usize, usize),
         records: &NodeEventIndex<'_>,
         shard: u32,
     ) -> Result<Self, String> {
         if voters.len() > VOTERS_MAX {
             return Err(format!("shard {shard} has more than {VOTERS_MAX} voters"));
         }
-        let election_quorum = (voters.len() + 1).saturating_sub(write_quorum);
         let mut health = Self {
             era,
             voters: voters.into_iter().collect(),
@@ -169,10 +168,12 @@ impl Health {
         let served = bits(&|node| !is_in(links.without_clients, node));
         let up = bits(&is_up);
         let linked = |voter: u64| bits(&|other| !is_cut(voter, other));
-        let healthy = coordinated & served;
+        let is_slow =
+            |a, b| links.slow_links.contains(&(a, b)) || links.slow_links.contains(&(b, a));
+        let healthy = coordinated & served & bits(&|node| !links.slow_disks.contains(&node));
         let joined = |(bit, voter): (usize, &u64)| match healthy & (1 << bit) {
             0 => 0,
-            _ => healthy & linked(*voter),
+            _ => healthy & linked(*voter) & bits(&|other| !is_slow(*voter, other)),
         };
         let can_hide = |(bit, voter): (usize, &u64)| {
             let is_hidden = coordinated & !served & (1 << bit) != 0;

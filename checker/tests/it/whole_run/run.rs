@@ -68,6 +68,7 @@ impl Run {
                 self.record_in(shard, node, kv_core::Event::Started { cut, suspect });
             }
             let published = Configuration {
+                election_quorum: None,
                 epoch: Epoch(1),
                 revision: None,
                 voters: nodes(shard).map(NodeId).into(),
@@ -100,6 +101,8 @@ impl Run {
         self.record(
             None,
             Kind::Links {
+                slow_disks: Vec::new(),
+                slow_links: Vec::new(),
                 down,
                 cut,
                 grace_ns,
@@ -250,7 +253,7 @@ impl Run {
         self.record(Some(node), Kind::Node(event.expect("it has a shard")));
     }
 
-    fn record(&mut self, node: Option<u64>, kind: Kind) {
+    pub(crate) fn record(&mut self, node: Option<u64>, kind: Kind) {
         let sequence = self.sequences.entry(node.unwrap_or_default()).or_default();
         *sequence += 1;
         self.index += 1;

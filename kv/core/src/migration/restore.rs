@@ -28,31 +28,52 @@ pub fn owner_by_logs<S>(
     Some((owner.1, owner.2))
 }
 
-/// Gives each slot to its owner by the logs, and removes the migrations. Each record has its new
-/// epoch, and the log is that of a member which an election could choose. Returns the slots of
-/// which no shard has all data.
+/// Gives each slot to its owner by the logs, removes the migrations, and sets the new epoch. Each
+/// record is the newest that is known of its shard, and each log is that of a member which an
+/// election could choose. A slot of which no log has all data stays with its owner by the records.
+/// Returns such slots.
 #[must_use]
-pub fn restore_slots(shards: &mut [(ShardRecord, SlotTable)]) -> Vec<SlotRange> {
+pub fn restore_slots(shards: &mut [(ShardRecord, SlotTable)], epoch: Epoch) -> Vec<SlotRange> {
     let mut restored: Vec<Vec<OwnedSlots>> = vec![Vec::new(); shards.len()];
     let mut missing = Vec::new();
     for slot in (0..SLOT_COUNT).filter_map(Slot::new) {
-        let states = shards
-            .iter()
-            .enumerate()
-            .map(|(index, (record, log))| (index, record.epoch, log.state(slot, record)));
-        let range = SlotRange::of(slot);
-        match owner_by_logs(states) {
-            Some((index, since)) => match restored[index].last_mut() {
-                Some(last) if last.since == since && last.range.end() == range.start() => {
-                    last.range = SlotRange::joined(vec![last.range, range])[0];
+        let state = |(record, log): &(ShardRecord, SlotTable)| {
+            match (log.state(slot, record), record.since(slot)) {
+                // The record shows the flip, which an operator may have been told.
+                (SlotState::Imported { frozen_in, .. }, Some(since)) if since > frozen_in => {
+                    SlotState::Owned { since }
                 }
-                _ => restored[index].push(OwnedSlots { range, since }),
-            },
-            None => missing.push(range),
+                // R35: the log may lack the entry by which the slot came or went.
+                (state, Some(since))
+                    if since == record.loss_epoch && state.since() < Some(since) =>
+                {
+                    SlotState::Owned { since }
+                }
+                (state, _) if state.since().is_some_and(|since| since < record.loss_epoch) => {
+                    SlotState::Absent
+                }
+                (state, _) => state,
+            }
+        };
+        let by_logs = owner_by_logs((0..).zip(&*shards).map(|(at, it)| (at, epoch, state(it))));
+        let range = SlotRange::of(slot);
+        if by_logs.is_none() {
+            missing.push(range);
+        }
+        let recorded = (0..).zip(&*shards).filter_map(|(at, it)| Some((at, it.0.since(slot)?)));
+        let Some((index, since)) = by_logs.or(recorded.max_by_key(|(_, since)| *since)) else {
+            continue;
+        };
+        let slots: &mut Vec<OwnedSlots> = &mut restored[index];
+        match slots.last_mut() {
+            Some(last) if last.since == since && last.range.end() == range.start() => {
+                last.range = SlotRange::joined(vec![last.range, range])[0];
+            }
+            _ => slots.push(OwnedSlots { range, since }),
         }
     }
     for ((record, _), slots) in shards.iter_mut().zip(restored) {
-        record.slots = slots;
+        (record.epoch, record.slots) = (epoch, slots);
         record.migrations.clear();
     }
     SlotRange::joined(missing)

@@ -50,6 +50,22 @@ impl SlotTable {
         states.all(|state| state == first).then_some(first)
     }
 
+    /// Whether a correct writer may append an entry of this epoch next. `record` may be older or
+    /// newer than the entry.
+    #[must_use]
+    pub fn allows(&self, epoch: Epoch, entry: &SlotEntry, record: &ShardRecord) -> bool {
+        let before = |slot| match self.get(slot) {
+            // A newer record no longer shows that the shard was the first owner.
+            None if entry.change == SlotChange::Freeze => {
+                SlotState::Owned { since: OwnedSlots::FIRST }
+            }
+            _ => self.state(slot, record),
+        };
+        let slots = entry.slots.iter().flat_map(|range| range.start()..range.end());
+        let mut slots = slots.filter_map(Slot::new);
+        slots.all(|slot| before(slot).after(epoch, entry.migration, entry.change).is_some())
+    }
+
     /// The slots that a migration has changed, with their state.
     #[must_use]
     pub fn changed_by(&self, migration: MigrationId) -> Option<(Vec<SlotRange>, SlotState)> {

@@ -37,6 +37,16 @@ impl Replica {
         followers.into_iter().flatten().map(|(node, each)| (*node, each.matched, each.committed))
     }
 
+    /// The last offset that Q voters are known to have committed, up to which writes can be
+    /// acknowledged. Zero unless this member is the writer.
+    #[must_use]
+    pub fn committed_by_quorum(&self) -> Offset {
+        let member = &self.member;
+        self.writer().map_or(Offset::ZERO, |writer| {
+            writer.reached_by_quorum(member, member.committed, |follower| follower.committed)
+        })
+    }
+
     /// The last offset that every follower is known to hold. `None` unless this member is the
     /// writer.
     #[must_use]

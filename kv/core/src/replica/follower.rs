@@ -102,6 +102,9 @@ impl Follower {
                 effects.push(Effect::Emit(Event::CommitConflict { offset, from }));
                 return; // R5: committed entries stay.
             }
+            if !member.allows_slot_entries(after, &entries) {
+                return; // R23: the sender is incorrect.
+            }
             if after < member.log.end().offset {
                 member.truncate(after, effects);
             }

@@ -15,14 +15,14 @@ use super::member::ProposalKind;
 use super::progress::Progress;
 use super::{Member, Writer};
 use crate::step::Effect;
-use crate::{NodeId, Offset, ShardRecord, election_quorum};
+use crate::{Epoch, Membership, NodeId, Offset, ShardRecord, election_quorum};
 
 impl Writer {
     /// Takes the next step towards the requested members. This is repeated until the record shows
     /// them.
     pub(super) fn change_members(&mut self, member: &mut Member, effects: &mut Vec<Effect>) {
         let Some(seen) = &member.observed else { return };
-        if seen.record.requested.is_none() {
+        if requested(&seen.record).is_none() {
             self.committed_before = None;
             return;
         }
@@ -89,10 +89,18 @@ impl Writer {
     }
 }
 
+/// The members that the writer has to propose. R35: after an accepted loss, it proposes the present
+/// ones, by which E becomes the usual one again.
+fn requested(record: &ShardRecord) -> Option<Membership> {
+    let is_raised = record.election_quorum + record.write_quorum > record.voters.len() + 1;
+    let after_loss = || (is_raised && record.loss_epoch != Epoch(0)).then(|| record.membership());
+    record.requested.clone().or_else(after_loss)
+}
+
 /// The next record on the way to the requested members. A writer that is to leave stays a voter
 /// until another one has its role: `None` if it has to step down now.
 fn next_record(record: &ShardRecord, writer: NodeId) -> Option<ShardRecord> {
-    let requested = record.requested.as_ref()?;
+    let requested = requested(record)?;
     let is_leaving = !requested.voters.contains(&writer);
     let mut voters = requested.voters.clone();
     voters.insert(writer);

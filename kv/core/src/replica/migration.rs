@@ -8,11 +8,14 @@ use std::collections::BTreeSet;
 
 use super::{Member, Replica, Role, Writer, refuse};
 use crate::migration::{
-    EndedMigration, Migration, MigrationId, NextStep, SlotChange, SlotEntry, SlotState, SlotTable,
-    epoch_after_flip,
+    EndedMigration, LogSlots, Migration, MigrationId, NextStep, SlotChange, SlotEntry, SlotState,
+    SlotTable, epoch_after_flip,
 };
 use crate::step::{Effect, Event, Timer};
-use crate::{Entry, Operation, RequestId, ShardRecord, Slot, SlotRange, Version, slot_of};
+use crate::{
+    Entry, Epoch, ObservedRecord, Offset, Operation, RequestId, ShardRecord, Slot, SlotRange,
+    Version, slot_of,
+};
 
 /// State of a writer about the migrations of its shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -22,6 +25,8 @@ pub(super) struct Migrations {
     /// The revision of the record on which the writer has proposed the end of a migration. It waits
     /// for a newer one, or for a heartbeat.
     proposed_on: Option<u64>,
+    /// Whether the writer has brought its log into line with the last accepted loss (R35).
+    has_reclaimed: bool,
 }
 
 /// A migration that the writer carries out, and its state by the whole log.
@@ -36,9 +41,9 @@ impl Replica {
     /// Takes the steps of the shard's migrations that are due. It is called after each input, and
     /// usually there is none.
     pub(super) fn move_slots(&mut self, effects: &mut Vec<Effect>) {
-        if let Role::Writer(writer) = &mut self.role
-            && self.member.has_migrations()
-        {
+        let Role::Writer(writer) = &mut self.role else { return };
+        writer.reclaim_slots(&mut self.member, effects);
+        if self.member.has_migrations() {
             writer.move_slots(&mut self.member, effects);
         }
     }
@@ -49,7 +54,10 @@ impl Replica {
     pub fn slot_state(&self, slot: Slot) -> SlotState {
         let committed = self.member.slots.committed();
         match &self.member.observed {
-            Some(seen) => committed.state(slot, &seen.record),
+            Some(seen) => match committed.state(slot, &seen.record) {
+                state if is_given_up(state, &seen.record) => SlotState::Absent,
+                state => state,
+            },
             None => SlotState::Absent,
         }
     }
@@ -88,6 +96,34 @@ impl Writer {
         self.start?;
         let seen = member.observed.as_ref()?;
         Some(member.migration_steps(&seen.record))
+    }
+
+    /// R35: after an accepted loss, the log may lack the entries by which slots came or went. The
+    /// writer takes the slots that the record gives to the shard, and freezes all others, so that
+    /// R28 drops them.
+    fn reclaim_slots(&mut self, member: &mut Member, effects: &mut Vec<Effect>) {
+        let Some(ObservedRecord { record, .. }) = &member.observed else { return };
+        let since = record.loss_epoch;
+        if since == Epoch(0) || self.start.is_none() || self.migrations.has_reclaimed {
+            return;
+        }
+        self.migrations.has_reclaimed = true;
+        let state = |slot| member.slots.whole().state(slot, record);
+        let own = SlotRange::with(|slot| {
+            record.since(slot) == Some(since) && state(slot).since() != Some(since)
+        });
+        let foreign = SlotRange::with(|slot| {
+            record.since(slot).is_none()
+                && state(slot).admits_write()
+                && is_given_up(state(slot), record)
+        });
+        for (slots, change) in [(own, SlotChange::Reclaim { since }), (foreign, SlotChange::Freeze)]
+        {
+            if !slots.is_empty() {
+                let (migration, rows) = (MigrationId::NONE, bytes::Bytes::new());
+                self.append_entry(member, SlotEntry { migration, slots, change, rows }, effects);
+            }
+        }
     }
 
     fn move_slots(&mut self, member: &mut Member, effects: &mut Vec<Effect>) {
@@ -140,6 +176,7 @@ impl Writer {
             step.next == NextStep::Import(entry.migration)
                 && step.slots == entry.slots
                 && after.is_some()
+                && !matches!(entry.change, SlotChange::Drop | SlotChange::Reclaim { .. })
         };
         if steps.iter().flatten().any(is_next) {
             self.append_entry(member, entry, effects);
@@ -205,7 +242,8 @@ impl Writer {
 
     /// R29: aborts the migrations whose slots have been frozen for too long.
     pub(super) fn abort_frozen(&mut self, member: &mut Member, effects: &mut Vec<Effect>) {
-        self.migrations = Migrations::default(); // The timer starts again while slots are frozen.
+        self.migrations.is_timed = false; // The timer starts again while slots are frozen.
+        self.retry_migrations();
         let Some(seen) = &member.observed else { return };
         let mut frozen = member
             .migration_steps(&seen.record)
@@ -222,7 +260,7 @@ impl Writer {
         &mut self,
         member: &mut Member,
         id: MigrationId,
-        since: Option<crate::Epoch>,
+        since: Option<Epoch>,
         effects: &mut Vec<Effect>,
     ) {
         let Some(seen) = &member.observed else { return };
@@ -265,11 +303,39 @@ impl Member {
                 Some((slots, state))
             })?;
             // The record lists the slots as the log does, unless the log has joined ranges.
-            let slots = listed().map_or(slots, |listed| listed.slots.clone());
-            let next = state.next_step(record.slot(slots.first()?.first()));
+            let mut slots = listed().map_or(slots, |listed| listed.slots.clone());
+            let recorded = record.slot(slots.first()?.first());
+            if listed().is_none() {
+                // Slots about which the record says something else get a step of their own.
+                let alike = SlotRange::with(|slot| record.since(slot) == recorded.since);
+                slots = SlotRange::common(&slots, &alike);
+            }
+            let next = state.next_step(recorded);
             Some(Step { migration, slots, state, next })
         };
         known.into_iter().filter_map(step).collect()
+    }
+
+    /// Whether a correct writer may have appended these entries after the offset `after`, as far as
+    /// they change slots.
+    pub(super) fn allows_slot_entries(&self, after: Offset, entries: &[Entry]) -> bool {
+        let mut changes = entries.iter().filter_map(|entry| match &entry.operation {
+            Operation::Slots(change) => Some((entry.version, change)),
+            _ => None,
+        });
+        let mut log: Option<LogSlots> = None;
+        changes.all(|(version, change)| {
+            let log = log.get_or_insert_with(|| {
+                let mut log = self.slots.clone();
+                log.truncate(after);
+                log
+            });
+            let allows =
+                |it: &ObservedRecord| log.whole().allows(version.epoch, change, &it.record);
+            let is_allowed = self.observed.as_ref().is_some_and(allows);
+            log.append(version, change);
+            is_allowed
+        })
     }
 
     /// R23: refuses the writes to slots that the shard does not serve by its whole log, and returns
@@ -293,4 +359,9 @@ impl Member {
         effects.extend(refused);
         admitted
     }
+}
+
+/// R35: whether a state belongs to an ownership from before an accepted loss.
+fn is_given_up(state: SlotState, record: &ShardRecord) -> bool {
+    state.since().is_some_and(|since| since < record.loss_epoch)
 }

@@ -229,7 +229,7 @@ impl Writer {
     }
 
     /// The highest offset that Q voters have reached. The writer must be one of them.
-    fn reached_by_quorum(
+    pub(super) fn reached_by_quorum(
         &self,
         member: &Member,
         own: Offset,

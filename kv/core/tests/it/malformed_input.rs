@@ -59,6 +59,7 @@ fn change() -> impl Strategy<Value = SlotChange> {
         offset().prop_map(|upto| SlotChange::Copy { upto }),
         epoch().prop_map(|frozen_in| SlotChange::Finish { frozen_in }),
         epoch().prop_map(|since| SlotChange::Adopt { since }),
+        epoch().prop_map(|since| SlotChange::Reclaim { since }),
     ]
 }
 
@@ -172,6 +173,7 @@ fn record() -> impl Strategy<Value = Input> {
                 requested: None,
                 migrations,
                 replaced_disks: [].into(),
+                loss_epoch: Epoch(0),
             };
             Input::Record(ObservedRecord { revision, record, writer_session })
         },

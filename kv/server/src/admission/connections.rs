@@ -160,8 +160,11 @@ impl Class {
     }
 
     fn random_old_one(&self) -> Option<u64> {
-        let (source, count) = self.sources.iter().max_by_key(|(_, count)| **count)?;
         let (newest, _) = self.connections.last_key_value()?;
+        // In a tie the source is random, too. Otherwise a flood from many addresses would always
+        // replace the connection of the same one.
+        let rank = |source, count| (count, self.random.hash_one((source, newest)));
+        let (source, count) = self.sources.iter().max_by_key(|(it, count)| rank(*it, **count))?;
         let older_half = count.div_ceil(2) as u64;
         let chosen = self.random.hash_one(newest) % older_half;
         let mut of_source = self.connections.iter().filter(|(_, entry)| entry.source == *source);
@@ -261,6 +264,18 @@ mod tests {
         let kept = old.filter(|permit| holds(permit, ConnectionClass::Handshake));
         let kept = kept.count();
         assert!((1..100).contains(&kept), "{kept}");
+    }
+
+    #[tokio::test]
+    async fn no_address_is_replaced_first_in_every_tie() {
+        let is_kept = |_: &u32| {
+            let connections = Connections::new(&limits(100, 1), Arc::default());
+            let highest = connections.accept(0, address(255));
+            let _others: Vec<_> =
+                (1..=100).map(|last| connections.accept(last.into(), address(last))).collect();
+            holds(&highest, ConnectionClass::Handshake)
+        };
+        assert!((0..100).filter(is_kept).count() > 50);
     }
 
     #[tokio::test]

@@ -1,246 +1,338 @@
-//! `kv admin`: changes of a running cluster, and recovery by an operator.
+//! `kv admin`: the commands of operators, which go to any node, and the recovery of lost records.
 
-mod members;
-mod placement;
+mod recovery;
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::anyhow;
-use clap::{Args, Subcommand};
-use kv::coordination::{Coordination, Session};
-use kv::fs::FileSystem;
-use kv::operator::names;
-use kv::operator::restore::{Restored, restore_records};
+use clap::{Args, Subcommand, ValueEnum};
+use kv::client::{AdminError, Client};
+use kv_core::migration::MigrationId;
+use kv_core::placement::{Accepted, Command, PlacementMode};
 use kv_core::{NodeId, ShardId, SlotRange};
-use kv_server::admin::{AcceptedLoss, accept_loss};
-use kv_server::zookeeper::{Identity, ZooKeeper, ZooKeeperAddress};
 use serde_json::json;
 
-use super::arguments::{self, seed};
-use super::{Exit, data, print};
+use super::arguments::{self, Target, node_id, seed};
+use super::{Exit, print, print_error, usage};
 
 /// Change the shards, their slots and their replicas, or recover a cluster that cannot recover by
 /// itself.
 #[derive(Debug, Args)]
+#[command(after_help = "\
+A command becomes a request, which the nodes carry out even if the command is interrupted. A command that
+contradicts a pending request is refused. docs/runbook.md says which command helps in which situation.
+
+Exit codes: 0 the requested state was observed; 1 the command was refused, withdrawn, or is not done yet;
+2 wrong usage; 3 the command may or may not have been accepted.")]
 pub(super) struct Admin {
     #[command(subcommand)]
-    command: Command,
+    action: Action,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
-    Status(placement::Status),
-    Rebalance(placement::Rebalance),
-    Move(placement::Move),
-    RemoveShard(placement::RemoveShard),
-    Drain(placement::Drain),
-    Undrain(placement::Undrain),
-    Abort(placement::Abort),
-    AddReplica(members::AddReplica),
-    RemoveReplica(members::RemoveReplica),
-    Replace(members::Replace),
-    SetQuorum(members::SetQuorum),
-    AcceptLoss(AcceptLoss),
-    RestoreRecords(RestoreRecords),
+enum Action {
+    /// Show the shards, the nodes without a role, and what each pending request waits for.
+    Status(Cluster),
+    #[command(flatten)]
+    Change(Change),
+    Describe(recovery::Describe),
+    RestoreRecords(recovery::RestoreRecords),
+}
+
+#[derive(Debug, Subcommand)]
+enum Change {
+    /// Form new shards of idle nodes, and spread the slots evenly over all shards.
+    Rebalance(Options),
+    /// Form new shards of idle nodes, and give them their share of the slots.
+    #[command(after_help = "\
+Start the nodes first, with new directories. A new shard has as many replicas as the first one, and the same
+write quorum. Clients continue to read and write while the slots move.")]
+    AddShards(Options),
+    /// Move slots to a shard.
+    #[command(after_help = "\
+Example:
+  kv admin move 0..256 --to 1
+
+A key belongs to slot crc32(key) % 1024. The slot after `..` does not move.")]
+    Move {
+        /// Move these slots, such as `0..256`.
+        #[arg(value_name = "FIRST..END", value_parser = slots, required = true)]
+        slots: Vec<SlotRange>,
+        /// Move them to this shard.
+        #[arg(long, value_name = "SHARD", value_parser = shard_id)]
+        to: ShardId,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Move all slots of a shard to the others, and end the shard.
+    #[command(after_help = "\
+The number of the shard is not used again. Its nodes can join another shard with new directories.")]
+    RemoveShard {
+        /// Remove this shard.
+        #[arg(value_parser = shard_id)]
+        shard: ShardId,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Replace a node by an idle one, and give it no other role until `undrain`.
+    Drain(OfNode),
+    /// Let a drained node have roles again.
+    Undrain(OfNode),
+    /// Add a replica to a shard.
+    #[command(after_help = "\
+Example:
+  kv admin add-replica 4
+
+The node must run and be idle. It copies the data first, and counts only after that. The shard serves
+meanwhile.")]
+    AddReplica(Replica),
+    /// Remove a replica from a shard.
+    #[command(
+        after_help = "The node may be down. If it is the writer, it hands over its role first."
+    )]
+    RemoveReplica(Replica),
+    /// Replace a replica of a shard by another node.
+    #[command(after_help = "\
+Example:
+  kv admin replace 3 --with 4
+
+The new node copies the data before the old one leaves. The old one may be down, even if writes need all
+replicas.")]
+    Replace {
+        /// Remove this node.
+        #[arg(value_parser = node_id)]
+        node: NodeId,
+        /// Add this node.
+        #[arg(long, value_name = "NODE", value_parser = node_id)]
+        with: NodeId,
+        #[command(flatten)]
+        of: OfShard,
+    },
+    /// Change the number of replicas that must have a write before it is acknowledged.
+    SetQuorum {
+        /// The new write quorum, the writer included.
+        #[arg(value_name = "NUMBER")]
+        quorum: usize,
+        #[command(flatten)]
+        of: OfShard,
+    },
+    /// Set whether idle nodes get roles without a command.
+    SetPlacement {
+        mode: Mode,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Withdraw a pending request. What is in effect by then stays.
+    Withdraw {
+        /// The number that `kv admin status` shows.
+        request: u64,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Withdraw the request to which a migration belongs. The slots stay where they are.
+    Abort {
+        /// The number that `kv admin status` shows.
+        migration: u64,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Let a shard elect a writer without data that is permanently lost.
+    #[command(after_help = "\
+Example:
+  kv admin accept-loss --lost 1,2 --dry-run
+
+An election needs enough members with intact disks. `kv info` shows which are missing. If their data is
+permanently lost, this command gives it up: acknowledged writes that only they had are lost. Enough members
+must run, so start the lost ones with new directories first. If an abandoned disk returns later, its node
+moves the data aside, and copies the data of the others. This cannot be withdrawn.")]
+    AcceptLoss {
+        /// Give up the data of these nodes: all members that do not run or run on a replaced disk.
+        #[arg(long, value_name = "NODE[,NODE...]", value_delimiter = ',', value_parser = node_id, required = true)]
+        lost: Vec<NodeId>,
+        #[command(flatten)]
+        of: OfShard,
+    },
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Mode {
+    /// Idle nodes replace missing members, and form new shards
+    Automatic,
+    /// Only commands change the placement
+    OnRequest,
+}
+
+#[derive(Debug, Args)]
+struct OfNode {
+    /// The node.
+    #[arg(value_parser = node_id)]
+    node: NodeId,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(Debug, Args)]
+struct Replica {
+    /// The node.
+    #[arg(value_parser = node_id)]
+    node: NodeId,
+    /// Change the write quorum in the same step [default: it stays].
+    #[arg(long, value_name = "NUMBER")]
+    write_quorum: Option<usize>,
+    #[command(flatten)]
+    of: OfShard,
+}
+
+#[derive(Debug, Args)]
+struct OfShard {
+    /// Change this shard [default: that of the named node, or the only one].
+    #[arg(long, value_name = "NUMBER", value_parser = shard_id)]
+    shard: Option<ShardId>,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(Debug, Args)]
+struct Options {
+    /// Print what would change, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Wait at most this long until the change is in effect. The cluster continues with it in any
+    /// case.
+    #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "1h")]
+    wait: Duration,
+    #[command(flatten)]
+    cluster: Cluster,
+}
+
+#[derive(Debug, Args)]
+struct Cluster {
+    #[command(flatten)]
+    target: Target,
+    /// Only for an error message: earlier versions took this option.
+    #[arg(long, hide = true)]
+    zookeeper: Option<String>,
+}
+
+fn slots(text: &str) -> Result<SlotRange, &'static str> {
+    let parse = || {
+        let (start, end) = text.split_once("..")?;
+        SlotRange::new(start.parse().ok()?, end.parse().ok()?)
+    };
+    parse().ok_or("expected two rising numbers from 0 to 1024, such as 0..256")
+}
+
+/// Reads a shard's number, with or without the `s` that it is printed with.
+fn shard_id(text: &str) -> Result<ShardId, &'static str> {
+    let number = text.strip_prefix('s').unwrap_or(text).parse();
+    number.map(ShardId).map_err(|_| "expected the number of a shard, such as 1 or s1")
 }
 
 impl Admin {
     pub(super) async fn run(self) -> anyhow::Result<Exit> {
-        match self.command {
-            Command::Status(command) => command.run().await,
-            Command::Rebalance(command) => command.run().await,
-            Command::Move(command) => command.run().await,
-            Command::RemoveShard(command) => command.run().await,
-            Command::Drain(command) => command.run().await,
-            Command::Undrain(command) => command.run().await,
-            Command::Abort(command) => command.run().await,
-            Command::AddReplica(command) => command.run().await,
-            Command::RemoveReplica(command) => command.run().await,
-            Command::Replace(command) => command.run().await,
-            Command::SetQuorum(command) => command.run().await,
-            Command::AcceptLoss(command) => command.run().await,
-            Command::RestoreRecords(command) => command.run().await,
+        match self.action {
+            Action::Status(cluster) => {
+                let overview = cluster.client()?.overview().await?;
+                if overview.shards.is_empty() {
+                    anyhow::bail!(
+                        "there are no shards yet; they are created once enough nodes run"
+                    );
+                }
+                let is_json = cluster.target.json;
+                print(&if is_json { json!(overview).to_string() } else { overview.to_string() });
+                Ok(Exit::Done)
+            }
+            Action::Change(change) => {
+                let (command, options) = change.into_command();
+                match options.run(&command, options.cluster.client()?).await {
+                    Ok(()) => Ok(Exit::Done),
+                    Err(error @ AdminError::Unknown(_)) => {
+                        print_error(&error.to_string(), None);
+                        Ok(Exit::Unknown)
+                    }
+                    Err(error) => Err(error.into()),
+                }
+            }
+            Action::Describe(describe) => describe.run().await,
+            Action::RestoreRecords(restore) => restore.run().await,
         }
     }
 }
 
-#[derive(Debug, Args)]
-struct Service {
-    /// Connect to these ZooKeeper servers, and use the cluster's path in them.
-    #[arg(long, value_name = "HOST:PORT[,HOST:PORT...][/CHROOT]")]
-    zookeeper: ZooKeeperAddress,
-    /// Authenticate to ZooKeeper as the cluster's nodes do. The file has one line, USER:PASSWORD.
-    #[arg(long, value_name = "FILE")]
-    zookeeper_auth_file: Option<PathBuf>,
-    /// Wait at most this long for ZooKeeper, such as `5s`.
-    #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "5s")]
-    timeout: Duration,
-    /// Print the result as one line of JSON.
-    #[arg(long)]
-    json: bool,
-}
-
-impl Service {
-    async fn connect(&self) -> anyhow::Result<Box<dyn Session>> {
-        let identity = self.zookeeper_auth_file.as_deref();
-        let identity = identity.map(Identity::from_file).transpose()?;
-        let service = ZooKeeper::new(self.zookeeper.clone(), identity, self.timeout);
-        let session = tokio::time::timeout(self.timeout, service.connect()).await;
-        match session {
-            Ok(Ok(session)) => Ok(session),
-            _ => Err(anyhow!(
-                "no answer from ZooKeeper at {}; check the address, and that the servers run",
-                self.zookeeper
-            )),
+impl Change {
+    fn into_command(self) -> (Command, Options) {
+        match self {
+            Self::Rebalance(options) => (Command::Rebalance, options),
+            Self::AddShards(options) => (Command::AddShards, options),
+            Self::Move { slots, to, options } => (Command::Move { slots, to }, options),
+            Self::RemoveShard { shard, options } => (Command::RemoveShard(shard), options),
+            Self::Drain(OfNode { node, options }) => (Command::Drain(node), options),
+            Self::Undrain(OfNode { node, options }) => (Command::Undrain(node), options),
+            Self::AddReplica(Replica { node, write_quorum: quorum, of }) => {
+                (Command::AddReplica { shard: of.shard, node, quorum }, of.options)
+            }
+            Self::RemoveReplica(Replica { node, write_quorum: quorum, of }) => {
+                (Command::RemoveReplica { shard: of.shard, node, quorum }, of.options)
+            }
+            Self::Replace { node, with, of } => {
+                (Command::Replace { shard: of.shard, node, with }, of.options)
+            }
+            Self::SetQuorum { quorum, of } => {
+                (Command::SetQuorum { shard: of.shard, quorum }, of.options)
+            }
+            Self::SetPlacement { mode, options } => {
+                let mode = match mode {
+                    Mode::Automatic => PlacementMode::Automatic,
+                    Mode::OnRequest => PlacementMode::OnRequest,
+                };
+                (Command::SetPlacement(mode), options)
+            }
+            Self::Withdraw { request, options } => (Command::Withdraw(request), options),
+            Self::Abort { migration, options } => (Command::Abort(MigrationId(migration)), options),
+            Self::AcceptLoss { lost, of } => {
+                let now = time::UtcDateTime::now().unix_timestamp();
+                let (at, lost) =
+                    (u64::try_from(now).unwrap_or_default(), lost.into_iter().collect());
+                (Command::AcceptLoss { shard: of.shard, lost, at }, of.options)
+            }
         }
     }
 }
 
-/// Let a shard elect a writer without data that is permanently lost.
-#[derive(Debug, Args)]
-#[command(after_help = "\
-Example:
-  kv admin accept-loss --zookeeper 127.0.0.1:2181/splitbrain --shard 0 --lost 1,2 --dry-run
-
-An election needs enough members with intact disks. `kv info` shows which are missing. If their data is
-permanently lost, this command gives it up: acknowledged writes that only they had are lost. Enough members
-must run, so start replacements with empty directories first. If an abandoned disk returns later, its node
-moves the data aside, and copies the data of the others. ZooKeeper keeps a record of the loss, and each node
-logs it.")]
-struct AcceptLoss {
-    /// Accept the loss in this shard.
-    #[arg(long, value_name = "NUMBER", default_value_t = 0)]
-    shard: u64,
-    /// Give up the data of these nodes: all members that do not run or run on a replaced disk.
-    #[arg(long, value_name = "NUMBER[,NUMBER...]", value_delimiter = ',', required = true)]
-    lost: Vec<u64>,
-    /// Print what would be given up, and change nothing.
-    #[arg(long)]
-    dry_run: bool,
-    #[command(flatten)]
-    service: Service,
+impl Cluster {
+    fn client(&self) -> anyhow::Result<Client> {
+        if self.zookeeper.is_some() {
+            return Err(usage(
+                "this command goes to a node, not to ZooKeeper; replace --zookeeper by --node HOST:PORT",
+            ));
+        }
+        let config = self.target.config(&self.target.credentials.load()?);
+        Ok(Client::new(self.target.nodes.clone(), config))
+    }
 }
 
-impl AcceptLoss {
-    async fn run(self) -> anyhow::Result<Exit> {
-        let session = self.service.connect().await?;
-        let lost = self.lost.iter().copied().map(NodeId).collect();
-        let now = time::UtcDateTime::now().unix_timestamp();
-        let at = u64::try_from(now).unwrap_or_default();
-        let shard = ShardId(self.shard);
-        let accepted = accept_loss(session.as_ref(), shard, &lost, at, self.dry_run).await;
-        session.close().await;
-        let AcceptedLoss { lost, kept } = accepted?;
-        print(&if self.service.json {
-            json!({
-                "shard": shard.0,
-                "lost": numbers(&lost),
-                "kept": numbers(&kept),
-                "dry_run": self.dry_run,
-            })
-            .to_string()
+impl Options {
+    /// Sends a command, waits until it is done, and prints the result.
+    async fn run(&self, command: &Command, mut client: Client) -> Result<(), AdminError> {
+        let Accepted { request, plan, warnings } =
+            client.submit(command, seed(), self.dry_run).await?;
+        for warning in &warnings {
+            eprintln!("warning: {warning}");
+        }
+        if !self.dry_run {
+            let show = |awaited: &str| eprintln!("request {request} waits for {awaited}");
+            client.wait_for(request, command, self.wait, show).await?;
+        }
+        let prefix = if self.dry_run { "would" } else { "done:" };
+        let lines: Vec<String> = plan.iter().map(|step| format!("{prefix} {step}")).collect();
+        let request = Some(request).filter(|_| !self.dry_run);
+        print(&if self.cluster.target.json {
+            json!({ "request": request, "changes": plan, "warnings": warnings, "dry_run": self.dry_run })
+                .to_string()
+        } else if lines.is_empty() {
+            if self.dry_run { "nothing would change" } else { "done" }.to_owned()
         } else {
-            format!(
-                "{} the data of {}; shard {shard} continues with the data of {}",
-                if self.dry_run { "would give up" } else { "gave up" },
-                names(&lost),
-                names(&kept)
-            )
+            lines.join("\n")
         });
-        Ok(Exit::Done)
+        Ok(())
     }
-}
-
-/// Restore the cluster's records in ZooKeeper from the directories of stopped nodes.
-#[derive(Debug, Args)]
-#[command(after_help = "\
-Example:
-  kv admin restore-records --zookeeper 127.0.0.1:2181/splitbrain ./n1 ./n2 ./n3
-
-Use this command if ZooKeeper has lost its data, and the nodes still have theirs. Stop all nodes first. Name
-the directories of all shards. If they are on several machines, run the command on each of them, until it
-reports that the shards continue. Then start the nodes: they elect writers, and no acknowledged write is
-lost.")]
-struct RestoreRecords {
-    /// Data directories of stopped nodes, as given to `kv serve --data`.
-    #[arg(value_name = "DIR", required = true)]
-    directories: Vec<PathBuf>,
-    /// Restore the shards even if too few of their members are known. Use this only if the others
-    /// are lost for good.
-    #[arg(long)]
-    others_are_lost: bool,
-    #[command(flatten)]
-    service: Service,
-}
-
-impl RestoreRecords {
-    async fn run(self) -> anyhow::Result<Exit> {
-        let directories = self.directories.iter().map(|dir| data::open(dir));
-        let directories: Vec<Arc<dyn FileSystem>> = directories.collect::<Result<_, _>>()?;
-        let session = self.service.connect().await?;
-        let restored =
-            restore_records(session.as_ref(), &directories, self.others_are_lost, seed()).await;
-        session.close().await;
-        let restored = restored?;
-        print(&if self.service.json {
-            restored_as_json(&restored)
-        } else {
-            restored_as_text(&restored)
-        });
-        Ok(Exit::Done)
-    }
-}
-
-fn restored_as_json(restored: &Restored) -> String {
-    let shards = restored.shards.iter().map(|(shard, (epoch, voters))| {
-        json!({
-            "shard": shard.0,
-            "epoch": epoch.0,
-            "voters": numbers(voters),
-            "missing": restored.incomplete.get(shard).map(numbers).unwrap_or_default(),
-        })
-    });
-    json!({
-        "cluster": format!("{:016x}", restored.cluster),
-        "restored": restored.is_complete(),
-        "shards": shards.collect::<Vec<_>>(),
-        "nodes": numbers(&restored.nodes),
-    })
-    .to_string()
-}
-
-fn restored_as_text(restored: &Restored) -> String {
-    let (cluster, nodes) = (restored.cluster, names(&restored.nodes));
-    if restored.is_complete() {
-        let mut lines = vec![format!(
-            "restored the records of cluster {cluster:016x} from the data of {nodes}"
-        )];
-        let shards = restored.shards.iter().map(|(shard, (epoch, voters))| {
-            let voters = names(voters);
-            format!("shard {shard} continues from epoch {epoch} with {voters}")
-        });
-        lines.extend(shards);
-        return lines.join("\n");
-    }
-    let mut lines = vec![format!(
-        "the data of {nodes} is known, and more is needed; run this command for further directories, too:"
-    )];
-    let incomplete = restored.incomplete.iter();
-    lines.extend(incomplete.map(|(shard, others)| {
-        let others = names(others);
-        format!("shard {shard} needs more of its members: {others}")
-    }));
-    if !restored.missing.is_empty() {
-        let missing = restored.missing.iter().map(SlotRange::to_string);
-        let missing = missing.collect::<Vec<_>>().join(", ");
-        lines.push(format!("the slots {missing} belong to other shards"));
-    }
-    lines.join("\n")
-}
-
-fn numbers(nodes: &BTreeSet<NodeId>) -> Vec<u64> {
-    nodes.iter().map(|node| node.0).collect()
 }

@@ -33,15 +33,17 @@ impl Service {
         Ok(Self::Embedded(service))
     }
 
-    /// Connects to ZooKeeper, with the identity in a file if there is one.
+    /// Connects to ZooKeeper, with the identity in a file if there is one. With `must_be_private`,
+    /// refuses records that anyone can change.
     pub(super) fn zookeeper(
         servers: &ZooKeeperAddress,
         auth_file: Option<&Path>,
+        must_be_private: bool,
         timing: &Timing,
     ) -> anyhow::Result<Self> {
         let identity = auth_file.map(Identity::from_file).transpose()?;
         let zookeeper = ZooKeeper::new(servers.clone(), identity, timing.session_timeout);
-        Ok(Self::ZooKeeper(zookeeper))
+        Ok(Self::ZooKeeper(if must_be_private { zookeeper.only_private() } else { zookeeper }))
     }
 
     fn coordination(&self) -> Arc<dyn Coordination> {

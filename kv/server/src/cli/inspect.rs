@@ -10,7 +10,8 @@ use kv::credentials::Credentials;
 use kv::error::{ClientError, Outcome};
 use kv::status::{ClusterMap, ImportProgress, ShardView, Status};
 use kv::units::ByteSize;
-use kv_core::{NodeId, SlotRange, slot_of};
+use kv_core::placement::quorum_warning;
+use kv_core::{NodeId, ShardId, SlotRange, slot_of};
 use serde_json::{Value, json};
 
 use super::arguments::{self, CredentialFlags, Target};
@@ -134,20 +135,49 @@ pub(super) async fn ask_all(
 
 /// Describes the map and its nodes.
 pub(super) fn describe(map: &ClusterMap, nodes: &[Seen], json: bool) -> String {
-    let lags = lags(nodes);
+    let (lags, outages) = (lags(nodes), outages(map, nodes));
+    let health = |node: &Seen| health(map, node, &outages);
     if json {
-        let nodes = nodes.iter().map(|node| node_json(map, &lags, node));
+        let nodes = nodes.iter().map(|node| node_json(map, &lags, node, health(node)));
         let nodes: Vec<Value> = nodes.collect();
-        return json!({ "nodes": nodes, "shards": map.shards_as_json() }).to_string();
+        return json!({ "nodes": nodes, "shards": map.shards_as_json(), "outages": outages })
+            .to_string();
     }
-    let rows = nodes.iter().map(|node| node_row(map, &lags, node));
+    let rows = nodes.iter().map(|node| node_row(map, &lags, node, health(node)));
     let rows: Vec<_> = rows.collect();
     let headings =
         ["NODE", "ADDRESS", "SHARD", "ROLE", "HEALTH", "PROMISED", "LOG END", "COMMITTED", "LAG"];
     let mut parts = vec![output::table(&headings, &rows), shard_table(map)];
     parts.extend(migrations(map, nodes));
+    parts.extend((!outages.is_empty()).then(|| outages.join("\n")));
     parts.extend(missing_disks(map, nodes));
+    let warning = |(shard, view): (&ShardId, &ShardView)| {
+        Some(format!("warning: {}", quorum_warning(*shard, view.voters.len(), view.write_quorum)?))
+    };
+    parts.extend(map.shards.iter().filter_map(warning));
     parts.join("\n\n")
+}
+
+/// The reasons for which slots cannot be served, by the map and by the reports of the writers.
+fn outages(map: &ClusterMap, nodes: &[Seen]) -> Vec<String> {
+    let mut outages = map.outages();
+    let status = |id: &NodeId| nodes.iter().find(|node| node.id == *id)?.status.as_ref();
+    for (shard, view) in map.shards.iter().filter(|(_, view)| !view.slots.is_empty()) {
+        let Some(writer) = view.writer.filter(|writer| !map.down.contains(writer)) else {
+            continue;
+        };
+        let answering = view.voters.iter().filter_map(status).count();
+        let why = match status(&writer).map(|status| status.problem(map)) {
+            Some(Some(problem)) => problem.why,
+            Some(None) if answering >= view.write_quorum => continue,
+            Some(None) => format!("too few members of shard {shard} answer for a write"),
+            None => format!("{writer}, the writer of shard {shard}, does not answer"),
+        };
+        if !outages.contains(&why) {
+            outages.push(why);
+        }
+    }
+    outages
 }
 
 /// A line for each migration, with its progress as the target's writer reports it.
@@ -190,7 +220,8 @@ fn missing_disks(map: &ClusterMap, nodes: &[Seen]) -> Option<String> {
         status.map(|status| status.is_repairing)
     };
     let mut lines = Vec::new();
-    for (shard, view) in map.shards.iter().filter(|(_, view)| view.writer.is_none()) {
+    let lacks_writer = |view: &ShardView| view.writer.is_none_or(|it| state(&it) != Some(false));
+    for (shard, view) in map.shards.iter().filter(|(_, view)| lacks_writer(view)) {
         let needed = view.voters.len() - view.write_quorum + 1;
         let those = |wanted: Option<bool>| -> Vec<&NodeId> {
             let those = view.voters.iter().filter(|voter| state(voter) == wanted);
@@ -259,16 +290,13 @@ fn role(map: &ClusterMap, node: &Seen) -> &'static str {
     }
 }
 
-fn health(map: &ClusterMap, node: &Seen) -> &'static str {
-    let Some(status) = &node.status else {
-        return if node.answers { "busy" } else { "down" };
-    };
-    let shard = status.shard.and_then(|shard| map.shards.get(&shard));
-    match shard {
-        _ if status.is_repairing => "repairing",
-        Some(view) if view.writer.is_none() => "no writer",
-        Some(view) if view.writer == Some(node.id) && status.writer_of.is_none() => "starting",
-        _ => "ok",
+fn health(map: &ClusterMap, node: &Seen, outages: &[String]) -> &'static str {
+    match node.status.as_ref().map(|status| status.problem(map)) {
+        None if node.answers => "busy",
+        None => "down",
+        Some(Some(problem)) => problem.name,
+        Some(None) if outages.is_empty() => "ok",
+        Some(None) => "degraded",
     }
 }
 
@@ -282,7 +310,12 @@ fn lags(nodes: &[Seen]) -> BTreeMap<NodeId, u64> {
     of_each.collect()
 }
 
-fn node_row(map: &ClusterMap, lags: &BTreeMap<NodeId, u64>, node: &Seen) -> Vec<String> {
+fn node_row(
+    map: &ClusterMap,
+    lags: &BTreeMap<NodeId, u64>,
+    node: &Seen,
+    health: &str,
+) -> Vec<String> {
     let dash = || "-".to_owned();
     let status = node.status.as_ref();
     vec![
@@ -290,7 +323,7 @@ fn node_row(map: &ClusterMap, lags: &BTreeMap<NodeId, u64>, node: &Seen) -> Vec<
         node.address.clone(),
         status.and_then(|status| status.shard).map_or_else(dash, |shard| shard.to_string()),
         role(map, node).to_owned(),
-        health(map, node).to_owned(),
+        health.to_owned(),
         status.map_or_else(dash, |status| status.promised.to_string()),
         status.map_or_else(dash, |status| status.end.to_string()),
         status.map_or_else(dash, |status| status.committed.to_string()),
@@ -298,12 +331,12 @@ fn node_row(map: &ClusterMap, lags: &BTreeMap<NodeId, u64>, node: &Seen) -> Vec<
     ]
 }
 
-fn node_json(map: &ClusterMap, lags: &BTreeMap<NodeId, u64>, node: &Seen) -> Value {
+fn node_json(map: &ClusterMap, lags: &BTreeMap<NodeId, u64>, node: &Seen, health: &str) -> Value {
     let mut line = json!({
         "node": node.id.0,
         "address": node.address,
         "role": role(map, node),
-        "health": health(map, node),
+        "health": health,
     });
     if let Some(lag) = lags.get(&node.id) {
         line["lag"] = json!(lag);

@@ -8,11 +8,11 @@ use std::io::IsTerminal as _;
 use std::sync::Arc;
 
 use kv::agent::AgentState;
-use kv::config::ClusterConfig;
+
 use kv::events::Events;
-use kv::status::ClusterMap;
+
 use kv_core::migration::SlotChange;
-use kv_core::{Event, Fencing, NodeId, Replica, ShardEvent};
+use kv_core::{Event, NodeId, Replica, ShardEvent};
 use serde_json::Value;
 use tokio::sync::watch;
 use tracing::field::display;
@@ -85,6 +85,9 @@ fn log_event(recorded: &ShardEvent, replica: &Replica) {
             SlotChange::Freeze => (Level::INFO, "stopped writes to slots that move away"),
             SlotChange::Finish { .. } => (Level::INFO, "imported slots completely"),
             SlotChange::Adopt { .. } => (Level::INFO, "took over slots"),
+            SlotChange::Reclaim { .. } => {
+                (Level::WARN, "serves slots again after an accepted loss")
+            }
             SlotChange::Thaw => (Level::WARN, "serves slots again: their migration was aborted"),
             SlotChange::Drop => (Level::INFO, "removed the data of slots of another shard"),
         },
@@ -156,6 +159,7 @@ pub(super) async fn follow_agent(node: NodeId, mut state: watch::Receiver<AgentS
             // These states end the node, whose error names the reason.
             AgentState::OtherCluster { .. }
             | AgentState::NoDir
+            | AgentState::Mismatch(_)
             | AgentState::Abandoned
             | AgentState::Refused(_)
             | AgentState::IdTaken(_) => {}
@@ -163,39 +167,5 @@ pub(super) async fn follow_agent(node: NodeId, mut state: watch::Receiver<AgentS
         if state.changed().await.is_err() {
             return;
         }
-    }
-}
-
-/// Warns if the node's config differs from that of its shard. A shard keeps the config with which
-/// it was created.
-pub(super) async fn warn_on_config_mismatch(
-    node: NodeId,
-    mut map: watch::Receiver<ClusterMap>,
-    config: ClusterConfig,
-) {
-    let of_node = |map: &ClusterMap| {
-        let mut shards = map.shards.iter();
-        let (shard, view) = shards.find(|(_, view)| view.voters.contains(&node))?;
-        Some((*shard, view.clone()))
-    };
-    let Ok(placed) = map.wait_for(|map| of_node(map).is_some()).await else {
-        return;
-    };
-    let Some((shard, view)) = of_node(&placed) else {
-        return;
-    };
-    let kept = (view.voters.len(), view.write_quorum, view.fencing);
-    let set = (config.replication_factor, config.write_quorum, config.fencing);
-    if kept != set {
-        let text = |(n, q, fencing): (usize, usize, Fencing)| {
-            format!("N = {n}, Q = {q}, fencing = {}", fencing.name())
-        };
-        warn!(
-            node = node.0,
-            shard = shard.0,
-            "this node's config ({}) has no effect: the shard keeps that of its creation ({})",
-            text(set),
-            text(kept)
-        );
     }
 }

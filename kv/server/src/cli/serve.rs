@@ -93,6 +93,10 @@ pub(super) struct Serve {
     /// user can then read and change the cluster's records.
     #[arg(long, value_name = "FILE")]
     zookeeper_auth_file: Option<PathBuf>,
+    /// Accept records in ZooKeeper that anyone can change, although the node authenticates its
+    /// callers.
+    #[arg(long)]
+    allow_open_zookeeper: bool,
     /// Set the session timeout of ZooKeeper [default: 4s]. A dead writer is replaced after about
     /// this time.
     #[arg(long, value_name = "TIME", value_parser = arguments::duration)]
@@ -155,6 +159,7 @@ impl Serve {
         let CheckedConfig { data, node, zookeeper, log: level } = checked;
         let _log = log::start(level, config.log.format);
         process::prepare();
+        let needs_private_records = config.needs_private_records();
         let files = SecurityFiles { tls: config.tls, auth: config.auth };
         let is_alone = zookeeper.is_none();
         let loaded = Security::load(&files, node.id, is_alone).map_err(usage)?;
@@ -165,7 +170,7 @@ impl Serve {
             None => Service::embedded(&data.join("coordination"), &node.timing)?,
             Some(servers) => {
                 let auth_file = config.coordination.auth_file.as_deref();
-                Service::zookeeper(servers, auth_file, &node.timing)?
+                Service::zookeeper(servers, auth_file, needs_private_records, &node.timing)?
             }
         };
         process::make_private(&data)?;
@@ -248,12 +253,13 @@ impl Serve {
             coordination.kind = CoordinationKind::Zookeeper;
             coordination.servers = Some(address.to_string());
         }
+        coordination.allow_open |= self.allow_open_zookeeper;
         let auth_file = self.zookeeper_auth_file;
         coordination.auth_file = auth_file.or(coordination.auth_file.take());
         let session_timeout = self.session_timeout.map(HumanDuration);
         set(&mut coordination.session_timeout, session_timeout);
         let (cluster, flags) = (&mut config.cluster, self.cluster_flags);
-        set(&mut cluster.shards, self.shards);
+        cluster.shards = self.shards.or(cluster.shards);
         cluster.replication_factor = flags.replication_factor.or(cluster.replication_factor);
         cluster.write_quorum = flags.write_quorum.or(cluster.write_quorum);
         set(&mut cluster.fencing, flags.fencing);
@@ -289,8 +295,7 @@ impl Process {
         }
         let mut node = start_node(config.clone(), environment, admission.clone()).await?;
         tokio::spawn(log::follow_agent(config.id, node.agent_state()));
-        let map = node.handle().watch_cluster();
-        tokio::spawn(log::warn_on_config_mismatch(config.id, map, config.cluster.clone()));
+
         let (id, address, data) = (config.id, &config.advertise, self.data.display());
         let http = match &self.http {
             Some(listen) => {

@@ -1,12 +1,14 @@
 //! Endpoints for operators' tools: health, readiness, state of the cluster, and metrics.
 
-use axum::extract::State;
+use axum::extract::{Query, State};
 use axum::http::header::ACCEPT;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use kv::agent::AgentState;
+use kv::handle::Scope;
 use kv::metrics::as_prometheus_text;
 use kv::status::{ClusterMap, Status};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{HttpState, as_json, refused};
@@ -19,17 +21,27 @@ pub(super) async fn health(State(state): State<HttpState>) -> Response {
     }
 }
 
-/// Reports whether the node is registered, not in repair, not shutting down, and its shard, if it
-/// has one, has a writer that serves.
-pub(super) async fn readiness(State(state): State<HttpState>) -> Response {
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Readiness {
+    #[serde(default)]
+    scope: Scope,
+}
+
+/// Reports whether the node is registered and not shutting down, and whether all slots of the scope
+/// are served.
+pub(super) async fn readiness(
+    State(state): State<HttpState>,
+    Query(Readiness { scope }): Query<Readiness>,
+) -> Response {
     let agent = *state.agent.borrow();
     // A node without contact to the service continues with the state that it knows.
     let (AgentState::Registered(_) | AgentState::Disconnected(_)) = agent else {
         return not_ready("the node is not registered with the coordination service");
     };
-    match state.node.readiness().await {
+    match state.node.readiness(scope).await {
         Ok(ready) => format!("{ready}\n").into_response(),
-        Err(why) => not_ready(why),
+        Err(why) => not_ready(&why),
     }
 }
 
@@ -64,7 +76,7 @@ fn cluster(map: &ClusterMap) -> Value {
         .iter()
         .map(|(node, address)| json!({ "node": node.0, "address": address }))
         .collect();
-    json!({ "nodes": nodes, "shards": map.shards_as_json() })
+    json!({ "nodes": nodes, "shards": map.shards_as_json(), "outages": map.outages() })
 }
 
 fn status(status: &Status) -> Value {

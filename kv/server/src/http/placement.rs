@@ -7,7 +7,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use kv::admission::{Caller, ONLY_OPERATORS};
-use kv::operator::command::CommandError;
+use kv::operator::CommandError;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -19,9 +19,11 @@ pub(super) struct Options {
     /// Whether nothing changes, and only the plan is returned.
     #[serde(default)]
     dry_run: bool,
+    /// A random number. A change that is sent again with the same one takes effect once.
+    token: Option<u64>,
 }
 
-/// The shards, the migrations, and the idle, retired and drained nodes.
+/// The shards, the nodes without a role, and the requests.
 pub(super) async fn read(
     State(state): State<HttpState>,
     Extension(caller): Extension<Caller>,
@@ -29,8 +31,8 @@ pub(super) async fn read(
     if !caller.is_operator() {
         return refused(StatusCode::FORBIDDEN, "forbidden", ONLY_OPERATORS);
     }
-    match state.node.placement().await {
-        Ok(placement) => as_json(StatusCode::OK, &placement),
+    match async { state.node.commands()?.overview().await }.await {
+        Ok(overview) => as_json(StatusCode::OK, &json!(overview)),
         Err(error) => failed(&error),
     }
 }
@@ -59,9 +61,11 @@ pub(super) async fn change(
             return refused(StatusCode::BAD_REQUEST, "invalid", &why);
         }
     };
-    match state.node.change(command, options.dry_run).await {
-        Ok(plan) => {
-            let body = json!({ "plan": plan, "dry_run": options.dry_run });
+    let Options { dry_run, token } = options;
+    match async { state.node.commands()?.submit(&command, token, dry_run).await }.await {
+        Ok(accepted) => {
+            let mut body = json!(accepted);
+            body["dry_run"] = dry_run.into();
             as_json(StatusCode::OK, &body)
         }
         Err(error) => failed(&error),
@@ -69,9 +73,10 @@ pub(super) async fn change(
 }
 
 fn failed(error: &CommandError) -> Response {
-    if error.is_unreachable() {
-        refused(StatusCode::SERVICE_UNAVAILABLE, "not-ready", &error.to_string())
-    } else {
-        refused(StatusCode::CONFLICT, "not-possible", &error.to_string())
-    }
+    let (status, name) = match error {
+        CommandError::Refused(_) => (StatusCode::CONFLICT, "not-possible"),
+        CommandError::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "not-ready"),
+        CommandError::Unknown => (StatusCode::GATEWAY_TIMEOUT, "undecided"),
+    };
+    refused(status, name, &error.to_string())
 }

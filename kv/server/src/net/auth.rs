@@ -162,14 +162,16 @@ where
         let admission = Arc::clone(&self.admission);
         async move {
             let reply = tokio::time::timeout(timeout, reply).await;
-            drop(open);
             match reply {
                 Ok(Ok(reply)) => {
                     let status = reply.headers().get(Status::GRPC_STATUS);
                     if status.is_some_and(|status| status == TOO_LARGE) {
                         admission.requests.count(AdmissionResult::TooLarge);
                     }
-                    Ok(count_reply(reply, &admission, info.as_ref(), Body::new))
+                    // A stream such as `Health/Watch` is in flight until its reply ends.
+                    Ok(count_reply(reply, &admission, info.as_ref(), |it| {
+                        Body::new(it.holding(open))
+                    }))
                 }
                 Ok(Err(never)) => match never {},
                 Err(_) => {

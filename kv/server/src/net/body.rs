@@ -12,6 +12,7 @@ use http_body::{Body, Frame, SizeHint};
 use kv::admission::{
     AdmissionResult, ByteShare, ReplyPermit, RequestLimiter, SMALL_BYTES, StopSignal,
 };
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Sleep;
 use tonic::Status;
 
@@ -178,6 +179,8 @@ pub(crate) struct ReplyBody<B> {
     /// Rest of the last frame.
     rest: Bytes,
     share: Option<Arc<ByteShare>>,
+    /// Counts the request until this body ends.
+    _request: Option<OwnedSemaphorePermit>,
 }
 
 /// Bytes that the connection has not sent yet.
@@ -199,7 +202,13 @@ impl<B> ReplyBody<B> {
         limiter: &RequestLimiter,
         connection: Arc<StopSignal>,
     ) -> Self {
-        Self { body, permit, limiter: limiter.clone(), connection, rest: Bytes::new(), share: None }
+        let (limiter, rest) = (limiter.clone(), Bytes::new());
+        Self { body, permit, limiter, connection, rest, share: None, _request: None }
+    }
+
+    /// Keeps the permit of a request as long as this body exists.
+    pub(crate) fn holding(self, request: Option<OwnedSemaphorePermit>) -> Self {
+        Self { _request: request, ..self }
     }
 
     /// The next piece of the last frame.

@@ -67,6 +67,24 @@ async fn unfinished_calls_of_a_stranger_cost_little() {
     node.still_serves();
 }
 
+/// Regression: a stream counted only until its first reply.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn health_streams_of_a_stranger_count_while_they_are_open() {
+    let node = guarded("256MiB");
+    let endpoint = Endpoint::from_shared(format!("http://{}", node.address)).unwrap();
+    let mut health = HealthClient::new(endpoint.connect().await.unwrap());
+    let mut streams = Vec::new();
+    let refusal = loop {
+        match health.watch(HealthCheckRequest::default()).await {
+            Ok(stream) => streams.push(stream),
+            Err(status) => break status,
+        }
+        assert!(streams.len() < 50, "no limit");
+    };
+    assert_eq!(refusal.code(), tonic::Code::ResourceExhausted);
+    node.still_serves();
+}
+
 /// Regression: 60 unfinished writes took 250 MB with a request budget of 2 MiB.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unfinished_writes_take_no_more_than_their_budget() {

@@ -14,9 +14,10 @@ use kv::engine::EngineKind;
 use kv::error::{ClientError, NodeError};
 use kv::fs::FileSystem;
 use kv::fs::os::OsFileSystem;
-use kv::operator::restore::restore_records;
+use kv::operator::describe::Description;
+use kv::operator::restore::{Lost, RestoreError, restore_records};
+use kv_core::placement::Command;
 use kv_core::{Event, Level, NodeId, ShardId, Version};
-use kv_server::admin::{AcceptLossError, accept_loss};
 use kv_server::repair::repair;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -208,29 +209,29 @@ async fn accepted_loss_restores_writes_and_the_abandoned_disk_starts_over() {
     shard.stop_node(dead).await;
     shard.start_node(behind).await.unwrap();
     let session = shard.service.connect().await.unwrap();
-    let accept = async |lost: &[usize], is_dry_run: bool| {
+    let mut operator = shard.client();
+    let mut accept = async |lost: &[usize], is_dry_run: bool| {
         let lost = lost.iter().map(|index| node(*index)).collect();
-        accept_loss(session.as_ref(), ShardId(0), &lost, 1, is_dry_run).await
+        let command = Command::AcceptLoss { shard: None, lost, at: 1 };
+        let accepted = operator.submit(&command, u64::from(is_dry_run), is_dry_run).await;
+        accepted.map_or_else(|error| error.to_string(), |accepted| accepted.plan.concat())
     };
     let both = [dead, replaced];
     shard.registered(behind).await;
-    while let Err(AcceptLossError::HasWriter { .. }) = accept(&both, true).await {
-        // The session of the old writer has not ended yet.
+    while !accept(&both, true).await.contains("start another one first") {
+        // The sessions of the others have not ended yet.
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    let too_few = accept(&both, false).await.unwrap_err();
-    assert!(matches!(too_few, AcceptLossError::TooFew { .. }), "{too_few}");
     shard.start_node(replaced).await.unwrap();
     shard.registered(replaced).await;
-    let other = accept(&[dead], false).await.unwrap_err();
-    assert!(matches!(other, AcceptLossError::OtherNodes { .. }), "{other}");
-    accept(&both, true).await.unwrap();
+    let other = accept(&[dead], false).await;
+    assert!(other.contains("name exactly the nodes"), "{other}");
+    let planned = accept(&both, true).await;
     assert!(registry::losses(session.as_ref(), ShardId(0)).await.unwrap().1.is_empty());
-    let accepted = accept(&both, false).await.unwrap();
-    assert_eq!(accepted.kept, [node(replaced), node(behind)].into());
+    assert_eq!(accept(&both, false).await, planned);
     shard.write(&mut client, 100, 140).await;
-    let needless = accept(&both, false).await.unwrap_err();
-    assert!(matches!(needless, AcceptLossError::HasWriter { .. }), "{needless}");
+    let needless = accept(&both, true).await;
+    assert!(needless.contains("has a writer"), "{needless}");
 
     shard.start_node(dead).await.unwrap();
     let stopped = shard.nodes[dead].as_mut().unwrap().stopped();
@@ -261,12 +262,17 @@ async fn records_of_a_lost_coordination_service_are_restored_from_the_nodes() {
     shard.stop_node(0).await;
 
     let session = shard.service.connect().await.unwrap();
-    let first = [shard.files(0)];
-    let restored = restore_records(session.as_ref(), &first, false, 7).await.unwrap();
-    assert_eq!(restored.incomplete.len(), 1, "one of three cannot elect");
-    let second = [shard.files(2)];
-    let restored = restore_records(session.as_ref(), &second, false, 7).await.unwrap();
-    assert!(restored.is_complete(), "{restored:?}");
+    let mut described = Vec::new();
+    for index in [0, 2] {
+        described.push(Description::of(&shard.files(index), 7).await.unwrap());
+    }
+    let restore = async |described: &[Description]| {
+        restore_records(session.as_ref(), described, &Lost::Nodes([].into()), false).await
+    };
+    let refused = restore(&described).await.unwrap_err();
+    assert!(matches!(refused, RestoreError::MissingNodes(_)), "{refused}");
+    described.push(Description::of(&shard.files(1), 7).await.unwrap());
+    assert_eq!(restore(&described).await.unwrap().warnings, [""; 0]);
     for index in 0..3 {
         shard.start_node(index).await.unwrap();
     }

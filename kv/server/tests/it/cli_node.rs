@@ -205,6 +205,7 @@ async fn undecided(address: &str) -> kv::server::Server {
         fencing: Fencing::Epoch,
     };
     let map = ClusterMap {
+        down: [].into(),
         nodes: [(NodeId(1), address.to_owned())].into(),
         shards: [(ShardId(0), view)].into(),
         nodes_needed: 1,

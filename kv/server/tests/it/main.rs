@@ -18,6 +18,7 @@ mod http;
 mod http_guarded;
 mod members;
 mod metrics;
+mod runbook;
 mod settings;
 mod support;
 mod tls;

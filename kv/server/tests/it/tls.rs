@@ -312,6 +312,7 @@ async fn only_an_operator_changes_the_cluster() {
     for name in ["client", "operator"] {
         let channel = channel(&certs, &nodes[0], Some(name)).await.unwrap();
         let change = proto::ChangeRequest {
+            token: None,
             change: Some(proto::change_request::Change::RemoveShard(0)),
             dry_run: false,
         };

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use checker::NodeEvent;
-use kv::operator::placement::Request;
-use kv_core::{NodeId, RecordedMessage, SlotRange};
+
+use kv_core::RecordedMessage;
 use rand::rngs::StdRng;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -153,8 +153,8 @@ impl<H: ClusterControl> TestCluster for RealCluster<H> {
         Box::new(self.observer.client(session))
     }
 
-    async fn slots(&self) -> Result<BTreeMap<u32, Vec<SlotRange>>, String> {
-        self.observer.registry().slots().await
+    fn operator_client(&self) -> Option<kv::client::Client> {
+        Some(self.observer.store_client())
     }
 
     async fn spawn(&self, _session: u64, work: Work<()>) -> JoinHandle<()> {
@@ -168,20 +168,6 @@ impl<H: ClusterControl> TestCluster for RealCluster<H> {
                 self.control.cut(from, to, Reason::Partition).await
             }
             Fault::SessionLoss(Endpoint::Node(node)) => self.lose_session(node).await,
-            Fault::ReplaceMember(Endpoint::Node(node)) => {
-                let replaced = self.observer.registry().replace_member(NodeId(node)).await;
-                replaced.map_err(|why| refused(fault, why))
-            }
-            Fault::Drain(Endpoint::Node(node)) => {
-                let drain = Request::Drain(NodeId(node));
-                let drained = self.observer.registry().operate(&drain).await;
-                drained.map_err(|why| refused(fault, why))
-            }
-            Fault::Reshard(resharding) => {
-                let wanted = resharding.request();
-                let done = self.observer.registry().operate(&wanted).await;
-                done.map_err(|why| refused(fault, why))
-            }
             _ => self.control.inject(fault).await,
         };
         self.note(format!("inject {fault:?}"), began, done.as_ref().err());
@@ -241,9 +227,4 @@ impl<H: ClusterControl> TestCluster for RealCluster<H> {
         ];
         logs.chain(others).collect()
     }
-}
-
-/// The operator's request was refused.
-fn refused(fault: &Fault<Endpoint>, why: String) -> BackendError {
-    BackendError::NotUp { what: format!("the operator's request ({})", fault.kind()), why }
 }

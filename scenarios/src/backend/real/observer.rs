@@ -172,9 +172,14 @@ impl Observer {
     /// Client of a session.
     #[must_use]
     pub fn client(&self, session: u64) -> StoreClient {
+        StoreClient::new(&self.store_client(), &self.workload, (self.seed, session))
+    }
+
+    /// A client of the store that knows all nodes.
+    #[must_use]
+    pub fn store_client(&self) -> kv::client::Client {
         let config = ClientConfig { access: self.access.clone(), ..ClientConfig::default() };
-        let base = kv::client::Client::new(self.fronts.clone(), config);
-        StoreClient::new(&base, &self.workload, (self.seed, session))
+        kv::client::Client::new(self.fronts.clone(), config)
     }
 
     /// Reads the events that the nodes have written so far.

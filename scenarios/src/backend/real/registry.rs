@@ -10,14 +10,11 @@ use std::time::Duration;
 
 use kv::coordination::registry::{NODES, node_of, shard_lock};
 use kv::coordination::{Coordination as _, CoordinationError, Session, SessionEvent, lock};
-use kv::operator::members::replace_by_idle;
-use kv::operator::placement::{Request, request};
-use kv_core::{NodeId, SessionId, ShardId, SlotRange};
+
+use kv_core::{SessionId, ShardId};
 use kv_server::zookeeper::{ZooKeeper, ZooKeeperAddress};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
-
-use crate::backend::slots::settled;
 
 /// Session timeout of the observer.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,7 +27,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Last known state of ZooKeeper.
 #[derive(Debug)]
 pub struct ZooKeeperView {
-    zookeeper: ZooKeeper,
     seen: Arc<Mutex<Seen>>,
     task: JoinHandle<()>,
 }
@@ -48,8 +44,8 @@ impl ZooKeeperView {
     pub fn follow(address: ZooKeeperAddress, shards: Vec<u32>) -> Self {
         let seen = Arc::<Mutex<Seen>>::default();
         let zookeeper = ZooKeeper::new(address, None, SESSION_TIMEOUT);
-        let task = tokio::spawn(follow(zookeeper.clone(), shards, seen.clone()));
-        Self { zookeeper, seen, task }
+        let task = tokio::spawn(follow(zookeeper, shards, seen.clone()));
+        Self { seen, task }
     }
 
     /// Session under which a node is registered.
@@ -63,42 +59,6 @@ impl ZooKeeperView {
         while self.seen().sessions.values().any(|open| *open == session) {
             sleep(POLL_INTERVAL).await;
         }
-    }
-
-    /// Replaces a member by an idle node, as `kv admin replace` does. Returns the reason if that is
-    /// not possible.
-    pub async fn replace_member(&self, node: NodeId) -> Result<(), String> {
-        let session = self.connect().await?;
-        let result = replace_by_idle(session.as_ref(), node).await;
-        session.close().await;
-        result.map_err(|it| it.to_string())
-    }
-
-    /// Makes a request as an operator.
-    ///
-    /// # Errors
-    /// Returns the reason if that is not possible.
-    pub async fn operate(&self, wanted: &Request) -> Result<(), String> {
-        let session = self.connect().await?;
-        let result = request(session.as_ref(), wanted, false).await;
-        session.close().await;
-        result.map(drop).map_err(|it| it.to_string())
-    }
-
-    /// Waits until no slot moves, and returns the slots of each shard.
-    ///
-    /// # Errors
-    /// If slots still move after a minute.
-    pub async fn slots(&self) -> Result<BTreeMap<u32, Vec<SlotRange>>, String> {
-        let session = self.connect().await?;
-        let slots = settled(session.as_ref()).await;
-        session.close().await;
-        slots
-    }
-
-    async fn connect(&self) -> Result<Box<dyn Session>, String> {
-        let session = self.zookeeper.connect().await;
-        session.map_err(|it| it.to_string())
     }
 
     /// Node that holds the lock of a shard's elections.

@@ -79,7 +79,7 @@ pub fn kv_toml(scenario: &Scenario, node: u64, at: &NodePaths<'_>) -> String {
     add(format_args!("write_quorum = {}", config.write_quorum));
     add(format_args!("election_quorum = {}", config.election_quorum));
     add(format_args!("fencing = \"{}\"", config.fencing.name()));
-    let placement = if scenario.reshards() { "on-request" } else { "fixed" };
+    let placement = config.placement;
     add(format_args!("placement = \"{placement}\""));
     add(format_args!("\n[coordination]\nkind = \"zookeeper\""));
     add(format_args!("servers = \"{}\"", at.zookeeper));

@@ -4,8 +4,9 @@
 use serde::Deserialize;
 use toml::Spanned;
 
+use super::command::{AdminAction, Resharding};
 use super::disk::{BitFlipTarget, DiskFault};
-use super::reshard::Resharding;
+
 use super::{Fault, LinkConditions};
 use crate::scenario::schedule::{Count, Trigger};
 use crate::scenario::{Group, HumanDuration};
@@ -40,17 +41,23 @@ pub(crate) struct FaultFields {
     pub(crate) replace_member: Option<Spanned<Group>>,
     pub(crate) drain: Option<Spanned<Group>>,
     pub(crate) reshard: Option<Spanned<Resharding>>,
+    pub(crate) remove_member: Option<Spanned<Group>>,
+    pub(crate) admin: Option<Spanned<AdminAction>>,
+    pub(crate) lost_disks: Option<Spanned<Group>>,
+    pub(crate) lost_records: Option<Spanned<LostRecords>>,
     pub(crate) clock: Option<Spanned<Clock>>,
     pub(crate) slow_coordination: Option<Spanned<HumanDuration>>,
     pub(crate) slow_disk: Option<Spanned<SlowDisk>>,
     pub(crate) disk: Option<Spanned<Disk>>,
 }
 
-impl FaultFields {
-    /// Whether the fault makes the nodes move slots.
-    pub(crate) fn moves_slots(&self) -> bool {
-        self.drain.is_some() || self.reshard.is_some()
-    }
+/// `lost_records = {…}`: by default the service returns empty, after the nodes were stopped.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct LostRecords {
+    pub(crate) backup: Option<HumanDuration>,
+    #[serde(default)]
+    pub(crate) while_running: bool,
 }
 
 /// `partition = {…}`: `isolate` (with or without `from`), or `split`, or `one_way`, or `bridge`, or
@@ -153,7 +160,14 @@ impl Fault {
             | Fault::Clone(group)
             | Fault::SessionLoss(group)
             | Fault::ReplaceMember(group)
+            | Fault::RemoveMember(group)
+            | Fault::LostDisks(group)
             | Fault::Drain(group) => group,
+            Fault::Admin(action) => format!("\"{action}\""),
+            Fault::LostRecords { backup, while_running } => {
+                let backup = backup.map(|age| format!("\"{}\"", HumanDuration(age)));
+                format!("{{ while_running = {while_running}{} }}", optional("backup", backup))
+            }
             Fault::Reshard(resharding) => format!("\"{resharding}\""),
             Fault::Clock { node, offset, drift_ppm } => {
                 let offset = HumanDuration(offset);

@@ -7,10 +7,11 @@ use toml::Spanned;
 
 use super::{Located, Span, exercise};
 use crate::scenario::fault::file::{self, FaultFields};
-use crate::scenario::fault::reshard::Resharding;
+
 use crate::scenario::{
-    BitFlipTarget, Cluster, DiskFault, End, Fault, FaultKind, Group, HumanDuration, LinkConditions,
-    NoSuchTarget, Problem, ScheduledFault, Start, Target, Workload, WriterEvent,
+    AdminAction, BitFlipTarget, Cluster, DiskFault, End, Fault, FaultKind, Group, HumanDuration,
+    LinkConditions, NoSuchTarget, Problem, Resharding, ScheduledFault, Start, Target, Workload,
+    WriterEvent,
 };
 
 /// Cluster and workload against which a fault is checked.
@@ -59,7 +60,7 @@ impl Rules<'_> {
         };
         let delay = fault.fault.delay();
         (!delay.is_zero() && from + delay >= over).then(|| Problem::Contradiction {
-            field: "age",
+            field: if fault.fault.kind() == FaultKind::Disk { "age" } else { "backup" },
             why: format!(
                 "({}) is too long: the copy is that old only at {} or later, when the node has to be up again",
                 HumanDuration(delay),
@@ -118,6 +119,7 @@ impl Rules<'_> {
             .map(|until| ("until", until.span()))
             .or(written.lasting.as_ref().map(|lasting| ("for", lasting.span())))
             && kind.is_instantaneous()
+            && !(kind.is_command() && field == "for")
         {
             let why = format!("is not allowed for {kind}, which is over at once; remove it");
             return Err((span, Problem::Contradiction { field, why }));
@@ -200,6 +202,13 @@ impl Rules<'_> {
         simple(written.session_loss.take(), Fault::SessionLoss);
         simple(written.replace_member.take(), Fault::ReplaceMember);
         simple(written.drain.take(), Fault::Drain);
+        simple(written.remove_member.take(), Fault::RemoveMember);
+        simple(written.lost_disks.take(), Fault::LostDisks);
+        found.extend(written.admin.take().map(|it| (Fault::Admin(*it.get_ref()), it.span())));
+        found.extend(written.lost_records.take().map(|written| {
+            let file::LostRecords { backup, while_running } = *written.get_ref();
+            (Fault::LostRecords { backup: backup.map(|age| age.0), while_running }, written.span())
+        }));
         found.extend(written.reshard.take().map(|resharding| {
             let span = resharding.span();
             (Fault::Reshard(resharding.into_inner()), span)
@@ -299,14 +308,23 @@ impl Rules<'_> {
 
     /// Returns the field and the reason if slots cannot move like this.
     fn cannot_reshard(&self, fault: &Fault) -> Option<(&'static str, String)> {
-        let Fault::Reshard(resharding) = fault else {
-            return None;
+        let shards_max = self.cluster.shards_max();
+        let no_shard =
+            |shard| format!("names shard {shard}, and there are never more than {shards_max}");
+        let resharding = match *fault {
+            Fault::Reshard(resharding) => resharding,
+            Fault::Admin(AdminAction::AddReplica(shard) | AdminAction::SetQuorum { shard, .. }) => {
+                return (shard >= shards_max).then(|| ("admin", no_shard(shard)));
+            }
+            Fault::RemoveMember(ref group) if group.0.len() != 1 || !group.0[0].is_single() => {
+                return Some(("remove_member", "takes one member at a time; name one".to_owned()));
+            }
+            _ => return None,
         };
         let config = &self.cluster.config;
         let members = usize::from(config.shards) * config.replication_factor;
         let spare = usize::from(self.cluster.nodes) - members;
-        let shards_max = self.cluster.shards_max();
-        let why = match *resharding {
+        let why = match resharding {
             Resharding::AddShards if spare < config.replication_factor => format!(
                 "needs the nodes of a whole shard: set nodes in [cluster] to at least {}",
                 members + config.replication_factor
@@ -314,7 +332,7 @@ impl Rules<'_> {
             Resharding::Remove(shard) | Resharding::Move { to: shard, .. }
                 if shard >= shards_max =>
             {
-                format!("names shard {shard}, and there are never more than {shards_max}")
+                no_shard(shard)
             }
             _ => return None,
         };

@@ -168,6 +168,7 @@ impl State {
         };
         let (writer, epoch) = (shard.writer, shard.epoch());
         let published = Configuration {
+            election_quorum: None,
             epoch: Epoch(epoch),
             revision: None,
             voters: shard.members.iter().copied().map(NodeId).collect(),

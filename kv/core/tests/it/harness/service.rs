@@ -66,6 +66,7 @@ impl Service {
                 slots: OwnedSlots::first(&SlotRange::partition(1).unwrap()),
                 migrations: Vec::new(),
                 replaced_disks: [].into(),
+                loss_epoch: Epoch(0),
                 fencing,
                 requested: None,
             },

@@ -96,3 +96,15 @@ fn a_writer_without_a_quorum_does_not_release_the_role_because_it_is_asked_to_go
     cluster.settle();
     cluster.assert_fine();
 }
+
+#[test]
+fn r36_a_slow_writer_hands_over_without_waiting_for_its_writes() {
+    let mut cluster = cluster(3, 2);
+    let begun = cluster.write_one(n(1));
+    cluster.input(n(1), Input::TooSlow);
+    assert_eq!(cluster.role_at(n(1)), None);
+    cluster.settle();
+    assert!(!matches!(cluster.reply(begun), Some(Outcome::Fail(_))), "the others may have it");
+    cluster.assert_writer_in(&[n(2), n(3)]);
+    cluster.assert_fine();
+}

@@ -1,15 +1,15 @@
-//! R23 to R31: migrations of slots, at the writers of both shards. `migration.rs` has tests of the
-//! rules for a single slot.
+//! R23 to R31, and R35: migrations of slots, at the writers of both shards. `migration.rs` has
+//! tests of the rules for a single slot.
 
 use bytes::Bytes;
 use kv_core::migration::{Migration, MigrationId, SlotChange, SlotEntry, SlotState};
 use kv_core::{
-    Epoch, Input, NodeId, Offset, Outcome, OwnedSlots, Refusal, ShardId, Slot, SlotRange, Timer,
-    slot_of,
+    Entry, Epoch, Input, NodeId, Offset, Operation, Outcome, OwnedSlots, Refusal, ShardId, Slot,
+    SlotRange, Timer, slot_of,
 };
 
 use crate::harness::Cluster;
-use crate::harness::story::{cluster, n};
+use crate::harness::story::{cluster, n, prepare, version};
 
 const M: MigrationId = MigrationId(1);
 /// The shard of the harness.
@@ -177,4 +177,47 @@ fn r28_target_drops_an_import_that_was_aborted() {
     let state = cluster.replica(n(1)).slot_state(slot());
     assert_eq!(state, SlotState::Absent);
     cluster.assert_fine();
+}
+
+/// Regression: such entries crashed both other members, also after each restart.
+#[test]
+fn r23_followers_refuse_slot_entries_that_no_writer_can_append() {
+    let since = Epoch(5);
+    for change in [SlotChange::Thaw, SlotChange::Drop, SlotChange::Adopt { since }] {
+        let mut cluster = cluster(3, 2);
+        let end = cluster.end_at(n(2));
+        let forged = SlotEntry { migration: M, slots: all(), change, rows: Bytes::new() };
+        let operation = Operation::Slots(Box::new(forged));
+        let entry = Entry { version: version(1, end.offset.0 + 1), operation };
+        for node in [n(2), n(3)] {
+            cluster.inject(n(1), node, prepare(1, end, vec![entry.clone()], end.offset.0 + 1));
+            assert_eq!(cluster.end_at(node), end, "{change:?}");
+        }
+        cluster.depose(n(1));
+        cluster.pass_rounds(3);
+        cluster.must_write(cluster.writer().unwrap());
+        cluster.assert_fine();
+    }
+}
+
+#[test]
+fn r35_after_an_accepted_loss_the_record_decides_which_slots_are_served() {
+    let halves = SlotRange::partition(2).unwrap();
+    for range in halves {
+        let mut cluster = cluster(3, 2);
+        let since = Epoch(2);
+        cluster.change_record(|record| {
+            (record.writer, record.last_writer) = (None, None);
+            (record.epoch, record.loss_epoch) = (since, since);
+            record.slots = vec![OwnedSlots { range, since }];
+            record.election_quorum = 3;
+        });
+        cluster.pass_rounds(20);
+        let is_kept = range.contains(slot());
+        let expected = if is_kept { SlotState::Owned { since } } else { SlotState::Absent };
+        let writer = cluster.writer().unwrap();
+        assert_eq!(cluster.replica(writer).slot_state(slot()), expected);
+        assert_eq!(cluster.service.record.election_quorum, 2);
+        cluster.assert_fine();
+    }
 }

@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use kv::config::{ClusterConfig, NodeConfig, PlacementMode, REPLICATION_FACTOR, Timing};
+use kv::config::{ClusterConfig, NodeConfig, REPLICATION_FACTOR, Timing};
 use kv::engine::EngineConfig;
 use kv::store::StoreConfig;
 use kv::units::{ByteSize, HumanDuration};
 use kv::wal::WalConfig;
 use kv_core::NodeId;
+use kv_core::placement::{PlacementMode, Setting};
 use kv_server::zookeeper::ZooKeeperAddress;
 use tracing_subscriber::EnvFilter;
 
-use super::sections::Placement;
 use super::{ConfigFile, CoordinationKind};
 use crate::cli::arguments;
 
@@ -111,7 +111,7 @@ impl ConfigFile {
         let default = if self.is_alone() { 1 } else { REPLICATION_FACTOR };
         let n = written.replication_factor.unwrap_or(default);
         let quorum = written.write_quorum.unwrap_or(ClusterConfig::majority(n));
-        let (shards, fencing) = (written.shards, written.fencing.into());
+        let (shards, fencing) = (written.shards.unwrap_or(1), written.fencing.into());
         let config = ClusterConfig::new(shards, n, quorum, written.election_quorum, fencing)
             .map_err(|error| anyhow!("cluster.{error}"))?;
         let replace_after = written.replace_after.0;
@@ -119,12 +119,15 @@ impl ConfigFile {
             let (given, least) = (written.replace_after, HumanDuration(REPLACE_AFTER_MIN));
             bail!("cluster.replace_after is {given}; allowed: {least} or more");
         }
-        let placement = match written.placement {
-            Placement::Fixed => PlacementMode::Fixed,
-            Placement::OnRequest => PlacementMode::OnRequest,
-            Placement::Automatic => PlacementMode::Automatic { replace_after },
-        };
-        Ok(ClusterConfig { placement, ..config })
+        let stated = [
+            written.shards.map(|shards| Setting::Shards(shards.into())),
+            written.replication_factor.map(Setting::ReplicationFactor),
+            written.write_quorum.map(Setting::WriteQuorum),
+            written.placement.map(Setting::Placement),
+        ];
+        let stated = stated.into_iter().flatten().collect();
+        let placement = written.placement.unwrap_or(PlacementMode::Automatic);
+        Ok(ClusterConfig { placement, replace_after, stated, ..config })
     }
 
     fn checked_coordination(&self, n: usize) -> anyhow::Result<Option<ZooKeeperAddress>> {
@@ -147,7 +150,7 @@ impl ConfigFile {
                     );
                 }
                 // Only this process can reach the service, so a second node could never join.
-                let shards = usize::from(self.cluster.shards);
+                let shards = usize::from(self.cluster.shards.unwrap_or(1));
                 for (key, count) in [("replication_factor", n), ("shards", shards)] {
                     if count != 1 {
                         bail!(

@@ -3,13 +3,13 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
-use kv::config::{LOG_RETAIN_BYTES, MIGRATION_BYTES_PER_SECOND, Timing};
+use kv::config::{LOG_RETAIN_BYTES, MIGRATION_BYTES_PER_SECOND, REPLACE_AFTER, Timing};
 use kv::engine::{EngineConfig, EngineKind};
 use kv::store::StoreConfig;
 use kv::units::{ByteSize, HumanDuration};
 use kv::wal::WalConfig;
+use kv_core::placement::PlacementMode;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::cli::cluster_flags::Fencing;
@@ -41,35 +41,26 @@ impl Default for NodeSection {
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(in crate::cli) struct ClusterSection {
-    pub(in crate::cli) shards: u16,
+    pub(in crate::cli) shards: Option<u16>,
     pub(in crate::cli) replication_factor: Option<usize>,
     pub(in crate::cli) write_quorum: Option<usize>,
     pub(in crate::cli) election_quorum: Option<usize>,
     pub(in crate::cli) fencing: Fencing,
-    pub(in crate::cli) placement: Placement,
+    pub(in crate::cli) placement: Option<PlacementMode>,
     pub(in crate::cli) replace_after: HumanDuration,
     pub(in crate::cli) migration_rate: ByteSize,
-}
-
-/// Reason for which nodes change the placement of nodes and slots.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(in crate::cli) enum Placement {
-    Fixed,
-    OnRequest,
-    Automatic,
 }
 
 impl Default for ClusterSection {
     fn default() -> Self {
         Self {
-            shards: 1,
+            shards: None,
             replication_factor: None,
             write_quorum: None,
             election_quorum: None,
             fencing: Fencing::Epoch,
-            placement: Placement::Automatic,
-            replace_after: HumanDuration(Duration::from_secs(300)),
+            placement: None,
+            replace_after: HumanDuration(REPLACE_AFTER),
             migration_rate: ByteSize(MIGRATION_BYTES_PER_SECOND),
         }
     }
@@ -81,6 +72,7 @@ pub(in crate::cli) struct CoordinationSection {
     pub(in crate::cli) kind: CoordinationKind,
     pub(in crate::cli) servers: Option<String>,
     pub(in crate::cli) auth_file: Option<PathBuf>,
+    pub(in crate::cli) allow_open: bool,
     pub(in crate::cli) session_timeout: HumanDuration,
 }
 
@@ -90,6 +82,7 @@ impl Default for CoordinationSection {
             kind: CoordinationKind::Embedded,
             servers: None,
             auth_file: None,
+            allow_open: false,
             session_timeout: HumanDuration(Timing::default().session_timeout),
         }
     }

@@ -32,6 +32,13 @@ impl ConfigFile {
         self.tls.peer_ca.is_some() || self.auth.peer_token_file.is_some() || self.is_alone()
     }
 
+    /// Whether the node refuses records in ZooKeeper that anyone can change. They would let anyone
+    /// do what it allows only operators.
+    pub(in crate::cli) fn needs_private_records(&self) -> bool {
+        let authenticates = self.authenticates_clients() || self.authenticates_peers();
+        authenticates && !self.is_alone() && !self.coordination.allow_open
+    }
+
     pub(super) fn check_security(&self) -> anyhow::Result<()> {
         let tls = &self.tls;
         match (&tls.cert, &tls.key) {
@@ -49,6 +56,12 @@ impl ConfigFile {
             bail!(
                 "auth.peer_token_file is not set; clients must authenticate, but any caller could act as a member of the cluster; \
                  set it, or tls.peer_ca"
+            );
+        }
+        if self.needs_private_records() && self.coordination.auth_file.is_none() {
+            bail!(
+                "coordination.auth_file is not set; callers must authenticate, but anyone who reaches ZooKeeper could change the \
+                 cluster's records; set it, or allow this with coordination.allow_open = true (--allow-open-zookeeper)"
             );
         }
         self.check_open("node.listen", &self.node.listen)?;

@@ -6,7 +6,7 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -146,6 +146,24 @@ impl Server {
         }
     }
 
+    /// Copies the data of the server.
+    pub(crate) fn back_up(&self) -> tempfile::TempDir {
+        let backup = memory_dir();
+        copy(&self.dir.path().join("data"), backup.path());
+        backup
+    }
+
+    /// Kills the server, and starts it again with the data of a backup, or with none.
+    pub(crate) fn lose_data(&mut self, backup: Option<&Path>) {
+        self.kill();
+        let data = self.dir.path().join("data");
+        std::fs::remove_dir_all(&data).expect("the directory can be written");
+        std::fs::create_dir(&data).expect("the directory can be written");
+        backup.inspect(|backup| copy(backup, &data));
+        self.run();
+        self.wait();
+    }
+
     /// Sends SIGSTOP. The server keeps its connections, and does nothing.
     pub(crate) fn pause(&self) {
         self.signal("STOP");
@@ -174,6 +192,11 @@ impl Drop for Server {
             eprintln!("end of the log of ZooKeeper on port {}:\n{end}", self.port);
         }
     }
+}
+
+fn copy(from: &Path, to: &Path) {
+    let status = Command::new("cp").arg("-a").arg(from.join(".")).arg(to).status();
+    assert!(status.is_ok_and(|status| status.success()), "cp");
 }
 
 /// Directory in memory, if the system has one. On a busy disk, one sync can take longer than the

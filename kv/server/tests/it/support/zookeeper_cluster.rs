@@ -110,7 +110,7 @@ impl Cluster {
         Command::new(env!("CARGO_BIN_EXE_kv"))
             .arg("admin")
             .args(arguments)
-            .args(["--zookeeper", &self.zookeeper_address()])
+            .args(self.addresses.iter().flat_map(|address| ["--node", address]))
             .output()
             .unwrap()
     }

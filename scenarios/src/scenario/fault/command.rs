@@ -1,10 +1,9 @@
-//! Changes of the placement of slots: `reshard = "move 0..512 to 1"`.
+//! Commands of an operator that name no node: `reshard = "move 0..512 to 1"`, `admin = "withdraw"`.
 
 use std::fmt;
 use std::str::FromStr;
 
-use kv::operator::placement::Request;
-use kv_core::{ShardId, SlotRange};
+use kv_core::SlotRange;
 use serde::Deserialize;
 
 /// Change of the placement of slots. The nodes carry it out step by step.
@@ -30,19 +29,6 @@ pub enum Resharding {
     "unknown resharding \"{0}\"; allowed: \"add shards\", \"remove SHARD\", \"move FIRST..END to SHARD\", such as \"move 0..512 to 1\""
 )]
 pub struct UnknownResharding(String);
-
-impl Resharding {
-    /// The request of the operator.
-    #[must_use]
-    pub fn request(self) -> Request {
-        let shard = |shard: u16| ShardId(shard.into());
-        match self {
-            Self::AddShards => Request::Rebalance,
-            Self::Remove(removed) => Request::RemoveShard(shard(removed)),
-            Self::Move { slots, to } => Request::Move { slots: vec![slots], to: shard(to) },
-        }
-    }
-}
 
 impl FromStr for Resharding {
     type Err = UnknownResharding;
@@ -78,6 +64,67 @@ impl fmt::Display for Resharding {
             Self::AddShards => f.write_str("add shards"),
             Self::Remove(shard) => write!(f, "remove {shard}"),
             Self::Move { slots, to } => write!(f, "move {slots} to {to}"),
+        }
+    }
+}
+
+/// Another command. The operator takes its nodes and numbers from the state of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub enum AdminAction {
+    /// Adds a node without a role to this shard.
+    AddReplica(u16),
+    /// Changes the write quorum.
+    SetQuorum {
+        /// The shard.
+        shard: u16,
+        /// The new write quorum.
+        quorum: usize,
+    },
+    /// Withdraws the newest pending request.
+    Withdraw,
+    /// Aborts the newest migration.
+    Abort,
+    /// Lets a drained node have roles again.
+    Undrain,
+    /// Turns the automatic placement on.
+    Automate,
+}
+
+impl TryFrom<String> for AdminAction {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let words: Vec<&str> = text.split_whitespace().collect();
+        let parse = || match words.as_slice() {
+            ["add", "replica", "to", shard] => Some(Self::AddReplica(shard.parse().ok()?)),
+            ["set", "quorum", "of", shard, "to", quorum] => {
+                Some(Self::SetQuorum { shard: shard.parse().ok()?, quorum: quorum.parse().ok()? })
+            }
+            ["withdraw"] => Some(Self::Withdraw),
+            ["abort"] => Some(Self::Abort),
+            ["undrain"] => Some(Self::Undrain),
+            ["automate"] => Some(Self::Automate),
+            _ => None,
+        };
+        parse().ok_or_else(|| {
+            format!(
+                "unknown command \"{text}\"; allowed: \"add replica to SHARD\", \"set quorum of SHARD to Q\", \"withdraw\", \
+                 \"abort\", \"undrain\", \"automate\""
+            )
+        })
+    }
+}
+
+impl fmt::Display for AdminAction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AddReplica(shard) => write!(f, "add replica to {shard}"),
+            Self::SetQuorum { shard, quorum } => write!(f, "set quorum of {shard} to {quorum}"),
+            Self::Withdraw => f.write_str("withdraw"),
+            Self::Abort => f.write_str("abort"),
+            Self::Undrain => f.write_str("undrain"),
+            Self::Automate => f.write_str("automate"),
         }
     }
 }

@@ -1,0 +1,146 @@
+//! `kv admin describe` and `kv admin restore-records`: the only commands that need no running node.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use clap::Args;
+use kv::coordination::Coordination as _;
+use kv::operator::describe::Description;
+use kv::operator::restore::{Lost, RestoreError, Restored, RestoredShard, restore_records};
+use kv_core::NodeId;
+use kv_core::placement::{names, slot_list};
+use kv_server::zookeeper::{Identity, ZooKeeper, ZooKeeperAddress};
+use serde_json::json;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::cli::arguments::{self, node_id, seed};
+use crate::cli::{Exit, data, print};
+
+/// Interval at which a restore checks whether the sessions of the nodes have ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Describe the directory of a stopped node for `restore-records`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example:
+  kv admin describe ./n1 > n1.json
+
+The description has a few kilobytes, and no keys or values. It is valid until the node runs again.")]
+pub(super) struct Describe {
+    /// The data directory, as given to `kv serve --data`.
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+}
+
+impl Describe {
+    pub(super) async fn run(self) -> anyhow::Result<Exit> {
+        print(&json!(describe(&self.directory).await?).to_string());
+        Ok(Exit::Done)
+    }
+}
+
+async fn describe(directory: &Path) -> anyhow::Result<Description> {
+    Ok(Description::of(&data::open(directory)?, seed()).await?)
+}
+
+/// Restore the cluster's records in ZooKeeper from the directories of all nodes.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example:
+  kv admin restore-records --zookeeper 127.0.0.1:2181/splitbrain ./n1 n2.json n3.json --dry-run
+
+Use this command if ZooKeeper has lost its data, or has returned with an older copy of it:
+  1. Stop all nodes, if possible before ZooKeeper runs again.
+  2. On each machine, run `kv admin describe DIR > FILE`, and collect the files.
+  3. Run this command once, with all files or directories. It replaces the records, or changes nothing.
+  4. Start the nodes.
+
+With the directories of all nodes, no acknowledged write is lost.")]
+pub(super) struct RestoreRecords {
+    /// Data directories of stopped nodes, or files that `kv admin describe` has written.
+    #[arg(value_name = "DIR|FILE", required = true)]
+    sources: Vec<PathBuf>,
+    /// Restore without these nodes, whose directories are permanently lost.
+    #[arg(long, value_name = "NODE[,NODE...]", value_delimiter = ',', value_parser = node_id)]
+    lost: Vec<NodeId>,
+    /// Restore without all nodes that are not described, also if their ids are unknown.
+    #[arg(long, conflicts_with = "lost")]
+    others_are_lost: bool,
+    /// Print the result, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Connect to these ZooKeeper servers, and use the cluster's path in them.
+    #[arg(long, value_name = "HOST:PORT[,HOST:PORT...][/CHROOT]")]
+    zookeeper: ZooKeeperAddress,
+    /// Authenticate to ZooKeeper as the cluster's nodes do. The file has one line, USER:PASSWORD.
+    #[arg(long, value_name = "FILE")]
+    zookeeper_auth_file: Option<PathBuf>,
+    /// Wait at most this long for ZooKeeper, such as `5s`.
+    #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "5s")]
+    timeout: Duration,
+    /// Wait at most this long until the sessions of the stopped nodes have ended.
+    #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "15s")]
+    wait: Duration,
+    /// Print the result as one line of JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+impl RestoreRecords {
+    pub(super) async fn run(self) -> anyhow::Result<Exit> {
+        let mut descriptions = Vec::new();
+        for source in &self.sources {
+            let description = read(source).await;
+            descriptions
+                .push(description.with_context(|| format!("cannot use {}", source.display()))?);
+        }
+        let named = || Lost::Nodes(self.lost.iter().copied().collect());
+        let lost = if self.others_are_lost { Lost::Others } else { named() };
+        let identity = self.zookeeper_auth_file.as_deref().map(Identity::from_file).transpose()?;
+        let service = ZooKeeper::new(self.zookeeper.clone(), identity, self.timeout);
+        let session = timeout(self.timeout, service.connect()).await.map_err(|_| {
+            let address = &self.zookeeper;
+            anyhow!("no answer from ZooKeeper at {address}; check the address, and that it runs")
+        })??;
+        let deadline = Instant::now() + self.wait;
+        let restored = loop {
+            match restore_records(session.as_ref(), &descriptions, &lost, self.dry_run).await {
+                Err(RestoreError::Running(_)) if Instant::now() < deadline => {}
+                result => break result,
+            }
+            sleep(POLL_INTERVAL).await;
+        };
+        session.close().await;
+        let restored = restored?;
+        let mut json = json!(restored);
+        json["dry_run"] = self.dry_run.into();
+        print(&if self.json { json.to_string() } else { self.as_text(&restored) });
+        Ok(Exit::Done)
+    }
+
+    fn as_text(&self, Restored { cluster, nodes, lost, shards, warnings }: &Restored) -> String {
+        let verb = if self.dry_run { "would restore" } else { "restored" };
+        let without =
+            if lost.is_empty() { String::new() } else { format!(", without {}", names(lost)) };
+        let mut lines =
+            vec![format!("{verb} the records of cluster {cluster} from {}{without}", names(nodes))];
+        for RestoredShard { shard, epoch, voters, write_quorum, slots } in shards {
+            let (voters, slots) = (names(voters), slot_list(slots));
+            lines.push(format!(
+                "shard {shard}: {voters}; write quorum {write_quorum}; epoch {epoch}; slots {slots}"
+            ));
+        }
+        lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
+        lines.join("\n")
+    }
+}
+
+/// Describes a directory, or reads the description in a file.
+async fn read(source: &Path) -> anyhow::Result<Description> {
+    if source.is_dir() {
+        return describe(source).await;
+    }
+    serde_json::from_slice(&std::fs::read(source)?)
+        .context("it is not a complete output of `kv admin describe`")
+}

@@ -1,0 +1,193 @@
+//! The client's side of the commands of operators. Any node takes them, so the client tries one
+//! after the other.
+
+use std::time::Duration;
+
+use kv_core::placement::{Accepted, Command, Overview, RequestState};
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+
+use super::Client;
+use super::pool::Rpc;
+use crate::error::ClientError;
+use crate::wire::{command_to_proto, proto};
+
+/// Interval at which the state of a request is read, and pause before the next node is tried.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Reason that the state which a command asks for was not observed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AdminError {
+    /// The command is not possible, or not allowed. Nothing has changed.
+    #[error("{0}")]
+    Refused(String),
+    /// No node could take the command. Nothing has changed.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The command may have been accepted.
+    #[error(
+        "{0}; the outcome is unknown, and `kv admin status` shows whether a request is pending"
+    )]
+    Unknown(String),
+    /// The request was accepted, and is not done yet.
+    #[error(
+        "request {request} is not done yet: it waits for {awaited}; the cluster continues with it, unless you run \
+         `kv admin withdraw {request}`"
+    )]
+    Pending { request: u64, awaited: String },
+    /// The request was withdrawn before it was done.
+    #[error(
+        "request {0} was withdrawn before it was done; `kv admin status` shows the present state"
+    )]
+    Withdrawn(u64),
+}
+
+impl Client {
+    /// Fetches a summary of the cluster.
+    ///
+    /// # Errors
+    /// `Refused` without an operator's credentials, otherwise `Unavailable`.
+    pub async fn overview(&mut self) -> Result<Overview, AdminError> {
+        let call = async |mut rpc: Rpc, request| rpc.placement(request).await;
+        let reply = self.operate(proto::PlacementRequest {}, false, call).await?;
+        serde_json::from_str(&reply.json).map_err(|error| {
+            AdminError::Refused(format!("the node's reply is unreadable: {error}; use its version"))
+        })
+    }
+
+    /// Sends a command, and returns the number of its request. `token` must be random: the command
+    /// may be sent to several nodes, and takes effect once. With `is_dry_run`, nothing changes.
+    ///
+    /// # Errors
+    /// `Refused`, `Unavailable` or `Unknown`.
+    pub async fn submit(
+        &mut self,
+        command: &Command,
+        token: u64,
+        is_dry_run: bool,
+    ) -> Result<Accepted, AdminError> {
+        let change = Some(command_to_proto(command));
+        let message = proto::ChangeRequest { change, token: Some(token), dry_run: is_dry_run };
+        let call = async |mut rpc: Rpc, request| rpc.change(request).await;
+        let proto::ChangeReply { plan, request, warnings } =
+            self.operate(message, !is_dry_run, call).await?;
+        Ok(Accepted { request, plan, warnings })
+    }
+
+    /// Waits until the request of a command is done, and returns the cluster as it was seen then.
+    /// After an accepted loss, it also waits for a writer. `show` gets what the request waits for,
+    /// whenever that changes.
+    ///
+    /// # Errors
+    /// `Withdrawn`; after the time limit `Pending`, or `Unknown` if no node has reported the state.
+    pub async fn wait_for(
+        &mut self,
+        request: u64,
+        command: &Command,
+        limit: Duration,
+        mut show: impl FnMut(&str),
+    ) -> Result<Overview, AdminError> {
+        let deadline = Instant::now() + limit;
+        let mut last = AdminError::Unknown(format!("no node knows request {request}"));
+        loop {
+            match self.overview().await {
+                Ok(overview) => match progress(&overview, request, command) {
+                    Some(Ok(())) => return Ok(overview),
+                    Some(Err(AdminError::Pending { awaited, .. })) => {
+                        let pending = AdminError::Pending { request, awaited: awaited.clone() };
+                        if std::mem::replace(&mut last, pending) != last {
+                            show(&awaited);
+                        }
+                    }
+                    Some(Err(error @ AdminError::Withdrawn(_))) => return Err(error),
+                    Some(Err(error)) => last = error,
+                    None => {} // The node may read from a server that lags.
+                },
+                Err(error) => last = AdminError::Unknown(error.to_string()),
+            }
+            if Instant::now() >= deadline {
+                return Err(last);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Makes a call at one node after the other, until one decides it or the deadline has passed.
+    async fn operate<M: Clone, R, F>(
+        &mut self,
+        message: M,
+        is_change: bool,
+        call: impl Fn(Rpc, tonic::Request<M>) -> F,
+    ) -> Result<R, AdminError>
+    where
+        F: Future<Output = Result<tonic::Response<R>, tonic::Status>>,
+    {
+        if self.cluster().nodes.is_empty() {
+            self.refresh().await.map_err(|error| match error {
+                ClientError::Rejected(_) => AdminError::Refused(error.to_string()),
+                error => AdminError::Unavailable(error.to_string()),
+            })?;
+        }
+        let deadline = Instant::now() + self.config.timeout;
+        let times = (self.config.attempt_timeout, self.config.timeout / 2);
+        let mut may_have_happened = false;
+        loop {
+            let mut addresses = self.seeds.clone();
+            addresses.extend(self.addresses().into_iter().filter(|it| !self.seeds.contains(it)));
+            let address = &addresses[self.admin_node % addresses.len()];
+            let why = match self.pool.operate(address, times, message.clone(), &call).await {
+                Ok(Ok(reply)) => return Ok(reply),
+                Ok(Err(status)) => {
+                    let why = status.message().to_owned();
+                    match status.code() {
+                        Code::Aborted => {}
+                        code if !is_refusal(code) => may_have_happened |= is_change,
+                        // The earlier attempt may still take effect.
+                        _ if may_have_happened => return Err(AdminError::Unknown(why)),
+                        _ => return Err(AdminError::Refused(why)),
+                    }
+                    why
+                }
+                Err(error) => error.to_string(),
+            };
+            self.admin_node += 1;
+            if Instant::now() >= deadline {
+                let error =
+                    if may_have_happened { AdminError::Unknown } else { AdminError::Unavailable };
+                return Err(error(why));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Whether every node would refuse the call with this status.
+fn is_refusal(code: Code) -> bool {
+    use Code::{FailedPrecondition, InvalidArgument, PermissionDenied, Unauthenticated};
+    matches!(code, FailedPrecondition | InvalidArgument | PermissionDenied | Unauthenticated)
+}
+
+/// The state of a request. `None` if the overview does not have it.
+fn progress(overview: &Overview, number: u64, command: &Command) -> Option<Result<(), AdminError>> {
+    // After a restore without some nodes, another request may have the number.
+    let request =
+        overview.requests.iter().find(|it| it.number == number && it.command == *command)?;
+    Some(match (request.state, &request.command) {
+        (RequestState::Withdrawn, _) => Err(AdminError::Withdrawn(number)),
+        (RequestState::Pending, _) => {
+            let awaited = overview.waits_for.get(&number).cloned().unwrap_or_default();
+            Err(AdminError::Pending { request: number, awaited })
+        }
+        (RequestState::Done, Command::AcceptLoss { lost, .. }) => {
+            let mut shards = overview.shards.iter();
+            match shards.find(|it| lost.is_subset(&it.voters) && it.writer.is_none()) {
+                Some(it) => Err(AdminError::Unknown(format!(
+                    "the loss is accepted, but shard {} has not elected a writer yet",
+                    it.shard
+                ))),
+                None => Ok(()),
+            }
+        }
+        (RequestState::Done, _) => Ok(()),
+    })
+}

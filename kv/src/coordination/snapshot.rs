@@ -1,0 +1,134 @@
+//! Reads everything on which the placement depends, and writes the changes to it by one conditional
+//! set.
+
+use std::collections::BTreeMap;
+
+use futures::future::try_join_all;
+use futures::try_join;
+use kv_core::placement::{Cluster, Node};
+use kv_core::{NodeId, ShardId};
+
+use super::records::{Records, Revised};
+use super::registry::{self, DiskRecord};
+use super::{Change, CoordinationError, Session};
+
+/// A cluster as it was read, with the versions of its znodes.
+#[derive(Clone, Debug)]
+pub struct Snapshot {
+    pub cluster: Cluster,
+    /// The same desired state and shard records, with their revisions.
+    pub records: Records,
+    desired_version: Option<u64>,
+    disks: BTreeMap<NodeId, (u64, DiskRecord)>,
+    losses_versions: BTreeMap<ShardId, Option<u64>>,
+}
+
+/// Reads the desired state, and then the shard records. Returns the version of the former, too.
+pub async fn read_records(
+    session: &dyn Session,
+) -> Result<(Option<u64>, Records), CoordinationError> {
+    let (version, desired) = registry::desired(session).await?;
+    let ids = registry::shards(session).await?;
+    let records = try_join_all(ids.into_iter().map(|id| registry::record(session, id))).await?;
+    let revised = records.into_iter().flatten();
+    let shards = revised.map(|(revision, record)| (record.shard, Revised { revision, record }));
+    Ok((version, Records { desired, shards: shards.collect() }))
+}
+
+impl Snapshot {
+    /// Reads the cluster. The liveness of the writers is read after the records (R12).
+    ///
+    /// # Errors
+    /// Errors of the session. `Conflict` if a migration began or ended meanwhile.
+    pub async fn read(session: &dyn Session) -> Result<Self, CoordinationError> {
+        let ((desired_version, records), ids) =
+            try_join!(read_records(session), registry::known_nodes(session))?;
+        let node = async |id| {
+            let (registration, disk) =
+                try_join!(registry::registration(session, id), registry::disk(session, id))?;
+            Ok::<_, CoordinationError>((id, registration, disk))
+        };
+        let losses = records.shards.keys().map(|shard| registry::losses(session, *shard));
+        let (nodes, losses) =
+            try_join!(try_join_all(ids.into_iter().map(node)), try_join_all(losses))?;
+        let shards = records.shards.iter().map(|(shard, it)| (*shard, it.record.clone()));
+        let mut cluster = Cluster {
+            desired: records.desired.clone(),
+            shards: shards.collect(),
+            ..Cluster::default()
+        };
+        let (mut disks, mut losses_versions) = (BTreeMap::new(), BTreeMap::new());
+        for (id, registration, disk) in nodes {
+            let Some((version, disk)) = disk else { continue };
+            let DiskRecord { shard, is_repairing, losses, .. } = disk;
+            let session = registration.map(|it| it.session);
+            cluster
+                .nodes
+                .insert(id, Node { session, home: shard.map(ShardId), is_repairing, losses });
+            disks.insert(id, (version, disk));
+        }
+        for (shard, (version, list)) in records.shards.keys().zip(losses) {
+            cluster.losses.insert(*shard, list);
+            losses_versions.insert(*shard, version);
+        }
+        if !cluster.is_consistent() {
+            return Err(CoordinationError::Conflict);
+        }
+        Ok(Self { cluster, records, desired_version, disks, losses_versions })
+    }
+
+    /// Replaces the cluster by a changed copy of it, and returns the new records. Every write
+    /// changes the desired state, so of two writes from the same reading only one succeeds.
+    ///
+    /// # Errors
+    /// Errors of the session. `Conflict` if something that changes has changed since it was read.
+    pub async fn write(
+        &self,
+        session: &dyn Session,
+        mut next: Cluster,
+    ) -> Result<Records, CoordinationError> {
+        if next == self.cluster {
+            return Ok(self.records.clone());
+        }
+        next.desired.revision += 1;
+        let mut changes = vec![registry::set_desired(self.desired_version, &next.desired)];
+        changes.extend(self.disk_changes(&next));
+        for (shard, Revised { revision, .. }) in &self.records.shards {
+            if !next.shards.contains_key(shard) {
+                changes.push(registry::remove_shard(*shard, *revision));
+            }
+        }
+        let mut shards = BTreeMap::new();
+        for (shard, record) in next.shards {
+            let revision = match self.records.shards.get(&shard) {
+                Some(known) if known.record == record => known.revision,
+                Some(known) => {
+                    changes.push(registry::change_shard(known.revision, &record));
+                    known.revision + 1
+                }
+                None => {
+                    changes.push(registry::create_shard(&record));
+                    0
+                }
+            };
+            shards.insert(shard, Revised { revision, record });
+        }
+        session.multi(changes).await?;
+        Ok(Records { desired: next.desired, shards })
+    }
+
+    /// The changes of the disk records and of the lists of losses.
+    fn disk_changes(&self, next: &Cluster) -> Vec<Change> {
+        let disks = self.disks.iter().filter_map(|(id, (version, disk))| {
+            let Node { home, is_repairing, losses, .. } = *next.nodes.get(id)?;
+            let changed = DiskRecord { shard: home.map(|it| it.0), is_repairing, losses, ..*disk };
+            (changed != *disk).then(|| registry::set_disk(*id, Some(*version), &changed))
+        });
+        let losses = self.losses_versions.iter().filter_map(|(shard, version)| {
+            let list = next.losses.get(shard)?;
+            let has_changed = self.cluster.losses.get(shard) != Some(list);
+            has_changed.then(|| registry::set_losses(*shard, *version, list))
+        });
+        disks.chain(losses).collect()
+    }
+}

@@ -1,0 +1,262 @@
+//! R36: a writer that is slow by its own fault hands its role over. If the others are no faster, it
+//! stays.
+//!
+//! ```text
+//!   writer                           voter                        other voters
+//!     ├──── Probe ────────────────────►├──── Probe ────────────────►│
+//!     │                                │◄─── ProbeReply: my sync ───┤
+//!     │◄─── ProbeReply: my sync, and ──┤
+//!           a commit without you
+//! ```
+//!
+//! From its own measurements a writer cannot tell its own slow links from those of everyone. So
+//! while a commit is late it probes the voters, and these probe each other. A probe is answered at
+//! once, without the disk. The replies also tell slow voters from dead ones: a rollback or an
+//! election would need the same slow disks, so the writer waits for them instead.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use kv_core::{Epoch, Fencing, Input, NodeId, Offset, ShardRecord};
+use tokio::time::Instant;
+
+use super::Driver;
+use crate::error::NodeError;
+use crate::message::PeerMessage;
+
+/// Number of commit timeouts for which every commit must be late before the writer hands over.
+const LATE_TIMEOUTS: u32 = 2;
+/// Factor by which another writer must be faster. So the role never moves between equals.
+const SPEEDUP_MIN: u32 = 2;
+/// Number of quorum timeouts for which the writer waits for slow voters. Its log grows meanwhile.
+const PATIENCE_TIMEOUTS: u32 = 4;
+
+/// How fast this member and the other voters are.
+pub(super) struct Pace {
+    /// Start of the clock whose times are in the probes.
+    origin: Instant,
+    /// Start of each durable effect that is not synced yet.
+    syncs: VecDeque<Instant>,
+    last_sync: Duration,
+    /// The appends of this writer that Q voters have not committed yet: the last offset of each,
+    /// its time, and whether it has writes of clients.
+    appends: VecDeque<(Offset, Instant, bool)>,
+    /// Present while no write has been acknowledged in time since a late commit. It outlasts
+    /// rollbacks.
+    late: Option<Late>,
+    next_probe: Instant,
+    replies: BTreeMap<NodeId, Reply>,
+}
+
+/// A period of late commits.
+#[derive(Clone, Copy)]
+struct Late {
+    since: Instant,
+    until: Instant,
+    /// The longest time that one of them took.
+    longest: Duration,
+}
+
+/// The last reply of a voter to a probe.
+struct Reply {
+    at: Instant,
+    /// Time from sending it an entry until it has reported the commit: two round trips, and its
+    /// sync.
+    vote: Duration,
+    /// Time that a commit would take if it replaced the writer.
+    commit: Option<Duration>,
+}
+
+impl Pace {
+    pub(super) fn new() -> Self {
+        let now = Instant::now();
+        Self {
+            origin: now,
+            syncs: VecDeque::new(),
+            last_sync: Duration::ZERO,
+            appends: VecDeque::new(),
+            late: None,
+            next_probe: now,
+            replies: BTreeMap::new(),
+        }
+    }
+
+    /// A durable effect was issued.
+    pub(super) fn on_issued(&mut self) {
+        self.syncs.push_back(Instant::now());
+    }
+
+    pub(super) fn on_synced(&mut self, count: usize) {
+        if let Some(oldest) = self.syncs.drain(..count).next() {
+            self.last_sync = oldest.elapsed();
+        }
+    }
+
+    /// The writer has appended the entries up to an offset.
+    pub(super) fn on_appended(&mut self, last: Offset, has_writes: bool) {
+        self.appends.push_back((last, Instant::now(), has_writes));
+    }
+
+    pub(super) fn on_truncated(&mut self) {
+        self.appends.clear();
+    }
+
+    /// Q voters have committed the entries up to an offset.
+    fn on_committed(&mut self, upto: Offset, commit_timeout: Duration) {
+        while let Some((_, at, has_writes)) = self.appends.pop_front_if(|it| it.0 <= upto) {
+            if !self.note_wait(at, commit_timeout) && has_writes {
+                self.late = None;
+            }
+        }
+    }
+
+    /// Notes a commit that has been awaited since some time. Returns whether it is late. The
+    /// reply has yet to reach the client, so that is earlier than the timeout.
+    fn note_wait(&mut self, since: Instant, commit_timeout: Duration) -> bool {
+        let (until, longest) = (Instant::now(), since.elapsed());
+        let is_late = longest >= commit_timeout * 3 / 4;
+        if is_late {
+            let late = self.late.get_or_insert(Late { since, until, longest });
+            (late.until, late.longest) = (until, longest.max(late.longest));
+        }
+        is_late
+    }
+
+    /// Start of the writer's longest wait for a commit or for its disk.
+    fn waits_since(&self) -> Option<Instant> {
+        let appended = self.appends.front().map(|(_, at, _)| at);
+        appended.into_iter().chain(self.syncs.front()).min().copied()
+    }
+
+    /// Time that a sync of this member takes.
+    fn sync(&self) -> Duration {
+        self.syncs.front().map(Instant::elapsed).unwrap_or_default().max(self.last_sync)
+    }
+
+    /// Time for this member's own sync and the votes of `count` others that have replied within
+    /// `age`. `None` if there are too few.
+    fn commit_time(
+        &self,
+        count: usize,
+        age: Duration,
+        counts: impl Fn(&NodeId) -> bool,
+    ) -> Option<Duration> {
+        let recent = self.replies.iter().filter(|(id, it)| counts(id) && it.at.elapsed() <= age);
+        let mut votes: Vec<Duration> = recent.map(|(_, reply)| reply.vote).collect();
+        votes.sort_unstable();
+        votes.get(..count)?.iter().copied().chain([self.sync()]).max()
+    }
+}
+
+impl Driver {
+    /// The record of the shard, if its protocol lets a writer hand over.
+    fn paced_record(&self) -> Option<&ShardRecord> {
+        let record = &self.replica.observed()?.record;
+        (record.fencing == Fencing::Epoch).then_some(record)
+    }
+
+    /// Whether the session is known to live, so that the member can take part in an election.
+    fn reaches_coordination(&self) -> bool {
+        self.lease.is_some_and(|lease| self.clock.now() < lease.until)
+    }
+
+    /// Time of the writer's next probe.
+    pub(super) fn next_probe(&self) -> Option<Instant> {
+        self.replica.role_of().and(self.paced_record())?;
+        let due = self.pace.waits_since()? + self.config.timing.commit_timeout / 4;
+        Some(due.max(self.pace.next_probe))
+    }
+
+    /// Probes the voters while a commit is late, and hands the role over if one of them is faster.
+    pub(super) fn check_pace(&mut self) -> Result<(), NodeError> {
+        let Some(epoch) = self.replica.role_of() else {
+            self.pace.appends.clear();
+            let writer = self.paced_record().and_then(|record| record.writer);
+            self.pace.late.take_if(|_| writer.is_some_and(|it| it.node != self.config.id));
+            return Ok(());
+        };
+        let timing = &self.config.timing;
+        let (timeout, interval) = (timing.commit_timeout, timing.heartbeat_interval);
+        if !self.pace.appends.is_empty() {
+            self.pace.on_committed(self.replica.committed_by_quorum(), timeout);
+        }
+        if self.next_probe().is_some_and(|at| at <= Instant::now()) {
+            self.pace.next_probe = Instant::now() + interval;
+            self.probe(epoch);
+        }
+        if let Some(since) = self.pace.waits_since() {
+            self.pace.note_wait(since, timeout);
+        }
+        let is_long = |late: &Late| late.until - late.since >= timeout * LATE_TIMEOUTS;
+        let Some(late) = self.pace.late.filter(is_long) else { return Ok(()) };
+        let is_faster = |reply: &Reply| {
+            let fast_enough = (late.longest / SPEEDUP_MIN).min(timeout * 3 / 4);
+            reply.at.elapsed() <= timeout && reply.commit.is_some_and(|time| time < fast_enough)
+        };
+        if self.pace.replies.values().any(is_faster) && self.reaches_coordination() {
+            let waited_ms = late.longest.as_millis();
+            tracing::warn!(waited_ms, "commits are slow because of this node; handing over");
+            self.step(Input::TooSlow)?;
+        }
+        Ok(())
+    }
+
+    /// Whether the writer's quorum is alive and only slow. It neither rolls back nor steps down
+    /// then.
+    pub(super) fn is_quorum_slow(&self) -> bool {
+        let (timing, pace) = (&self.config.timing, &self.pace);
+        let (Some(record), Some(since)) = (self.paced_record(), pace.waits_since()) else {
+            return false;
+        };
+        let is_voter = |node: &NodeId| record.voters.contains(node);
+        let commit = pace.commit_time(record.write_quorum - 1, timing.commit_timeout, is_voter);
+        since.elapsed() < timing.quorum_timeout * PATIENCE_TIMEOUTS
+            && commit.is_some_and(|time| time >= timing.commit_timeout / 2)
+    }
+
+    /// Probes the voters other than the writer.
+    fn probe(&self, epoch: Epoch) {
+        let Some(record) = self.paced_record() else { return };
+        let writer = record.writer.map(|writer| writer.node);
+        let sent = self.pace.origin.elapsed();
+        for &to in record.voters.iter().filter(|it| **it != self.config.id && Some(**it) != writer)
+        {
+            self.transport.send(to, PeerMessage::Probe { epoch, sent });
+        }
+    }
+
+    pub(super) fn on_probe(&self, from: NodeId, epoch: Epoch, sent: Duration) {
+        let Some(record) = self.paced_record() else { return };
+        if epoch < self.replica.promised() || self.replica.is_repairing() {
+            return; // This member would not vote, or could not be sealed.
+        }
+        let mut commit = None;
+        if record.writer.is_some_and(|writer| writer.node == from) {
+            self.probe(epoch);
+            let others = record.write_quorum.max(record.election_quorum) - 1;
+            let counts = |node: &NodeId| *node != from && record.voters.contains(node);
+            let age = self.config.timing.commit_timeout * LATE_TIMEOUTS;
+            commit = self.pace.commit_time(others, age, counts);
+        }
+        let commit = commit.filter(|_| self.reaches_coordination());
+        let sync = self.pace.sync();
+        self.transport.send(from, PeerMessage::ProbeReply { epoch, sent, sync, commit });
+    }
+
+    pub(super) fn on_probe_reply(
+        &mut self,
+        from: NodeId,
+        sent: Duration,
+        sync: Duration,
+        commit: Option<Duration>,
+    ) {
+        let round_trip = self.pace.origin.elapsed().saturating_sub(sent);
+        let mut vote = round_trip.saturating_mul(2).saturating_add(sync);
+        // One lucky probe on a link with jitter proves little, so the estimate falls slowly.
+        let is_recent = |last: &&Reply| last.at.elapsed() <= self.config.timing.commit_timeout;
+        if let Some(last) = self.pace.replies.get(&from).filter(is_recent) {
+            vote = vote.max(last.vote / 4 * 3);
+        }
+        self.pace.replies.insert(from, Reply { at: Instant::now(), vote, commit });
+    }
+}
