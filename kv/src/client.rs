@@ -20,7 +20,7 @@ use rand::{Rng as _, SeedableRng as _};
 use crate::credentials::Credentials;
 use crate::error::{ClientError, Indeterminate, Outcome};
 use crate::request::{Reply, Request};
-use crate::status::ClusterMap;
+use crate::status::{ClusterMap, Status};
 use crate::wire::{Info, check_key, check_value};
 
 mod admin;
@@ -237,6 +237,17 @@ impl Client {
     ) -> Result<Info, ClientError> {
         let pool = ConnectionPool::new(false, false, access.clone());
         pool.info(address, timeout, digest).await
+    }
+
+    /// Fetches the statuses of the voters in a map, concurrently. Those that do not answer before
+    /// the deadline are missing.
+    pub async fn statuses(&self, map: &ClusterMap) -> BTreeMap<NodeId, Status> {
+        let voters = map.shards.values().flat_map(|view| &view.voters);
+        let asked = voters.copied().collect::<Vec<_>>().into_iter().map(|id| async move {
+            let info = self.pool.info(map.nodes.get(&id)?, self.config.timeout, false).await;
+            Some((id, info.ok()?.status?))
+        });
+        futures::future::join_all(asked).await.into_iter().flatten().collect()
     }
 
     /// Stops the node at an address, if it allows that.

@@ -78,17 +78,6 @@ impl std::fmt::Debug for OfferedSnapshot {
     }
 }
 
-/// The slots that a check of readiness is about.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Scope {
-    /// All slots.
-    #[default]
-    Cluster,
-    /// Those of the node's own shard.
-    Node,
-}
-
 /// Handle to a running node, for use within the process.
 #[derive(Clone, Debug)]
 pub struct NodeHandle {
@@ -266,12 +255,11 @@ impl NodeHandle {
     }
 
     /// Checks whether clients should use this node: it responds, is not shutting down, and serves
-    /// the slots of its shard. With [`Scope::Cluster`], all other slots must be served, too, as far
-    /// as the node knows.
+    /// the slots of its shard.
     ///
     /// # Errors
     /// Returns the reason why they should not.
-    pub async fn readiness(&self, scope: Scope) -> Result<&'static str, String> {
+    pub async fn readiness(&self) -> Result<&'static str, String> {
         let Some(status) = self.status_soon().await else {
             return Err("the node does not answer, or has stopped".to_owned());
         };
@@ -282,12 +270,7 @@ impl NodeHandle {
         if let Some(problem) = status.problem(&map) {
             return Err(problem.why);
         }
-        let outage = map.outages().into_iter().next().filter(|_| scope == Scope::Cluster);
-        match (outage, status.view(&map)) {
-            (Some(why), _) => Err(why),
-            (None, Some(_)) => Ok("ok"),
-            (None, None) => Ok("idle: the node is a member of no shard"),
-        }
+        Ok(status.view(&map).map_or("idle: the node is a member of no shard", |_| "ok"))
     }
 
     /// Whether the node is shutting down. It still answers requests, but should get no new clients.

@@ -240,9 +240,11 @@ impl Nemesis {
                 }
             }
             Start::After(count) => {
-                let mut counts = self.record.counts();
-                let enough = counts.wait_for(|counts| counts.of(count.what) >= count.count);
-                enough.await.expect("the record outlives the nemesis");
+                // Not `wait_for`, which wakes several faults in an order that no seed determines.
+                let counts = self.record.counts();
+                while counts.borrow().of(count.what) < count.count {
+                    sleep(POLL_INTERVAL).await;
+                }
             }
         }
     }

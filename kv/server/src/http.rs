@@ -63,6 +63,8 @@ struct HttpState {
     client: Arc<Client>,
     /// Number of these sessions so far.
     sessions: Arc<AtomicU64>,
+    /// What the other nodes have last reported, for `/readyz`.
+    survey: Arc<health::Survey>,
 }
 
 impl HttpState {
@@ -97,7 +99,13 @@ impl HttpServer {
         client: Client,
         hosts: KnownHosts,
     ) -> Result<Self, ServerError> {
-        let state = HttpState { node, agent, client: Arc::new(client), sessions: Arc::default() };
+        let state = HttpState {
+            node,
+            agent,
+            client: Arc::new(client),
+            sessions: Arc::default(),
+            survey: Arc::default(),
+        };
         let address = server::resolve(listen).await?;
         let listener = Listener::bind(address, Protocol::Http, admission).await;
         let listener = listener.map_err(|error| ServerError::from_io(listen, error))?;

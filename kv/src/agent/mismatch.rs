@@ -29,6 +29,7 @@ pub fn check_settings(config: &ClusterConfig, records: &Records) -> Result<(), M
         Setting::Shards(_) => Setting::Shards(records.shards.len()),
         Setting::ReplicationFactor(_) => Setting::ReplicationFactor(first.voters.len()),
         Setting::WriteQuorum(_) => Setting::WriteQuorum(first.write_quorum),
+        Setting::ElectionQuorum(_) => Setting::ElectionQuorum(first.election_quorum),
         Setting::Placement(_) => Setting::Placement(records.desired.mode.unwrap_or_default()),
     };
     Err(Mismatch::Setting { stated, cluster })

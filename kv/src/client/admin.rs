@@ -138,9 +138,14 @@ impl Client {
             let why = match self.pool.operate(address, times, message.clone(), &call).await {
                 Ok(Ok(reply)) => return Ok(reply),
                 Ok(Err(status)) => {
-                    let why = status.message().to_owned();
+                    let mut why = status.message().to_owned();
                     match status.code() {
                         Code::Aborted => {}
+                        Code::Unimplemented => {
+                            why = format!(
+                                "{address} runs an earlier version; upgrade the nodes, or use the `kv admin` of their version"
+                            );
+                        }
                         code if !is_refusal(code) => may_have_happened |= is_change,
                         // The earlier attempt may still take effect.
                         _ if may_have_happened => return Err(AdminError::Unknown(why)),

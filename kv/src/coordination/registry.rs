@@ -480,6 +480,7 @@ pub async fn create_shards(
         Setting::Shards(plan.len()),
         Setting::ReplicationFactor(config.replication_factor),
         Setting::WriteQuorum(config.write_quorum),
+        Setting::ElectionQuorum(config.election_quorum),
         Setting::Placement(config.placement),
     ];
     let desired = Desired {

@@ -119,15 +119,20 @@ impl Snapshot {
 
     /// The changes of the disk records and of the lists of losses.
     fn disk_changes(&self, next: &Cluster) -> Vec<Change> {
+        // A member that registers while a loss is accepted has compared its disk without that loss.
+        // Both steps write its disk record, so one of them fails and is repeated.
+        let has_loss = |shard: &ShardId| self.cluster.losses.get(shard) != next.losses.get(shard);
+        let is_affected =
+            |id| next.shards.values().any(|it| it.has_member(id) && has_loss(&it.shard));
         let disks = self.disks.iter().filter_map(|(id, (version, disk))| {
             let Node { home, is_repairing, losses, .. } = *next.nodes.get(id)?;
             let changed = DiskRecord { shard: home.map(|it| it.0), is_repairing, losses, ..*disk };
-            (changed != *disk).then(|| registry::set_disk(*id, Some(*version), &changed))
+            (changed != *disk || is_affected(*id))
+                .then(|| registry::set_disk(*id, Some(*version), &changed))
         });
         let losses = self.losses_versions.iter().filter_map(|(shard, version)| {
             let list = next.losses.get(shard)?;
-            let has_changed = self.cluster.losses.get(shard) != Some(list);
-            has_changed.then(|| registry::set_losses(*shard, *version, list))
+            has_loss(shard).then(|| registry::set_losses(*shard, *version, list))
         });
         disks.chain(losses).collect()
     }

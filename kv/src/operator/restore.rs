@@ -68,6 +68,12 @@ pub enum RestoreError {
     Running(BTreeSet<NodeId>),
     #[error("{0} has run since it was described; describe it again")]
     Outdated(NodeId),
+    #[error(
+        "the described data of {} was given up by `kv admin accept-loss`, and lacks all writes since then; describe the \
+         present directories, or name the nodes with --lost if those are permanently lost",
+        names(.0)
+    )]
+    GivenUp(BTreeSet<NodeId>),
 }
 
 /// The nodes whose directories are permanently lost.
@@ -195,9 +201,13 @@ impl<'a> Restore<'a> {
             return Err(RestoreError::OtherService { service, directories: self.cluster });
         }
         for (node, Description { disk, .. }) in &self.nodes {
-            let recorded = registry::disk(session, *node).await?;
-            if recorded.is_some_and(|(_, it)| it.disk == disk.disk && it.end > disk.end) {
+            let Some((_, recorded)) = registry::disk(session, *node).await? else { continue };
+            if recorded.disk == disk.disk && recorded.end > disk.end {
                 return Err(RestoreError::Outdated(*node));
+            }
+            let is_of_shard = recorded.shard.is_some() && recorded.shard == disk.shard;
+            if is_of_shard && recorded.disk != disk.disk && recorded.losses > disk.losses {
+                return Err(RestoreError::GivenUp([*node].into()));
             }
         }
         Ok(present)
@@ -215,6 +225,7 @@ impl<'a> Restore<'a> {
         let mut znodes = BTreeMap::new();
         let mut shards = Vec::new();
         for newest in self.newest.shards.clone().into_values() {
+            self.check_promises(&newest.record)?;
             let losses = self.count_losses(newest.record.shard);
             if losses > 0 {
                 let list: Vec<_> = (0..losses).map(|_| LossRecord::default()).collect();
@@ -267,14 +278,37 @@ impl<'a> Restore<'a> {
         SlotRange::joined(slots)
     }
 
+    /// Compares a record with the directories of its voters. If it has a writer, that has promised
+    /// its epoch, or was about to. A directory that lacks the promise may be an older copy.
+    fn check_promises(&mut self, record: &ShardRecord) -> Result<(), RestoreError> {
+        let voters = record.voters.iter().map(|node| self.nodes.get(node));
+        let Some(voters) = voters.collect::<Option<Vec<_>>>() else { return Ok(()) };
+        let promised = voters.iter().map(|it| it.promised).max().unwrap_or_default();
+        let has_data = voters.iter().any(|it| it.promised > Epoch(0) && !it.disk.is_repairing);
+        if record.writer.is_none() || !has_data {
+            return Ok(());
+        }
+        if promised < record.loss_epoch {
+            return Err(RestoreError::GivenUp(record.voters.clone()));
+        }
+        if promised < record.epoch {
+            self.warnings.push(format!(
+                "shard {} had a writer in epoch {}, but its directories end in epoch {promised}; if they are older copies, \
+                 the writes since then are lost",
+                record.shard, record.epoch
+            ));
+        }
+        Ok(())
+    }
+
     /// The number of a shard's accepted losses. The disks that have seen the last one count. The
     /// nodes of the others abandon their data when they start.
     fn count_losses(&mut self, shard: ShardId) -> u64 {
         let of_shard = self.nodes.values().filter(|it| it.known.home == Some(shard));
         let seen = |it: &Description| it.known.own().map(|record| record.loss_epoch);
         let last = of_shard.clone().map(|it| seen(it)).max().flatten();
-        let count = |it: &&Description| it.disk.losses + u64::from(seen(it) < last);
-        let count = of_shard.clone().map(|it| count(&it)).max().unwrap_or(0);
+        let counts = of_shard.clone().map(|it| it.disk.losses + u64::from(seen(it) < last));
+        let count = counts.max().unwrap_or(0);
         for description in of_shard.filter(|it| seen(it) == last && last > Some(Epoch(0))) {
             self.disks.entry(description.node).and_modify(|disk| disk.losses = count);
         }
@@ -304,10 +338,17 @@ impl<'a> Restore<'a> {
                 others.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(","),
             ));
         }
-        // An election must not choose a log whose uncommitted entries give the slots other states.
-        for other in intact {
-            if best.is_some_and(|it| !it.log.holds(other.log.end()) && it.slots != other.slots) {
-                self.disks.remove(&other.node);
+        // Some of the logs that lack entries may be older copies, so they must not elect a writer
+        // by themselves. Nor may one be elected whose slots have other states. These are repaired.
+        if let Some(best) = best {
+            let lacks_end = |it: &Description| !it.log.holds(best.log.end());
+            let can_outvote =
+                intact.iter().filter(|it| lacks_end(it)).count() >= newest.election_quorum;
+            for other in intact {
+                let differs = !best.log.holds(other.log.end()) && best.slots != other.slots;
+                if differs || (can_outvote && lacks_end(other)) {
+                    self.disks.remove(&other.node);
+                }
             }
         }
         // Like a last writer, the best of E intact logs has every committed entry (R18).
@@ -352,6 +393,13 @@ impl<'a> Restore<'a> {
 
     fn summary(&self, shards: &[ShardRecord]) -> Restored {
         let mut warnings = self.warnings.clone();
+        if self.newest.desired.revision == 0 {
+            warnings.push(
+                "the directories are from a version that stored no decisions of operators; repeat `kv admin drain` and \
+                 `set-placement`, and start idle nodes only after that"
+                    .to_owned(),
+            );
+        }
         if !self.lost.is_empty() {
             warnings.push(format!(
                 "if only {} saw the last changes of members, quorums or slots, these changes are lost, and so may be the \

@@ -1,7 +1,7 @@
 //! Why slots cannot be served, for `kv info` and for the checks of readiness.
 
 use kv_core::placement::{names, slot_list};
-use kv_core::{OwnedSlots, ShardId, SlotRange};
+use kv_core::{NodeId, OwnedSlots, ShardId, SlotRange};
 
 use super::{ClusterMap, ShardView, Status};
 
@@ -33,17 +33,38 @@ impl ClusterMap {
         outages
     }
 
+    /// The same, and the reasons that only the members know. `status` is that of a node, if it
+    /// answers.
+    #[must_use]
+    pub fn outages_by<'a>(&self, status: impl Fn(&NodeId) -> Option<&'a Status>) -> Vec<String> {
+        let mut outages = self.outages();
+        for (shard, view) in self.shards.iter().filter(|(_, view)| !view.slots.is_empty()) {
+            let Some(writer) = view.writer.filter(|writer| !self.down.contains(writer)) else {
+                continue;
+            };
+            let answering = view.voters.iter().filter_map(&status).count();
+            let why = match status(&writer).map(|status| status.problem(self)) {
+                Some(Some(problem)) => problem.why,
+                Some(None) if answering >= view.write_quorum => continue,
+                Some(None) => format!("too few members of shard {shard} answer for a write"),
+                None => format!("{writer}, the writer of shard {shard}, does not answer"),
+            };
+            if !outages.contains(&why) {
+                outages.push(why);
+            }
+        }
+        outages
+    }
+
     fn outage(&self, shard: ShardId, view: &ShardView) -> Option<Problem> {
         let down = &view.voters & &self.down;
-        let (name, mut why) = match view.writer {
-            Some(writer) if !down.contains(&writer) => {
-                let quorum = view.write_quorum;
-                if view.voters.len() - down.len() >= quorum {
-                    return None;
-                }
-                ("no quorum", format!("a write to shard {shard} needs {quorum} members"))
-            }
-            _ => ("no writer", format!("shard {shard} has no writer")),
+        let quorum = view.write_quorum;
+        let (name, mut why) = if view.voters.len() - down.len() < quorum {
+            ("no quorum", format!("a write to shard {shard} needs {quorum} members"))
+        } else if view.writer.is_none_or(|writer| down.contains(&writer)) {
+            ("no writer", format!("shard {shard} has no writer"))
+        } else {
+            return None;
         };
         if !down.is_empty() {
             why += &format!("; not registered: {}", names(&down));

@@ -11,7 +11,7 @@ use kv::coordination::{
 };
 use kv_core::SessionId;
 use madsim::net::Endpoint;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -66,6 +66,7 @@ impl Coordination for SimCoordination {
             session,
             timeout,
             state: watch::Sender::new(State::Connected(1)),
+            changed: Notify::new(),
             heard_at: watch::Sender::new(Instant::now()),
         };
         let link = Arc::new(link);
@@ -110,18 +111,26 @@ struct Link {
     session: SessionId,
     timeout: Duration,
     state: watch::Sender<State>,
+    /// Wakes the calls when the state changes. A `watch` would wake them in an order that does not
+    /// follow from the seed.
+    changed: Notify,
     heard_at: watch::Sender<Instant>,
 }
 
 impl Link {
+    fn set_state(&self, state: State) {
+        self.state.send_replace(state);
+        self.changed.notify_waiters();
+    }
+
     async fn call(&self, call: Call) -> Result<Reply, CoordinationError> {
         self.call_within(self.timeout / CALLS_PER_TIMEOUT, call).await
     }
 
     /// Sends a call on the current connection. Fails if that connection is given up.
     async fn call_within(&self, bound: Duration, call: Call) -> Result<Reply, CoordinationError> {
-        let mut state = self.state.subscribe();
-        let connection = match *state.borrow_and_update() {
+        let changed = self.changed.notified();
+        let connection = match *self.state.borrow() {
             State::Connected(connection) => connection,
             State::Disconnected(_) => return Err(CoordinationError::Unreachable),
             State::Expired => return Err(CoordinationError::Expired),
@@ -129,7 +138,7 @@ impl Link {
         let reply = tokio::select! {
             biased;
             reply = self.request(connection, call) => reply,
-            _ = state.changed() => None,
+            () = changed => None,
             () = tokio::time::sleep(bound) => None,
         };
         match reply {
@@ -146,17 +155,9 @@ impl Link {
         let reply = exchange(&self.endpoint, self.server, request).await?;
         self.heard_at.send_replace(Instant::now());
         match reply {
-            Reply::Failed(CoordinationError::Expired) => {
-                self.state.send_replace(State::Expired);
-            }
-            Reply::Broken => {
-                self.state.send_if_modified(|state| {
-                    let is_present = *state == State::Connected(connection);
-                    if is_present {
-                        *state = State::Disconnected(connection);
-                    }
-                    is_present
-                });
+            Reply::Failed(CoordinationError::Expired) => self.set_state(State::Expired),
+            Reply::Broken if *self.state.borrow() == State::Connected(connection) => {
+                self.set_state(State::Disconnected(connection));
             }
             _ => {}
         }
@@ -167,10 +168,9 @@ impl Link {
 /// Keeps the session: polls while it is connected, and reconnects otherwise.
 async fn keep(link: Arc<Link>, events: mpsc::UnboundedSender<SessionEvent>) {
     let mut polls = Polls::default();
-    let mut changes = link.state.subscribe();
     let mut was_connected = true;
     loop {
-        let state = *changes.borrow_and_update();
+        let state = *link.state.borrow();
         match state {
             State::Connected(connection) => {
                 let silence = link.timeout / SILENCES_PER_TIMEOUT;
@@ -181,7 +181,7 @@ async fn keep(link: Arc<Link>, events: mpsc::UnboundedSender<SessionEvent>) {
                 }
                 let is_silent = link.heard_at.borrow().elapsed() >= silence;
                 if is_silent && *link.state.borrow() == state {
-                    link.state.send_replace(State::Disconnected(connection));
+                    link.set_state(State::Disconnected(connection));
                 }
             }
             State::Disconnected(connection) => {
@@ -246,11 +246,11 @@ async fn reconnect(link: &Link, connection: u64, events: &mpsc::UnboundedSender<
     let reply = tokio::time::timeout(bound, link.request(next, Call::Reconnect)).await;
     match reply {
         Ok(Some(Reply::Reconnected)) => {
-            link.state.send_replace(State::Connected(next));
+            link.set_state(State::Connected(next));
             let _ = events.send(SessionEvent::Connected);
         }
         Ok(Some(_)) => {} // The session is over, as `request` has recorded.
-        Ok(None) | Err(_) => drop(link.state.send_replace(State::Disconnected(next))),
+        Ok(None) | Err(_) => link.set_state(State::Disconnected(next)),
     }
 }
 
@@ -310,6 +310,6 @@ impl Session for SimSession {
         // The session is over for this client, whether or not the call arrives. The service ends it
         // after its timeout at the latest.
         let _ = self.link.call(Call::Close).await;
-        self.link.state.send_replace(State::Expired);
+        self.link.set_state(State::Expired);
     }
 }

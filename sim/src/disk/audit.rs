@@ -7,6 +7,11 @@ use super::part::{ENGINE, SNAPSHOT, is_of_the_log};
 use super::{SimDisk, State};
 
 impl SimDisk {
+    /// Notes that a restore of the records has treated this disk as an older copy (R32).
+    pub fn distrust(&self) {
+        self.state().replacements += 1;
+    }
+
     /// Number of the faults so far that may have destroyed synced data.
     pub(crate) fn damage(&self) -> u64 {
         let state = self.state();

@@ -67,6 +67,8 @@ pub enum Setting {
     ReplicationFactor(usize),
     /// Q.
     WriteQuorum(usize),
+    /// E.
+    ElectionQuorum(usize),
     /// Who changes the placement.
     Placement(PlacementMode),
 }
@@ -203,6 +205,7 @@ impl Setting {
             Self::Shards(_) => "shards",
             Self::ReplicationFactor(_) => "replication_factor",
             Self::WriteQuorum(_) => "write_quorum",
+            Self::ElectionQuorum(_) => "election_quorum",
             Self::Placement(_) => "placement",
         }
     }
@@ -212,9 +215,10 @@ impl Setting {
 impl fmt::Display for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Shards(count) | Self::ReplicationFactor(count) | Self::WriteQuorum(count) => {
-                count.fmt(f)
-            }
+            Self::Shards(count)
+            | Self::ReplicationFactor(count)
+            | Self::WriteQuorum(count)
+            | Self::ElectionQuorum(count) => count.fmt(f),
             Self::Placement(mode) => mode.fmt(f),
         }
     }

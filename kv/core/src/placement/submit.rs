@@ -55,6 +55,13 @@ impl Cluster {
                 || (known.state == RequestState::Pending && known.command == *command)
         };
         if let Some(known) = self.desired.requests.iter().find(is_repeated) {
+            if known.command != *command {
+                refuse!(
+                    "request {} ({}) has this token; use another one",
+                    known.number,
+                    known.command
+                );
+            }
             return Ok(accepted(known.number, &known.changes));
         }
         if self.shards.is_empty() {
@@ -69,6 +76,7 @@ impl Cluster {
         let mut accepted = accepted(number, &changes);
         accepted.plan.extend(self.decide(command)?);
         for change in &changes {
+            accepted.warnings.extend(self.side_effects(change));
             self.reserve(change);
         }
         let (command, state) = (command.clone(), RequestState::Pending);
@@ -77,8 +85,12 @@ impl Cluster {
         Ok(accepted)
     }
 
+    fn pending_with(&self, matches: impl Fn(&Change) -> bool) -> Option<&Request> {
+        self.desired.pending().find(|request| request.changes.iter().any(&matches))
+    }
+
     fn refuse_if_pending(&self, contradicts: impl Fn(&Change) -> bool) -> Result<(), Refused> {
-        match self.desired.pending().find(|request| request.changes.iter().any(&contradicts)) {
+        match self.pending_with(contradicts) {
             Some(Request { number, command, .. }) => refuse!(
                 "this contradicts request {number} ({command}), which is pending; wait for it, or \
                  run `kv admin withdraw {number}`"
@@ -286,13 +298,41 @@ impl Cluster {
         }
         // Its slots could go to the other shard that is being removed.
         self.refuse_if_pending(|it| matches!(it, Change::RemoveShard(_)))?;
-        let mut changes = spread::empty(&owners, shard);
+        // Slots would wait for a shard without a writer, so it gets none if there is another one.
+        let mut serving = owners.clone();
+        serving.retain(|it, _| *it == shard || self.writer(*it).is_some());
+        let mut changes = spread::empty(if serving.len() > 1 { &serving } else { &owners }, shard);
         changes.push(Change::RemoveShard(shard));
         Ok(changes)
     }
 
     fn owners(&self) -> Owners {
         self.shards.iter().map(|(shard, record)| (*shard, record.ranges())).collect()
+    }
+
+    /// What a change of members does that its command does not say.
+    fn side_effects(&self, change: &Change) -> Vec<String> {
+        let (Change::Members(shard, new), Some(record)) =
+            (change, self.shards.get(&change.shard()))
+        else {
+            return Vec::new();
+        };
+        let mut warnings = Vec::new();
+        let mut down = new.voters.clone();
+        down.retain(|node| !self.is_running(*node));
+        if new.voters.len() - down.len() < new.write_quorum {
+            warnings.push(format!(
+                "shard {shard} then takes no writes while {} do not run",
+                names(&down)
+            ));
+        }
+        if record.election_quorum + record.write_quorum > record.voters.len() + 1 {
+            let least = new.voters.len() + 1 - new.write_quorum;
+            warnings.push(format!(
+                "the election quorum of shard {shard} becomes {least}, the least that is safe"
+            ));
+        }
+        warnings
     }
 
     /// Binds the nodes of a change to their shard, and creates the shard if it is new.
@@ -308,7 +348,11 @@ impl Cluster {
             }
         }
         let (count, quorum) = (members.voters.len(), members.write_quorum);
-        self.allow([Setting::ReplicationFactor(count), Setting::WriteQuorum(quorum)]);
+        self.allow([
+            Setting::ReplicationFactor(count),
+            Setting::WriteQuorum(quorum),
+            Setting::ElectionQuorum(count + 1 - quorum),
+        ]);
         if let Change::AddShard(..) = change {
             let writer = members.voters.first().and_then(|&node| {
                 Some(WriterRecord { node, session: self.nodes.get(&node)?.session? })
@@ -402,7 +446,13 @@ impl Cluster {
         }
         // A joining node or another shard may have copied data that is given up now.
         let removal = [Change::RemoveShard(shard), Change::MoveSlots(shard, slots.clone())];
-        self.refuse_if_pending(|pending| removal.iter().any(|it| it.contradicts(pending)))?;
+        let contradicts = |pending: &Change| removal.iter().any(|it| it.contradicts(pending));
+        if let Some(Request { number, command, .. }) = self.pending_with(contradicts) {
+            refuse!(
+                "request {number} ({command}) is pending, and cannot end without a writer; first \
+                 run `kv admin withdraw {number}`"
+            );
+        }
         let since = record.epoch.next();
         record.slots = slots.into_iter().map(|range| OwnedSlots { range, since }).collect();
         // Without a last writer: its disk may have been replaced, and counts as intact from now on.
@@ -418,7 +468,10 @@ impl Cluster {
             (node.is_repairing, node.losses) = (false, losses);
         }
         let (lost, kept) = (names(lost), names(&kept));
-        Ok(format!("give up the data of {lost}; shard {shard} continues with the data of {kept}"))
+        Ok(format!(
+            "stop waiting for the missing data of {lost}; shard {shard} continues with the longest \
+             log in the present directories of {kept}, and loses the writes that it lacks"
+        ))
     }
 }
 

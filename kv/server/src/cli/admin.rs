@@ -313,6 +313,9 @@ impl Cluster {
 impl Options {
     /// Sends a command, waits until it is done, and prints the result.
     async fn run(&self, command: &Command, mut client: Client) -> Result<(), AdminError> {
+        // This finds a node of this version. An earlier one would take the command, and never
+        // report its end.
+        client.overview().await?;
         let Accepted { request, plan, warnings } =
             client.submit(command, seed(), self.dry_run).await?;
         for warning in &warnings {

@@ -135,7 +135,8 @@ pub(super) async fn ask_all(
 
 /// Describes the map and its nodes.
 pub(super) fn describe(map: &ClusterMap, nodes: &[Seen], json: bool) -> String {
-    let (lags, outages) = (lags(nodes), outages(map, nodes));
+    let status = |id: &NodeId| nodes.iter().find(|node| node.id == *id)?.status.as_ref();
+    let (lags, outages) = (lags(nodes), map.outages_by(status));
     let health = |node: &Seen| health(map, node, &outages);
     if json {
         let nodes = nodes.iter().map(|node| node_json(map, &lags, node, health(node)));
@@ -156,28 +157,6 @@ pub(super) fn describe(map: &ClusterMap, nodes: &[Seen], json: bool) -> String {
     };
     parts.extend(map.shards.iter().filter_map(warning));
     parts.join("\n\n")
-}
-
-/// The reasons for which slots cannot be served, by the map and by the reports of the writers.
-fn outages(map: &ClusterMap, nodes: &[Seen]) -> Vec<String> {
-    let mut outages = map.outages();
-    let status = |id: &NodeId| nodes.iter().find(|node| node.id == *id)?.status.as_ref();
-    for (shard, view) in map.shards.iter().filter(|(_, view)| !view.slots.is_empty()) {
-        let Some(writer) = view.writer.filter(|writer| !map.down.contains(writer)) else {
-            continue;
-        };
-        let answering = view.voters.iter().filter_map(status).count();
-        let why = match status(&writer).map(|status| status.problem(map)) {
-            Some(Some(problem)) => problem.why,
-            Some(None) if answering >= view.write_quorum => continue,
-            Some(None) => format!("too few members of shard {shard} answer for a write"),
-            None => format!("{writer}, the writer of shard {shard}, does not answer"),
-        };
-        if !outages.contains(&why) {
-            outages.push(why);
-        }
-    }
-    outages
 }
 
 /// A line for each migration, with its progress as the target's writer reports it.

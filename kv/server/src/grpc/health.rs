@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv::handle::{NodeHandle, Scope};
+use kv::handle::NodeHandle;
 use kv::server::Shutdown;
 use kv::wire::DESCRIPTORS;
 use tonic_health::ServingStatus;
@@ -29,7 +29,7 @@ pub(super) fn health(node: NodeHandle, stop: Shutdown) -> HealthServer<impl Heal
 /// Polls the node and reports its health.
 async fn report(node: NodeHandle, reporter: HealthReporter) {
     loop {
-        let status = match node.readiness(Scope::Node).await {
+        let status = match node.readiness().await {
             Ok(_) => ServingStatus::Serving,
             Err(_) => ServingStatus::NotServing,
         };

@@ -1,11 +1,12 @@
 //! Endpoints for operators' tools: health, readiness, state of the cluster, and metrics.
 
+use std::time::{Duration, Instant};
+
 use axum::extract::{Query, State};
 use axum::http::header::ACCEPT;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use kv::agent::AgentState;
-use kv::handle::Scope;
 use kv::metrics::as_prometheus_text;
 use kv::status::{ClusterMap, Status};
 use serde::Deserialize;
@@ -13,12 +14,46 @@ use serde_json::{Value, json};
 
 use super::{HttpState, as_json, refused};
 
+/// Time for which other nodes may take to report their status.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for which their reports are used again, since anyone may call `/readyz`.
+const SURVEY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The time at which the members were last asked, and the first outage that they reported.
+#[derive(Debug, Default)]
+pub(super) struct Survey(tokio::sync::Mutex<Option<(Instant, Option<String>)>>);
+
+impl Survey {
+    /// The reason that some slots cannot be served. The records do not show a writer that is cut
+    /// from its replicas, and may be old.
+    async fn outage(&self, state: &HttpState) -> Option<String> {
+        let mut last = self.0.lock().await;
+        if last.as_ref().is_none_or(|(at, _)| at.elapsed() > SURVEY_INTERVAL) {
+            let map = state.node.cluster();
+            let statuses = state.session(SURVEY_TIMEOUT).statuses(&map).await;
+            let outage = map.outages_by(|node| statuses.get(node)).into_iter().next();
+            *last = Some((Instant::now(), outage));
+        }
+        last.as_ref()?.1.clone()
+    }
+}
+
 /// Reports whether the node's driver responds.
 pub(super) async fn health(State(state): State<HttpState>) -> Response {
     match state.node.status_soon().await {
         Some(_) => "ok\n".into_response(),
         None => not_ready("the node does not respond, or has stopped"),
     }
+}
+
+/// The slots that must be served for a node to be ready.
+#[derive(Default, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Scope {
+    /// Those of its shard.
+    Node,
+    #[default]
+    Cluster,
 }
 
 #[derive(Deserialize)]
@@ -39,10 +74,13 @@ pub(super) async fn readiness(
     let (AgentState::Registered(_) | AgentState::Disconnected(_)) = agent else {
         return not_ready("the node is not registered with the coordination service");
     };
-    match state.node.readiness(scope).await {
-        Ok(ready) => format!("{ready}\n").into_response(),
-        Err(why) => not_ready(&why),
-    }
+    let ready = match state.node.readiness().await {
+        Ok(ready) if scope == Scope::Cluster => {
+            state.survey.outage(&state).await.map_or(Ok(ready), Err)
+        }
+        result => result,
+    };
+    ready.map_or_else(|why| not_ready(&why), |ready| format!("{ready}\n").into_response())
 }
 
 fn not_ready(why: &str) -> Response {

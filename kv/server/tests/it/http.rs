@@ -195,6 +195,13 @@ async fn an_operator_sees_health_readiness_the_cluster_and_numbers() {
     }
     let others = ask("GET", addresses[1], "/kv/a?timeout=10s", &[], &[]).await;
     assert_eq!(others.status, 200, "{others:?}");
+    // A node of the other shard serves its own slots, but the cluster is not ready.
+    cluster.nodes.drain(..2);
+    for (path, status) in [("/readyz", 503), ("/readyz?scope=node", 200)] {
+        tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+        let answer = ask("GET", addresses[4], path, &[], &[]).await;
+        assert_eq!(answer.status, status, "{path}: {answer:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

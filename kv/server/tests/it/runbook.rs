@@ -76,6 +76,12 @@ impl Site {
         }
     }
 
+    fn copy(&self, from: &str, to: &str) {
+        let copied =
+            Command::new("cp").current_dir(self.dir.path()).args(["-a", from, to]).status();
+        assert!(copied.unwrap().success());
+    }
+
     /// The error with which a node refuses to run.
     fn refusal(&self, node: usize, flags: &str) -> String {
         let (code, said) = self.serve(node, flags).stops();
@@ -315,4 +321,45 @@ fn a_node_that_authenticates_callers_needs_private_records() {
     site.restore("n1 --zookeeper-auth-file secret", 0);
     site.start(&[1]);
     assert_eq!(site.get(), "old");
+}
+
+#[test]
+#[ignore = "long, needs ZooKeeper"]
+fn older_copies_of_directories_do_not_outvote_a_newer_one_after_a_restore() {
+    let mut site = Site::new("", &[1, 2, 3]);
+    site.until("info --json", r#""outages":[]"#);
+    site.stop(&[1, 3]);
+    site.copy("n1", "backup");
+    site.start(&[1]);
+    site.set("new");
+    site.lose_disks(&[1]);
+    site.stop(&[2]);
+    site.copy("backup", "n1");
+    site.zookeeper.lose_data(None);
+    site.restore("n1 n2 n3", 0);
+    site.start(&[1, 3]);
+    site.until("admin status", "repairing: n1, n3");
+    site.start(&[2]);
+    assert_eq!(site.get(), "new");
+}
+
+#[test]
+#[ignore = "long, needs ZooKeeper"]
+fn a_restore_refuses_a_directory_that_was_given_up() {
+    let mut site = Site::new("--shards 2 --replication-factor 1", &[1, 2]);
+    site.stop(&[2]);
+    site.copy("n2", "given-up");
+    site.lose_disks(&[2]);
+    site.start(&[2]);
+    site.until("admin status", "repairing: n2");
+    site.run("admin accept-loss --lost 2");
+    site.set("new");
+    site.run("admin status");
+    site.stop(&[1, 2]);
+    assert_has(&site.restore("n1 given-up", 1), "was given up");
+    site.zookeeper.lose_data(None);
+    assert_has(&site.restore("n1 given-up", 1), "was given up");
+    site.restore("n1 n2", 0);
+    site.start(&[1, 2]);
+    assert_eq!(site.get(), "new");
 }

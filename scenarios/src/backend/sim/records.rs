@@ -1,6 +1,7 @@
 //! The simulated coordination service loses its data, and the code of `kv admin describe` and
 //! `kv admin restore-records` restores it.
 
+use kv::coordination::registry;
 use kv::coordination::snapshot::read_records;
 use kv::data_dir::DataDirError;
 use kv::error::NodeError;
@@ -87,6 +88,14 @@ impl SimCluster {
         }
         let operator = self.coordination.operator();
         let restored = restore_records(&operator, &descriptions, &lost, false).await;
-        restored.map(drop).map_err(|error| error.to_string())
+        let restored = restored.map_err(|error| error.to_string())?;
+        let cluster = self.cluster.lock().await;
+        for node in restored.shards.into_iter().flat_map(|shard| shard.voters) {
+            let is_trusted = self.coordination.peek(&registry::disk_path(node)).is_some();
+            if let Some(disk) = cluster.disk(node).filter(|_| !is_trusted) {
+                disk.distrust();
+            }
+        }
+        Ok(())
     }
 }

@@ -123,6 +123,7 @@ impl ConfigFile {
             written.shards.map(|shards| Setting::Shards(shards.into())),
             written.replication_factor.map(Setting::ReplicationFactor),
             written.write_quorum.map(Setting::WriteQuorum),
+            written.election_quorum.map(Setting::ElectionQuorum),
             written.placement.map(Setting::Placement),
         ];
         let stated = stated.into_iter().flatten().collect();
