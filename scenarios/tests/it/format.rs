@@ -129,7 +129,7 @@ fn a_fault_has_one_start_one_kind_and_at_most_one_end() {
         refusal(&with_fault("at = \"1s\"\nafter = \"1 ok writes\"\nkill = \"any\"")),
         "bad.toml:2: a fault needs exactly one of at, when, after; it has at, after"
     );
-    let kinds = "partition, network, power_loss, kill, restart, stop, pause, suspend, clone, session_loss, replace_member, drain, reshard, clock, slow_coordination, slow_disk, disk";
+    let kinds = "partition, network, power_loss, kill, restart, stop, pause, suspend, clone, session_loss, replace_member, drain, reshard, remove_member, admin, lost_disks, lost_records, clock, slow_coordination, slow_disk, disk";
     assert_eq!(
         refusal(&with_fault("at = \"1s\"")),
         format!("bad.toml:2: a fault needs exactly one of {kinds}; it has none")

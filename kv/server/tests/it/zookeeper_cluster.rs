@@ -76,6 +76,7 @@ fn writer_is_replaced_by_a_new_node_while_clients_write() {
 #[ignore = "long, needs ZooKeeper"]
 fn cluster_grows_and_shrinks_by_a_shard_while_clients_write() {
     let mut cluster = Cluster::start(Server::with_tick(zookeeper::TICK * 2), "4s", 6);
+    cluster.admin(&["set-placement", "on-request"]);
     for _ in 0..3 {
         cluster.add_node();
     }
