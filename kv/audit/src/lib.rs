@@ -225,6 +225,9 @@ impl Audit {
             return Ok(());
         }
         let shard = self.shards.entry(shard).or_default();
+        if replica.log().end().epoch < shard.loss_epoch {
+            return Ok(()); // R35: a former member may still have entries that were given up.
+        }
         shard.logs.committed(process, version, chain)?;
         shard.slots.committed(process, replica)
     }

@@ -54,7 +54,10 @@ impl Storage {
             Event::DataLost { .. } => {
                 let damage = disk.damage();
                 (repairs.running, repairs.finished) = (Some(damage), None);
-                if damage == repairs.repaired && !is_copied {
+                // A disk that an operator has given up is repaired, whatever it has (R35).
+                let may_be_given_up =
+                    replica.observed().is_some_and(|it| it.record.loss_epoch.0 > 0);
+                if damage == repairs.repaired && !is_copied && !may_be_given_up {
                     return Err("repairs its disk, which has lost nothing".to_owned());
                 }
             }
