@@ -145,7 +145,7 @@ fn a_node_whose_disk_is_full_does_not_wait_for_its_successor() {
     runtime.block_on(async {
         let recorder = Recorder::new();
         let (mut cluster, _) = start(1, &recorder);
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        tokio::time::sleep(Duration::from_secs(5)).await; // Some syncs take a second.
         let (_, writer) = recorder.writer(ShardId(0)).expect("shard 0 has a writer");
         let disk = cluster.disk(writer).expect("the node exists");
         disk.set_free_space(0);

@@ -56,7 +56,11 @@ async fn replace_disk(operations: u64) -> bool {
     let set = |mut client: Client, value: &'static str| {
         let key = key.clone();
         async move {
-            let written = client.set(key, Bytes::from(value)).await;
+            let mut written = client.set(key.clone(), Bytes::from(value)).await;
+            if let Outcome::Fail(_) = written {
+                // One slow sync of the only other member is enough for a rollback.
+                written = client.set(key, Bytes::from(value)).await;
+            }
             assert!(matches!(written, Outcome::Ok(_)), "{written:?}");
             client
         }
