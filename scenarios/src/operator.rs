@@ -128,7 +128,8 @@ impl Operator {
                 }
                 for shard in overview.shards.iter().filter(|it| it.writer.is_none()) {
                     let lost = &shard.voters & &lacking;
-                    if !lost.is_empty() && lost.is_subset(&nodes) {
+                    // A node that is only down still has its data, so the runbook waits for it.
+                    if !lost.is_empty() && lost.is_subset(&(&nodes & &overview.repairing)) {
                         operator.accept_loss(&mut client, shard.shard, lost, &mut rng).await;
                     }
                 }

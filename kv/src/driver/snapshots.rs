@@ -103,7 +103,7 @@ impl Snapshots {
 
 impl Driver {
     /// Removes the offered snapshot once no member asks for it any more, and parts of fetched ones
-    /// that the store has passed.
+    /// that the store has passed, or that a node without a role was fetching.
     pub(super) fn remove_unused_snapshots(&mut self) -> Result<(), StoreError> {
         if self.jobs.is_busy {
             return Ok(()); // The job may use the files.
@@ -111,10 +111,16 @@ impl Driver {
         let timeout = self.config.timing.transfer_timeout;
         let applied = self.store.applied().version.offset;
         let unused = self.snapshots.offered.take_if(|it| it.last_asked.elapsed() >= timeout);
-        self.snapshots.fetching.take_if(|it| it.snapshot.at.offset <= applied);
+        let has_left = {
+            let (shards, id) = (&self.cluster.borrow().shards, &self.config.id);
+            let is_member =
+                shards.values().any(|it| it.voters.contains(id) || it.joining.contains(id));
+            !shards.is_empty() && !is_member
+        };
+        self.snapshots.fetching.take_if(|it| has_left || it.snapshot.at.offset <= applied);
         let is_passed = |name: &String| {
             let at = name.strip_prefix(PREFIX).and_then(|it| it.split('-').nth(1)?.parse().ok());
-            name.ends_with(UNFINISHED) && at.is_some_and(|at: u64| at <= applied.0)
+            name.ends_with(UNFINISHED) && at.is_some_and(|at: u64| has_left || at <= applied.0)
         };
         let (file_system, failed) = (&self.jobs.file_system, || io("remove an old snapshot"));
         let parts = file_system.list("").map_err(failed())?.into_iter().filter(is_passed);
