@@ -78,6 +78,8 @@ pub struct StoredRecords {
 struct State {
     newest: Known,
     durable: Known,
+    /// Whether a write has failed. The disk may then hold anything, whatever later writes report.
+    has_failed: bool,
 }
 
 impl StoredRecords {
@@ -87,7 +89,7 @@ impl StoredRecords {
     /// As [`Known::read`].
     pub fn open(file_system: Arc<dyn FileSystem>) -> io::Result<Arc<Self>> {
         let known = Known::read(file_system.as_ref())?;
-        let state = Mutex::new(State { newest: known.clone(), durable: known });
+        let state = Mutex::new(State { newest: known.clone(), durable: known, has_failed: false });
         Ok(Arc::new(Self { file_system, state, writing: tokio::sync::Mutex::default() }))
     }
 
@@ -123,16 +125,27 @@ impl StoredRecords {
     }
 
     /// Makes everything durable that was noted.
+    ///
+    /// # Errors
+    /// If this write or an earlier one has failed. So the agent, which stops the node then, learns
+    /// of a failure that another caller saw.
     pub async fn store(&self) -> io::Result<()> {
         let _writing = self.writing.lock().await;
+        if self.state().has_failed {
+            return Err(io::Error::other(format!("an earlier write of the file `{FILE}` failed")));
+        }
         if self.has_changes() {
             let known = self.known();
-            let bytes = encode(&known);
-            files::replace(&*self.file_system, FILE, |file| file.write_at(0, &bytes)).await?;
-            self.file_system.sync_names().await?;
+            self.write(&known).await.inspect_err(|_| self.state().has_failed = true)?;
             self.state().durable = known;
         }
         Ok(())
+    }
+
+    async fn write(&self, known: &Known) -> io::Result<()> {
+        let bytes = encode(known);
+        files::replace(&*self.file_system, FILE, |file| file.write_at(0, &bytes)).await?;
+        self.file_system.sync_names().await
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -178,8 +178,7 @@ impl From<&ObservedRecord> for Configuration {
             revision: Some(observed.revision),
             voters: record.voters.clone(),
             write_quorum: record.write_quorum,
-            election_quorum: Some(record.election_quorum)
-                .filter(|it| it + record.write_quorum > record.voters.len() + 1),
+            election_quorum: record.is_election_quorum_raised().then_some(record.election_quorum),
             writer: record.writer.map(|writer| writer.node),
             slots: Some(OwnedSlots::ranges(&record.slots)),
         }

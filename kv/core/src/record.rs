@@ -91,6 +91,14 @@ pub struct Membership {
     pub write_quorum: usize,
 }
 
+impl Membership {
+    /// N - Q + 1: the smallest election quorum that meets every write quorum.
+    #[must_use]
+    pub fn least_election_quorum(&self) -> usize {
+        (self.voters.len() + 1).saturating_sub(self.write_quorum)
+    }
+}
+
 impl std::fmt::Display for Membership {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let voters = crate::placement::names(&self.voters);
@@ -102,6 +110,7 @@ impl ShardRecord {
     /// The record of a new fenced shard without slots.
     #[must_use]
     pub fn new(shard: ShardId, members: Membership, writer: Option<WriterRecord>) -> Self {
+        let election_quorum = members.least_election_quorum();
         let Membership { voters, write_quorum } = members;
         Self {
             shard,
@@ -109,7 +118,7 @@ impl ShardRecord {
             writer,
             released_by: None,
             last_writer: writer.map(|writer| writer.node),
-            election_quorum: (voters.len() + 1).saturating_sub(write_quorum),
+            election_quorum,
             voters,
             write_quorum,
             slots: Vec::new(),
@@ -119,6 +128,12 @@ impl ShardRecord {
             replaced_disks: BTreeMap::new(),
             loss_epoch: Epoch(0),
         }
+    }
+
+    /// Whether E is higher than it must be: it was set by hand, or by an accepted loss (R35).
+    #[must_use]
+    pub fn is_election_quorum_raised(&self) -> bool {
+        self.election_quorum + self.write_quorum > self.voters.len() + 1
     }
 
     /// The voters and Q.

@@ -326,8 +326,8 @@ impl Cluster {
                 names(&down)
             ));
         }
-        if record.election_quorum + record.write_quorum > record.voters.len() + 1 {
-            let least = new.voters.len() + 1 - new.write_quorum;
+        if record.is_election_quorum_raised() {
+            let least = new.least_election_quorum();
             warnings.push(format!(
                 "the election quorum of shard {shard} becomes {least}, the least that is safe"
             ));
@@ -347,11 +347,10 @@ impl Cluster {
                 (node.home, node.losses) = (Some(shard), losses);
             }
         }
-        let (count, quorum) = (members.voters.len(), members.write_quorum);
         self.allow([
-            Setting::ReplicationFactor(count),
-            Setting::WriteQuorum(quorum),
-            Setting::ElectionQuorum(count + 1 - quorum),
+            Setting::ReplicationFactor(members.voters.len()),
+            Setting::WriteQuorum(members.write_quorum),
+            Setting::ElectionQuorum(members.least_election_quorum()),
         ]);
         if let Change::AddShard(..) = change {
             let writer = members.voters.first().and_then(|&node| {
@@ -427,7 +426,7 @@ impl Cluster {
                 names(&intact)
             );
         }
-        let needed = record.voters.len() + 1 - record.write_quorum;
+        let needed = record.membership().least_election_quorum();
         if kept.len() < needed {
             refuse!(
                 "an election in shard {shard} needs {needed} running members, and it has {}; start \

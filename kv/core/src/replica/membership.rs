@@ -92,7 +92,7 @@ impl Writer {
 /// The members that the writer has to propose. R35: after an accepted loss, it proposes the present
 /// ones, by which E becomes the usual one again.
 fn requested(record: &ShardRecord) -> Option<Membership> {
-    let is_raised = record.election_quorum + record.write_quorum > record.voters.len() + 1;
+    let is_raised = record.is_election_quorum_raised();
     let after_loss = || (is_raised && record.loss_epoch != Epoch(0)).then(|| record.membership());
     record.requested.clone().or_else(after_loss)
 }
