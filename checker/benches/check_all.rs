@@ -1,5 +1,5 @@
 //! Duration of the checks of a run: each guarantee alone, and all of them.
-//! `cargo bench -p checker`.
+//! `cargo bench -p splitbrain-checker --bench check_all`.
 //!
 //! The run keeps every guarantee. That is the common case, and the most expensive one, since no
 //! check stops early.
@@ -12,15 +12,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use checker::{Guarantee, History, Limits, Verdict, check_all};
 use run::Run;
+use splitbrain_checker::{Guarantee, History, Limits, Verdict, check_all};
 
 const OPERATIONS: usize = 1_000;
 const ROUNDS: usize = 300;
 
 fn main() {
     let run = Run::play(7, OPERATIONS);
-    let history = History::from_events(run.history.clone()).expect("a possible history");
+    let history = History::from_events(&run.history).expect("a possible history");
     println!("{} operations, {} node events", history.operations().len(), run.events.len());
     let measure = |name: &str, guarantees: &[Guarantee]| {
         let mut times: Vec<Duration> = (0..ROUNDS)

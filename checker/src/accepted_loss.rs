@@ -5,11 +5,11 @@
 //! earlier reads and commits do not count. Other shards, and later operations, are checked as
 //! usual.
 
-use kv_core::{Event, SlotRange, slot_of};
+use std::collections::BTreeSet;
 
 use crate::{
     history::{History, Operation},
-    node_events::{NodeEvent, NodeEventKind},
+    node_events::{NodeEvent, NodeEventKind, Slots, Transition},
 };
 
 /// The history and the events without what was given up. `None` if nothing was.
@@ -21,17 +21,21 @@ pub(crate) fn remains(
         NodeEventKind::AcceptedLoss { shard, slots } => Some((event.index, *shard, &slots[..])),
         _ => None,
     });
-    let losses: Vec<(u64, u32, &[SlotRange])> = losses.collect();
+    let losses: Vec<(u64, u32, &[Slots])> = losses.collect();
     if losses.is_empty() {
         return None;
     }
+    // Without the slot of a key, any reply shows that the shard has had it.
+    let answered = history.operations().iter().filter_map(|it| Some((it.key, it.shard()?)));
+    let answered: BTreeSet<_> = answered.collect();
     let is_given_up = |operation: &Operation| {
-        let slot = slot_of(history.key_name(operation.key).as_bytes());
-        let invoked = history.invocation(operation).index;
         losses.iter().any(|&(index, shard, slots)| {
-            let is_there =
-                operation.shard == Some(shard) || slots.iter().any(|it| it.contains(slot));
-            is_there && invoked.is_some_and(|invoked| invoked < index)
+            let is_there = match operation.slot() {
+                Some(slot) => slots.iter().any(|&(first, end)| (first..end).contains(&slot)),
+                None => answered.contains(&(operation.key, shard)),
+            };
+            (is_there || operation.shard() == Some(shard))
+                && operation.invocation.index.is_some_and(|invoked| invoked < index)
         })
     };
     let counts = |event: &&NodeEvent| {
@@ -39,7 +43,8 @@ pub(crate) fn remains(
             event.index < index && event.kind.shard() == Some(shard)
         };
         let recorded = event.kind.node_event();
-        let is_commit = matches!(recorded, Some(Event::Committed { .. } | Event::Installed { .. }));
+        let is_commit =
+            matches!(recorded, Some(Transition::Committed { .. } | Transition::Installed { .. }));
         !(is_commit && losses.iter().any(is_before))
     };
     Some((history.without_outcomes(is_given_up), events.iter().filter(counts).cloned().collect()))

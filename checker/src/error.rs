@@ -2,11 +2,13 @@
 
 use std::{io, path::PathBuf};
 
+use crate::text::printable;
+
 /// Error that prevents a history or a file of node events from being checked.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The file cannot be read.
-    #[error("cannot read {}: {reason}; pass a readable file of JSON lines", path.display())]
+    #[error("cannot read {}: {reason}; pass a readable file", path.display())]
     Unreadable {
         /// Path of the file.
         path: PathBuf,
@@ -14,7 +16,7 @@ pub enum Error {
         reason: io::Error,
     },
     /// A line is invalid.
-    #[error("{file}, line {line}: {problem}")]
+    #[error("{}, line {line}: {}", printable(file), printable(problem))]
     Line {
         /// Path of the file, or another name of the source of the events.
         file: String,
@@ -23,6 +25,32 @@ pub enum Error {
         /// The problem and its remedy.
         problem: String,
     },
+    /// The file allows several interpretations, or does not fit the options.
+    #[error("{}: {}", printable(file), printable(problem))]
+    File {
+        /// Path of the file, or another name of the source of the events.
+        file: String,
+        /// The problem and its remedy.
+        problem: String,
+    },
+}
+
+/// An operation that a check cannot interpret.
+///
+/// [`Operation`](crate::Operation) has methods that create it.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("line {line}: {}", printable(problem))]
+pub struct Invalid {
+    /// Line of the event, counted from 1.
+    pub line: usize,
+    /// The field, what it holds, and what was expected.
+    pub problem: String,
+}
+
+impl Invalid {
+    pub(crate) fn in_file(self, file: &str) -> Error {
+        Error::Line { file: file.to_owned(), line: self.line, problem: self.problem }
+    }
 }
 
 impl Error {
@@ -43,14 +71,25 @@ pub(crate) enum Problem {
     Cut,
     #[error("{detail}; correct the field")]
     Field { detail: String },
+    #[error("this is not {format} ({detail}), as the file began; a file has one format")]
+    Syntax { format: &'static str, detail: String },
     #[error(
-        "the operation \"{f}\" is not supported; this checker supports read, write and delete of registers"
+        "the file ends before its list of events does; record the run again, or close the list"
     )]
-    Unsupported { f: String },
+    Unclosed,
+    #[error("this is not text in UTF-8; pass the history itself, not an archive or a binary file")]
+    NotText,
+    #[error("the field {field} is {found}; expected {expected}")]
+    Expected { field: &'static str, found: String, expected: String },
     #[error(
         "process {process} has no open operation, so its invoke is missing; add it before this line"
     )]
     MissingInvoke { process: u64 },
+    #[error(
+        "this is an invoke, but the transaction of process {process} on line {since} has none; \
+         record the invokes of all transactions, or of none"
+    )]
+    Uninvoked { process: u64, since: usize },
     #[error(
         "process {process} already has an open operation, invoked on line {since}; \
          complete that first, or use another process for this one"
@@ -106,4 +145,17 @@ pub(crate) enum Problem {
     CommittedBeyond { committed: u64, end: u64 },
     #[error("the link from node {node} to itself cannot be cut; list the node in the field down")]
     LinkToItself { node: u64 },
+}
+
+impl Problem {
+    pub(crate) fn of_json(error: &serde_json::Error) -> Self {
+        let detail = Self::detail(error);
+        if error.is_data() { Self::Field { detail } } else { Self::NotJson { detail } }
+    }
+
+    /// The message of the JSON parser, without its position.
+    pub(crate) fn detail(error: &serde_json::Error) -> String {
+        let message = error.to_string();
+        crate::text::shortened(message.split(" at line ").next().unwrap_or(&message), 200)
+    }
 }

@@ -120,7 +120,8 @@ impl Guarantee {
             Self::NoPhantom => Explanation {
                 summary: "A failed write is never visible.",
                 definition: "A write that ended as fail is never read or committed. No ok read of any level, at any time, \
-                    returns a value that only failed writes wrote, or the version of a delete if all deletes failed.",
+                    returns a value that only failed writes wrote, or the version of a delete if all deletes failed. A \
+                    failed cas counts only if its new value is read.",
                 source: "Adya, Liskov and O'Neil, Generalized isolation level definitions (ICDE 2000): G1a, aborted reads; \
                     and Jepsen's rule that fail means that the operation never happened.",
                 needs: "A history. The verdict is unknown for a key with a failed write and no later read.",
@@ -175,7 +176,8 @@ impl Guarantee {
                 summary: "For each key, some order of the operations explains every result.",
                 definition: "For each key, the operations can be put in one order that respects real time and in which \
                     every read returns the last written value. The check covers all writes, and reads of level lease \
-                    and quorum or without a level. Info writes stay open permanently; failed ones are left out.",
+                    and quorum or without a level. Info writes stay open permanently; failed ones are left out. A \
+                    cas is a read and a write at one moment.",
                 source: "Herlihy and Wing, Linearizability: a correctness condition for concurrent objects (TOPLAS 1990); \
                     the search is that of Wing and Gong (1993), key by key after Horn and Kroening (2015).",
                 needs: "A history. The verdict is unknown if the search exceeds its limits.",

@@ -5,8 +5,6 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::{EventKind, History};
-
 /// A guarantee. The module that checks it documents the exact rule.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -85,20 +83,6 @@ impl Guarantee {
             Self::Recovery => "recovery",
             Self::Linearizable => "linearizable",
         }
-    }
-
-    /// The guarantees that a history can show without node events.
-    pub fn shown_by(history: &History) -> Vec<Self> {
-        let operations = || history.operations().iter();
-        let has_versions = operations().any(|it| it.is_ok() && it.version.is_some());
-        let has_failures = operations().any(|it| it.is_write() && it.outcome == EventKind::Fail);
-        let is_shown = |guarantee: &Self| match guarantee {
-            Self::ReadYourWrites | Self::MonotonicReads | Self::Linearizable => true,
-            Self::MonotonicWrites | Self::WritesFollowReads => has_versions,
-            Self::NoPhantom => has_failures,
-            _ => false,
-        };
-        Self::ALL.into_iter().filter(is_shown).collect()
     }
 }
 

@@ -1,123 +1,192 @@
-//! A history: the events of many clients, paired into operations, with keys and values interned.
+//! A history: the events of many clients, paired into operations.
 //!
-//! The order of the lines is real time: `a < b`, a precedes b, means that the line of a's
-//! completion comes before the line of b's invocation. A process has at most one open operation. A
-//! process that ended in `info` never returns, since its operation stays open permanently; the
-//! client continues as a new process in the same session.
+//! The order of the events is real time: `a < b`, a precedes b, means that a's completion comes
+//! before b's invocation. A process has at most one open operation. A process that ended in `info`
+//! never returns, since its operation stays open permanently; the client continues as a new process
+//! in the same session.
 
 mod builder;
 mod event;
-pub(crate) mod parse;
+mod keys;
+mod operation;
+mod reading;
+mod recorder;
+mod registers;
 
-use std::fmt;
+use std::sync::Arc;
 
-use serde_json::Value;
+use self::keys::Independent;
+pub(crate) use self::{
+    builder::{Builder, ClientEvent, KeyTable, Name},
+    operation::{Access, Details, KeyId, Mark, NEVER, Position, Session, ValueId, invalid},
+};
+pub use self::{
+    event::{Event, EventKind, Level, Version},
+    operation::Operation,
+    reading::{FailedCas, Keys, NilRead, Reading},
+    recorder::{Call, Recorder},
+};
+use crate::{
+    error::{Error, Invalid},
+    map::Set,
+    text::shortened,
+    value::Value,
+};
 
-pub use self::event::{Event, EventKind, Function, Level, Version};
-use crate::error::Error;
+/// Maximum number of characters of a key in a message.
+const KEY_MAX: usize = 120;
 
-/// Position in the order of lines, counted from 0.
-pub(crate) type Position = u32;
-
-/// Completion of an operation that stays open permanently.
-pub(crate) const NEVER: Position = Position::MAX;
-
-/// A key, as the index of its name in the history.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) struct KeyId(pub(crate) u32);
-
-/// An interned value: equal values have equal ids.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) struct ValueId(pub(crate) u32);
-
-impl ValueId {
-    /// No value: the result of reading a missing key, and the state that a delete writes.
-    pub(crate) const ABSENT: Self = Self(0);
-}
-
-/// The client that an operation belongs to.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) enum Session {
-    Named(u64),
-    /// A process without a session; it is a session of its own.
-    Process(u64),
-}
-
-impl fmt::Display for Session {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Named(session) => write!(f, "session {session}"),
-            Self::Process(process) => write!(f, "process {process}"),
-        }
-    }
-}
-
-/// An operation: an invocation and its completion.
+/// An event of Jepsen's nemesis.
 #[derive(Clone, Debug)]
-pub struct Operation {
-    pub(crate) session: Session,
-    pub(crate) function: Function,
-    pub(crate) key: KeyId,
-    /// The written value ([`ValueId::ABSENT`] for a delete), or the result of an `ok` read.
-    pub(crate) value: ValueId,
-    pub(crate) invoked: Position,
-    /// Position of the `ok` or `fail`; [`NEVER`] if there is none.
-    pub(crate) completed: Position,
-    /// `Ok`, `Fail`, or `Info`, which is also the outcome without a completion.
-    pub(crate) outcome: EventKind,
-    /// The node that replied.
-    pub(crate) node: Option<u64>,
-    /// The shard that replied.
-    pub(crate) shard: Option<u32>,
-    pub(crate) level: Option<Level>,
-    /// Version of the entry that wrote the returned value, or that this write became.
-    pub(crate) version: Option<Version>,
-    /// The shard whose log has that version.
-    pub(crate) version_shard: Option<u32>,
-    /// Whether the invocation carried a session token.
-    pub(crate) token_sent: bool,
-    /// Position of the completion, if there is one.
-    completion: Option<Position>,
-}
-
-impl Operation {
-    /// Whether it changes the key: a write or a delete.
-    pub fn is_write(&self) -> bool {
-        self.function != Function::Read
-    }
-
-    /// Whether it was acknowledged.
-    pub fn is_ok(&self) -> bool {
-        self.outcome == EventKind::Ok
-    }
-
-    /// `self < other`: this operation was completed before the other was invoked.
-    pub(crate) fn precedes(&self, other: &Self) -> bool {
-        self.completed < other.invoked
-    }
+pub(crate) struct Nemesis {
+    pub(crate) f: String,
+    pub(crate) value: Value,
+    pub(crate) mark: Mark,
 }
 
 /// A complete history, ready to be checked.
+///
+/// [`History::read`] reads one from a file, and a [`Recorder`] records one.
 #[derive(Clone, Debug)]
 pub struct History {
-    events: Vec<Event>,
     operations: Vec<Operation>,
-    /// Names of the keys; `None` for the single register of a history without keys.
-    keys: Vec<Option<String>>,
+    /// The operations on each key, as indexes.
     by_key: Vec<Vec<u32>>,
-    indexed: bool,
+    /// Each key, and its name for messages.
+    keys: Arc<[(Value, String)]>,
+    /// `keys` is `None` only if the history is ambiguous; it is then not split.
+    reading: Reading,
+    pub(crate) source: Arc<Source>,
+}
+
+/// What is known of a history besides its operations.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Source {
+    /// Name of the file in errors.
+    pub(crate) file: String,
+    /// Name of the file's format; `None` if the history is not from a file.
+    pub(crate) format: Option<&'static str>,
+    pub(crate) nemesis: Vec<Nemesis>,
+    /// The names of the operations, in the order of their first use.
+    pub(crate) functions: Set<Arc<str>>,
+    /// The first field of the guarantees that has a wrong type, and so was ignored.
+    pub(crate) ignored: Option<Invalid>,
+    /// The first line whose operation, by its times, ended before an earlier line's began.
+    pub(crate) disorder: Option<u32>,
+    /// Whether every event has the global index that node events share.
+    pub(crate) is_indexed: bool,
+    /// Whether the operations have invocations, which show their order in real time.
+    pub(crate) has_invocations: bool,
+    /// Time of the last event, in nanoseconds.
+    pub(crate) end: u64,
 }
 
 impl History {
-    /// Pairs events, given in real-time order, into a history. Errors name the event, counted from
-    /// 1, as the line.
-    pub fn from_events(events: Vec<Event>) -> Result<Self, Error> {
-        Self::build("history", (1..).zip(events))
+    /// Pairs events, given in real-time order, into a history.
+    ///
+    /// # Errors
+    /// If an event contradicts an earlier one. The error names the event, counted from 1, as the
+    /// line.
+    pub fn from_events(events: &[Event]) -> Result<Self, Error> {
+        let file = "history".to_owned();
+        let mut builder = Builder::default();
+        for (line, event) in (1..).zip(events) {
+            let key = event.key.as_deref().map_or_else(Name::default, |key| Name::Text(key.into()));
+            let pushed = builder.push(ClientEvent::new(event, &key, line));
+            pushed.map_err(|problem| Error::in_line(&file, line as usize, &problem))?;
+        }
+        let reading = Reading { keys: Some(Keys::None), ..Reading::default() };
+        let mut history = Self::new(builder, Source { file, ..Source::default() }, reading);
+        history.index();
+        Ok(history)
     }
 
-    /// All events, in their order.
-    pub fn events(&self) -> &[Event] {
-        &self.events
+    /// Completes a history from a file. After an error, its keys may not all be split.
+    pub(crate) fn build(
+        builder: Builder,
+        source: Source,
+        reading: Reading,
+    ) -> (Self, Option<Invalid>) {
+        let mut history = Self::new(builder, source, reading);
+        let has_keys = history.keys.iter().any(|(key, _)| !key.is_null());
+        let independent = match history.reading.keys {
+            Some(Keys::Independent) if !has_keys => Independent::Yes,
+            None if !has_keys => keys::detect(&history.operations),
+            _ => Independent::No,
+        };
+        let error = match independent {
+            Independent::Yes => history.split_keys().err(),
+            Independent::No => {
+                history.reading.keys = Some(Keys::None);
+                history.missing_key()
+            }
+            Independent::Ambiguous => None,
+        };
+        history.index();
+        (history, error)
+    }
+
+    fn new(builder: Builder, source: Source, reading: Reading) -> Self {
+        let source = Source {
+            nemesis: builder.nemesis,
+            functions: builder.functions,
+            disorder: builder.disorder,
+            is_indexed: !builder.is_unindexed,
+            has_invocations: builder.uninvoked.is_none(),
+            end: builder.last_time,
+            ..source
+        };
+        let keys = names(builder.keys);
+        Self {
+            operations: builder.operations,
+            by_key: Vec::new(),
+            keys,
+            reading,
+            source: source.into(),
+        }
+    }
+
+    fn split_keys(&mut self) -> Result<(), Invalid> {
+        self.reading.keys = Some(Keys::Independent);
+        let split = keys::split(&mut self.operations);
+        if split.is_err() {
+            self.operations.iter_mut().for_each(|operation| operation.key = KeyId(0));
+        }
+        self.keys = names(split?);
+        Ok(())
+    }
+
+    /// The first operation without a key, if others have one.
+    fn missing_key(&self) -> Option<Invalid> {
+        let none = self.keys.iter().position(|(key, _)| key.is_null())?;
+        let with = self.operations.iter().find(|it| it.key.0 as usize != none)?;
+        let without = self.operations.iter().find(|it| it.key.0 as usize == none)?;
+        let expected =
+            format!("a key, since the operation on line {} has one", with.invocation.line);
+        Some(invalid(without.invocation, "key", &Value::Null, &expected))
+    }
+
+    fn index(&mut self) {
+        self.by_key = by_key(&self.operations, self.keys.len());
+        self.intern_values();
+    }
+
+    fn with_operations(&self, operations: Vec<Operation>) -> Self {
+        Self {
+            by_key: by_key(&operations, self.keys.len()),
+            operations,
+            keys: self.keys.clone(),
+            reading: self.reading.clone(),
+            source: self.source.clone(),
+        }
+    }
+
+    /// The history with independent keys, if its values may be `[key, value]` and were not split.
+    pub(crate) fn alternative(&self) -> Option<Self> {
+        let mut history = self.reading.keys.is_none().then(|| self.clone())?;
+        history.split_keys().ok()?;
+        history.index();
+        Some(history)
     }
 
     /// The operations, in the order of their invocations.
@@ -125,29 +194,42 @@ impl History {
         &self.operations
     }
 
-    /// The same history in which some operations show nothing: writes among them are indeterminate,
-    /// and reads have failed.
-    pub(crate) fn without_outcomes(&self, is_chosen: impl Fn(&Operation) -> bool) -> Self {
-        let mut history = self.clone();
-        for operation in history.operations.iter_mut().filter(|operation| is_chosen(operation)) {
-            (operation.version, operation.version_shard) = (None, None);
-            if operation.is_write() {
-                (operation.outcome, operation.completed) = (EventKind::Info, NEVER);
-            } else if operation.is_ok() {
-                (operation.outcome, operation.value) = (EventKind::Fail, ValueId::ABSENT);
-            }
+    /// The key of an operation; null if the history is about one object.
+    pub fn key(&self, operation: &Operation) -> &Value {
+        &self.keys[operation.key.0 as usize].0
+    }
+
+    /// Name of the format of the history's file.
+    pub fn format(&self) -> Option<&'static str> {
+        self.source.format
+    }
+
+    /// Meaning of a read of nil in this history.
+    pub fn nil_read(&self) -> NilRead {
+        self.reading.nil_read.unwrap_or(NilRead::Absent)
+    }
+
+    /// Meaning of a failed compare-and-set in this history.
+    pub fn failed_cas(&self) -> FailedCas {
+        self.reading.failed_cas.unwrap_or(FailedCas::DidNotHappen)
+    }
+
+    pub(crate) fn reading(&self) -> &Reading {
+        &self.reading
+    }
+
+    /// Whether any operation has this name.
+    pub(crate) fn has(&self, f: &str) -> bool {
+        self.source.functions.contains(f)
+    }
+
+    /// Reason why no check can show anything, if no operation ended as `ok` or `fail`.
+    pub(crate) fn emptiness(&self) -> Option<&'static str> {
+        if self.operations.is_empty() {
+            return Some("the history has no operations");
         }
-        history
-    }
-
-    /// The `ok` writes and deletes.
-    pub(crate) fn acknowledged_writes(&self) -> impl Iterator<Item = &Operation> {
-        self.operations.iter().filter(|operation| operation.is_write() && operation.is_ok())
-    }
-
-    /// Time of the last event, in nanoseconds.
-    pub(crate) fn end(&self) -> u64 {
-        self.events.last().map_or(0, |event| event.time)
+        let is_open = |operation: &Operation| operation.completed == NEVER;
+        self.operations.iter().all(is_open).then_some("no operation has completed")
     }
 
     /// The operations on one key, in the order of their invocations.
@@ -160,49 +242,78 @@ impl History {
         (0..self.keys.len() as u32).map(KeyId)
     }
 
-    /// The key with this name; `None` is the single register.
-    pub(crate) fn key_id(&self, name: Option<&str>) -> Option<KeyId> {
-        let place = self.keys.iter().position(|key| key.as_deref() == name)?;
-        Some(KeyId(place as u32))
-    }
-
     /// Name of a key for messages.
     pub(crate) fn key_name(&self, key: KeyId) -> &str {
-        self.keys[key.0 as usize].as_deref().unwrap_or("the register")
+        &self.keys[key.0 as usize].1
     }
 
-    /// Whether every event has the global index that node events share.
-    pub(crate) fn is_indexed(&self) -> bool {
-        self.indexed
-    }
-
-    /// The event that began an operation.
-    pub(crate) fn invocation(&self, operation: &Operation) -> &Event {
-        &self.events[operation.invoked as usize]
-    }
-
-    /// The event that ended an operation, if there is one.
-    pub(crate) fn completion(&self, operation: &Operation) -> Option<&Event> {
-        Some(&self.events[operation.completion? as usize])
-    }
-
-    /// The written or returned value, as text for messages.
-    pub(crate) fn value_text(&self, operation: &Operation) -> String {
-        let invocation = self.invocation(operation);
-        let event = match operation.function {
-            Function::Delete => return "nothing (a delete)".to_owned(),
-            Function::Write => invocation,
-            Function::Read => self.completion(operation).unwrap_or(invocation),
-        };
-        match &event.value {
-            Value::Null => "nothing".to_owned(),
-            value => value.to_string(),
+    /// " on KEY" for messages; empty if the history has no keys.
+    pub(crate) fn on(&self, key: KeyId) -> String {
+        match &self.keys[key.0 as usize] {
+            (Value::Null, _) => String::new(),
+            (_, name) => format!(" on key {name}"),
         }
     }
 
-    /// The key and its value, as text for messages.
-    pub(crate) fn text(&self, operation: &Operation) -> String {
-        let value = self.value_text(operation);
-        format!("{} = {value}", self.key_name(operation.key))
+    /// The operation that was invoked at a position.
+    pub(crate) fn invoked_at(&self, position: Position) -> Option<(usize, &Operation)> {
+        let index = self.operations.binary_search_by_key(&position, |it| it.invoked).ok()?;
+        Some((index, &self.operations[index]))
     }
+
+    /// The invocation of an operation, and its completion if there is one.
+    pub fn events(&self, operation: &Operation) -> (Event, Option<Event>) {
+        let details = operation.details.as_deref().cloned().unwrap_or_default();
+        let key = self.key(operation);
+        let is_alone = operation.completion.is_none();
+        let invocation = Event {
+            index: operation.invocation.index,
+            process: operation.process,
+            session: details.session,
+            kind: EventKind::Invoke,
+            f: operation.f.clone(),
+            key: (!key.is_null()).then(|| key.name()),
+            value: operation.input.clone(),
+            time: operation.invocation.time,
+            slot: details.slot,
+            shard: details.shard.filter(|_| is_alone),
+            node: details.node.filter(|_| is_alone),
+            level: details.level,
+            version: None,
+            version_shard: None,
+            token: details.token,
+            error: None,
+        };
+        let completion = operation.completion.map(|mark| Event {
+            index: mark.index,
+            kind: operation.outcome,
+            value: operation.output.clone(),
+            time: mark.time,
+            slot: None,
+            shard: details.shard,
+            node: details.node,
+            version: details.version,
+            version_shard: details.version_shard,
+            token: details.reply_token,
+            error: details.error,
+            ..invocation.clone()
+        });
+        (invocation, completion)
+    }
+}
+
+fn names(table: KeyTable) -> Arc<[(Value, String)]> {
+    let name = |key: Value| match key {
+        Value::Null => (key, "the register".to_owned()),
+        _ => (key.clone(), shortened(&key.name(), KEY_MAX)),
+    };
+    table.keys.into_iter().map(name).collect()
+}
+
+fn by_key(operations: &[Operation], keys: usize) -> Vec<Vec<u32>> {
+    let mut by_key = vec![Vec::new(); keys];
+    for (index, operation) in operations.iter().enumerate() {
+        by_key[operation.key.0 as usize].push(index as u32);
+    }
+    by_key
 }

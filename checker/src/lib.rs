@@ -1,120 +1,94 @@
-//! Checks recorded histories: session guarantees, quorum guarantees, linearizability.
+//! Checks recorded histories: linearizability for any model, isolation of transactions, sets,
+//! counters and banks, and the session and quorum guarantees of a replicated store.
 //!
-//! The checker is independent of the store. It reads a history in Jepsen's format ([`history`]),
-//! and optionally the events that the nodes recorded ([`node_events`]). For each guarantee it
-//! reports that it holds, that it is violated (with the few events that prove it), or that the
-//! result is unknown ([`verdict`]). [`explain`] explains the guarantees. `FORMAT.md`, beside the
-//! crate's manifest, describes both files field by field.
+//! Record what concurrent code does, and check it:
+//!
+//! ```
+//! use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
+//!
+//! use splitbrain_checker::{Check, Recorder, Registers};
+//!
+//! let register = AtomicI64::new(0);
+//! let recorder = Recorder::new();
+//! recorder.invoke(0, "write", 0).ok(());
+//! std::thread::scope(|scope| {
+//!     for process in 0..4 {
+//!         let (register, recorder) = (&register, &recorder);
+//!         scope.spawn(move || {
+//!             for _ in 0..100 {
+//!                 let call = recorder.invoke(process, "read", ());
+//!                 let old = register.load(SeqCst);
+//!                 call.ok(old);
+//!
+//!                 let call = recorder.invoke(process, "cas", [old, old + 1]);
+//!                 match register.compare_exchange(old, old + 1, SeqCst, SeqCst) {
+//!                     Ok(_) => call.ok(()),
+//!                     Err(_) => call.fail(),
+//!                 }
+//!             }
+//!         });
+//!     }
+//! });
+//! let verdict = Registers.check(&recorder.finish()?)?;
+//! assert!(verdict.holds(), "{verdict}");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! A [`Verdict`] is `holds`, `violated` with the few operations that prove it, or `unknown` with
+//! the reason. It is never guessed.
+//!
+//! | To | Use |
+//! |---|---|
+//! | read a file of Jepsen, Knossos, Elle or Porcupine, or JSON | [`History::read`] |
+//! | check linearizability | [`Registers`], or [`Linearizable`] with [`Kv`], [`Mutex`] or your [`Model`] |
+//! | check transactions | [`ListAppend`], [`RwRegister`] |
+//! | check a set, a counter or a bank | [`Set`], [`Counter`], [`Bank`] |
+//! | check a promise of your own | [`Check`] |
+//! | check session and quorum guarantees, also with the events of nodes | [`check_all`] |
+//! | do what the program `checker` does | [`Analysis`], [`report`] |
+//!
+//! `FORMAT.md`, beside the crate's manifest, describes the files field by field.
 
 #![warn(missing_docs)]
 
 mod accepted_loss;
+pub mod analysis;
+pub mod check;
 pub mod error;
 pub mod explain;
+pub mod format;
 pub mod guarantee;
+mod guarantees;
 pub mod history;
+pub mod invariants;
 pub mod limits;
 pub mod linearizable;
+mod map;
 pub mod node_events;
 pub mod phantom;
 pub mod quorum;
 pub mod report;
 pub mod sessions;
+pub mod text;
+pub mod transactions;
+pub mod value;
 pub mod verdict;
 mod versions;
 
 pub use self::{
-    error::Error,
+    analysis::{Analysis, ModelName, Options},
+    check::{Anomaly, Check, Checked},
+    error::{Error, Invalid},
     explain::Explanation,
     guarantee::Guarantee,
-    history::{Event, EventKind, Function, History, Level, Version},
+    guarantees::{check_all, longest_gap},
+    history::{Event, EventKind, History, Level, Operation, Reading, Recorder, Version},
+    invariants::{Bank, Counter, Set},
     limits::Limits,
+    linearizable::{Effect, Kv, Linearizable, Model, Mutex, Registers},
     node_events::{NodeEvent, NodeEventKind},
     quorum::availability::Gap,
+    transactions::{Consistency, ListAppend, RwRegister},
+    value::Value,
     verdict::{Evidence, Reason, Verdict, Witness},
 };
-
-use self::{
-    quorum::{
-        availability, connectivity, convergence, durability, lost_write, one_log,
-        records::NodeEventIndex, recovery,
-    },
-    sessions::{monotonic_reads, read_your_writes, write_order},
-    versions::VersionIndex,
-};
-
-/// Checks guarantees of one history, in the given order. `events` are the nodes' own, and may be
-/// empty.
-pub fn check_all(
-    history: &History,
-    events: &[NodeEvent],
-    guarantees: &[Guarantee],
-    limits: &Limits,
-) -> Vec<(Guarantee, Verdict)> {
-    // A loss changes what was written, not when the store answered.
-    let (answered, remains) = (history, accepted_loss::remains(history, events));
-    let (history, events) = remains.as_ref().map_or((history, events), |(it, of)| (it, of));
-    let records = NodeEventIndex::new(events);
-    let versions = VersionIndex::new(history);
-    let check = |guarantee| {
-        if let Some(reason) = missing_input(history, events, guarantee) {
-            return Verdict::unknown(reason);
-        }
-        match guarantee {
-            Guarantee::ReadYourWrites => read_your_writes::check(history, &versions),
-            Guarantee::ReadYourWritesStable => {
-                read_your_writes::check_stable(history, &versions, events)
-            }
-            Guarantee::MonotonicReads => monotonic_reads::check(history, &versions),
-            Guarantee::MonotonicWrites => write_order::monotonic_writes(history, &versions),
-            Guarantee::WritesFollowReads => write_order::writes_follow_reads(history, &versions),
-            Guarantee::QuorumDurability => durability::check(history, &versions, &records),
-            Guarantee::NoQuorumNoAck => connectivity::check(history, &records),
-            Guarantee::NoLostWrite => lost_write::check(history, &versions, &records),
-            Guarantee::NoPhantom => phantom::check(history),
-            Guarantee::OneLog => one_log::check(history, &records),
-            Guarantee::Convergence => convergence::check(history, &records),
-            Guarantee::Availability => availability::check(answered, &records),
-            Guarantee::Recovery => recovery::check(history, &records),
-            Guarantee::Linearizable => linearizable::check(history, limits),
-        }
-    };
-    let verdicts = guarantees.iter().map(|&guarantee| (guarantee, check(guarantee)));
-    verdicts.collect()
-}
-
-/// The longest time that clients waited for an acknowledged write of a shard while enough of its
-/// members were healthy.
-///
-/// `None` if the events do not show which members were healthy, or if no client waited for a write.
-pub fn longest_gap(history: &History, events: &[NodeEvent]) -> Option<Gap> {
-    availability::longest_gap(history, &NodeEventIndex::new(events))
-}
-
-/// The input that every check of a guarantee needs, if it is missing.
-fn missing_input(
-    history: &History,
-    events: &[NodeEvent],
-    guarantee: Guarantee,
-) -> Option<&'static str> {
-    let needs_events = matches!(
-        guarantee,
-        Guarantee::ReadYourWritesStable
-            | Guarantee::QuorumDurability
-            | Guarantee::NoQuorumNoAck
-            | Guarantee::OneLog
-            | Guarantee::Convergence
-            | Guarantee::Availability
-            | Guarantee::Recovery
-    );
-    let needs_order = needs_events && guarantee != Guarantee::OneLog;
-    if history.operations().is_empty() {
-        Some("the history has no operations")
-    } else if needs_events && events.is_empty() {
-        Some("there are no node events")
-    } else if needs_order && !history.is_indexed() {
-        Some("the history has no field index, which orders it among the node events")
-    } else {
-        None
-    }
-}

@@ -1,17 +1,54 @@
 //! Limits on the cost of a search. Beyond them the verdict is `unknown`.
 
-/// Limits of the search for a linearization. All other checks are cheap.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+use std::{
+    fmt,
+    num::NonZero,
+    sync::{Arc, Mutex, PoisonError},
+    thread,
+    time::Duration,
+};
+
+/// Limits of the search for a linearization. All other checks take about linear time.
+#[derive(Clone, Debug)]
 pub struct Limits {
-    /// Maximum number of search states per key.
-    pub states_max: usize,
-    /// Maximum memory for the visited states of one key, in bytes.
-    pub memo_bytes_max: usize,
+    /// Maximum duration of the search, for all keys together. The default is one minute.
+    pub time: Duration,
+    /// Maximum memory of the search in bytes, for all threads together and without the history
+    /// itself. The default is 1 GiB.
+    pub memory: usize,
+    /// Maximum number of keys that are searched at once. The default is the number of cores.
+    pub threads: Option<NonZero<usize>>,
+    /// Where the check reports what it is doing.
+    pub progress: Progress,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { states_max: 500_000, memo_bytes_max: 128 << 20 }
+        let time = Duration::from_secs(60);
+        Self { time, memory: 1 << 30, threads: None, progress: Progress::default() }
+    }
+}
+
+impl Limits {
+    pub(crate) fn threads(&self) -> usize {
+        self.threads.or_else(|| thread::available_parallelism().ok()).map_or(1, NonZero::get)
+    }
+}
+
+/// The present stage of a check, as a line of text. Clones share it, so another thread can show it.
+#[derive(Clone, Debug, Default)]
+pub struct Progress(Arc<Mutex<String>>);
+
+impl Progress {
+    /// Replaces the text.
+    pub fn set(&self, stage: impl Into<String>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = stage.into();
+    }
+}
+
+impl fmt::Display for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 

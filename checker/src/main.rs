@@ -1,167 +1,160 @@
-//! `checker check HISTORY` checks a recorded history of any store; `checker report HISTORY` writes
-//! a page about it; `checker explain` explains the guarantees.
+//! `checker check HISTORY` checks a recorded history of any system; `checker report HISTORY` writes
+//! a page about it; `checker convert` changes its format; `checker explain` explains the guarantees.
 //!
-//! Verdicts go to stdout, errors in the input to stderr. The exit code reports the worst result: 0
-//! all hold, 1 one is violated, 2 the command or the input is invalid, 3 none is violated but one
-//! is unknown.
+//! Verdicts go to stdout; progress and errors in the input go to stderr. The exit code reports the
+//! worst result: 0 all hold, 1 one is violated, 2 the command or the input is invalid, 3 none is
+//! violated but one is unknown.
+
+mod cli;
 
 use std::{
     fs,
+    io::{self, Read, Write},
     path::{Path, PathBuf},
     process::ExitCode,
+    sync::mpsc::{self, RecvTimeoutError},
+    thread,
+    time::{Duration, Instant},
 };
 
 use anyhow::Context;
-use checker::{
-    Explanation, Guarantee, History, Limits, NodeEvent, Verdict, check_all, node_events,
+use clap::{Parser, ValueEnum};
+use splitbrain_checker::{
+    Analysis, Error, History, Verdict, format,
+    limits::Progress,
+    node_events,
     report::{self, Run},
+    text::printable,
 };
-use clap::{Parser, Subcommand, ValueEnum};
-use serde::Serialize;
-use serde_json::json;
+
+use self::cli::{Cli, Command, Format, Input, output};
 
 const EXIT_VIOLATED: u8 = 1;
 const EXIT_USAGE: u8 = 2;
 const EXIT_UNKNOWN: u8 = 3;
 
-/// Maximum width of an explanation, in columns.
-const COLUMNS_MAX: usize = 88;
-
-/// Check recorded histories: session guarantees, quorum guarantees, linearizability.
-#[derive(Parser)]
-#[command(name = "checker", version)]
-struct Cli {
-    #[command(subcommand)]
-    command: Command,
-}
-
-#[derive(Subcommand)]
-enum Command {
-    /// Check one history, a file of JSON lines.
-    ///
-    /// Exits with 0 if every selected guarantee holds, 1 if one is violated, 2 if the input cannot
-    /// be read, and 3 if none is violated but one is unknown.
-    Check {
-        /// Read this history: one event per line, {"process", "type", "f", "key", "value", "time"}
-        /// and more.
-        history: PathBuf,
-        /// Read the nodes' events from this file [default: events.jsonl beside the history, if it
-        /// exists].
-        #[arg(long, value_name = "FILE")]
-        events: Option<PathBuf>,
-        /// Check only this guarantee; may be repeated [default: all that the input allows].
-        ///
-        /// Without node events, the default is the guarantees that client results can show.
-        #[arg(long, value_name = "NAME")]
-        guarantee: Vec<Guarantee>,
-        /// Print one JSON object for machines.
-        #[arg(long)]
-        json: bool,
-    },
-    /// Write a page about one history: the verdicts, a timeline, rates and latencies.
-    ///
-    /// The page is one file that works offline. Exits with 0 if it is written, and with 2 if the
-    /// history cannot be read. An invalid history gets a page, too: it shows the error and the
-    /// valid lines.
-    Report {
-        /// Read this history, and the files beside it.
-        history: PathBuf,
-        /// Write to this file [default: report.html, trace.json or messages.svg].
-        #[arg(short, long, value_name = "FILE")]
-        output: Option<PathBuf>,
-        /// Read the nodes' events from this file [default: events.jsonl beside the history, if it
-        /// exists].
-        #[arg(long, value_name = "FILE")]
-        events: Option<PathBuf>,
-        /// Write this format.
-        #[arg(long, value_enum, default_value_t = Format::Html)]
-        format: Format,
-    },
-    /// Explain a guarantee: its meaning, its source, the required input, and the evidence of a
-    /// violation.
-    Explain {
-        /// Explain this guarantee; without it, list all of them, one per line.
-        guarantee: Option<Guarantee>,
-    },
-}
-
-/// Format of a report.
-#[derive(Clone, Copy, ValueEnum)]
-enum Format {
-    /// A page for the browser.
-    Html,
-    /// A trace for Perfetto and chrome://tracing.
-    ChromeTrace,
-    /// The diagram of the messages around the first violation.
-    Svg,
-}
+/// Time between two lines of progress, and before the first.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 fn main() -> ExitCode {
     let done = match Cli::parse().command {
-        Command::Check { history, events, guarantee, json } => {
-            check(&history, events, guarantee, json)
+        Command::Check { histories, input, json } => Ok(check_each(&histories, &input, json)),
+        Command::Report { history, input, output, format } => {
+            write_report(&history, &input, output, format)
         }
-        Command::Report { history, output, events, format } => {
-            write_report(&history, events.as_deref(), output, format)
-        }
+        Command::Convert { history, output, to } => convert(&history, output.as_deref(), to),
         Command::Explain { guarantee } => {
-            println!("{}", guarantee.map_or_else(summaries, explain));
-            Ok(0)
+            print(guarantee.map_or_else(output::summaries, output::explanation).as_bytes())
+                .map(|()| 0)
         }
     };
-    match done {
-        Ok(code) => ExitCode::from(code),
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            ExitCode::from(EXIT_USAGE)
+    ExitCode::from(done.unwrap_or_else(|error| failed(&error)))
+}
+
+fn failed(error: &anyhow::Error) -> u8 {
+    eprintln!("error: {}", printable(&format!("{error:#}")));
+    EXIT_USAGE
+}
+
+/// Writes to stdout. A reader that stops early, such as `head`, is no error.
+fn print(text: &[u8]) -> anyhow::Result<()> {
+    match io::stdout().write_all(text) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            Err(error).context("cannot write to stdout")
         }
+        _ => Ok(()),
     }
 }
 
-fn check(
-    path: &Path,
-    events: Option<PathBuf>,
-    selected: Vec<Guarantee>,
-    json: bool,
-) -> anyhow::Result<u8> {
-    let history = History::read(path)?;
-    let events_path = events
-        .or_else(|| Some(path.with_file_name("events.jsonl")).filter(|beside| beside.exists()));
-    let events = match &events_path {
-        Some(path) => node_events::read(path)?,
-        None => Vec::new(),
+/// Opens a file, or stdin for `-`.
+fn open(path: &Path) -> Result<Box<dyn Read>, Error> {
+    if path == Path::new("-") {
+        return Ok(Box::new(io::stdin()));
+    }
+    let file =
+        fs::File::open(path).map_err(|reason| Error::Unreadable { path: path.into(), reason })?;
+    Ok(Box::new(file))
+}
+
+/// Runs some work, and shows its stage now and then.
+fn with_progress<T>(progress: &Progress, work: impl FnOnce() -> T) -> T {
+    let (start, (running, ended)) = (Instant::now(), mpsc::channel::<()>());
+    thread::scope(|scope| {
+        scope.spawn(move || {
+            while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                eprintln!("[{} s] {}", start.elapsed().as_secs(), printable(&progress.to_string()));
+            }
+        });
+        let _running = running;
+        work()
+    })
+}
+
+fn check_each(paths: &[PathBuf], input: &Input, json: bool) -> u8 {
+    let options = input.options();
+    let check = |(number, path): (usize, &PathBuf)| -> anyhow::Result<u8> {
+        let name = path.display().to_string();
+        options.limits.progress.set(format!("reading {name}"));
+        let history = History::parse(open(path)?, &name, &input.reading())?;
+
+        let events = input
+            .events
+            .clone()
+            .or_else(|| node_events::beside(path))
+            .map(|it| node_events::read(&it))
+            .transpose()?;
+        let analysis = Analysis::new(&history, events.as_deref(), &options)?;
+        let text = if json {
+            output::json(&name, &history, &analysis)
+        } else {
+            let gap = if number > 0 { "\n" } else { "" };
+            let is_default = options.guarantees.is_empty();
+            format!(
+                "{gap}{}",
+                output::text(&name, &history, events.as_deref(), &analysis, is_default)
+            )
+        };
+        print(text.as_bytes())?;
+        if number + 1 == paths.len() {
+            std::mem::forget(history); // The process ends, which frees it faster.
+        }
+        let any = |is_it: fn(&Verdict) -> bool| {
+            analysis.verdicts.iter().any(|it| is_it(&it.checked.verdict))
+        };
+        Ok(match (any(Verdict::is_violated), any(Verdict::is_unknown)) {
+            (true, _) => EXIT_VIOLATED,
+            (false, true) => EXIT_UNKNOWN,
+            (false, false) => 0,
+        })
     };
-    let guarantees = if selected.is_empty() {
-        Guarantee::for_input(&history, events_path.is_some())
-    } else {
-        selected
-    };
-    let verdicts = check_all(&history, &events, &guarantees, &Limits::default());
-    let text = if json { as_json(path, &verdicts) } else { as_text(&history, &events, &verdicts) };
-    println!("{text}");
-    let code = match () {
-        () if verdicts.iter().any(|(_, verdict)| verdict.is_violated()) => EXIT_VIOLATED,
-        () if verdicts.iter().any(|(_, verdict)| verdict.is_unknown()) => EXIT_UNKNOWN,
-        () => 0,
-    };
-    Ok(code)
+    let codes: Vec<u8> = with_progress(&options.limits.progress, || {
+        paths
+            .iter()
+            .enumerate()
+            .map(|it| check(it).unwrap_or_else(|error| failed(&error)))
+            .collect()
+    });
+    [EXIT_USAGE, EXIT_VIOLATED, EXIT_UNKNOWN].into_iter().find(|it| codes.contains(it)).unwrap_or(0)
 }
 
 fn write_report(
     history: &Path,
-    events: Option<&Path>,
+    input: &Input,
     output: Option<PathBuf>,
     format: Format,
 ) -> anyhow::Result<u8> {
-    let run = Run::read(history, events)?;
+    let options = input.options();
+    options.limits.progress.set(format!("reading {}", history.display()));
+    let read = || Run::read(history, input.events.as_deref(), &input.reading(), &options);
+    let run = with_progress(&options.limits.progress, read)?.with_flags(&input.flags());
     let (content, name) = match format {
         Format::Html => (report::page(&run), "report.html"),
         Format::ChromeTrace => (report::trace(&run), "trace.json"),
         Format::Svg => {
-            let diagram = report::diagram_alone(&run);
-            let diagram = diagram.with_context(|| {
+            let diagram = report::diagram_alone(&run).with_context(|| {
                 format!(
-                    "{} has no diagram: it needs a violation, and messages.jsonl beside the history",
+                    "{} has no diagram: it needs a violation, and messages.jsonl beside the history; \
+                     or a cycle of transactions",
                     history.display()
                 )
             })?;
@@ -169,89 +162,46 @@ fn write_report(
         }
     };
     let output = output.unwrap_or_else(|| name.into());
-    fs::write(&output, content)
-        .with_context(|| format!("cannot write {}; use --output", output.display()))?;
+    write_file(&output, content.as_bytes(), history)?;
     for error in run.errors() {
         eprintln!("warning: {error}; the report shows the valid lines");
     }
-    println!("{}", output.display());
+    print(format!("{}\n", printable(&output.display().to_string())).as_bytes())?;
     Ok(0)
 }
 
-fn summaries() -> String {
-    let line = |guarantee: Guarantee| {
-        let summary = guarantee.explanation().summary;
-        format!("{guarantee:<24} {summary}\n")
-    };
-    let lines: String = Guarantee::ALL.into_iter().map(line).collect();
-    format!("{lines}\nFor more: checker explain GUARANTEE")
+/// Writes a result, but never over the history that it was made from.
+fn write_file(path: &Path, content: &[u8], history: &Path) -> anyhow::Result<()> {
+    let is_same =
+        fs::canonicalize(path).is_ok_and(|it| fs::canonicalize(history).is_ok_and(|of| it == of));
+    anyhow::ensure!(!is_same, "{} is the history itself; use another --output", path.display());
+    fs::write(path, content)
+        .with_context(|| format!("cannot write {}; use --output", path.display()))
 }
 
-fn explain(guarantee: Guarantee) -> String {
-    let Explanation { summary, definition, source, needs, evidence } = guarantee.explanation();
-    let part = |title: &str, text: &str| format!("\n\n{title}\n{}", wrapped(text));
-    [
-        format!("{guarantee}: {summary}"),
-        part("Definition", definition),
-        part("Source", source),
-        part("Needs", needs),
-        part("Evidence of a violation", evidence),
-    ]
-    .concat()
-}
-
-/// Wraps and indents a text for the terminal.
-fn wrapped(text: &str) -> String {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split(' ') {
-        match lines.last_mut() {
-            Some(line) if line.len() + 1 + word.len() <= COLUMNS_MAX => {
-                line.push(' ');
-                line.push_str(word);
-            }
-            _ => lines.push(format!("  {word}")),
-        }
+fn convert(
+    history: &Path,
+    output: Option<&Path>,
+    to: Option<format::Output>,
+) -> anyhow::Result<u8> {
+    let mut content = Vec::new();
+    let read = open(history)?.read_to_end(&mut content);
+    read.map_err(|reason| Error::Unreadable { path: history.into(), reason })?;
+    let by_name = || format::Output::from_str(output?.extension()?.to_str()?, true).ok();
+    let to = to.or_else(by_name).unwrap_or(format::Output::Jsonl);
+    let (converted, reading) = format::convert(&content, &history.display().to_string(), to)?;
+    match output {
+        Some(path) => write_file(path, &converted, history)?,
+        None => print(&converted)?,
     }
-    lines.join("\n")
-}
-
-fn as_text(history: &History, events: &[NodeEvent], verdicts: &[(Guarantee, Verdict)]) -> String {
-    let operations = history.operations().len();
-    let ok = history.operations().iter().filter(|operation| operation.is_ok()).count();
-    let mut lines =
-        vec![format!("{operations} operations ({ok} ok), {} node events", events.len())];
-    lines.extend(verdicts.iter().map(|(guarantee, verdict)| format!("{guarantee:<24} {verdict}")));
-    let left_out = not_checked(verdicts);
-    if !left_out.is_empty() {
-        lines.push(format!("not checked: {}; select them with --guarantee", left_out.join(", ")));
+    let flags =
+        [cli::flag("nil-read", reading.nil_read), cli::flag("failed-cas", reading.failed_cas)];
+    let flags: Vec<String> = flags.into_iter().flatten().collect();
+    if !flags.is_empty() {
+        eprintln!(
+            "note: the formats are read differently; for the same verdict, check with {}",
+            flags.join(" ")
+        );
     }
-    lines.join("\n")
-}
-
-/// The guarantees that were not checked. They are reported, so that users do not take a missing
-/// verdict for a good one.
-fn not_checked(verdicts: &[(Guarantee, Verdict)]) -> Vec<&'static str> {
-    let is_checked =
-        |guarantee: &Guarantee| verdicts.iter().any(|(checked, _)| checked == guarantee);
-    Guarantee::ALL
-        .iter()
-        .filter(|guarantee| !is_checked(guarantee))
-        .map(|guarantee| guarantee.name())
-        .collect()
-}
-
-fn as_json(path: &Path, verdicts: &[(Guarantee, Verdict)]) -> String {
-    #[derive(Serialize)]
-    struct Checked<'a> {
-        guarantee: Guarantee,
-        #[serde(flatten)]
-        verdict: &'a Verdict,
-    }
-    let checked = verdicts.iter().map(|&(guarantee, ref verdict)| Checked { guarantee, verdict });
-    json!({
-        "history": path.display().to_string(),
-        "verdicts": checked.collect::<Vec<_>>(),
-        "not_checked": not_checked(verdicts),
-    })
-    .to_string()
+    Ok(0)
 }

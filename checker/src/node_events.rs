@@ -12,7 +12,7 @@
 //! - the *end of the run*: `probe` (the session that shows that a shard works again), `final_state`
 //!   of each member after a period without writes, and `final_log` of each shard.
 //!
-//! Nodes write their events as [`kv_core::Event`], which also defines how they are read here.
+//! Any system may write these events; [`Transition`] defines those of its nodes.
 //! Events of unknown kinds are kept unchanged, so that no information is lost between reading and
 //! writing: see [`NodeEventKind::other`].
 //!
@@ -24,22 +24,43 @@
 mod impossible;
 mod sentence;
 mod text;
+mod transition;
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
-use kv_core::{Event, NodeId, RecordedEvent, ShardEvent, ShardId, SlotRange};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser::SerializeMap};
 use serde_json::{Map, Value};
 
 use self::impossible::Validator;
+pub use self::transition::{Configuration, ShardEvent, Slots, Transition};
 use crate::{
     error::{Error, Problem},
-    history::parse::for_each_line,
     limits::LINK_GRACE_NS,
 };
 
 /// An event of a node, of the nemesis, or of the end of the run.
-pub type NodeEvent = RecordedEvent<NodeEventKind>;
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct NodeEvent {
+    /// Position in the global order that the events share with the history.
+    pub index: u64,
+    /// Time in nanoseconds, on the clock of the program that recorded the event.
+    #[serde(default)]
+    pub time: u64,
+    /// The node that recorded the event; `None` for events outside of all nodes.
+    pub node: Option<u64>,
+    /// Incarnation of the node.
+    #[serde(default)]
+    pub incarnation: u64,
+    /// Number of the event within that incarnation.
+    #[serde(default)]
+    pub sequence: u64,
+    /// Kind of the event, with its fields.
+    #[serde(flatten)]
+    pub kind: NodeEventKind,
+}
 
 /// Kind of an event, with its fields.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -87,7 +108,7 @@ pub enum NodeEventKind {
         /// The shard.
         shard: u32,
         /// Its slots.
-        slots: Vec<SlotRange>,
+        slots: Vec<Slots>,
     },
     /// Maximum time that clients may wait for an acknowledged write of a shard while enough of its
     /// members are healthy.
@@ -161,7 +182,7 @@ impl NodeEventKind {
     }
 
     /// The event, if a node recorded it.
-    pub fn node_event(&self) -> Option<&Event> {
+    pub fn node_event(&self) -> Option<&Transition> {
         match self {
             Self::Node(recorded) => Some(&recorded.event),
             _ => None,
@@ -171,7 +192,7 @@ impl NodeEventKind {
     /// Shard of the event, if it has one.
     pub fn shard(&self) -> Option<u32> {
         match self {
-            Self::Node(recorded) => u32::try_from(recorded.shard?.0).ok(),
+            Self::Node(recorded) => recorded.shard,
             Self::FinalLog { shard, .. }
             | Self::Probe { shard, .. }
             | Self::AcceptedLoss { shard, .. }
@@ -180,6 +201,14 @@ impl NodeEventKind {
             Self::Other { fields, .. } => fields.get("shard")?.as_u64()?.try_into().ok(),
         }
     }
+}
+
+/// The file of node events that belongs to a history, if it exists: `NAME.events.jsonl` for
+/// `NAME.jsonl`, or else `events.jsonl` in the same directory.
+pub fn beside(history: &Path) -> Option<PathBuf> {
+    let candidates =
+        [history.with_extension("events.jsonl"), history.with_file_name("events.jsonl")];
+    candidates.into_iter().find(|path| history.is_file() && path.is_file() && path != history)
 }
 
 /// Reads the events of a run from a file of JSON Lines.
@@ -193,29 +222,27 @@ pub fn read(path: &Path) -> Result<Vec<NodeEvent>, Error> {
 pub fn parse(bytes: &[u8], file: &str) -> Result<Vec<NodeEvent>, Error> {
     let mut events: Vec<NodeEvent> = Vec::new();
     let mut validator = Validator::default();
-    for_each_line(bytes, file, |line, text| {
-        let event: NodeEvent = serde_json::from_slice(text).map_err(|error| diagnose(&error))?;
-        if let Some(last) = events.last().filter(|last| last.index >= event.index) {
-            return Err(Problem::IndexNotIncreasing { index: event.index, previous: last.index });
+    for (line, text) in (1..).zip(bytes.split_inclusive(|&byte| byte == b'\n')) {
+        if text.trim_ascii().is_empty() {
+            continue;
         }
-        validator.check(&event, line)?;
+        let in_file = |problem| Error::in_line(file, line, &problem);
+        let event: NodeEvent = serde_json::from_slice(text).map_err(|error| {
+            let is_cut = error.is_eof() && !text.ends_with(b"\n");
+            in_file(if is_cut { Problem::Cut } else { Problem::of_json(&error) })
+        })?;
+        if let Some(last) = events.last().filter(|last| last.index >= event.index) {
+            return Err(in_file(Problem::IndexNotIncreasing {
+                index: event.index,
+                previous: last.index,
+            }));
+        }
+        validator.check(&event, line).map_err(in_file)?;
         events.push(event);
-        Ok(())
-    })?;
+    }
     let in_file = |(line, problem)| Error::in_line(file, line, &problem);
     validator.finish().map_err(in_file)?;
     Ok(events)
-}
-
-/// Ids of nodes as plain numbers, as in a history.
-pub(crate) fn numbers<'n>(nodes: impl IntoIterator<Item = &'n NodeId>) -> Vec<u64> {
-    nodes.into_iter().map(|node| node.0).collect()
-}
-
-fn diagnose(error: &serde_json::Error) -> Problem {
-    let message = error.to_string();
-    let detail = message.split(" at line ").next().unwrap_or(&message).to_owned();
-    if error.is_data() { Problem::Field { detail } } else { Problem::NotJson { detail } }
 }
 
 // `remote = "Self"` derives the code for `TEST_KINDS` as functions of the type; these two add all
@@ -250,14 +277,14 @@ impl<'de> Deserialize<'de> for NodeEventKind {
                 "the event \"{kind}\" is now called \"{name}\""
             )));
         }
-        let event = Event::deserialize(&fields).map_err(de::Error::custom)?;
-        if event == Event::Unknown {
+        let event = Transition::deserialize(&fields).map_err(de::Error::custom)?;
+        if event == Transition::Unknown {
             fields.shift_remove("event");
             return Ok(Self::Other { kind, fields });
         }
         let shard = fields.get("shard").and_then(Value::as_u64);
-        let shard = shard.filter(|shard| *shard <= u32::MAX.into());
-        let recorded = ShardEvent::new(shard.map(ShardId), event).map(Self::Node);
+        let shard = shard.and_then(|shard| u32::try_from(shard).ok());
+        let recorded = ShardEvent::new(shard, event).map(Self::Node);
         recorded.ok_or_else(|| de::Error::custom("the field shard is missing or no number"))
     }
 }
@@ -316,7 +343,7 @@ mod tests {
     fn known_kinds_are_strict_and_unknown_fields_tolerated() {
         let parse = |line: String| parse(line.as_bytes(), "events.jsonl");
         let more = parse(format!("{HEADER},\"event\":\"started\",\"mood\":1}}\n")).unwrap();
-        assert!(matches!(more[0].kind.node_event(), Some(Event::Started { .. })));
+        assert!(matches!(more[0].kind.node_event(), Some(Transition::Started)));
         let error = parse(format!("{HEADER},\"event\":\"synced\",\"shard\":0}}\n"))
             .unwrap_err()
             .to_string();
@@ -338,10 +365,9 @@ mod tests {
     #[test]
     fn the_shard_of_any_event_is_found() {
         assert_eq!(NodeEventKind::other("sealed", [("shard", Value::from(4))]).shard(), Some(4));
-        let of_node =
-            |event| NodeEventKind::Node(ShardEvent::new(Some(ShardId(4)), event).unwrap());
-        assert_eq!(of_node(Event::RepairFinished).shard(), Some(4));
-        assert_eq!(of_node(Event::LossAccepted).shard(), None);
+        let of_node = |event| NodeEventKind::Node(ShardEvent::new(Some(4), event).unwrap());
+        assert_eq!(of_node(Transition::RepairFinished).shard(), Some(4));
+        assert_eq!(of_node(Transition::LossAccepted).shard(), None);
     }
 
     #[test]

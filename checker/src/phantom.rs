@@ -9,13 +9,14 @@
 //!
 //! Only reads can show that a failed write was committed, since the nodes' own events contain no
 //! values. So the verdict is `unknown` if a key has a failed write and no `ok` read since that
-//! write began.
+//! write began. A failed compare-and-set needs no such read: a mismatch is its usual result. It is a
+//! phantom only if its new value is read, and nothing else wrote that.
 //!
 //! The meaning of `fail` is Jepsen's. The forbidden anomaly is the aborted read, G1a, of Adya,
 //! Liskov and O'Neil, *Generalized isolation level definitions* (ICDE 2000).
 
 use crate::{
-    history::{EventKind, Function, History, KeyId, Operation, ValueId},
+    history::{Access, History, KeyId, Operation, ValueId},
     verdict::Verdict,
 };
 
@@ -25,21 +26,19 @@ pub(crate) fn check(history: &History) -> Verdict {
 }
 
 fn check_key(history: &History, key: KeyId) -> Verdict {
-    let writes = history.on_key(key).filter(|operation| operation.is_write());
+    let writes = history.on_key(key).filter(|it| it.is_write() || it.access == Access::FailedCas);
     let (mut failed, mut others): (Vec<&Operation>, Vec<&Operation>) =
-        writes.partition(|write| write.outcome == EventKind::Fail);
-    let Some(last_failed) = failed.last().copied() else {
+        writes.partition(|write| write.is_failed());
+    if failed.is_empty() {
         return Verdict::Holds;
-    };
+    }
+    let last_failed = failed.iter().copied().rfind(|write| write.is_write());
     failed.sort_by_key(|write| (write.value, write.invoked));
     others.sort_by_key(|write| (write.value, write.invoked));
     let mut seen_until = None;
-    for read in history
-        .on_key(key)
-        .filter(|operation| operation.function == Function::Read && operation.is_ok())
-    {
+    for read in history.on_key(key).filter(|operation| !operation.is_write() && operation.is_ok()) {
         seen_until = seen_until.max(Some(read.completed));
-        if read.value == ValueId::ABSENT && read.version.is_none() {
+        if read.value == ValueId::INITIAL && read.version().is_none() {
             continue;
         }
         let Some(phantom) = first_of(&failed, read) else {
@@ -49,12 +48,12 @@ fn check_key(history: &History, key: KeyId) -> Verdict {
             return violated(history, phantom, read);
         }
     }
-    if seen_until > Some(last_failed.invoked) {
+    let Some(last_failed) = last_failed.filter(|it| seen_until <= Some(it.invoked)) else {
         return Verdict::Holds;
-    }
+    };
     Verdict::unknown(format!(
         "the {} of {} in event {} failed, and no later read of the key shows whether it took effect",
-        last_failed.function,
+        last_failed.f,
         history.key_name(key),
         last_failed.invoked + 1
     ))
@@ -69,11 +68,11 @@ fn first_of<'h>(writes: &[&'h Operation], read: &Operation) -> Option<&'h Operat
 
 fn violated(history: &History, phantom: &Operation, read: &Operation) -> Verdict {
     let key = history.key_name(read.key);
-    let saw = history.value_text(read);
-    let what = match phantom.function {
-        Function::Delete => format!("every delete of {key} before had failed"),
+    let saw = read.value_text();
+    let what = match phantom.access {
+        Access::Delete => format!("every delete of {key} before had failed"),
         _ => format!("every write of {saw} before had failed"),
     };
-    let why = format!("a read of {key} returned {saw}, but {what}");
+    let why = format!("{}, but {what}", history.observation(read));
     history.violation(why, [], [phantom, read])
 }

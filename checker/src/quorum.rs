@@ -51,8 +51,8 @@ impl<'a, 'e> Claim<'a, 'e> {
             history,
             records,
             write,
-            shard: write.shard.or(records.only_shard).ok_or_else(|| unknown("its shard"))?,
-            version: write.version.ok_or_else(|| unknown("its version"))?,
+            shard: write.shard().or(records.only_shard).ok_or_else(|| unknown("its shard"))?,
+            version: write.version().ok_or_else(|| unknown("its version"))?,
         })
     }
 

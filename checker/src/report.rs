@@ -6,6 +6,7 @@
 
 mod clients;
 mod clock;
+mod cycle;
 mod data;
 mod diagram;
 pub mod drawing;
@@ -28,8 +29,5 @@ const TEXT_MAX: usize = 60;
 
 /// Shortens a text that is too long for a report, and names its length.
 fn shortened(text: &str) -> String {
-    match text.char_indices().nth(TEXT_MAX) {
-        Some((end, _)) => format!("{}… ({} bytes)", &text[..end], text.len()),
-        None => text.to_owned(),
-    }
+    crate::text::shortened(text, TEXT_MAX)
 }

@@ -12,7 +12,8 @@
 //! replica reads whose invocation carried a token. A replica read without a token has no guarantee:
 //! it neither binds nor is bound. A local read has no guarantee across a failover, but it is
 //! checked all the same: the verdict is about the results that the client got. Only `ok` operations
-//! count; an `info` write binds nothing.
+//! count; an `info` write binds nothing. A successful compare-and-set is a read of the value that
+//! it expected, and a write.
 
 pub mod monotonic_reads;
 pub mod read_your_writes;
@@ -25,9 +26,9 @@ use crate::{
 
 /// Whether the session guarantees cover an operation. Writes have no level, and are always covered.
 fn in_scope(operation: &Operation) -> bool {
-    match operation.level {
+    match operation.level() {
         None | Some(Level::Local | Level::Lease | Level::Quorum) => true,
-        Some(Level::Replica) => operation.token_sent,
+        Some(Level::Replica) => operation.has_token(),
     }
 }
 
@@ -37,30 +38,30 @@ struct Highest<'h>(Option<&'h Operation>);
 
 impl<'h> Highest<'h> {
     fn add(&mut self, operation: &'h Operation) {
-        if operation.version > self.0.and_then(|highest| highest.version) {
+        if operation.version() > self.0.and_then(|highest| highest.version()) {
             self.0 = Some(operation);
         }
     }
 }
 
-/// The writes that may have written the value that a read returned.
+/// The writes that may have written the value that a read returned, by invocation. A
+/// compare-and-set cannot have read its own write.
 fn sources<'a, 'h>(
     writers: &'a [&'h Operation],
     value: ValueId,
     read: &'a Operation,
-) -> impl Iterator<Item = &'h Operation> + 'a {
+) -> impl DoubleEndedIterator<Item = &'h Operation> + 'a {
     let start = writers.partition_point(|write| write.value < value);
-    writers[start..]
-        .iter()
-        .copied()
-        .take_while(move |write| write.value == value && write.invoked < read.completed)
+    let end =
+        writers.partition_point(|write| (write.value, write.invoked) < (value, read.completed));
+    writers[start..end].iter().copied().filter(|write| write.invoked != read.invoked)
 }
 
 /// Whether the values alone show that a read is older than a write that began at `begun`: all
 /// writes that may explain its result had ended before.
 fn is_older_than(begun: Position, writers: &[&Operation], read: &Operation) -> bool {
-    let mut sources = sources(writers, read.value, read).peekable();
-    if read.value != ValueId::ABSENT && sources.peek().is_none() {
+    let mut sources = sources(writers, read.value, read).rev().peekable();
+    if read.value != ValueId::INITIAL && sources.peek().is_none() {
         return false;
     }
     sources.all(|write| write.is_ok() && write.completed < begun)

@@ -1,16 +1,17 @@
 //! Verdict of a check, and the few events that prove it.
 //!
-//! A violation consists of one sentence with the reason, then two to five witnesses in the order in
+//! A violation consists of one sentence with the reason, then its witnesses in the order in
 //! which they happened. Each is an operation of a client or an event of a node.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::{
-    history::{Event, EventKind, Function, History, Operation},
+    history::{Access, Event, EventKind, History, Operation},
     node_events::NodeEvent,
+    text::{printable, shortened},
+    value::Value,
 };
 
 /// The result of checking one guarantee.
@@ -33,12 +34,28 @@ pub struct Reason {
 }
 
 /// Proof that a guarantee is violated.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Evidence {
     /// One sentence.
     pub why: String,
-    /// Two to five witnesses, in the order in which they happened.
+    /// All witnesses, in the order in which they happened.
     pub events: Vec<Witness>,
+    /// A cycle of dependencies between the operations among the witnesses, if that is the proof.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cycle: Vec<Dependency>,
+}
+
+/// Reason why one transaction must come before another.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Dependency {
+    /// The earlier transaction, as an index of [`Evidence::events`]. Texts call index 0 `T1`.
+    pub from: usize,
+    /// The later transaction.
+    pub to: usize,
+    /// `ww`, `wr`, `rw`, `session` or `realtime`.
+    pub kind: String,
+    /// The reason in words.
+    pub why: String,
 }
 
 /// One witness of a violation.
@@ -51,23 +68,28 @@ pub enum Witness {
         invoke: Box<Event>,
         /// The completion.
         completion: Option<Box<Event>>,
+        /// Number of the invocation among the events of the history, counted from 0.
+        position: u32,
+        /// Lines of the invocation and of the last known event, counted from 1.
+        lines: (u32, u32),
     },
     /// An event of a node.
     Node(Box<NodeEvent>),
 }
 
 impl Evidence {
-    /// The operations among the witnesses, each with its completion if there is one.
-    pub(crate) fn operations(&self) -> impl Iterator<Item = (&Event, Option<&Event>)> {
+    /// The operations among the witnesses, by the positions of their invocations.
+    pub(crate) fn positions(&self) -> impl Iterator<Item = u32> {
         self.events.iter().filter_map(|witness| match witness {
-            Witness::Operation { invoke, completion } => Some((&**invoke, completion.as_deref())),
+            Witness::Operation { position, .. } => Some(*position),
             Witness::Node(_) => None,
         })
     }
 }
 
 impl Verdict {
-    pub(crate) fn unknown(reason: impl Into<String>) -> Self {
+    /// The verdict that the input shows neither, for this reason.
+    pub fn unknown(reason: impl Into<String>) -> Self {
         Self::Unknown(Reason { reason: reason.into() })
     }
 
@@ -123,11 +145,33 @@ impl fmt::Display for Verdict {
 
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.reason)
+        f.write_str(&printable(&self.reason))
     }
 }
 
 impl History {
+    /// Evidence that consists of a sentence and the operations that prove it.
+    pub fn evidence<'o>(
+        &self,
+        why: String,
+        operations: impl IntoIterator<Item = &'o Operation>,
+    ) -> Evidence {
+        let mut operations: Vec<&Operation> = operations.into_iter().collect();
+        operations.sort_by_key(|operation| operation.invoked);
+        operations.dedup_by_key(|operation| operation.invoked);
+        let witness = |operation: &Operation| {
+            let (invoke, completion) = self.events(operation);
+            let last = operation.completion.unwrap_or(operation.invocation);
+            Witness::Operation {
+                invoke: Box::new(invoke),
+                completion: completion.map(Box::new),
+                position: operation.invoked,
+                lines: (operation.invocation.line, last.line),
+            }
+        };
+        Evidence { why, events: operations.into_iter().map(witness).collect(), cycle: Vec::new() }
+    }
+
     /// A violation with its witnesses, in the order in which they happened.
     pub(crate) fn violation<'a, 'b>(
         &self,
@@ -135,31 +179,32 @@ impl History {
         events: impl IntoIterator<Item = &'a NodeEvent>,
         operations: impl IntoIterator<Item = &'b Operation>,
     ) -> Verdict {
-        let mut operations: Vec<&Operation> = operations.into_iter().collect();
-        operations.sort_by_key(|operation| operation.invoked);
-        operations.dedup_by_key(|operation| operation.invoked);
-        let of_node = |event: &NodeEvent| (event.index, Witness::Node(Box::new(event.clone())));
-        let of_client = |operation: &Operation| {
-            let invoke = self.invocation(operation).clone();
-            let completion = self.completion(operation).cloned().map(Box::new);
-            let index = invoke.index.unwrap_or(u64::MAX);
-            let invoke = Box::new(invoke);
-            (index, Witness::Operation { invoke, completion })
-        };
-        let events = events.into_iter().map(of_node);
-        let mut events: Vec<(u64, Witness)> =
-            events.chain(operations.into_iter().map(of_client)).collect();
-        events.sort_by_key(|(index, _)| *index);
-        let events = events.into_iter().map(|(_, witness)| witness).collect();
-        Verdict::Violated(Evidence { why, events })
+        let mut evidence = self.evidence(why, operations);
+        let events = events.into_iter().map(|event| Witness::Node(Box::new(event.clone())));
+        evidence.events.splice(..0, events);
+        evidence.events.sort_by_key(|witness| match witness {
+            Witness::Operation { invoke, .. } => invoke.index.unwrap_or(u64::MAX),
+            Witness::Node(event) => event.index,
+        });
+        Verdict::Violated(evidence)
+    }
+
+    /// An operation with its argument and its result, as text for messages.
+    pub(crate) fn describe(&self, operation: &Operation) -> String {
+        let (invoke, completion) = self.events(operation);
+        describe(&invoke, completion.as_ref())
     }
 }
 
 impl fmt::Display for Evidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.why)?;
-        for witness in &self.events {
-            write!(f, "\n    {witness}")?;
+        f.write_str(&printable(&self.why))?;
+        for (number, witness) in (1..).zip(&self.events) {
+            let name = if self.cycle.is_empty() { String::new() } else { format!("T{number}  ") };
+            write!(f, "\n    {name}{witness}")?;
+        }
+        for Dependency { from, to, kind, why } in &self.cycle {
+            write!(f, "\n    T{} before T{} ({kind}): {}", from + 1, to + 1, printable(why))?;
         }
         Ok(())
     }
@@ -168,15 +213,24 @@ impl fmt::Display for Evidence {
 impl fmt::Display for Witness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Operation { invoke, completion } => {
+            Self::Operation { invoke, completion, position, lines: (first, last) } => {
+                let start = Milliseconds(invoke.time);
+                match completion.as_ref().map(|completion| completion.time) {
+                    Some(end @ 1..) => write!(f, "{start} to {} ms", Milliseconds(end))?,
+                    None if invoke.time > 0 => write!(f, "{start} ms")?,
+                    _ if first < last => write!(f, "lines {first} to {last}")?,
+                    // All events may be on one line.
+                    _ if completion.is_none() && first > position => write!(f, "line {first}")?,
+                    _ => write!(f, "event {}", position + 1)?,
+                }
                 write_operation(f, invoke, completion.as_deref())
             }
             Self::Node(event) => {
                 write!(f, "{} ms", Milliseconds(event.time))?;
                 if let Some(node) = event.node {
-                    write!(f, "  node {}", node.0)?;
+                    write!(f, "  node {node}")?;
                 }
-                write!(f, "  {}", event.kind)
+                write!(f, "  {}", printable(&event.kind.to_string()))
             }
         }
     }
@@ -191,29 +245,43 @@ impl fmt::Display for Milliseconds {
     }
 }
 
+/// Maximum number of characters of a key, a value or an error in a line of the evidence.
+const TEXT_MAX: usize = 400;
+
+/// An operation with its key, its argument and its result: `read a = 1`, `cas [1,2]`.
+fn describe(invoke: &Event, completion: Option<&Event>) -> String {
+    let output = completion.filter(|it| it.kind == EventKind::Ok).map(|it| &it.value);
+    let text = |value: &Value| match value {
+        Value::Null => "nothing".to_owned(),
+        value => shortened(&value.to_string(), TEXT_MAX),
+    };
+    let (input, changed) =
+        (&invoke.value, output.filter(|it| !it.is_null() && **it != invoke.value));
+    let (sign, value) = match (Access::of(&invoke.f), changed) {
+        (Access::Read, _) => (invoke.key.is_some(), output.map(text)),
+        (Access::Write, _) => (invoke.key.is_some(), Some(text(input))),
+        (Access::Delete, _) => (false, None),
+        (_, Some(output)) if input.is_null() || &*invoke.f == "txn" => (false, Some(text(output))),
+        (_, Some(output)) => (false, Some(format!("{} -> {}", text(input), text(output)))),
+        (_, None) => (false, (!input.is_null()).then(|| text(input))),
+    };
+    let mut words = vec![shortened(&invoke.f, TEXT_MAX)];
+    words.extend(invoke.key.as_deref().map(|key| shortened(key, TEXT_MAX)));
+    words.extend(value.map(|value| if sign { format!("= {value}") } else { value }));
+    words.join(" ")
+}
+
 fn write_operation(
     f: &mut fmt::Formatter<'_>,
     invoke: &Event,
     completion: Option<&Event>,
 ) -> fmt::Result {
-    match completion {
-        Some(end) => write!(f, "{} to {} ms", Milliseconds(invoke.time), Milliseconds(end.time))?,
-        None => write!(f, "{} ms", Milliseconds(invoke.time))?,
-    }
     write!(f, "  process {}", invoke.process)?;
     let last = completion.unwrap_or(invoke);
     if let Some(session) = invoke.session.or(last.session) {
         write!(f, " (session {session})")?;
     }
-    write!(f, "  {} {}", invoke.f, invoke.key.as_deref().unwrap_or("the register"))?;
-    match (invoke.f, last.kind) {
-        (Function::Write, _) => write!(f, " = {}", invoke.value)?,
-        (Function::Read, EventKind::Ok) if last.value == Value::Null => {
-            f.write_str(" = nothing")?
-        }
-        (Function::Read, EventKind::Ok) => write!(f, " = {}", last.value)?,
-        _ => {}
-    }
+    write!(f, "  {}", describe(invoke, completion))?;
     if let Some(level) = last.level.or(invoke.level) {
         write!(f, "  level {level}")?;
     }
@@ -228,7 +296,7 @@ fn write_operation(
         write!(f, "  version {version}")?;
     }
     match &last.error {
-        Some(error) => write!(f, "  ({error})"),
+        Some(error) => write!(f, "  ({})", shortened(error, TEXT_MAX)),
         None => Ok(()),
     }
 }
@@ -238,17 +306,18 @@ mod tests {
     use super::*;
 
     fn witness() -> Witness {
-        let mut invoke = Event::new(3, EventKind::Invoke, Function::Read, "a", Value::Null);
+        let mut invoke = Event::new(3, EventKind::Invoke, "read", "a", Value::Null);
         invoke.time = 1_500_000;
-        let mut ok = Event::new(3, EventKind::Ok, Function::Read, "a", Value::from(4));
+        let mut ok = Event::new(3, EventKind::Ok, "read", "a", Value::from(4));
         ok.time = 12_345_678;
         ok.node = Some(2);
-        Witness::Operation { invoke: Box::new(invoke), completion: Some(Box::new(ok)) }
+        let (invoke, completion) = (Box::new(invoke), Some(Box::new(ok)));
+        Witness::Operation { invoke, completion, position: 0, lines: (1, 2) }
     }
 
     fn violated(events: Vec<Witness>) -> Verdict {
         let why = "because".to_owned();
-        Verdict::Violated(Evidence { why, events })
+        Verdict::Violated(Evidence { why, events, cycle: Vec::new() })
     }
 
     #[test]

@@ -81,16 +81,16 @@ impl<'h> VersionIndex<'h> {
 /// Finds two `ok` writes of one shard with one version (rule 1), anywhere in the history.
 fn duplicate_versions(history: &History) -> Option<Verdict> {
     let entry = |write: &Operation| {
-        let key = write.shard.is_none().then_some(write.key);
-        (write.version_shard, key, write.version)
+        let key = write.shard().is_none().then_some(write.key);
+        (write.version_shard(), key, write.version())
     };
     let writes = history.acknowledged_writes();
-    let mut writes: Vec<&Operation> = writes.filter(|write| write.version.is_some()).collect();
+    let mut writes: Vec<&Operation> = writes.filter(|write| write.version().is_some()).collect();
     writes.sort_by_key(|write| (entry(write), write.invoked));
     let pair = writes.windows(2).find(|pair| entry(pair[0]) == entry(pair[1]))?;
     let why = format!(
         "two acknowledged writes have the same version {}: {} and {}",
-        pair[0].version?,
+        pair[0].version()?,
         history.text(pair[0]),
         history.text(pair[1]),
     );
@@ -100,7 +100,7 @@ fn duplicate_versions(history: &History) -> Option<Verdict> {
 /// Finds the keys that share a version with another key of their shard (rule 2 across keys), each
 /// with the proof.
 fn shared(history: &History) -> BTreeMap<KeyId, String> {
-    let entry = |operation: &Operation| Some((operation.version_shard?, operation.version?));
+    let entry = |operation: &Operation| Some((operation.version_shard()?, operation.version()?));
     let mut versioned: Vec<&Operation> = history
         .operations()
         .iter()
@@ -128,17 +128,18 @@ pub(crate) fn contradiction(history: &History, operations: &[&Operation]) -> Opt
     let mut versioned: Vec<&Operation> = operations
         .iter()
         .copied()
-        .filter(|operation| operation.is_ok() && operation.version.is_some())
+        .filter(|operation| operation.is_ok() && operation.version().is_some())
         .collect();
-    versioned
-        .sort_by_key(|operation| (operation.version_shard, operation.version, operation.invoked));
+    versioned.sort_by_key(|operation| {
+        (operation.version_shard(), operation.version(), operation.invoked)
+    });
     two_meanings(history, &versioned).or_else(|| wrong_order(history, &mut versioned))
 }
 
 /// Rules 1 and 2 within a key.
 fn two_meanings(history: &History, versioned: &[&Operation]) -> Option<String> {
-    let mut runs =
-        versioned.chunk_by(|a, b| (a.version_shard, a.version) == (b.version_shard, b.version));
+    let mut runs = versioned
+        .chunk_by(|a, b| (a.version_shard(), a.version()) == (b.version_shard(), b.version()));
     runs.find_map(|run| {
         let mut writes = run.iter().filter(|operation| operation.is_write());
         let first = writes.next().unwrap_or(&run[0]);
@@ -146,10 +147,10 @@ fn two_meanings(history: &History, versioned: &[&Operation]) -> Option<String> {
         let other = writes.next().or_else(|| run.iter().find(is_other))?;
         Some(format!(
             "version {} of {} is claimed for {} and for {}",
-            first.version?,
+            first.version()?,
             history.key_name(first.key),
-            history.value_text(first),
-            history.value_text(other),
+            first.value_text(),
+            other.value_text(),
         ))
     })
 }
@@ -165,16 +166,17 @@ fn wrong_order(history: &History, versioned: &mut Vec<&Operation>) -> Option<Str
     let mut highest: Option<&Operation> = None;
     for &write in versioned.iter() {
         while let Some(before) = ended.next_if(|before| before.precedes(write)) {
-            highest = highest.filter(|highest| highest.version > before.version).or(Some(before));
+            highest =
+                highest.filter(|highest| highest.version() > before.version()).or(Some(before));
         }
-        let Some(before) = highest.filter(|before| before.version >= write.version) else {
+        let Some(before) = highest.filter(|before| before.version() >= write.version()) else {
             continue;
         };
         return Some(format!(
             "a write of {} with version {} had ended before the one with version {} began",
             history.key_name(write.key),
-            before.version?,
-            write.version?,
+            before.version()?,
+            write.version()?,
         ));
     }
     None
@@ -183,7 +185,7 @@ fn wrong_order(history: &History, versioned: &mut Vec<&Operation>) -> Option<Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Event, EventKind, Function};
+    use crate::history::{Event, EventKind};
 
     struct Answered(Vec<Event>);
 
@@ -191,7 +193,7 @@ mod tests {
         /// One `ok` operation after the other.
         fn then(
             mut self,
-            f: Function,
+            f: &str,
             key: &str,
             value: i64,
             shard: Option<u32>,
@@ -208,7 +210,7 @@ mod tests {
         }
 
         fn history(self) -> History {
-            History::from_events(self.0).unwrap()
+            History::from_events(&self.0).unwrap()
         }
     }
 
@@ -217,40 +219,43 @@ mod tests {
         contradiction(history, &operations)
     }
 
-    use Function::{Read, Write};
-
     #[test]
     fn one_version_for_two_writes_is_found_within_a_shard_only() {
-        let twin = Answered(vec![]).then(Write, "a", 1, Some(0), (1, 1)).then(
-            Write,
+        let twin = Answered(vec![]).then("write", "a", 1, Some(0), (1, 1)).then(
+            "write",
             "b",
             2,
             Some(0),
             (1, 1),
         );
         assert!(duplicate_versions(&twin.history()).is_some());
-        let apart = Answered(vec![]).then(Write, "a", 1, Some(0), (1, 1)).then(
-            Write,
+        let apart = Answered(vec![]).then("write", "a", 1, Some(0), (1, 1)).then(
+            "write",
             "b",
             2,
             Some(1),
             (1, 1),
         );
         assert!(duplicate_versions(&apart.history()).is_none());
-        let unsaid =
-            Answered(vec![]).then(Write, "a", 1, None, (1, 1)).then(Write, "b", 2, None, (1, 1));
+        let unsaid = Answered(vec![]).then("write", "a", 1, None, (1, 1)).then(
+            "write",
+            "b",
+            2,
+            None,
+            (1, 1),
+        );
         assert!(duplicate_versions(&unsaid.history()).is_none());
     }
 
     #[test]
     fn one_version_for_two_keys_is_found_on_both() {
         let history = Answered(vec![])
-            .then(Write, "a", 1, Some(0), (1, 1))
-            .then(Read, "b", 1, Some(0), (1, 1))
+            .then("write", "a", 1, Some(0), (1, 1))
+            .then("read", "b", 1, Some(0), (1, 1))
             .history();
         assert_eq!(shared(&history).into_keys().collect::<Vec<_>>(), [KeyId(0), KeyId(1)]);
-        let apart = Answered(vec![]).then(Write, "a", 1, Some(0), (1, 1)).then(
-            Read,
+        let apart = Answered(vec![]).then("write", "a", 1, Some(0), (1, 1)).then(
+            "read",
             "b",
             1,
             Some(1),
@@ -262,22 +267,27 @@ mod tests {
     #[test]
     fn one_version_for_two_values_is_found() {
         let history =
-            Answered(vec![]).then(Write, "a", 1, None, (1, 1)).then(Read, "a", 2, None, (1, 1));
+            Answered(vec![]).then("write", "a", 1, None, (1, 1)).then("read", "a", 2, None, (1, 1));
         assert!(why(&history.history()).unwrap().contains("claimed for 1 and for 2"));
-        let history =
-            Answered(vec![]).then(Write, "a", 1, None, (1, 1)).then(Write, "a", 1, None, (1, 1));
+        let history = Answered(vec![]).then("write", "a", 1, None, (1, 1)).then(
+            "write",
+            "a",
+            1,
+            None,
+            (1, 1),
+        );
         assert!(why(&history.history()).is_some());
         let history =
-            Answered(vec![]).then(Write, "a", 1, None, (1, 1)).then(Read, "a", 1, None, (1, 1));
+            Answered(vec![]).then("write", "a", 1, None, (1, 1)).then("read", "a", 1, None, (1, 1));
         assert_eq!(why(&history.history()), None);
     }
 
     #[test]
     fn a_later_write_with_a_lower_version_is_found() {
         let history = Answered(vec![])
-            .then(Write, "a", 1, None, (1, 5))
-            .then(Write, "a", 2, None, (2, 1))
-            .then(Write, "a", 3, None, (1, 6));
+            .then("write", "a", 1, None, (1, 5))
+            .then("write", "a", 2, None, (2, 1))
+            .then("write", "a", 3, None, (1, 6));
         assert!(why(&history.history()).unwrap().contains("version (2, 1) had ended before"));
     }
 }

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use checker::{EventKind, Function, Level, NodeEvent, Version};
+use checker::{EventKind, Level, NodeEvent, Version};
 use kv_core::RecordedMessage;
 use rand::rngs::StdRng;
 use tokio::task::JoinHandle;
@@ -32,6 +32,7 @@ use tokio::time::{sleep, timeout};
 
 use self::error::BackendError;
 use crate::result::RunResult;
+use crate::scenario::Function;
 use crate::scenario::{DirectedStep, DiskFault, Fault, FaultKind, Scenario};
 
 /// Maximum time to wait for a process that was asked to stop.

@@ -240,9 +240,7 @@ impl Nemesis {
                 }
             }
             Start::After(count) => {
-                // Not `wait_for`, which wakes several faults in an order that no seed determines.
-                let counts = self.record.counts();
-                while counts.borrow().of(count.what) < count.count {
+                while self.record.counts().of(count.what) < count.count {
                     sleep(POLL_INTERVAL).await;
                 }
             }

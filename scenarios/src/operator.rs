@@ -177,7 +177,8 @@ impl Operator {
         let Ok(before) = client.overview().await else { return };
         if self.send(client, command, rng, now).await.is_some() {
             let of_shard = before.shards.into_iter().filter(|it| it.shard == shard);
-            let slots = of_shard.flat_map(|it| it.slots).collect();
+            let slots = of_shard.flat_map(|it| it.slots);
+            let slots = slots.map(|it| (it.start().into(), it.end().into())).collect();
             let shard = u32::try_from(shard.0).unwrap_or(u32::MAX);
             self.record.note(None, NodeEventKind::AcceptedLoss { shard, slots });
         }

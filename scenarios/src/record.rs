@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use checker::{Event, EventKind, Function, NodeEvent, NodeEventKind};
+use checker::node_events::{Configuration, ShardEvent, Transition};
+use checker::{Event, EventKind, NodeEvent, NodeEventKind, Value, Version};
 use kv_core::migration::SlotChange;
-use kv_core::{Configuration, NodeId, RecordedMessage};
-use serde_json::Value;
-use tokio::sync::watch;
+use kv_core::{RecordedMessage, slot_of};
+use serde::Deserialize;
 
 use crate::backend::{Completion, Invocation, TestCluster};
+use crate::scenario::Function;
 use crate::scenario::{Counted, Trigger, WriterEvent};
 
 /// Recorder of one run.
@@ -22,7 +23,6 @@ pub struct RunRecorder {
     /// Start of the workload. All recorded times count from there.
     origin: Duration,
     state: Mutex<State>,
-    counts: watch::Sender<Counts>,
 }
 
 #[derive(Default)]
@@ -34,6 +34,7 @@ struct State {
     /// The first record of each shard.
     first_records: BTreeMap<u32, Configuration>,
     next_value: i64,
+    counts: Counts,
     /// First broken invariant of a client.
     violation: Option<String>,
 }
@@ -79,12 +80,7 @@ impl RunRecorder {
     #[must_use]
     pub fn begin(cluster: Arc<dyn TestCluster>) -> Arc<Self> {
         cluster.begin_workload();
-        let record = Self {
-            origin: cluster.now(),
-            cluster,
-            state: Mutex::default(),
-            counts: watch::Sender::default(),
-        };
+        let record = Self { origin: cluster.now(), cluster, state: Mutex::default() };
         record.collect();
         record.state().turns.clear(); // Earlier events trigger nothing.
         Arc::new(record)
@@ -108,6 +104,7 @@ impl RunRecorder {
         let mut event = self.event(who, EventKind::Invoke, invocation);
         event.value = invocation.value.map_or(Value::Null, Value::from);
         event.token = invocation.token;
+        event.slot = Some(slot_of(invocation.key.as_bytes()).0.into());
         self.push(event);
     }
 
@@ -132,16 +129,17 @@ impl RunRecorder {
         }
         self.push(event);
         if completion.kind == EventKind::Ok {
-            self.counts.send_modify(|counts| match invocation.function {
+            let counts = &mut self.state().counts;
+            match invocation.function {
                 Function::Read => counts.reads += 1,
                 Function::Write | Function::Delete => counts.writes += 1,
-            });
+            }
         }
     }
 
     fn event(&self, who: ClientId, kind: EventKind, invocation: &Invocation) -> Event {
         let mut event =
-            Event::new(who.process, kind, invocation.function, &invocation.key, Value::Null);
+            Event::new(who.process, kind, invocation.function.name(), &invocation.key, Value::Null);
         event.session = Some(who.session);
         event.level = invocation.level;
         event.time = nanoseconds(self.now());
@@ -162,7 +160,7 @@ impl RunRecorder {
         self.state().events.push(NodeEvent {
             index,
             time,
-            node: node.map(NodeId),
+            node,
             incarnation: 0,
             sequence: 0,
             kind,
@@ -194,10 +192,10 @@ impl RunRecorder {
         self.state().turns.contains(&trigger)
     }
 
-    /// Returns a receiver for the numbers of `ok` operations, which can also wait for more.
+    /// The numbers of `ok` operations so far.
     #[must_use]
-    pub fn counts(&self) -> watch::Receiver<Counts> {
-        self.counts.subscribe()
+    pub fn counts(&self) -> Counts {
+        self.state().counts
     }
 
     /// Takes the whole record: the history and the nodes' events, both in the order of their
@@ -238,20 +236,20 @@ impl RunRecorder {
 /// Returns the change of the shard's writer that a node's event means, if any.
 fn turn(event: &NodeEvent, first_records: &mut BTreeMap<u32, Configuration>) -> Option<Trigger> {
     let turn = match event.kind.node_event()? {
-        kv_core::Event::Promoted(_) => WriterEvent::Elected,
-        kv_core::Event::Demoted(_) => WriterEvent::Demoted,
-        kv_core::Event::Released(_) => WriterEvent::Released,
-        kv_core::Event::RolledBack { .. } => WriterEvent::RolledBack,
-        kv_core::Event::DataLost { .. } => WriterEvent::RepairStarted,
-        kv_core::Event::Installed { .. } => WriterEvent::SnapshotInstalled,
-        kv_core::Event::ShardRecord(record) => {
+        Transition::Promoted { .. } => WriterEvent::Elected,
+        Transition::Demoted { .. } => WriterEvent::Demoted,
+        Transition::Released { .. } => WriterEvent::Released,
+        Transition::RolledBack { .. } => WriterEvent::RolledBack,
+        Transition::DataLost { .. } => WriterEvent::RepairStarted,
+        Transition::Installed { .. } => WriterEvent::SnapshotInstalled,
+        Transition::ShardRecord(record) => {
             let first = first_records.entry(event.kind.shard()?).or_insert_with(|| record.clone());
             if (&first.voters, first.write_quorum) == (&record.voters, record.write_quorum) {
                 return None;
             }
             WriterEvent::MembersChanged
         }
-        kv_core::Event::Slots { change, .. } => match change {
+        Transition::Slots { change, .. } => match SlotChange::deserialize(change).ok()? {
             SlotChange::Begin { .. } => WriterEvent::SlotsImporting,
             SlotChange::Freeze => WriterEvent::SlotsFrozen,
             SlotChange::Finish { .. } => WriterEvent::SlotsImported,
@@ -266,4 +264,30 @@ fn turn(event: &NodeEvent, first_records: &mut BTreeMap<u32, Configuration>) -> 
 
 fn nanoseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// An event of our store as the checker reads it from a file.
+///
+/// # Panics
+/// If the checker does not read what the store writes. A test keeps the two in step.
+#[must_use]
+pub fn kind_of(recorded: kv_core::ShardEvent) -> NodeEventKind {
+    let version = |it: kv_core::Version| Version { epoch: it.epoch.0, offset: it.offset.0 };
+    // The events of each entry are too many for the way through JSON.
+    let event = match recorded.event {
+        kv_core::Event::Synced(it) => Transition::Synced(version(it)),
+        kv_core::Event::Committed { version: it, chain } => {
+            Transition::Committed { version: version(it), chain }
+        }
+        kv_core::Event::Acknowledged { version: it, members } => {
+            let members = members.into_iter().map(|member| member.0).collect();
+            Transition::Acknowledged { version: version(it), members }
+        }
+        _ => {
+            let json = serde_json::to_value(recorded).and_then(serde_json::from_value);
+            return json.expect("the checker reads the events of the store");
+        }
+    };
+    let shard = recorded.shard.and_then(|shard| shard.0.try_into().ok());
+    NodeEventKind::Node(ShardEvent { shard, event })
 }

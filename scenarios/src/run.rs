@@ -66,7 +66,7 @@ async fn run(scenario: Arc<Scenario>, cluster: Arc<dyn TestCluster>, seed: u64) 
     } else {
         run.workload(&nemesis).await
     }
-    let counts = *run.record.counts().borrow();
+    let counts = run.record.counts();
     if !is_directed {
         run.judge_counts(counts.reads, counts.writes);
     }

@@ -59,8 +59,13 @@ pub fn write(
 pub fn write_page(out: &Path, scenario: &Scenario, seed: u64) -> Result<PathBuf, Error> {
     let dir = path(out, scenario, seed);
     let page = dir.join(PAGE);
-    let run = checker::report::Run::read(&dir.join("history.jsonl"), None)
-        .map_err(|error| Error::NoPage { error })?;
+    let run = checker::report::Run::read(
+        &dir.join("history.jsonl"),
+        None,
+        &Default::default(),
+        &Default::default(),
+    )
+    .map_err(|error| Error::NoPage { error })?;
     write_file(&page, &checker::report::page(&run))?;
     Ok(page)
 }

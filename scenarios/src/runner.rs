@@ -71,7 +71,7 @@ fn play_and_judge(
 ) -> (SeedReport, RunResult) {
     let played = backend.run(scenario, seed, script(scenario, seed));
     let mut failures = played.failures.clone();
-    let (verdicts, longest_gap) = match History::from_events(played.history.clone()) {
+    let (verdicts, longest_gap) = match History::from_events(&played.history) {
         Ok(history) => {
             let (events, limits) = (&played.events, Limits::default());
             let verdicts = checker::check_all(&history, events, &Guarantee::ALL, &limits);

@@ -44,7 +44,7 @@ pub use random::Random;
 pub use schedule::{
     Count, Counted, End, ScheduledFault, Start, Trigger, UnknownTrigger, WriterEvent,
 };
-pub use script::Step;
+pub use script::{Function, Step};
 pub use target::{Group, NoSuchTarget, TARGETS, Target, UnknownTarget};
 
 /// A valid scenario.

@@ -345,7 +345,7 @@ mod tests {
     use super::*;
 
     fn report(seed: u64, violated: &[Guarantee]) -> SeedReport {
-        let evidence = checker::Evidence { why: String::new(), events: Vec::new() };
+        let evidence = checker::Evidence::default();
         let verdict = |guarantee: &Guarantee| (*guarantee, Verdict::Violated(evidence.clone()));
         SeedReport {
             seed,

@@ -9,12 +9,10 @@ mod around;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
+use checker::node_events::{Configuration, Transition};
 use checker::{
-    Event, EventKind, Function, Guarantee, Level, NodeEvent, NodeEventKind, Verdict, Version,
-    Witness,
+    Event, EventKind, Guarantee, Level, NodeEvent, NodeEventKind, Verdict, Version, Witness,
 };
-use kv_core::{Configuration, NodeId};
-use serde_json::Value;
 
 use crate::result::RunResult;
 use crate::result::SeedReport;
@@ -64,21 +62,21 @@ pub fn render_lost_write(
         (*guarantee == Guarantee::NoLostWrite).then_some(evidence)
     })?;
     let (invoke, completion) = lost.events.iter().find_map(|witness| match witness {
-        Witness::Operation { invoke, completion } => Some((invoke, completion.as_ref()?)),
+        Witness::Operation { invoke, completion, .. } => Some((invoke, completion.as_ref()?)),
         Witness::Node(_) => None,
     })?;
     let written = completion.index?;
     let shard = scenario.shard_of(invoke.key.as_ref()?);
     let begins = |event: &&NodeEvent| match &event.kind {
         NodeEventKind::Other { kind, fields } => {
-            kind == "fault" && fields.get("phase") == Some(&Value::from("begin"))
+            kind == "fault" && fields.get("phase").is_some_and(|phase| phase == "begin")
         }
         _ => false,
     };
     let mut faults = played.events.iter().filter(begins);
     let fault = faults.rfind(|event| event.index < written);
     let writers = played.events.iter().filter(|event| {
-        let is_promoted = matches!(event.kind.node_event(), Some(kv_core::Event::Promoted(_)));
+        let is_promoted = matches!(event.kind.node_event(), Some(Transition::Promoted { .. }));
         is_promoted && event.kind.shard() == Some(shard)
     });
     let writers = writers.filter(|event| fault.is_none_or(|fault| event.index > fault.index));
@@ -119,7 +117,7 @@ fn evidence(report: &SeedReport) -> BTreeSet<u64> {
         };
         for witness in &evidence.events {
             match witness {
-                Witness::Operation { invoke, completion } => {
+                Witness::Operation { invoke, completion, .. } => {
                     places.extend(invoke.index);
                     places.extend(completion.as_ref().and_then(|completion| completion.index));
                 }
@@ -141,13 +139,13 @@ struct TimelineWriter {
     left_out: usize,
     /// Shard of every node that has reported the writer role. Several nodes may have it at the same
     /// time.
-    writers: BTreeMap<NodeId, u32>,
+    writers: BTreeMap<u64, u32>,
     /// Shard of which a node is a member.
-    homes: BTreeMap<NodeId, u32>,
+    homes: BTreeMap<u64, u32>,
     /// Newest configuration of each shard in the timeline.
     published: BTreeMap<u32, Configuration>,
     /// Refusals in the timeline, by node. They repeat with every message of a deposed writer.
-    stale: BTreeSet<(NodeId, String)>,
+    stale: BTreeSet<(u64, String)>,
 }
 
 impl TimelineWriter {
@@ -229,25 +227,24 @@ impl TimelineWriter {
     fn client(&mut self, event: &Event) -> std::fmt::Result {
         let key = event.key.as_deref().unwrap_or("the register");
         let session = event.session.unwrap_or(event.process);
-        let operation = match event.f {
-            Function::Read => format!("get {key}{}", event.level.map_or("", level)),
-            Function::Write => format!("set {key} = {}", event.value),
-            Function::Delete => format!("delete {key}"),
+        let operation = match &*event.f {
+            "read" => format!("get {key}{}", event.level.map_or("", level)),
+            "write" => format!("set {key} = {}", event.value),
+            other => format!("{other} {key}"),
         };
         let what = match event.kind {
             EventKind::Invoke => format!("invokes: {operation}"),
             EventKind::Ok => {
-                let result = match (event.f, &event.value) {
-                    (Function::Read, Value::Null) => format!("{operation} -> nothing"),
-                    (Function::Read, value) => format!("{operation} -> {value}"),
+                let result = match (&*event.f, &event.value) {
+                    ("read", checker::Value::Null) => format!("{operation} -> nothing"),
+                    ("read", value) => format!("{operation} -> {value}"),
                     _ => operation,
                 };
                 let entry = event
                     .version
                     .map_or(String::new(), |version| format!(", entry {}", name(version)));
-                let node = event
-                    .node
-                    .map_or(String::new(), |node| format!(", by {}", self.role(NodeId(node))));
+                let node =
+                    event.node.map_or(String::new(), |node| format!(", by {}", self.role(node)));
                 format!("ok: {result}{entry}{node}")
             }
             EventKind::Fail => format!("FAIL: {operation} did not happen{}", because(event)),
@@ -257,11 +254,11 @@ impl TimelineWriter {
     }
 
     /// Name of a node, with its last known role.
-    fn role(&self, node: NodeId) -> String {
+    fn role(&self, node: u64) -> String {
         match (self.writers.get(&node), self.homes.get(&node)) {
-            (Some(shard), _) => format!("{node} (writer of {shard})"),
-            (None, Some(shard)) => format!("{node} (replica of {shard})"),
-            (None, None) => node.to_string(),
+            (Some(shard), _) => format!("n{node} (writer of {shard})"),
+            (None, Some(shard)) => format!("n{node} (replica of {shard})"),
+            (None, None) => format!("n{node}"),
         }
     }
 
@@ -271,7 +268,7 @@ impl TimelineWriter {
             return Ok(());
         };
         let who = match (event.kind.node_event(), event.node) {
-            (Some(kv_core::Event::ShardRecord(_)), _) => "coordination".to_owned(),
+            (Some(Transition::ShardRecord(_)), _) => "coordination".to_owned(),
             (_, Some(node)) => self.role(node),
             (_, None) => "nemesis".to_owned(),
         };
@@ -287,7 +284,7 @@ impl TimelineWriter {
         };
         let (shard, node) = (event.kind.shard().unwrap_or_default(), event.node?);
         match &recorded.event {
-            kv_core::Event::ShardRecord(published) => {
+            Transition::ShardRecord(published) => {
                 let voters = published.voters.iter();
                 self.homes.extend(voters.map(|voter| (*voter, shard)));
                 let order = |known: &Configuration| (known.epoch, known.writer);
@@ -297,11 +294,11 @@ impl TimelineWriter {
                 }
                 self.published.insert(shard, published.clone());
             }
-            kv_core::Event::Promoted(_) => drop(self.writers.insert(node, shard)),
-            kv_core::Event::Started { .. } | kv_core::Event::Demoted(_) => {
+            Transition::Promoted { .. } => drop(self.writers.insert(node, shard)),
+            Transition::Started | Transition::Demoted { .. } => {
                 self.writers.remove(&node);
             }
-            kv_core::Event::RefusedStale { .. } => {
+            Transition::RefusedStale { .. } => {
                 return self.stale.insert((node, what.clone())).then_some(what);
             }
             _ => {}

@@ -9,13 +9,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use checker::{EventKind, Function, Level, Version};
+use checker::{EventKind, Level, Version};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use tokio::time::{sleep, timeout};
 
 use crate::backend::{Client, Completion, Invocation};
 use crate::record::{ClientId, RunRecorder};
+use crate::scenario::Function;
 use crate::scenario::{Levels, Scenario};
 use crate::seed::stream;
 

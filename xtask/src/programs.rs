@@ -33,7 +33,8 @@ pub(crate) const SIMULATED: [&str; 4] =
     ["--profile", "sim", "--config", "target.'cfg(all())'.rustflags=['--cfg','madsim']"];
 
 /// Packages of a copy with planted bugs.
-pub(crate) const PACKAGES: [&str; 5] = ["kv-core", "checker", "model", "sim", "scenarios"];
+pub(crate) const PACKAGES: [&str; 5] =
+    ["kv-core", "splitbrain-checker", "model", "sim", "scenarios"];
 
 /// Programs of a source tree, built when they are needed.
 #[derive(Clone)]

@@ -1,309 +1,272 @@
 //! Pairs events into operations, one by one, each checked against what came before.
 
-use std::collections::BTreeMap;
-
-use serde_json::Value;
+use std::{borrow::Cow, sync::Arc};
 
 use super::{
-    Event, EventKind, Function, History, KeyId, NEVER, Operation, Position, Session, ValueId,
+    Access, Details, Event, EventKind, KeyId, Mark, NEVER, Nemesis, Operation, Position, ValueId,
 };
-use crate::error::{Error, Problem};
+use crate::{
+    error::Problem,
+    map::{Map, Set},
+    value::Value,
+};
+
+/// A field that is a short string as a rule, and then needs no allocation.
+#[derive(Clone, Debug)]
+pub(crate) enum Name<'a> {
+    Text(Cow<'a, str>),
+    Other(Value),
+}
+
+impl Default for Name<'_> {
+    fn default() -> Self {
+        Self::Other(Value::Null)
+    }
+}
+
+impl Name<'_> {
+    pub(crate) fn as_str(&self) -> Option<&str> {
+        match self {
+            Self::Text(text) => Some(text),
+            Self::Other(value) => value.as_str(),
+        }
+    }
+
+    pub(crate) fn is_null(&self) -> bool {
+        matches!(self, Self::Other(Value::Null))
+    }
+
+    pub(crate) fn to_value(&self) -> Value {
+        match self {
+            Self::Text(text) => Value::from(&**text),
+            Self::Other(value) => value.clone(),
+        }
+    }
+}
+
+/// The keys of a history, in the order of their first use. Null is the key of operations without
+/// one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct KeyTable {
+    pub(super) keys: Set<Value>,
+    by_text: Map<Box<str>, KeyId>,
+}
+
+impl KeyTable {
+    pub(super) fn id(&mut self, key: &Name<'_>) -> KeyId {
+        let mut intern = || KeyId(self.keys.insert_full(key.to_value()).0 as u32);
+        let Name::Text(text) = key else { return intern() };
+        match self.by_text.get(&**text) {
+            Some(id) => *id,
+            None => *self.by_text.entry((**text).into()).or_insert(intern()),
+        }
+    }
+}
+
+/// An event of a client whose fields have the right types.
+pub(crate) struct ClientEvent<'a> {
+    pub(crate) process: u64,
+    pub(crate) kind: EventKind,
+    pub(crate) f: &'a str,
+    pub(crate) key: &'a Name<'a>,
+    pub(crate) value: Value,
+    pub(crate) mark: Mark,
+    pub(crate) details: Option<Box<Details>>,
+}
+
+impl<'a> ClientEvent<'a> {
+    pub(super) fn new(event: &'a Event, key: &'a Name<'a>, line: u32) -> Self {
+        let details = Details {
+            session: event.session,
+            slot: event.slot,
+            shard: event.shard,
+            node: event.node,
+            level: event.level,
+            version: event.version,
+            version_shard: event.version_shard,
+            token: event.token,
+            reply_token: None,
+            error: event.error.clone(),
+        };
+        Self {
+            process: event.process,
+            kind: event.kind,
+            f: &event.f,
+            key,
+            value: event.value.clone(),
+            mark: Mark { index: event.index, time: event.time, line, position: 0 },
+            details: Some(Box::new(details)),
+        }
+    }
+}
 
 #[derive(Clone, Copy, Debug)]
 enum ProcessState {
     Idle,
-    Open { operation: u32, line: usize },
-    Retired { line: usize },
-}
-
-/// Key for interning a value. Numbers are the common case and need no allocation; all others use
-/// their canonical text.
-#[derive(Eq, Ord, PartialEq, PartialOrd)]
-enum ValueKey {
-    Number(i64),
-    Text(String),
-}
-
-impl History {
-    /// Builds a history from events with their line numbers; `file` is the name in errors.
-    pub(super) fn build(
-        file: &str,
-        events: impl IntoIterator<Item = (usize, Event)>,
-    ) -> Result<Self, Error> {
-        let mut builder = Builder::default();
-        for (line, event) in events {
-            let pushed = builder.push(event, line);
-            pushed.map_err(|problem| Error::in_line(file, line, &problem))?;
-        }
-        Ok(Self {
-            events: builder.events,
-            operations: builder.operations,
-            keys: builder.keys,
-            by_key: builder.by_key,
-            indexed: !builder.unindexed,
-        })
-    }
+    /// `ended_start` is that of the builder when the operation began.
+    Open {
+        operation: usize,
+        ended_start: u64,
+    },
+    Retired {
+        line: usize,
+    },
 }
 
 /// Builds a history event by event, and checks each against the earlier ones.
 #[derive(Default)]
-struct Builder {
-    events: Vec<Event>,
-    operations: Vec<Operation>,
-    keys: Vec<Option<String>>,
-    by_key: Vec<Vec<u32>>,
-    key_ids: BTreeMap<Option<String>, KeyId>,
-    value_ids: BTreeMap<ValueKey, ValueId>,
-    processes: BTreeMap<u64, ProcessState>,
+pub(crate) struct Builder {
+    pub(super) operations: Vec<Operation>,
+    pub(super) nemesis: Vec<Nemesis>,
+    pub(super) keys: KeyTable,
+    pub(super) is_unindexed: bool,
+    /// The first transaction of a history that has completions only: its line and its process.
+    pub(super) uninvoked: Option<(usize, u64)>,
+    pub(super) last_time: u64,
+    /// The first line whose operation, by its times, ended before an earlier line's began.
+    pub(super) disorder: Option<u32>,
+    pub(super) functions: Set<Arc<str>>,
+    processes: Map<u64, ProcessState>,
     index_max: Option<u64>,
-    unindexed: bool,
+    events: Position,
+    /// The latest start of the operations that have ended, in nanoseconds.
+    ended_start: u64,
 }
 
 impl Builder {
-    fn push(&mut self, event: Event, line: usize) -> Result<(), Problem> {
-        match (event.index, self.index_max) {
-            (Some(index), Some(previous)) if index <= previous => {
-                return Err(Problem::IndexNotIncreasing { index, previous });
-            }
-            (Some(index), _) => self.index_max = Some(index),
-            (None, _) => self.unindexed = true,
+    pub(crate) fn push_nemesis(&mut self, mut nemesis: Nemesis) {
+        nemesis.mark.position = self.events;
+        self.events += 1;
+        self.nemesis.push(nemesis);
+    }
+
+    /// Adds an event. One that is refused leaves the builder as it was.
+    pub(crate) fn push(&mut self, mut event: ClientEvent<'_>) -> Result<(), Problem> {
+        event.mark.position = self.events;
+        let (process, mark) = (event.process, event.mark);
+        if let (Some(index), Some(previous)) = (mark.index, self.index_max)
+            && index <= previous
+        {
+            return Err(Problem::IndexNotIncreasing { index, previous });
         }
-        let process = event.process;
-        let state = self.processes.get(&process).copied().unwrap_or(ProcessState::Idle);
+        let entry = self.processes.entry(process);
+        let (place, state) = (entry.index(), *entry.or_insert(ProcessState::Idle));
         let next = match (event.kind, state) {
             (EventKind::Invoke, ProcessState::Idle) => {
-                let operation = self.operations.len() as u32;
-                self.invoke(&event);
-                ProcessState::Open { operation, line }
+                if let Some((since, process)) = self.uninvoked {
+                    return Err(Problem::Uninvoked { process, since });
+                }
+                ProcessState::Open { operation: self.invoke(event), ended_start: self.ended_start }
             }
-            (EventKind::Invoke, ProcessState::Open { line: since, .. }) => {
+            (EventKind::Invoke, ProcessState::Open { operation, .. }) => {
+                let since = self.operations[operation].invocation.line as usize;
                 return Err(Problem::StillOpen { process, since });
             }
             (EventKind::Invoke, ProcessState::Retired { line: since }) => {
                 return Err(Problem::Reused { process, since });
             }
-            (_, ProcessState::Open { operation, line: since }) => {
-                self.complete(operation, &event, since)?;
-                if event.kind == EventKind::Info {
-                    ProcessState::Retired { line }
-                } else {
-                    ProcessState::Idle
+            (kind, ProcessState::Open { operation, ended_start }) => {
+                self.complete(operation, event)?;
+                if (1..ended_start).contains(&mark.time) {
+                    self.disorder.get_or_insert(mark.line);
+                }
+                match kind {
+                    EventKind::Info => ProcessState::Retired { line: mark.line as usize },
+                    _ => ProcessState::Idle,
                 }
             }
-            (_, ProcessState::Idle | ProcessState::Retired { .. }) => {
-                return Err(Problem::MissingInvoke { process });
+            // Elle accepts transactions without invocations.
+            _ if event.f == "txn" && (self.uninvoked.is_some() || self.operations.is_empty()) => {
+                self.uninvoked.get_or_insert((mark.line as usize, process));
+                let value = event.value.clone();
+                let operation = self.invoke(ClientEvent { value, details: None, ..event });
+                self.complete(operation, event)?;
+                ProcessState::Idle
             }
+            _ => return Err(Problem::MissingInvoke { process }),
         };
-        self.processes.insert(process, next);
-        self.events.push(event);
+        self.processes[place] = next;
+        self.index_max = mark.index.or(self.index_max);
+        self.is_unindexed |= mark.index.is_none();
+        self.last_time = mark.time;
+        self.events += 1;
         Ok(())
     }
 
-    fn invoke(&mut self, event: &Event) {
-        let key = self.key_id(&event.key);
-        let value = match event.f {
-            Function::Write => self.value_id(&event.value),
-            Function::Read | Function::Delete => ValueId::ABSENT,
-        };
-        self.by_key[key.0 as usize].push(self.operations.len() as u32);
-        self.operations.push(Operation {
-            session: event.session.map_or(Session::Process(event.process), Session::Named),
-            function: event.f,
-            key,
-            value,
-            invoked: self.events.len() as Position,
-            completed: NEVER,
-            outcome: EventKind::Info,
-            node: event.node,
-            shard: event.shard,
-            level: event.level,
-            version: None,
-            version_shard: None,
-            token_sent: event.token.is_some(),
-            completion: None,
+    fn invoke(&mut self, event: ClientEvent<'_>) -> usize {
+        let f = self.functions.get(event.f).cloned().unwrap_or_else(|| {
+            let f: Arc<str> = event.f.into();
+            self.functions.insert(f.clone());
+            f
         });
+        let mut details = event.details;
+        if let Some(details) = &mut details {
+            (details.version, details.version_shard, details.error) = (None, None, None);
+        }
+        self.operations.push(Operation {
+            process: event.process,
+            f,
+            key: self.keys.id(event.key),
+            input: event.value,
+            output: Value::Null,
+            outcome: EventKind::Info,
+            invoked: event.mark.position,
+            completed: NEVER,
+            invocation: event.mark,
+            completion: None,
+            details,
+            access: Access::of(event.f),
+            value: ValueId::INITIAL,
+            expected: ValueId::INITIAL,
+        });
+        self.operations.len() - 1
     }
 
-    fn complete(&mut self, operation: u32, event: &Event, since: usize) -> Result<(), Problem> {
-        let position = self.events.len() as Position;
-        let value = self.value_id(&event.value);
-        let operation = &mut self.operations[operation as usize];
-        let invoke = &self.events[operation.invoked as usize];
-        let mismatch = |field| Err(Problem::Mismatch { process: event.process, field, since });
-        if event.f != invoke.f {
+    fn complete(&mut self, operation: usize, event: ClientEvent<'_>) -> Result<(), Problem> {
+        let operation = &mut self.operations[operation];
+        let (process, since) = (event.process, operation.invocation.line as usize);
+        let mismatch = |field| Err(Problem::Mismatch { process, field, since });
+        if event.f != &*operation.f {
             return mismatch("f");
         }
-        if event.key != invoke.key {
+        let is_same_key = match (event.key, &self.keys.keys[operation.key.0 as usize]) {
+            (Name::Text(here), there) => Some(&**here) == there.as_str(),
+            (Name::Other(here), there) => here.is_null() || here == there,
+        };
+        if !is_same_key {
             return mismatch("key");
         }
-        if event.f == Function::Write && value != ValueId::ABSENT && value != operation.value {
-            return mismatch("value");
+        let (invoked, completed) = (operation.invocation.time, event.mark.time);
+        if completed != 0 && completed < invoked {
+            return Err(Problem::NegativeInterval { process, invoked, completed, since });
         }
-        if event.time < invoke.time {
-            return Err(Problem::NegativeInterval {
-                process: event.process,
-                invoked: invoke.time,
-                completed: event.time,
-                since,
-            });
+        if let Some(reply) = event.details {
+            if reply.version.is_some_and(|version| version.offset == 0) {
+                return Err(Problem::OffsetZero);
+            }
+            let known = operation.details.get_or_insert_default();
+            if reply.session.zip(known.session).is_some_and(|(here, there)| here != there) {
+                return mismatch("session");
+            }
+            **known = Details {
+                session: reply.session.or(known.session),
+                slot: reply.slot.or(known.slot),
+                shard: reply.shard.or(known.shard),
+                node: reply.node.or(known.node),
+                level: reply.level.or(known.level),
+                token: known.token,
+                reply_token: reply.token,
+                ..*reply
+            };
         }
-        if event.version.is_some_and(|version| version.offset == 0) {
-            return Err(Problem::OffsetZero);
-        }
-        match (event.session, operation.session) {
-            (Some(here), Session::Named(there)) if here != there => return mismatch("session"),
-            (Some(here), _) => operation.session = Session::Named(here),
-            (None, _) => {}
+
+        if event.kind != EventKind::Info {
+            operation.completed = event.mark.position;
+            self.ended_start = self.ended_start.max(invoked);
         }
         operation.outcome = event.kind;
-        if event.kind != EventKind::Info {
-            operation.completed = position;
-        }
-        if event.f == Function::Read {
-            operation.value = value;
-        }
-        operation.completion = Some(position);
-        operation.node = event.node.or(operation.node);
-        operation.shard = event.shard.or(operation.shard);
-        operation.level = event.level.or(operation.level);
-        operation.version = event.version;
-        operation.version_shard = event.version_shard.or(operation.shard);
+        operation.output = event.value;
+        operation.completion = Some(event.mark);
         Ok(())
-    }
-
-    fn key_id(&mut self, key: &Option<String>) -> KeyId {
-        if let Some(&id) = self.key_ids.get(key) {
-            return id;
-        }
-        let id = KeyId(self.keys.len() as u32);
-        self.keys.push(key.clone());
-        self.by_key.push(Vec::new());
-        self.key_ids.insert(key.clone(), id);
-        id
-    }
-
-    fn value_id(&mut self, value: &Value) -> ValueId {
-        let key = match (value, value.as_i64()) {
-            (Value::Null, _) => return ValueId::ABSENT,
-            (_, Some(number)) => ValueKey::Number(number),
-            (_, None) => {
-                let mut value = value.clone();
-                value.sort_all_objects(); // The order of an object's fields makes no difference.
-                ValueKey::Text(value.to_string())
-            }
-        };
-        let next = ValueId(self.value_ids.len() as u32 + 1);
-        *self.value_ids.entry(key).or_insert(next)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn event(
-        process: u64,
-        kind: EventKind,
-        f: Function,
-        key: &str,
-        value: impl Into<Value>,
-    ) -> Event {
-        Event::new(process, kind, f, key, value.into())
-    }
-
-    fn problem(events: Vec<Event>) -> Problem {
-        let mut builder = Builder::default();
-        let mut lines = (1..).zip(events);
-        let problem = lines.find_map(|(line, event)| builder.push(event, line).err());
-        problem.expect("the last event is refused")
-    }
-
-    #[test]
-    fn an_invocation_and_its_completion_become_one_operation() {
-        let history = History::from_events(vec![
-            event(1, EventKind::Invoke, Function::Write, "a", 7),
-            event(2, EventKind::Invoke, Function::Read, "a", Value::Null),
-            event(1, EventKind::Ok, Function::Write, "a", 7),
-            event(2, EventKind::Ok, Function::Read, "a", 7),
-        ])
-        .unwrap();
-        let [write, read] = history.operations() else { panic!("two operations") };
-        assert_eq!((write.invoked, write.completed, read.invoked, read.completed), (0, 2, 1, 3));
-        assert_eq!(write.value, read.value);
-        assert!(!write.precedes(read));
-    }
-
-    #[test]
-    fn an_unanswered_operation_stays_open() {
-        let history =
-            History::from_events(vec![event(1, EventKind::Invoke, Function::Write, "a", 7)])
-                .unwrap();
-        assert_eq!(history.operations()[0].outcome, EventKind::Info);
-        assert_eq!(history.operations()[0].completed, NEVER);
-    }
-
-    #[test]
-    fn equal_values_are_one_value_whatever_the_order_of_their_fields() {
-        let mut builder = Builder::default();
-        let left = builder.value_id(&serde_json::json!({"a": 1, "b": [2, null]}));
-        let right = builder.value_id(&serde_json::json!({"b": [2, null], "a": 1}));
-        let text = builder.value_id(&Value::from("1"));
-        assert_eq!(left, right);
-        assert_ne!(text, builder.value_id(&Value::from(1)));
-        assert_eq!(builder.value_id(&Value::Null), ValueId::ABSENT);
-    }
-
-    #[test]
-    fn a_completion_without_its_invoke_is_refused() {
-        let events = vec![event(1, EventKind::Ok, Function::Write, "a", 7)];
-        assert_eq!(problem(events), Problem::MissingInvoke { process: 1 });
-    }
-
-    #[test]
-    fn two_open_operations_of_one_process_are_refused() {
-        let invoke = event(1, EventKind::Invoke, Function::Write, "a", 7);
-        assert_eq!(
-            problem(vec![invoke.clone(), invoke]),
-            Problem::StillOpen { process: 1, since: 1 }
-        );
-    }
-
-    #[test]
-    fn a_completion_of_another_key_function_value_or_session_is_refused() {
-        let mut invoke = event(1, EventKind::Invoke, Function::Write, "a", 7);
-        invoke.session = Some(1);
-        let mut session = event(1, EventKind::Ok, Function::Write, "a", 7);
-        session.session = Some(2);
-        for (field, completion) in [
-            ("key", event(1, EventKind::Ok, Function::Write, "b", 7)),
-            ("f", event(1, EventKind::Ok, Function::Read, "a", 7)),
-            ("value", event(1, EventKind::Ok, Function::Write, "a", 8)),
-            ("session", session),
-        ] {
-            let expected = Problem::Mismatch { process: 1, field, since: 1 };
-            assert_eq!(problem(vec![invoke.clone(), completion]), expected);
-        }
-    }
-
-    #[test]
-    fn a_process_that_ended_in_info_must_not_come_back() {
-        let events = vec![
-            event(1, EventKind::Invoke, Function::Write, "a", 7),
-            event(1, EventKind::Info, Function::Write, "a", 7),
-            event(1, EventKind::Invoke, Function::Read, "a", Value::Null),
-        ];
-        assert_eq!(problem(events), Problem::Reused { process: 1, since: 2 });
-    }
-
-    #[test]
-    fn an_index_that_does_not_rise_is_refused() {
-        let mut first = event(1, EventKind::Invoke, Function::Write, "a", 7);
-        first.index = Some(4);
-        let mut second = event(1, EventKind::Ok, Function::Write, "a", 7);
-        second.index = Some(4);
-        assert_eq!(
-            problem(vec![first, second]),
-            Problem::IndexNotIncreasing { index: 4, previous: 4 }
-        );
     }
 }

@@ -5,10 +5,11 @@
 //! checked. Unknown fields are ignored. Events are written with a fixed order of fields and without
 //! empty ones, so that the same events give the same bytes.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+
+use crate::value::Value;
 
 /// Version of a log entry, `(epoch, offset)`; written as `[epoch, offset]`, ordered
 /// lexicographically.
@@ -33,12 +34,6 @@ impl From<Version> for (u64, u64) {
     }
 }
 
-impl From<kv_core::Version> for Version {
-    fn from(version: kv_core::Version) -> Self {
-        (version.epoch.0, version.offset.0).into()
-    }
-}
-
 impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "({}, {})", self.epoch, self.offset)
@@ -58,18 +53,6 @@ pub enum EventKind {
     /// The outcome is indeterminate: the operation may take effect at any time from its invocation
     /// on, or never.
     Info,
-}
-
-/// The supported operations: those of a register per key.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Function {
-    /// Returns the value of the key, or null if there is none.
-    Read,
-    /// Sets the value of the key.
-    Write,
-    /// Removes the key. It counts as a write of no value.
-    Delete,
 }
 
 /// Consistency level of a read.
@@ -101,15 +84,18 @@ pub struct Event {
     /// Invocation, or outcome.
     #[serde(rename = "type")]
     pub kind: EventKind,
-    /// The operation.
-    pub f: Function,
-    /// The key; null if the whole history is about one register.
+    /// Name of the operation, such as `read`.
+    pub f: Arc<str>,
+    /// The key; null if the whole history is about one object.
     pub key: Option<String>,
-    /// The value to write, or the result of an `ok` read (null: the key is missing).
+    /// The argument of an invocation, or the result of an `ok` completion.
     pub value: Value,
     /// Time in nanoseconds. It is informative only: the order of the lines counts.
     #[serde(default)]
     pub time: u64,
+    /// The slot of the key, in a system that assigns slots to shards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slot: Option<u32>,
     /// The shard that replied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<u32>,
@@ -136,16 +122,17 @@ pub struct Event {
 
 impl Event {
     /// Creates an event with Jepsen's fields only. Callers set the others if they are known.
-    pub fn new(process: u64, kind: EventKind, f: Function, key: &str, value: Value) -> Self {
+    pub fn new(process: u64, kind: EventKind, f: &str, key: &str, value: Value) -> Self {
         Self {
             index: None,
             process,
             session: None,
             kind,
-            f,
+            f: f.into(),
             key: Some(key.to_owned()),
             value,
             time: 0,
+            slot: None,
             shard: None,
             node: None,
             level: None,
@@ -158,12 +145,6 @@ impl Event {
 }
 
 impl fmt::Display for EventKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
-    }
-}
-
-impl fmt::Display for Function {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }
@@ -192,20 +173,13 @@ mod tests {
 
     #[test]
     fn key_and_value_are_written_even_when_there_are_none() {
-        let mut event = Event::new(0, EventKind::Invoke, Function::Read, "a", Value::Null);
+        let mut event = Event::new(0, EventKind::Invoke, "read", "a", Value::Null);
         event.key = None;
         let line = serde_json::to_string(&event).unwrap();
         assert_eq!(
             line,
             r#"{"process":0,"type":"invoke","f":"read","key":null,"value":null,"time":0}"#
         );
-    }
-
-    #[test]
-    fn foreign_fields_are_tolerated_and_null_is_none() {
-        let line = r#"{"process":0,"type":"ok","f":"read","key":"a","value":1,"time":0,"version":null,"colour":"red"}"#;
-        let event: Event = serde_json::from_str(line).unwrap();
-        assert_eq!(event.version, None);
     }
 
     #[test]

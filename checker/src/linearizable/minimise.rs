@@ -1,146 +1,143 @@
-//! Reduces a register without a linearization to a few operations that contradict each other.
+//! Reduces a key without a linearization to the few operations that contradict each other.
 //!
-//! Three parts of a history can be removed without turning a linearizable history into one that is
-//! not: its end, any read, and any write of a value that no remaining read returned. After removing
-//! the end, operations that had not ended by then become open, or lose their result. So the rest is
-//! checked again after each removal. As long as it has no linearization, neither has the whole
-//! history.
+//! Leaving operations out would prove nothing: without its write, any read is illegal. So an
+//! operation is made *optional* instead: it may have taken effect during its time, or not at all.
+//! The *core* is a set of operations that has no linearization whatever the others did, and has one
+//! as soon as any of its own becomes optional. The evidence adds the operations that those
+//! linearizations need, such as the write of a value that a read of the core returned.
+//!
+//! Both sets are found by delta debugging (Zeller and Hildebrandt 2002).
 
 use super::{
-    decide,
-    register::{Conflict, Decision, Register},
+    model::Model,
+    problem::{Entry, Problem, relaxed, window},
+    search::{Decision, Meter, Search, Stop},
 };
 use crate::{
-    history::{NEVER, Position},
-    limits::Limits,
+    history::{History, Operation},
+    text::counted,
+    verdict::Evidence,
 };
 
-/// Maximum total cost of all attempts, in visited actions. A small proof is worth a second or two,
-/// not minutes.
-const WORK_MAX: usize = 10_000_000;
+/// Budgets in steps. A small proof is worth a second or two, not minutes.
+const CORE_STEPS: u64 = 40_000_000;
+const SUPPORT_STEPS: u64 = 4_000_000;
+const ATTEMPT_STEPS: u64 = 4_000_000;
 
-/// Cost of one search state, in the same unit.
-const WORK_PER_STATE: usize = 16;
+/// More supporting operations than this explain nothing, and are left out.
+const SUPPORT_MAX: usize = 8;
 
-/// Returns a small part of the register that has no linearization, with the conflict in it.
-pub(super) fn minimise(register: Register, limits: &Limits) -> (Register, Conflict) {
-    let mut shrink =
-        Shrink { core: register, conflict: Conflict::Search, work_left: WORK_MAX, limits: *limits };
-    shrink.cut_end();
-    shrink.drop_values();
-    shrink.drop_actions();
-    (shrink.core, shrink.conflict)
+/// Explains why these required entries have no linearization.
+pub(super) fn evidence<M: Model>(
+    history: &History,
+    problem: &Problem<M>,
+    refuted: Vec<Entry>,
+    meter: &mut Meter<'_>,
+) -> Evidence {
+    let operations = |entries: &[Entry]| -> Vec<&Operation> {
+        entries.iter().filter_map(|entry| Some(history.invoked_at(entry.invoked)?.1)).collect()
+    };
+    let last = |entries: &[Entry]| {
+        let last = operations(entries).into_iter().max_by_key(|operation| operation.completed);
+        let last = last.expect("no operations have a linearization");
+        (last, format!("`{}` of process {}", history.describe(last), last.process))
+    };
+    let on = history.on(problem.key);
+    let Ok(Some(core)) = meter.limited(CORE_STEPS, |meter| core(problem, refuted.clone(), meter))
+    else {
+        let (last, name) = last(&refuted);
+        let why = format!(
+            "no order explains the {}{on} that end with {name}; a smaller proof was not found, so \
+             these are the ones that overlap it",
+            counted(refuted.len(), "operation"),
+        );
+        let overlapping = operations(&refuted).into_iter().filter(|it| it.completed > last.invoked);
+        return history.evidence(why, overlapping);
+    };
+    let support = meter.limited(SUPPORT_STEPS, |meter| support(problem, &core, meter));
+    let support = support.ok().flatten().filter(|it| it.len() <= SUPPORT_MAX).unwrap_or_default();
+    let (_, name) = last(&core);
+    let why = match core.len() + support.len() {
+        1 => format!("{name} has a result that no order of the other operations{on} explains"),
+        count => format!(
+            "no order of these {count} operations{on} explains all their results, whatever the other \
+             operations did; the contradiction is complete with {name}"
+        ),
+    };
+    history.evidence(why, operations(&[core, support].concat()))
 }
 
-struct Shrink {
-    core: Register,
-    conflict: Conflict,
-    work_left: usize,
-    limits: Limits,
+/// Decides some entries. `None` if that is too expensive.
+fn attempt<M: Model>(
+    problem: &Problem<M>,
+    entries: &[Entry],
+    required: &[Entry],
+    meter: &mut Meter<'_>,
+) -> Result<Option<Decision>, Stop> {
+    meter.tick(entries.len() as u64 / 8)?;
+    let entries = relaxed(entries, required);
+    meter.limited(ATTEMPT_STEPS, |meter| Search::decide(problem, &entries, meter))
 }
 
-impl Shrink {
-    /// Accepts the smaller register if it has no linearization either.
-    fn accept(&mut self, mut smaller: Register) -> bool {
-        if self.work_left == 0 {
-            return false;
-        }
-        smaller.drop_unread_open_writes();
-        let states_max = self.limits.states_max.min(self.work_left / WORK_PER_STATE);
-        let (decision, states) = decide(&smaller, &Limits { states_max, ..self.limits });
-        self.work_left =
-            self.work_left.saturating_sub(smaller.actions.len() + states * WORK_PER_STATE);
-        let Decision::Refuted(conflict) = decision else {
-            return false;
-        };
-        self.core = smaller;
-        self.conflict = conflict;
-        true
-    }
-
-    /// Finds the shortest prefix without a linearization, by bisection.
-    fn cut_end(&mut self) {
-        let mut ends: Vec<Position> = self
-            .core
-            .actions
-            .iter()
-            .map(|action| action.completed)
-            .filter(|end| *end != NEVER)
-            .collect();
-        ends.sort_unstable();
-        let whole = self.core.clone();
-        let (mut low, mut high) = (0, ends.len().saturating_sub(1));
-        while low < high {
-            let middle = (low + high) / 2;
-            if self.accept(until(&whole, ends[middle])) {
-                high = middle;
-            } else {
-                low = middle + 1;
-            }
+fn core<M: Model>(
+    problem: &Problem<M>,
+    mut core: Vec<Entry>,
+    meter: &mut Meter<'_>,
+) -> Result<Vec<Entry>, Stop> {
+    let mut is_refuted = |required: &[Entry]| {
+        let decision = attempt(problem, &problem.entries, required, meter)?;
+        Ok(matches!(decision, Some(Decision::Refuted(_))))
+    };
+    let end = core.iter().map(|entry| entry.deadline).max().unwrap_or(0);
+    for count in (0..).map(|power| 1 << (2 * power)) {
+        let (recent, is_all) = window(&core, end, count);
+        if is_all || is_refuted(&recent)? {
+            core = recent;
+            break;
         }
     }
-
-    /// Removes all operations on some values, in ever smaller groups.
-    fn drop_values(&mut self) {
-        let mut values: Vec<u32> = self.core.actions.iter().map(|action| action.value).collect();
-        values.sort_unstable();
-        values.dedup();
-        let mut size = values.len().div_ceil(2);
-        while size > 0 {
-            let mut at = 0;
-            while at < values.len() {
-                let group = &values[at..values.len().min(at + size)];
-                if self.accept(self.without(|_, action| group.binary_search(&action.value).is_ok()))
-                {
-                    values.drain(at..values.len().min(at + size));
-                } else {
-                    at += size;
-                }
-            }
-            size = if size == 1 { 0 } else { size.div_ceil(2) };
-        }
-    }
-
-    /// Removes single operations until no further one can go.
-    fn drop_actions(&mut self) {
-        let mut is_smaller = true;
-        while is_smaller && self.conflict == Conflict::Search {
-            is_smaller = false;
-            let mut at = self.core.actions.len();
-            while at > 0 {
-                at = (at - 1).min(self.core.actions.len() - 1);
-                let action = self.core.actions[at];
-                let is_read = |value| {
-                    self.core.actions.iter().any(|other| !other.is_write && other.value == value)
-                };
-                if action.is_write && is_read(action.value) {
-                    continue;
-                }
-                is_smaller |= self.accept(self.without(|index, _| index == at));
-            }
-        }
-    }
-
-    fn without(&self, goes: impl Fn(usize, &super::register::Action) -> bool) -> Register {
-        let kept =
-            self.core.actions.iter().enumerate().filter(|(index, action)| !goes(*index, action));
-        Register {
-            actions: kept.map(|(_, action)| *action).collect(),
-            value_count: self.core.value_count,
-        }
-    }
+    shrink(core, is_refuted)
 }
 
-/// The register as known at line `end`: reads that had not ended are removed, and writes that had
-/// not ended are open.
-fn until(register: &Register, end: Position) -> Register {
-    let known = register.actions.iter().filter(|action| action.invoked <= end).copied().filter_map(
-        |mut action| {
-            if action.completed > end {
-                action.completed = NEVER;
+/// The fewest other operations with which the core is legal as soon as one of its own is optional.
+fn support<M: Model>(
+    problem: &Problem<M>,
+    core: &[Entry],
+    meter: &mut Meter<'_>,
+) -> Result<Vec<Entry>, Stop> {
+    let end = core.iter().map(|entry| entry.deadline).max().unwrap_or(0);
+    let is_other =
+        |entry: &&Entry| core.binary_search_by_key(&entry.invoked, |it| it.invoked).is_err();
+    let others = problem.entries.iter().take_while(|entry| entry.invoked < end).filter(is_other);
+    shrink(others.copied().collect(), |others| {
+        let mut entries = [others, core].concat();
+        entries.sort_by_key(|entry| entry.invoked);
+        for optional in 0..core.len() {
+            let required = [&core[..optional], &core[optional + 1..]].concat();
+            if !matches!(
+                attempt(problem, &entries, &required, meter)?,
+                Some(Decision::Linearizable)
+            ) {
+                return Ok(false);
             }
-            (action.is_write || !action.is_open()).then_some(action)
-        },
-    );
-    Register { actions: known.collect(), value_count: register.value_count }
+        }
+        Ok(true)
+    })
+}
+
+/// Removes ever smaller groups of entries, the earliest first, as long as the rest is `enough`.
+fn shrink(
+    mut entries: Vec<Entry>,
+    mut enough: impl FnMut(&[Entry]) -> Result<bool, Stop>,
+) -> Result<Vec<Entry>, Stop> {
+    let mut size = entries.len();
+    while size > 0 {
+        let mut at = 0;
+        while at < entries.len() {
+            let rest = [&entries[..at], &entries[entries.len().min(at + size)..]].concat();
+            if enough(&rest)? { entries = rest } else { at += size }
+        }
+        size = if size == 1 { 0 } else { size.min(entries.len()).div_ceil(2) };
+    }
+    Ok(entries)
 }

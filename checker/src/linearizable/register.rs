@@ -1,98 +1,162 @@
-//! One key as a register: the operations that a linearization must order, and the possible
-//! conflicts between them.
+//! Registers, with fast paths that decide most histories without a search.
+//!
+//! The verdict depends on values and real time only: versions guide, but prove nothing. A key goes
+//! through these steps until one decides:
+//! 1. *Stale reads* (`stale`): the most common violation.
+//! 2. *Zones* (`zones`): this step decides every key whose values are unique and that has no reads
+//!    of a deleted key. It also finds most violations of the others, together with the evidence.
+//! 3. *Versions* (`witness`): if the completions carry versions, their order is tried as the
+//!    linearization.
+//! 4. The general search.
+//!
+//! The fast paths see a compare-and-set as a read and a write that need not be adjacent. That
+//! allows more orders. So with compare-and-set they can refute a key, but not accept it.
 
-use crate::history::{
-    EventKind, History, KeyId, Level, NEVER, Operation, Position, ValueId, Version,
+mod actions;
+mod explanation;
+mod stale;
+mod witness;
+mod zones;
+
+use self::actions::{Decision, Register};
+use super::{
+    keys,
+    model::{Effect, Model},
+    problem::{Need, Problem},
+};
+use crate::{
+    error::Invalid,
+    history::{Access, FailedCas, History, KeyId, Operation, Position, ValueId},
+    limits::Limits,
+    map::Map,
+    verdict::Verdict,
 };
 
-/// A write or a read of a register.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Action {
-    pub(super) is_write: bool,
-    /// Interned per register: values are 0 (no value) up to [`Register::value_count`].
-    pub(super) value: u32,
-    pub(super) invoked: Position,
-    /// [`NEVER`] for a write that may take effect at any time, or never.
-    pub(super) completed: Position,
-    pub(super) version: Option<Version>,
-}
-
-impl Action {
-    pub(super) fn is_open(&self) -> bool {
-        self.completed == NEVER
-    }
-}
-
-/// All operations to be ordered on one key, by invocation. Open writes whose value no read returned
-/// are left out, since they may never have happened.
-#[derive(Clone, Debug)]
-pub(super) struct Register {
-    pub(super) actions: Vec<Action>,
-    pub(super) value_count: usize,
-}
-
-/// Result of a step for a register.
-#[derive(Debug)]
-pub(super) enum Decision {
-    Linearizable,
-    Refuted(Conflict),
-    /// The step cannot decide, or not within its limits.
-    Unknown,
-}
-
-/// Reason why no order exists. Operations are given by their index in [`Register::actions`].
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum Conflict {
-    /// A read of a value that no client had begun to write when the read ended.
-    NeverWritten { read: u32 },
-    /// A read that ended before the only write of its value began.
-    ReadBeforeWrite { read: u32, write: u32 },
-    /// A read of a value that the write `over` had overwritten before the read began. `source` is
-    /// the last write of that value; it is missing if the register's initial state explains the
-    /// value.
-    Stale { source: Option<u32>, over: u32, read: u32 },
-    /// A value that was written once was present before another operation began, and again after
-    /// that one had ended. `before` is missing for the initial state.
-    BothSides { around: (Option<u32>, u32), between: (u32, u32) },
-    /// The search tried all orders.
-    Search,
-}
-
-impl Register {
-    /// Selects the operations on a key that linearizability covers.
-    pub(super) fn new(history: &History, key: KeyId) -> Self {
-        let in_scope = |operation: &&Operation| match operation.level {
-            _ if operation.is_write() => operation.outcome != EventKind::Fail,
-            None | Some(Level::Lease | Level::Quorum) => operation.is_ok(),
-            Some(Level::Local | Level::Replica) => false,
-        };
-        let taken: Vec<&Operation> = history.on_key(key).filter(in_scope).collect();
-        let mut values: Vec<ValueId> = taken.iter().map(|operation| operation.value).collect();
-        values.push(ValueId::ABSENT);
-        values.sort_unstable();
-        values.dedup();
-        let actions = taken.into_iter().map(|operation| Action {
-            is_write: operation.is_write(),
-            value: values.partition_point(|value| *value < operation.value) as u32,
-            invoked: operation.invoked,
-            completed: operation.completed,
-            version: operation.version,
-        });
-        let mut register = Self { actions: actions.collect(), value_count: values.len() };
-        register.drop_unread_open_writes();
-        register
-    }
-
-    /// Removes open writes whose values no read can have returned. In any order that explains the
-    /// rest, they did not happen.
-    pub(super) fn drop_unread_open_writes(&mut self) {
-        let mut read_until = vec![0; self.value_count];
-        for read in self.actions.iter().filter(|action| !action.is_write) {
-            let until: &mut Position = &mut read_until[read.value as usize];
-            *until = read.completed.max(*until);
+/// Checks a history of reads and writes, as [`History::registers`] returns it.
+pub(crate) fn check(history: &History, limits: &Limits) -> Verdict {
+    let mut problems = Vec::new();
+    for key in history.key_ids() {
+        let is_covered =
+            |it: &&Operation| (it.is_write() && !it.is_failed()) || it.is_strong_read();
+        let register = Register::new(&history.on_key(key).filter(is_covered).collect::<Vec<_>>());
+        let compares = |it: &Operation| it.access == Access::Cas || is_mismatch(history, it);
+        let decision =
+            stale::find(&register).map_or_else(|| zones::decide(&register), Decision::Refuted);
+        match decision {
+            Decision::Refuted(conflict) => {
+                return Verdict::Violated(explanation::evidence(
+                    history, key, &register, &conflict,
+                ));
+            }
+            _ if history.on_key(key).any(compares) => problems.push(problem(history, key)),
+            Decision::Unknown if !witness::versions_explain(&register) => {
+                problems.push(problem(history, key));
+            }
+            _ => {}
         }
-        self.actions.retain(|action| {
-            !action.is_open() || action.invoked < read_until[action.value as usize]
-        });
+    }
+    keys::decide(history, problems, limits)
+}
+
+/// Whether an operation is a failed compare-and-set that found another value. A completion that has
+/// a reason in place of its value is none.
+fn is_mismatch(history: &History, operation: &Operation) -> bool {
+    operation.access == Access::FailedCas
+        && history.failed_cas() == FailedCas::Mismatch
+        && (operation.output.is_null() || operation.output == operation.input)
+}
+
+/// A key as the input of the general search.
+pub(super) fn problem(history: &History, key: KeyId) -> Problem<Interned> {
+    let call = |it: &Operation| match it.access {
+        Access::FailedCas => is_mismatch(history, it).then_some(Call::Mismatch(it.expected)),
+        _ => Call::of(it),
+    };
+    let calls = history.on_key(key).filter_map(|operation| Some((operation, call(operation)?)));
+    let mut problem = Problem::new(key, Interned, calls);
+    expire_open_calls(&mut problem);
+    problem
+}
+
+/// Ends each open call with the last operation that can notice its value. With unique values, few
+/// are then open at any time.
+fn expire_open_calls(problem: &mut Problem<Interned>) {
+    let mut noticed: Map<ValueId, Position> = Map::default();
+    let mut any_noticed = 0;
+    for entry in &problem.entries {
+        let until = match problem.calls[entry.call as usize] {
+            Call::Read(value) | Call::Cas { from: value, .. } => noticed.entry(value).or_default(),
+            Call::Mismatch(_) => &mut any_noticed,
+            Call::Write(_) => continue,
+        };
+        *until = entry.deadline.max(*until);
+    }
+    problem.entries.retain_mut(|entry| {
+        if let (Need::Open, Call::Write(value) | Call::Cas { to: value, .. }) =
+            (entry.need, problem.calls[entry.call as usize])
+        {
+            entry.deadline = noticed.get(&value).copied().unwrap_or(0).max(any_noticed);
+        }
+        entry.invoked <= entry.deadline
+    });
+}
+
+/// The model of a register whose values are interned.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Interned;
+
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub(super) enum Call {
+    Read(ValueId),
+    Write(ValueId),
+    Cas {
+        from: ValueId,
+        to: ValueId,
+    },
+    /// A read of any other value.
+    Mismatch(ValueId),
+}
+
+impl Call {
+    fn of(operation: &Operation) -> Option<Self> {
+        let (from, value) = (operation.expected, operation.value);
+        match operation.access {
+            _ if operation.is_failed() => None,
+            Access::Read if operation.is_strong_read() => Some(Self::Read(value)),
+            Access::Write | Access::Delete => Some(Self::Write(value)),
+            Access::Cas if from == value => Some(Self::Read(value)),
+            Access::Cas => Some(Self::Cas { from, to: value }),
+            _ => None,
+        }
+    }
+}
+
+impl Model for Interned {
+    type State = ValueId;
+    type Call = Call;
+
+    fn parse(&mut self, operation: &Operation) -> Result<Option<Call>, Invalid> {
+        Ok(Call::of(operation))
+    }
+
+    fn init(&self) -> ValueId {
+        ValueId::INITIAL
+    }
+
+    fn step(&self, &state: &ValueId, call: &Call) -> Option<ValueId> {
+        match *call {
+            Call::Read(value) => (state == value).then_some(state),
+            Call::Write(value) => Some(value),
+            Call::Cas { from, to } => (state == from).then_some(to),
+            Call::Mismatch(value) => (state != value).then_some(state),
+        }
+    }
+
+    fn effect(&self, call: &Call) -> Effect {
+        match call {
+            Call::Read(_) | Call::Mismatch(_) => Effect::Read,
+            Call::Write(_) => Effect::Overwrite,
+            Call::Cas { .. } => Effect::Conditional,
+        }
     }
 }

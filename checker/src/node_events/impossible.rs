@@ -7,17 +7,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::{Configuration, Event, NodeId, Offset, Version};
-
-use super::{NodeEvent, NodeEventKind as Kind};
-use crate::error::Problem;
+use super::{Configuration, NodeEvent, NodeEventKind as Kind, Transition};
+use crate::{error::Problem, history::Version};
 
 /// Validates a file of node events, line by line.
 #[derive(Default)]
 pub(super) struct Validator {
     /// Line of the first event of each incarnation of each node.
     incarnations: BTreeMap<(u64, u64), usize>,
-    voters: BTreeMap<u32, BTreeSet<NodeId>>,
+    voters: BTreeMap<u32, BTreeSet<u64>>,
     /// Nodes that acknowledged a write of a shard, with the first line. Configurations may be
     /// recorded later.
     acknowledged: BTreeMap<(u32, u64), usize>,
@@ -41,32 +39,32 @@ impl Validator {
     /// Validates an event that a node recorded.
     fn check_node_event(
         &mut self,
-        recorded: &Event,
+        recorded: &Transition,
         event: &NodeEvent,
         line: usize,
     ) -> Result<(), Problem> {
         let shard = event.kind.shard().unwrap_or_default();
         let version = match recorded {
-            Event::ShardRecord(published) => return self.check_quorum(shard, published),
-            Event::Started { .. } | Event::Truncated { .. } => None,
-            Event::Synced(Version::ZERO) => None, // The log of the node is empty.
-            Event::Synced(version)
-            | Event::Committed { version, .. }
-            | Event::Acknowledged { version, .. } => Some(version),
+            Transition::ShardRecord(published) => return self.check_quorum(shard, published),
+            Transition::Started | Transition::Truncated { .. } => None,
+            Transition::Synced(Version { epoch: 0, offset: 0 }) => None, // The log of the node is empty.
+            Transition::Synced(version)
+            | Transition::Committed { version, .. }
+            | Transition::Acknowledged { version, .. } => Some(version),
             _ => return Ok(()),
         };
-        let Some(NodeId(node)) = event.node else {
-            return Err(no_node(recorded.name()));
+        let Some(node) = event.node else {
+            return Err(no_node(&event.kind.name()));
         };
         let incarnation = event.incarnation;
         let since = *self.incarnations.entry((node, incarnation)).or_insert(line);
-        if matches!(recorded, Event::Started { .. }) && since != line {
+        if matches!(recorded, Transition::Started) && since != line {
             return Err(Problem::StartedLate { node, incarnation, since });
         }
-        if version.is_some_and(|version| version.offset == Offset::ZERO) {
+        if version.is_some_and(|version| version.offset == 0) {
             return Err(Problem::OffsetZero);
         }
-        if matches!(recorded, Event::Acknowledged { .. }) {
+        if matches!(recorded, Transition::Acknowledged { .. }) {
             self.acknowledged.entry((shard, node)).or_insert(line);
         }
         Ok(())
@@ -85,7 +83,7 @@ impl Validator {
     pub(super) fn finish(&self) -> Result<(), (usize, Problem)> {
         for (&(shard, node), &line) in &self.acknowledged {
             let voters = self.voters.get(&shard);
-            if voters.is_some_and(|voters| !voters.contains(&NodeId(node))) {
+            if voters.is_some_and(|voters| !voters.contains(&node)) {
                 return Err((line, Problem::NotAVoter { node, shard }));
             }
         }

@@ -1,9 +1,9 @@
 //! Node events as text for people, for the timeline and the report of a run.
 
-use kv_core::{Event, ShardEvent, Version};
 use serde_json::{Map, Value};
 
-use super::NodeEventKind;
+use super::{NodeEventKind, ShardEvent, Transition};
+use crate::history::Version;
 
 impl NodeEventKind {
     /// The event as text for people, without the node. Events that happen for every entry on every
@@ -17,51 +17,50 @@ impl NodeEventKind {
 }
 
 fn node_event(kind: &NodeEventKind, recorded: &ShardEvent, is_evidence: bool) -> Option<String> {
-    let shard = recorded.shard.unwrap_or_default().0;
-    let entry = |version: &Version| format!("{}.{}", version.epoch.0, version.offset.0);
+    let shard = recorded.shard.unwrap_or_default();
+    let entry = |version: &Version| format!("{}.{}", version.epoch, version.offset);
     Some(match &recorded.event {
-        Event::Synced(_) | Event::Committed { .. } if !is_evidence => return None,
-        Event::Synced(version) => format!("has synced its log up to entry {}", entry(version)),
-        Event::Committed { version, chain } => {
+        Transition::Synced(_) | Transition::Committed { .. } if !is_evidence => return None,
+        Transition::Synced(version) => format!("has synced its log up to entry {}", entry(version)),
+        Transition::Committed { version, chain } => {
             format!("commits entry {} (chain {chain:08x})", entry(version))
         }
-        Event::Acknowledged { version, members } => {
-            let members = nodes(members.iter().map(|member| member.0));
+        Transition::Acknowledged { version, members } => {
+            let members = nodes(members.iter().copied());
             format!("acknowledges entry {}, committed by {members}", entry(version))
         }
-        Event::ShardRecord(published) => {
+        Transition::ShardRecord(published) => {
             let writer = published.writer;
             let writer =
-                writer.map_or("no writer".to_owned(), |node| format!("the writer is {node}"));
-            format!("record of shard {shard}: epoch {}, {writer}", published.epoch.0)
+                writer.map_or("no writer".to_owned(), |node| format!("the writer is n{node}"));
+            format!("record of shard {shard}: epoch {}, {writer}", published.epoch)
         }
-        Event::Started { .. } => "starts".to_owned(),
-        Event::Truncated { after } => {
-            format!("removes all entries above offset {after} from its log", after = after.0)
+        Transition::Started => "starts".to_owned(),
+        Transition::Truncated { after } => {
+            format!("removes all entries above offset {after} from its log")
         }
-        Event::DataLost { after } => {
-            format!("may have lost synced entries above offset {}", after.0)
+        Transition::DataLost { after } => {
+            format!("may have lost synced entries above offset {}", after)
         }
-        Event::Promoted(epoch) => {
-            format!("BECOMES THE WRITER of shard {shard} in epoch {}", epoch.0)
+        Transition::Promoted { epoch } => {
+            format!("BECOMES THE WRITER of shard {shard} in epoch {}", epoch)
         }
-        Event::Demoted(epoch) => format!("is no longer the writer of epoch {}", epoch.0),
-        Event::Released(epoch) => format!("releases the writer role of epoch {}", epoch.0),
-        Event::Promised(epoch) => {
-            format!("promises epoch {}: it refuses messages of older epochs", epoch.0)
+        Transition::Demoted { epoch } => format!("is no longer the writer of epoch {}", epoch),
+        Transition::Released { epoch } => format!("releases the writer role of epoch {}", epoch),
+        Transition::Promised { epoch } => {
+            format!("promises epoch {}: it refuses messages of older epochs", epoch)
         }
-        Event::Elected { epoch, writer } => {
-            format!("elects {writer} as the writer of epoch {}", epoch.0)
+        Transition::Elected { epoch, writer } => {
+            format!("elects n{writer} as the writer of epoch {}", epoch)
         }
-        Event::RolledBack { epoch, after } => {
-            let (epoch, after) = (epoch.0, after.0);
+        Transition::RolledBack { epoch, after } => {
             format!("rolls back all entries above offset {after}, and continues in epoch {epoch}")
         }
-        Event::CommittedTruncated { after } => {
-            format!("REMOVES COMMITTED ENTRIES above offset {}", after.0)
+        Transition::CommittedTruncated { after } => {
+            format!("REMOVES COMMITTED ENTRIES above offset {}", after)
         }
-        Event::RefusedStale { epoch, from } => {
-            format!("refuses a message of {from}, which is still in epoch {}", epoch.0)
+        Transition::RefusedStale { epoch, from } => {
+            format!("refuses a message of n{from}, which is still in epoch {}", epoch)
         }
         _ => kind.to_string(),
     })

@@ -6,6 +6,14 @@ use serde_json::Value;
 
 use super::NodeEventKind;
 
+impl NodeEventKind {
+    /// The kind, as written in the field `event`.
+    pub fn name(&self) -> String {
+        let fields = serde_json::to_value(self).unwrap_or_default();
+        fields["event"].as_str().unwrap_or_default().to_owned()
+    }
+}
+
 impl fmt::Display for NodeEventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Ok(Value::Object(mut fields)) = serde_json::to_value(self) else {

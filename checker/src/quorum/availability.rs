@@ -26,7 +26,6 @@ mod health;
 
 use std::collections::BTreeMap;
 
-use kv_core::slot_of;
 use serde::{Deserialize, Serialize};
 
 use self::health::{Health, Span};
@@ -106,14 +105,20 @@ impl<'a, 'e> Writes<'a, 'e> {
             let found = records.probes.iter().find(|(_, probe)| probe.key == history.key_name(key));
             found.map(|(shard, _)| *shard)
         };
+        let has_moves = records.configured().any(|shard| {
+            records.configurations(shard).windows(2).any(|pair| pair[0].slots != pair[1].slots)
+        });
         let shard_of = |key: KeyId| {
-            let answered = history.on_key(key).find_map(|operation| operation.shard);
+            if has_moves && history.on_key(key).all(|operation| operation.slot().is_none()) {
+                return None; // The key may have been elsewhere.
+            }
+            let answered = history.on_key(key).find_map(|operation| operation.shard());
             let shard = answered.or_else(|| probed(key)).or(records.only_shard)?;
             Some((key, shard))
         };
         let owner = |write: &Operation| {
-            let slot = slot_of(history.key_name(write.key).as_bytes());
-            let at = history.invocation(write).time;
+            let slot = write.slot()?;
+            let at = write.invocation.time;
             let mut shards = records.configured();
             let owner = shards.find(|shard| {
                 let newest = records.configurations(*shard).iter().filter(|it| it.event.time <= at);
@@ -122,20 +127,20 @@ impl<'a, 'e> Writes<'a, 'e> {
             Some((write.invoked, owner?))
         };
         let unnamed =
-            history.operations().iter().filter(|write| write.is_write() && write.shard.is_none());
+            history.operations().iter().filter(|write| write.is_write() && write.shard().is_none());
         Self {
             history,
             records,
             shards: history.key_ids().filter_map(shard_of).collect(),
             owners: unnamed.filter_map(owner).collect(),
-            end: history.end(),
+            end: history.source.end,
         }
     }
 
     fn shard(&self, write: &Operation) -> Option<u32> {
         let owner = || self.owners.get(&write.invoked).copied();
         let known = || self.shards.get(&write.key).copied();
-        write.shard.or_else(owner).or_else(known)
+        write.shard().or_else(owner).or_else(known)
     }
 
     fn of(&self, shard: u32) -> impl Iterator<Item = &'a Operation> {
@@ -161,9 +166,9 @@ impl<'a, 'e> Writes<'a, 'e> {
 
     /// The period in which a client wants a write.
     fn wanted(&self, write: &Operation) -> Span {
-        let completion = self.history.completion(write);
+        let completion = write.completion;
         let retry = if write.is_ok() { 0 } else { RETRY_NS };
-        let from = self.history.invocation(write).time;
+        let from = write.invocation.time;
         Span {
             from,
             to: completion.map_or(self.end.max(from), |end| end.time.saturating_add(retry)),
@@ -178,7 +183,7 @@ impl<'a, 'e> Writes<'a, 'e> {
         let wanted = merged(&wanted);
         let answered = self.of(shard).filter(|write| write.is_ok());
         let mut answered: Vec<u64> =
-            answered.filter_map(|write| Some(self.history.completion(write)?.time)).collect();
+            answered.filter_map(|write| Some(write.completion?.time)).collect();
         answered.sort_unstable();
         let mut longest: Option<Gap> = None;
         let periods = eras.iter().flat_map(|health| {

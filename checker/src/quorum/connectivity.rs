@@ -29,7 +29,7 @@
 
 use super::records::{Configuration, Links, NodeEventIndex};
 use crate::{
-    history::{Event, History, Operation},
+    history::{History, Mark, Operation},
     verdict::{Milliseconds, Verdict},
 };
 
@@ -54,11 +54,11 @@ fn check_write(
         let (key, line) = (history.key_name(write.key), write.invoked + 1);
         Some(Verdict::unknown(format!("event {line} writes {key}{why}")))
     };
-    let Some(shard) = write.shard.or(records.only_shard) else {
+    let Some(shard) = write.shard().or(records.only_shard) else {
         return unknown(", but its shard is unknown");
     };
-    let begun = history.invocation(write);
-    let ended = history.completion(write)?;
+    let begun = write.invocation;
+    let ended = write.completion?;
     if begun.index < Some(records.links[0].event.index) {
         return unknown(" before the first event links");
     }
@@ -67,11 +67,11 @@ fn check_write(
         return unknown(", and no earlier shard_record describes its shard");
     };
     let states = states(&records.links, begun, ended);
-    if configurations.iter().any(|configuration| has_quorum(states, configuration, write.node)) {
+    if configurations.iter().any(|configuration| has_quorum(states, configuration, write.node())) {
         return None;
     }
     let (voters, needed) = (&newest.voters, newest.write_quorum);
-    let why_not = match write.node.filter(|node| voters.contains(node)) {
+    let why_not = match write.node().filter(|node| voters.contains(node)) {
         Some(node) if !is_up(states, node) => format!("node {node} was down"),
         Some(node) => {
             let reached: Vec<u64> = reached(states, voters, node).collect();
@@ -93,7 +93,7 @@ fn check_write(
 }
 
 /// The states of the links during a write.
-fn states<'l, 'e>(links: &'l [Links<'e>], begun: &Event, ended: &Event) -> &'l [Links<'e>] {
+fn states<'l, 'e>(links: &'l [Links<'e>], begun: Mark, ended: Mark) -> &'l [Links<'e>] {
     let begins = |state: &Links<'_>| state.event.time.saturating_sub(state.grace_ns);
     // A state lasts until a little after the next event.
     let ends = |next: &Links<'_>| next.event.time.saturating_add(next.grace_ns);
@@ -114,9 +114,9 @@ fn states<'l, 'e>(links: &'l [Links<'e>], begun: &Event, ended: &Event) -> &'l [
 fn configurations<'e>(
     known: &[Configuration<'e>],
     write: &Operation,
-    ended: &Event,
+    ended: Mark,
 ) -> Vec<Configuration<'e>> {
-    let epoch_min = write.version.map_or(0, |version| version.epoch);
+    let epoch_min = write.version().map_or(0, |version| version.epoch);
     let mut found: Vec<Configuration<'e>> = known
         .iter()
         .filter(|known| known.epoch >= epoch_min && Some(known.event.index) < ended.index)

@@ -89,9 +89,9 @@ fn disturbed(history: &History, states: &[FinalState<'_>], shard: u32) -> Option
     let last = states.iter().map(|state| state.event.index).max()?;
     let quiet_since = first.event.time.saturating_sub(first.quiet_ns);
     let disturbs = |write: &&Operation| {
-        let may_be_here = write.shard.is_none_or(|of| of == shard);
-        let begun = history.invocation(write);
-        let completion = history.completion(write);
+        let may_be_here = write.shard().is_none_or(|of| of == shard);
+        let begun = write.invocation;
+        let completion = write.completion;
         let ended_late = completion.and_then(|event| event.index) > Some(first.event.index);
         write.is_write()
             && write.outcome != EventKind::Fail

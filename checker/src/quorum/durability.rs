@@ -69,18 +69,18 @@ impl<'e> Claim<'_, 'e> {
 
     /// The acknowledgement that led to the client's `ok` (point 1).
     fn acknowledged(&self) -> Result<&Acknowledged<'e>, Verdict> {
-        let begun = self.history.invocation(self.write).index;
-        let ended = self.history.completion(self.write).and_then(|event| event.index);
+        let begun = self.write.invocation.index;
+        let ended = self.write.completion.and_then(|event| event.index);
         let of_entry = self.records.acknowledged(self.shard, self.version);
         let is_this = |found: &&Acknowledged<'_>| {
-            let by_it = self.write.node.is_none() || number(found.event) == self.write.node;
+            let by_it = self.write.node().is_none() || number(found.event) == self.write.node();
             by_it && (begun..ended).contains(&Some(found.event.index))
         };
         if let Some(found) = of_entry.iter().find(is_this) {
             return Ok(found);
         }
         let version = self.version;
-        if let Some(node) = self.write.node.filter(|node| !self.records.is_present(*node)) {
+        if let Some(node) = self.write.node().filter(|node| !self.records.is_present(*node)) {
             let reason = format!("node {node}, which acknowledged {version}, recorded no events");
             return Err(Verdict::unknown(reason));
         }
@@ -92,7 +92,7 @@ impl<'e> Claim<'_, 'e> {
             );
             return Err(Verdict::unknown(reason));
         }
-        let missing = match self.write.node {
+        let missing = match self.write.node() {
             Some(node) => format!("node {node} recorded no acknowledgement"),
             None => "no node recorded an acknowledgement".to_owned(),
         };
@@ -195,7 +195,7 @@ impl<'e> Claim<'_, 'e> {
 
 /// Number of the node that recorded an event.
 fn number(event: &NodeEvent) -> Option<u64> {
-    event.node.map(|node| node.0)
+    event.node
 }
 
 /// Keeps the members whose entry is the writer's (or, without the writer, the most common), and

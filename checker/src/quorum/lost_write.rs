@@ -27,7 +27,7 @@ use super::{
     records::{FinalLog, NodeEventIndex},
 };
 use crate::{
-    history::{EventKind, History, KeyId, Level, Operation, ValueId, Version},
+    history::{EventKind, History, KeyId, Operation, ValueId, Version},
     verdict::Verdict,
     versions::VersionIndex,
 };
@@ -81,8 +81,8 @@ impl Claim<'_, '_> {
     /// Checks that the entry with the right version has the right content, as far as checksums
     /// show.
     fn check_content(&self, log: &FinalLog<'_>) -> Option<Verdict> {
-        let answered = self.history.completion(self.write)?.index?;
-        let (writer, holder) = (self.write.node?, log.event.node?.0);
+        let answered = self.write.completion?.index?;
+        let (writer, holder) = (self.write.node()?, log.event.node?);
         let at = |node, before| {
             let records = self.records;
             records.committed(self.shard, node, self.version, before)
@@ -115,7 +115,7 @@ impl Claim<'_, '_> {
 
 /// Whether different shards have served a key.
 fn has_moved(history: &History, key: KeyId) -> bool {
-    let mut shards = history.on_key(key).filter_map(|operation| operation.shard);
+    let mut shards = history.on_key(key).filter_map(|operation| operation.shard());
     let first = shards.next();
     shards.any(|shard| Some(shard) != first)
 }
@@ -123,11 +123,7 @@ fn has_moved(history: &History, key: KeyId) -> bool {
 /// Checks a key by the result of its last read.
 fn check_by_final_read(history: &History, key: KeyId) -> Verdict {
     let name = history.key_name(key);
-    let can_be_final = |operation: &&Operation| {
-        let strong = matches!(operation.level, None | Some(Level::Lease | Level::Quorum));
-        !operation.is_write() && operation.is_ok() && strong
-    };
-    let Some(last) = history.on_key(key).rfind(can_be_final) else {
+    let Some(last) = history.on_key(key).rfind(|operation| operation.is_strong_read()) else {
         return Verdict::unknown(format!(
             "the final value of {name} is unknown: there is neither a final log nor a final read"
         ));
@@ -137,11 +133,15 @@ fn check_by_final_read(history: &History, key: KeyId) -> Verdict {
             && write.outcome != EventKind::Fail
             && write.value == last.value
             && write.invoked < last.completed
+            && write.invoked != last.invoked
     };
     let newer = |write: &&Operation| {
-        write.is_write() && write.is_ok() && write.precedes(last) && write.version > last.version
+        write.is_write()
+            && write.is_ok()
+            && write.precedes(last)
+            && write.version() > last.version()
     };
-    if last.version.is_some()
+    if last.version().is_some()
         && let Some(write) = history.on_key(key).find(newer)
     {
         let why = format!(
@@ -152,8 +152,8 @@ fn check_by_final_read(history: &History, key: KeyId) -> Verdict {
         return history.violation(why, [], [write, last]);
     }
     let shown: Vec<&Operation> = history.on_key(key).filter(shows_it).collect();
-    if shown.is_empty() && last.value != ValueId::ABSENT {
-        let value = history.value_text(last);
+    if shown.is_empty() && last.value != ValueId::INITIAL {
+        let value = last.value_text();
         return Verdict::unknown(format!(
             "the final read of {name} shows {value}, which no client wrote"
         ));

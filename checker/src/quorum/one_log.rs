@@ -52,7 +52,7 @@ fn diverged(history: &History, records: &NodeEventIndex<'_>) -> Option<Verdict> 
         let Some((one, other)) = parted else { continue };
         let mut pair = [one.event, other.event];
         pair.sort_by_key(|event| event.index);
-        let who = match pair.map(|event| event.node.unwrap_or_default().0) {
+        let who = match pair.map(|event| event.node.unwrap_or_default()) {
             [one, other] if one == other => format!("node {one} committed two"),
             [one, other] => format!("nodes {one} and {other} committed"),
         };
@@ -72,7 +72,7 @@ fn two_writers(history: &History, records: &NodeEventIndex<'_>) -> Option<Verdic
         if process(first) != process(promoted) {
             let name = |promoted: &Promoted<'_>| {
                 let (node, incarnation) = process(promoted);
-                let node = node.map_or("a node".to_owned(), |node| format!("node {}", node.0));
+                let node = node.map_or("a node".to_owned(), |node| format!("node {node}"));
                 format!("{node} in its incarnation {incarnation}")
             };
             let why = format!(

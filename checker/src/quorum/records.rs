@@ -11,11 +11,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::{Event, ShardEvent, Slot, SlotRange};
-
 use crate::{
     history::Version,
-    node_events::{NodeEvent, NodeEventKind as Kind, numbers},
+    node_events::{NodeEvent, NodeEventKind as Kind, ShardEvent, Slots, Transition},
 };
 
 /// All node events of a run, by shard and member.
@@ -53,18 +51,18 @@ pub(crate) struct Configuration<'e> {
     pub(crate) election_quorum: usize,
     pub(crate) writer: Option<u64>,
     /// The slots of the shard; `None` if they are unknown.
-    pub(crate) slots: Option<&'e [SlotRange]>,
+    pub(crate) slots: Option<&'e [Slots]>,
     pub(crate) event: &'e NodeEvent,
 }
 
 impl Configuration<'_> {
     /// Whether nothing can be written to the shard: it is new, or has given all slots away.
     pub(crate) fn has_no_slots(&self) -> bool {
-        self.slots.is_some_and(<[SlotRange]>::is_empty)
+        self.slots.is_some_and(<[Slots]>::is_empty)
     }
 
-    pub(crate) fn owns(&self, slot: Slot) -> bool {
-        self.slots.into_iter().flatten().any(|range| range.contains(slot))
+    pub(crate) fn owns(&self, slot: u32) -> bool {
+        self.slots.into_iter().flatten().any(|&(first, end)| (first..end).contains(&slot))
     }
 }
 
@@ -183,9 +181,9 @@ impl<'e> NodeEventIndex<'e> {
     }
 
     fn add(&mut self, event: &'e NodeEvent) {
-        let node = event.node.unwrap_or_default().0; // In a file, events that need a node have one.
+        let node = event.node.unwrap_or_default(); // In a file, events that need a node have one.
         if is_by_the_node(&event.kind) {
-            self.present.extend(event.node.map(|node| node.0));
+            self.present.extend(event.node);
         }
         match event.kind {
             Kind::Node(ref recorded) => self.add_node_event(node, recorded, event),
@@ -240,51 +238,50 @@ impl<'e> NodeEventIndex<'e> {
     fn add_node_event(&mut self, node: u64, recorded: &'e ShardEvent, event: &'e NodeEvent) {
         if matches!(
             recorded.event,
-            Event::Started { .. }
-                | Event::Stopped { .. }
-                | Event::DataLost { .. }
-                | Event::RepairFinished
+            Transition::Started
+                | Transition::Stopped { .. }
+                | Transition::DataLost { .. }
+                | Transition::RepairFinished
         ) {
             self.conditions.push(event);
         }
         let Some(shard) = event.kind.shard() else {
             return;
         };
-        let committed =
-            |version: kv_core::Version, chain| Committed { version: version.into(), chain, event };
+        let committed = |version, chain| Committed { version, chain, event };
         match recorded.event {
-            Event::ShardRecord(ref published) => {
+            Transition::ShardRecord(ref published) => {
                 let configurations = self.configurations.entry(shard).or_default();
                 configurations.push(Configuration {
-                    epoch: published.epoch.0,
+                    epoch: published.epoch,
                     revision: published.revision,
-                    voters: numbers(&published.voters),
+                    voters: published.voters.iter().copied().collect(),
                     write_quorum: published.write_quorum,
                     election_quorum: published.election_quorum.unwrap_or(
                         (published.voters.len() + 1).saturating_sub(published.write_quorum),
                     ),
-                    writer: published.writer.map(|writer| writer.0),
+                    writer: published.writer,
                     slots: published.slots.as_deref(),
                     event,
                 });
             }
-            Event::Promoted(epoch) => self.promoted.push(Promoted { shard, epoch: epoch.0, event }),
-            Event::Acknowledged { version, ref members } => {
-                let acknowledged = self.acknowledged.entry((shard, version.into()));
-                acknowledged.or_default().push(Acknowledged { members: numbers(members), event });
+            Transition::Promoted { epoch } => self.promoted.push(Promoted { shard, epoch, event }),
+            Transition::Acknowledged { version, ref members } => {
+                let acknowledged = self.acknowledged.entry((shard, version));
+                acknowledged.or_default().push(Acknowledged { members: members.clone(), event });
             }
-            Event::Truncated { after } | Event::DataLost { after } => {
-                self.member(shard, node, event).cuts.push((after.0, event));
+            Transition::Truncated { after } | Transition::DataLost { after } => {
+                self.member(shard, node, event).cuts.push((after, event));
             }
-            Event::Synced(version) => {
-                let synced = (version.into(), event);
+            Transition::Synced(version) => {
+                let synced = (version, event);
                 self.member(shard, node, event).synced.push(synced);
             }
-            Event::Committed { version, chain } => {
+            Transition::Committed { version, chain } => {
                 let member = self.member(shard, node, event);
                 member.committed.push(committed(version, chain));
             }
-            Event::Installed { version, chain } => {
+            Transition::Installed { version, chain } => {
                 let member = self.member(shard, node, event);
                 member.installed.push(committed(version, chain));
             }
@@ -326,8 +323,13 @@ impl<'e> NodeEventIndex<'e> {
         let others = self.configured().filter_map(|other| self.newest(other));
         let later = others.filter(|other| other.epoch > last.epoch);
         let taken = later.flat_map(|other| other.slots.unwrap_or_default());
-        let taken: Vec<SlotRange> = taken.copied().collect();
-        SlotRange::without(slots, &taken).is_empty()
+        let mut taken: Vec<Slots> = taken.copied().collect();
+        taken.sort_unstable();
+        slots.iter().all(|&(first, end)| {
+            let reach =
+                |upto: u32, &(from, to): &Slots| if from <= upto { upto.max(to) } else { upto };
+            taken.iter().fold(first, reach) >= end
+        })
     }
 
     /// The configuration that was published last. Without revisions, the last one that was recorded
@@ -473,7 +475,7 @@ impl<'e> MemberLog<'e> {
 /// nemesis injects faults.
 fn is_by_the_node(kind: &Kind) -> bool {
     match kind {
-        Kind::Node(recorded) => !matches!(recorded.event, Event::ShardRecord(_)),
+        Kind::Node(recorded) => !matches!(recorded.event, Transition::ShardRecord(_)),
         Kind::Other { kind, .. } => kind != "fault",
         _ => false,
     }

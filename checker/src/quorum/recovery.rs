@@ -68,13 +68,12 @@ impl Attempts<'_, '_> {
             .copied()
             .filter(|attempt| attempt.is_ok())
             .min_by_key(|attempt| attempt.completed);
-        let ended = ok.and_then(|ok| self.history.completion(ok));
+        let ended = ok.and_then(|ok| ok.completion);
         if ended.is_some_and(|ended| ended.time <= deadline) {
             return Verdict::Holds;
         }
         let Probe { session, key, .. } = self.probe;
-        let tried =
-            attempts.iter().any(|attempt| self.history.invocation(attempt).time <= deadline);
+        let tried = attempts.iter().any(|attempt| attempt.invocation.time <= deadline);
         if !tried {
             return Verdict::unknown(format!(
                 "session {session} did not try to write {key} of shard {} in time, so its recovery is unknown",
@@ -91,12 +90,12 @@ impl Attempts<'_, '_> {
     }
 
     fn is_attempt(&self, operation: &Operation) -> bool {
-        let (Session::Named(session) | Session::Process(session)) = operation.session;
+        let (Session::Named(session) | Session::Process(session)) = operation.session();
         operation.is_write()
             && session == self.probe.session
             && self.history.key_name(operation.key) == self.probe.key
-            && operation.shard.is_none_or(|shard| shard == self.shard)
-            && self.history.invocation(operation).index > Some(self.healed.index)
+            && operation.shard().is_none_or(|shard| shard == self.shard)
+            && operation.invocation.index > Some(self.healed.index)
     }
 
     /// Checks that enough members were live for the shard to accept a write; otherwise returns the
@@ -123,7 +122,7 @@ impl Attempts<'_, '_> {
     }
 
     fn violated(&self, attempts: &[&Operation], ok: Option<&Operation>) -> Verdict {
-        let end = match ok.and_then(|ok| self.history.completion(ok)) {
+        let end = match ok.and_then(|ok| ok.completion) {
             Some(ended) => {
                 let late = Milliseconds(ended.time.saturating_sub(self.healed.time));
                 format!("the first ok came after {late} ms")

@@ -2,7 +2,10 @@
 
 use serde::Serialize;
 
-use crate::{history::Event, node_events::NodeEvent};
+use crate::{
+    history::{History, Mark},
+    node_events::NodeEvent,
+};
 
 /// Time axis of a run. Without recorded times, it is the order of the events.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -16,32 +19,39 @@ pub(super) struct Clock {
     /// Recorded time at which the axis begins.
     #[serde(skip)]
     origin: u64,
+    /// Whether the order of the events is the one that they share with node events.
+    #[serde(skip)]
+    is_shared: bool,
 }
 
 impl Clock {
     /// Selects the axis and a unit for the events of a history.
-    pub(super) fn new<'e>(history: impl Iterator<Item = &'e Event>) -> Self {
-        let times = history.map(|event| event.time);
+    pub(super) fn new(history: &History, has_events: bool) -> Self {
+        let marks = history.operations().iter().flat_map(|it| [Some(it.invocation), it.completion]);
+
+        let times = marks.flatten().map(|mark| mark.time);
         let (first, last) =
             times.fold((u64::MAX, 0), |(first, last), time| (first.min(time), last.max(time)));
         let length = last.saturating_sub(first);
+        let is_time = length > 0 && history.source.disorder.is_none();
         // Times since 1970, or since the machine started, are hard to read.
-        let origin = if first > length { first } else { 0 };
+        let origin = if is_time && first > length { first } else { 0 };
         let (unit, unit_length) = match length {
-            _ if last == 0 => ("event", 1),
+            _ if !is_time => ("event", 1),
             0..10_000 => ("ns", 1),
             10_000..1_000_000_000 => ("ms", 1_000_000),
             _ => ("s", 1_000_000_000),
         };
-        Self { unit, unit_length, is_time: last > 0, origin: if last > 0 { origin } else { 0 } }
+        let is_shared = has_events && history.source.is_indexed;
+        Self { unit, unit_length, is_time, origin, is_shared }
     }
 
-    /// Position of an event of the history. `line` counts the events.
-    pub(super) fn of(self, event: &Event, line: usize) -> u64 {
-        if self.is_time {
-            event.time.saturating_sub(self.origin)
-        } else {
-            event.index.unwrap_or(line as u64)
+    /// Position of an event of the history.
+    pub(super) fn of(self, mark: Mark) -> u64 {
+        match mark.index {
+            _ if self.is_time => mark.time.saturating_sub(self.origin),
+            Some(index) if self.is_shared => index,
+            _ => u64::from(mark.position) + 1,
         }
     }
 

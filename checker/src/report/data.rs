@@ -77,7 +77,7 @@ impl<'a> PageData<'a> {
         let ends = ends(&run.operations, &lanes, end);
         for ((operation, client), end) in run.operations.iter().zip(&lanes.of).zip(ends) {
             let last = operation.last();
-            let function = &operation.function;
+            let function = &operation.invoke.f;
             let key = operation.invoke.key.as_deref().unwrap_or_default();
             let detail = detail(operation);
             operations.start.push(operation.start);

@@ -12,15 +12,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::{Event, NodeId, RecordedMessage};
-
 use super::{
     drawing::{Anchor, Colour, Drawing, Line, Point},
     findings::Finding,
     nodes::NodeLane,
-    run::{Recorded, Run},
+    run::{Message, Recorded, Run},
 };
-use crate::history::EventKind;
+use crate::{
+    history::{Access, EventKind},
+    node_events::Transition,
+};
 
 const LEFT: f64 = 86.0;
 const COLUMN: f64 = 168.0;
@@ -30,6 +31,8 @@ const ROW: f64 = 19.0;
 const PAUSE: f64 = 20.0;
 /// Maximum number of messages of one kind in a diagram.
 const MESSAGES_MAX: usize = 24;
+/// Text of a heartbeat.
+const HEARTBEAT: &str = "Prepare";
 
 /// Column of the diagram.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,8 +65,8 @@ pub(super) fn diagram(run: &Run, lanes: &[NodeLane], finding: &Finding) -> Optio
     let evidence: Vec<&Recorded> = finding.operations(run).collect();
     let first = finding.steps.iter().map(|step| step.from).min()?;
     let last = evidence.iter().map(|operation| operation.end).max()?;
-    let is_member = |node: NodeId| {
-        let lane = lanes.iter().find(|lane| lane.node == node.0);
+    let is_member = |node: u64| {
+        let lane = lanes.iter().find(|lane| lane.node == node);
         lane.is_none_or(|lane| lane.shard.is_none_or(|of| of == shard))
     };
     let all = run
@@ -87,7 +90,7 @@ pub(super) fn diagram(run: &Run, lanes: &[NodeLane], finding: &Finding) -> Optio
 /// Selects the messages of the evidence's log entries, of elections and refusals, and the first
 /// lost one of each link.
 fn messages<'r>(
-    all: impl Iterator<Item = &'r RecordedMessage> + Clone,
+    all: impl Iterator<Item = &'r Message> + Clone,
     evidence: &[&Recorded],
     (first, last): (u64, u64),
 ) -> Vec<Arrow> {
@@ -95,18 +98,18 @@ fn messages<'r>(
     let meanwhile = meanwhile.filter(|(sent, _)| (first..=last).contains(sent));
     // A member sends to several others at the same time.
     let mut chosen = BTreeMap::new();
-    let mut choose = |message: (u64, &'r RecordedMessage)| {
+    let mut choose = |message: (u64, &'r Message)| {
         let (sent, message) = message;
         chosen.insert((sent, message.from, message.to), message);
     };
-    for operation in evidence.iter().filter(|operation| operation.function != "read") {
+    for operation in evidence.iter().filter(|operation| operation.access != Access::Read) {
         let Some(version) = operation.last().version else {
             continue;
         };
         let mut kinds = BTreeSet::new();
         let of_entry = meanwhile.clone().filter(|(sent, message)| {
             let (from, to) = message.entries.unwrap_or((1, 0));
-            let is_of = (from..=to).contains(&version.offset) && message.epoch.0 == version.epoch;
+            let is_of = (from..=to).contains(&version.offset) && message.epoch == version.epoch;
             let kind = message.text.split(' ').next().unwrap_or_default();
             is_of
                 && (operation.start..=operation.end).contains(sent)
@@ -117,7 +120,7 @@ fn messages<'r>(
     let mut known = BTreeSet::new();
     let of_elections = meanwhile.clone().filter(|(_, message)| {
         let content = (message.from, message.to, &message.text);
-        let is_heartbeat = message.text == RecordedMessage::HEARTBEAT;
+        let is_heartbeat = message.text == HEARTBEAT;
         message.entries.is_none() && !is_heartbeat && known.insert(content)
     });
     of_elections.take(MESSAGES_MAX).for_each(&mut choose);
@@ -126,9 +129,9 @@ fn messages<'r>(
         message.received.is_none() && links.insert((message.from, message.to))
     });
     lost.take(MESSAGES_MAX).for_each(&mut choose);
-    let arrow = |((start, ..), message): ((u64, NodeId, NodeId), &RecordedMessage)| Arrow {
-        from: Column::Node(message.from.0),
-        to: Column::Node(message.to.0),
+    let arrow = |((start, ..), message): ((u64, u64, u64), &Message)| Arrow {
+        from: Column::Node(message.from),
+        to: Column::Node(message.to),
         start,
         end: message.received,
         text: message.text.to_string(),
@@ -144,8 +147,8 @@ fn requests(operation: &Recorded) -> Vec<Arrow> {
     };
     let (client, node) = (Column::Client(operation.client()), Column::Node(node));
     let value = operation.value();
-    let (key, function) = (operation.key(), &operation.function);
-    let is_read = function == "read";
+    let (key, function) = (operation.key(), &operation.invoke.f);
+    let is_read = operation.access == Access::Read;
     let request = if value.is_empty() || is_read {
         format!("{function} {key}")
     } else {
@@ -172,7 +175,7 @@ fn requests(operation: &Recorded) -> Vec<Arrow> {
 /// Elections, and the first time that each member observes a new writer.
 fn records(run: &Run, shard: u32, (first, last): (u64, u64)) -> Vec<Arrow> {
     let of_elector = run.events.iter().filter_map(|event| match event.kind.node_event()? {
-        Event::Elected { epoch, .. } if event.kind.shard() == Some(shard) => {
+        Transition::Elected { epoch, .. } if event.kind.shard() == Some(shard) => {
             Some((event.node?, *epoch))
         }
         _ => None,
@@ -188,13 +191,13 @@ fn records(run: &Run, shard: u32, (first, last): (u64, u64)) -> Vec<Arrow> {
         let (Some(id), Some(recorded)) = (event.node, event.kind.node_event()) else {
             continue;
         };
-        let (node, coordination) = (Column::Node(id.0), Column::Coordination);
+        let (node, coordination) = (Column::Node(id), Column::Coordination);
         let (from, to, text) = match recorded {
-            Event::Elected { epoch, writer } => {
-                let text = format!("publishes {writer}, epoch {}", epoch.0);
+            Transition::Elected { epoch, writer } => {
+                let text = format!("publishes n{writer}, epoch {epoch}");
                 (node, coordination, text)
             }
-            Event::ShardRecord(published) => {
+            Transition::ShardRecord(published) => {
                 // The elector knows what it has published.
                 let Some(writer) = published.writer else {
                     continue;
@@ -202,7 +205,7 @@ fn records(run: &Run, shard: u32, (first, last): (u64, u64)) -> Vec<Arrow> {
                 if of_elector.contains(&(id, published.epoch)) {
                     continue;
                 }
-                let text = format!("writer is {writer}, epoch {}", published.epoch.0);
+                let text = format!("writer is n{writer}, epoch {}", published.epoch);
                 if !known.insert((node.clone(), text.clone())) {
                     continue;
                 }

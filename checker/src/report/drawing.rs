@@ -6,6 +6,8 @@ use std::borrow::Cow;
 
 use maud::{Markup, PreEscaped, html};
 
+use crate::text::printable;
+
 /// Colours of pages and diagrams, as CSS variables.
 pub const COLOURS: &str = include_str!("page/colours.css");
 
@@ -86,7 +88,7 @@ impl Drawing {
     /// Draws a text on the background.
     pub fn text(&mut self, (x, y): Point, anchor: Anchor, colour: Colour, text: &str) {
         self.push(html! {
-            text x=(x) y=(y) text-anchor=(anchor.name()) fill=(colour.css()) { (text) }
+            text x=(x) y=(y) text-anchor=(anchor.name()) fill=(colour.css()) { (printable(text)) }
         });
     }
 
@@ -94,7 +96,7 @@ impl Drawing {
     pub fn label(&mut self, (x, y): Point, anchor: Anchor, colour: Colour, text: &str) {
         let label = html! {
             text x=(x) y=(y) text-anchor=(anchor.name()) fill=(colour.css())
-                stroke="var(--background)" stroke-width="3" paint-order="stroke" { (text) }
+                stroke="var(--background)" stroke-width="3" paint-order="stroke" { (printable(text)) }
         };
         self.labels.push_str(&label.0);
         self.labels.push('\n');
@@ -103,8 +105,26 @@ impl Drawing {
     /// Draws the name of a column.
     pub fn name(&mut self, (x, y): Point, name: &str) {
         self.push(html! {
-            text x=(x) y=(y) text-anchor="middle" font-size="14" font-weight="bold" { (name) }
+            text x=(x) y=(y) text-anchor="middle" font-size="14" font-weight="bold" { (printable(name)) }
         });
+    }
+
+    /// Draws a box.
+    pub fn frame(&mut self, (x, y): Point, (width, height): (f64, f64)) {
+        self.push(html! {
+            rect x=(x) y=(y) width=(width) height=(height) rx="6" fill="var(--panel)" stroke="var(--line)" {}
+        });
+    }
+
+    /// Draws a thin line through some points, with a tip at its end.
+    pub fn route(&mut self, points: &[Point], colour: Colour) {
+        let [bends @ .., to] = points else { return };
+        let Some(&from) = bends.last() else { return };
+        let bends: Vec<String> = bends.iter().map(|(x, y)| format!("{x},{y}")).collect();
+        self.push(html! {
+            polyline points=(bends.join(" ")) fill="none" stroke=(colour.css()) stroke-width="1.5" {}
+        });
+        self.arrow(from, *to, colour, false);
     }
 
     /// Draws a part of a column.

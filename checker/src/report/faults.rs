@@ -3,8 +3,14 @@
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::run::Run;
-use crate::node_events::NodeEventKind;
+use super::{run::Run, shortened};
+use crate::{history::Nemesis, node_events::NodeEventKind, text};
+
+/// Maximum number of characters of the description of a fault.
+const TEXT_MAX: usize = 300;
+
+/// Maximum number of faults of the nemesis that wait for their end at once.
+const OPEN_MAX: usize = 16;
 
 /// Fault, from its injection until it is healed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -38,20 +44,89 @@ pub(super) fn faults(run: &Run) -> Vec<Fault> {
             (_, Some(fault)) => fault.to = at,
         }
     }
-    if faults.is_empty() { links(run) } else { faults }
+    if faults.is_empty() {
+        faults = links(run);
+    }
+    faults.extend(nemesis(run));
+    faults.sort_by_key(|fault| fault.from);
+    faults
+}
+
+/// The faults of Jepsen's nemesis. It records most actions twice: when they begin, and when they are
+/// done. A fault lasts until an action that undoes it, if its name is one of the usual ones.
+fn nemesis(run: &Run) -> Vec<Fault> {
+    let mut faults: Vec<Fault> = Vec::new();
+    let mut open: Vec<(&str, usize)> = Vec::new();
+    let mut begun: Option<&Nemesis> = None;
+    let end = run.end();
+    for event in &run.history.source.nemesis {
+        let (at, f) = (run.clock.of(event.mark), &*event.f);
+        let text = match &event.value {
+            value if value.is_null() => shortened(f),
+            value => text::shortened(&format!("{f} {}", value.name()), TEXT_MAX),
+        };
+        let is_repeated = begun.take().is_some_and(|before| before.f == f);
+        begun = (!is_repeated).then_some(event);
+        let is_undone = |(fault, _): &mut (&str, usize)| undoes(f, fault);
+        let undone: Vec<_> = open.extract_if(.., is_undone).collect();
+        undone.iter().for_each(|(_, index)| faults[*index].to = at);
+        let only_heals = ["stop", "heal", "resume"].iter().any(|word| f.starts_with(word));
+        if is_repeated {
+            let same = faults.last_mut().filter(|it| it.text.split(' ').next() == Some(f));
+            same.filter(|_| !event.value.is_null())
+                .into_iter()
+                .for_each(|it| it.text.clone_from(&text));
+        } else if undone.is_empty() && !only_heals {
+            let lasts =
+                ["start", "kill", "pause", "partition"].iter().any(|word| f.starts_with(word));
+            open.retain(|(fault, index)| {
+                faults[*index].to = if *fault == f { at } else { end };
+                *fault != f
+            });
+            open.extend((lasts && open.len() < OPEN_MAX).then_some((f, faults.len())));
+            faults.push(Fault { from: at, to: if lasts { end } else { at }, text, number: None });
+        }
+    }
+    faults
+}
+
+/// Whether an action of the nemesis ends a fault.
+fn undoes(action: &str, fault: &str) -> bool {
+    match action {
+        "heal" | "stop" => true,
+        "resume" => fault == "pause",
+        "start" | "restart" => fault == "kill",
+        _ => action
+            .strip_prefix("stop")
+            .is_some_and(|what| fault.strip_prefix("start") == Some(what)),
+    }
 }
 
 /// Description of a fault. It names nodes in place of roles.
 fn text(fields: &Map<String, Value>) -> String {
     let what = fields.get("what").or_else(|| fields.get("description"));
-    let mut text = what.and_then(Value::as_str).unwrap_or("fault").to_owned();
+    let mut rest = what.and_then(Value::as_str).unwrap_or("fault");
     let roles = fields.get("roles").and_then(Value::as_object);
-    for (role, nodes) in roles.into_iter().flatten() {
-        let nodes: Vec<String> =
-            nodes.as_array().into_iter().flatten().map(|node| format!("n{node}")).collect();
-        text = text.replace(role, &nodes.join(", "));
+    // One pass: the names of nodes are not searched for roles, which could double the text each time.
+    let mut text = String::new();
+    while let Some(next) = rest.chars().next().filter(|_| text.len() <= 4 * TEXT_MAX) {
+        let here = roles
+            .into_iter()
+            .flatten()
+            .filter(|(role, _)| !role.is_empty() && rest.starts_with(*role));
+        match here.max_by_key(|(role, _)| role.len()) {
+            Some((role, nodes)) => {
+                let nodes = nodes.as_array().into_iter().flatten().map(|node| format!("n{node}"));
+                text += &nodes.collect::<Vec<_>>().join(", ");
+                rest = &rest[role.len()..];
+            }
+            None => {
+                text.push(next);
+                rest = &rest[next.len_utf8()..];
+            }
+        }
     }
-    text
+    text::shortened(&text, TEXT_MAX)
 }
 
 /// Times in which nodes are down or links are cut.

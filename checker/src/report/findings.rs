@@ -8,16 +8,22 @@ use super::{
     run::{Recorded, Run},
 };
 use crate::{
-    Evidence, Guarantee, Level, Verdict, Witness,
-    history::{Event, EventKind},
+    Evidence, Level, Verdict, Witness,
+    history::{Access, EventKind},
     node_events::NodeEventKind,
+    text::{counted, printable},
 };
 
 /// Violated guarantee.
 #[derive(Serialize)]
 pub(super) struct Finding {
     #[serde(skip)]
-    pub(super) guarantee: Guarantee,
+    pub(super) guarantee: String,
+    /// Whether it violates the guarantee. Otherwise it is an anomaly that the guarantee allows.
+    #[serde(skip)]
+    pub(super) is_violation: bool,
+    #[serde(skip)]
+    pub(super) evidence: Evidence,
     #[serde(skip)]
     pub(super) sentence: String,
     /// Shard of the evidence.
@@ -60,42 +66,53 @@ const FAULTS_MAX: usize = 2;
 const ELECTIONS_MAX: usize = 2;
 
 /// Order of the violations: first those that users of a store notice most.
-fn rank(guarantee: Guarantee) -> usize {
-    let first = [Guarantee::NoLostWrite, Guarantee::Linearizable];
+fn rank(guarantee: &str) -> usize {
+    let first = ["no_lost_write", "linearizable"];
     let place = first.iter().position(|known| *known == guarantee);
     place.unwrap_or(first.len())
 }
 
-/// Describes all violations.
+/// Describes all violations and anomalies.
 pub(super) fn findings(run: &Run, lanes: &[NodeLane], faults: &[Fault]) -> Vec<Finding> {
-    let violated = run.verdicts.iter().filter_map(|(guarantee, verdict)| match verdict {
-        Verdict::Violated(evidence) => Some((*guarantee, evidence)),
-        _ => None,
-    });
-    let finding = |(guarantee, evidence): (Guarantee, &Evidence)| {
-        let sentence = stale_read(run, evidence).or_else(|| lost_write(run, evidence));
-        let (shard, steps) = steps(run, lanes, faults, evidence);
-        Finding {
-            guarantee,
-            sentence: sentence.unwrap_or_else(|| evidence.why.clone()),
-            shard,
-            steps,
+    let mut findings = Vec::new();
+    for named in run.verdicts() {
+        let first = match &named.checked.verdict {
+            Verdict::Violated(evidence) => Some((true, evidence)),
+            _ => None,
+        };
+        let others = named.checked.other_anomalies().iter().map(|it| (it.forbidden, &it.evidence));
+        for (is_violation, evidence) in first.into_iter().chain(others) {
+            let sentence = stale_read(run, evidence).or_else(|| lost_write(run, evidence));
+            let (shard, steps) = steps(run, lanes, faults, evidence);
+            findings.push(Finding {
+                guarantee: named.guarantee.clone(),
+                is_violation,
+                evidence: evidence.clone(),
+                sentence: sentence.unwrap_or_else(|| printable(&evidence.why).into_owned()),
+                shard,
+                steps,
+            });
         }
-    };
-    let mut findings: Vec<Finding> = violated.map(finding).collect();
-    findings.sort_by_key(|finding| rank(finding.guarantee));
+    }
+    findings.sort_by_key(|finding| rank(&finding.guarantee));
     findings
 }
 
 /// Describes a read of a value that had been overwritten, if the evidence is one.
 fn stale_read(run: &Run, evidence: &Evidence) -> Option<String> {
-    let operations = evidence.operations().filter_map(|it| find(run, it));
+    let operations = evidence.positions().filter_map(|it| run.invoked_at(it));
     let operations: Vec<&Recorded> = operations.map(|(_, operation)| operation).collect();
+    if !run.is_of_registers()
+        || operations.len() > 3
+        || operations.iter().any(|it| it.access == Access::Cas)
+    {
+        return None;
+    }
     let is_ok = |operation: &&&Recorded| operation.outcome() == EventKind::Ok;
-    let reads = operations.iter().filter(|it| it.function == "read");
+    let reads = operations.iter().filter(|it| it.access == Access::Read);
     let read = reads.filter(is_ok).max_by_key(|read| read.start)?;
     let value = read.value();
-    let writes = || operations.iter().filter(|it| it.function != "read");
+    let writes = || operations.iter().filter(|it| it.access != Access::Read);
     let others = writes().filter(is_ok);
     let over = others.filter(|write| write.value() != value && write.end < read.start);
     let over = over.max_by_key(|write| write.end)?;
@@ -103,11 +120,15 @@ fn stale_read(run: &Run, evidence: &Evidence) -> Option<String> {
     if sources.any(|source| source.end >= over.start) {
         return None; // The value may have been written again.
     }
+    let (index, _) = evidence
+        .positions()
+        .filter_map(|it| run.invoked_at(it))
+        .find(|(_, it)| std::ptr::eq(*it, *read))?;
     let (client, at) = (read.client(), run.clock.text(read.end));
     let (writer, written) = (over.client(), run.clock.text(over.end));
     Some(format!(
         "{client} {} at {at}, after {} had been acknowledged to {writer} at {written}",
-        past(read),
+        past(run, index),
         assignment(over)
     ))
 }
@@ -121,7 +142,7 @@ fn lost_write(run: &Run, evidence: &Evidence) -> Option<String> {
     if !evidence.events.iter().any(is_final_log) {
         return None;
     }
-    let operations = evidence.operations().filter_map(|it| find(run, it));
+    let operations = evidence.positions().filter_map(|it| run.invoked_at(it));
     let mut lost = operations.filter(|(_, operation)| operation.outcome() == EventKind::Ok);
     let (_, write) = lost.next()?;
     let node = write.last().node.map_or(String::new(), |node| format!(" by n{node}"));
@@ -133,18 +154,6 @@ fn lost_write(run: &Run, evidence: &Evidence) -> Option<String> {
     ))
 }
 
-/// Finds an operation of the evidence in the run.
-fn find<'r>(
-    run: &'r Run,
-    (invoke, completion): (&Event, Option<&Event>),
-) -> Option<(u32, &'r Recorded)> {
-    let is_it = |operation: &&Recorded| {
-        operation.invoke == *invoke && operation.completion.as_ref() == completion
-    };
-    let index = run.operations.iter().position(|operation| is_it(&operation))?;
-    Some((index as u32, &run.operations[index]))
-}
-
 /// Collects the steps of a violation, in the order in which they happened, and its shard.
 fn steps(
     run: &Run,
@@ -154,18 +163,22 @@ fn steps(
 ) -> (Option<u32>, Vec<Step>) {
     let mut steps: Vec<Step> = Vec::new();
     let mut shard = None;
-    for witness in &evidence.events {
+    for (number, witness) in (1..).zip(&evidence.events) {
         match witness {
-            Witness::Operation { invoke, completion } => {
-                if let Some((index, operation)) = find(run, (invoke, completion.as_deref())) {
+            Witness::Operation { position, .. } => {
+                if let Some((index, operation)) = run.invoked_at(*position) {
                     shard = operation.last().shard.or(shard);
-                    steps.push(operation_step(run, lanes, index, operation));
+                    let mut step = operation_step(run, lanes, index, operation);
+                    if !evidence.cycle.is_empty() {
+                        step.text = format!("T{number}: {}", step.text);
+                    }
+                    steps.push(step);
                 }
             }
             Witness::Node(event) => {
                 let at = run.clock.of_node(event);
                 let text = event.kind.sentence(true);
-                let node = event.node.map(|node| node.0);
+                let node = event.node;
                 shard = event.kind.shard().or(shard);
                 steps.push(Step {
                     from: at,
@@ -227,9 +240,9 @@ fn steps(
 
 fn operation_step(run: &Run, lanes: &[NodeLane], index: u32, operation: &Recorded) -> Step {
     let last = operation.last();
-    let mut text = past(operation);
+    let mut text = past(run, index);
     if let (Some(node), EventKind::Ok) = (last.node, operation.outcome()) {
-        text += &if operation.function == "read" {
+        text += &if operation.access == Access::Read {
             format!(" from n{node}")
         } else {
             format!(", acknowledged by n{node}")
@@ -260,26 +273,34 @@ fn replaced_writer(run: &Run, lanes: &[NodeLane], operation: &Recorded) -> Optio
         .then(|| format!("n{node} had been replaced: n{writer} was the writer since {since}"))
 }
 
-/// The operation in the past tense, with its outcome.
-fn past(operation: &Recorded) -> String {
-    let what = assignment(operation);
-    match (&*operation.function, operation.outcome()) {
-        ("read", EventKind::Ok) if operation.last().value.is_null() => {
-            format!("found no value for {}", operation.key())
+/// An operation in the past tense, with its outcome.
+fn past(run: &Run, index: u32) -> String {
+    let operation = &run.operations[index as usize];
+    let (what, key) = (assignment(operation), key_name(operation));
+    let call = || run.history.describe(&run.history.operations()[index as usize]);
+    match (operation.access, operation.outcome()) {
+        (_, EventKind::Fail) => format!("{}, which failed", call()),
+        (_, EventKind::Info) => format!("{}, with an unknown outcome", call()),
+        _ if !run.is_of_registers() => call(),
+        (Access::Read, _) if operation.last().value.is_null() => {
+            format!("found no value for {key}")
         }
-        ("read", EventKind::Ok) => format!("read {what}"),
-        ("write", EventKind::Ok) => format!("wrote {what}"),
-        ("delete", EventKind::Ok) => format!("deleted {}", operation.key()),
-        (function, EventKind::Fail) => format!("{function} of {what}, which failed"),
-        (function, _) => format!("{function} of {what}, with an unknown outcome"),
+        (Access::Read, _) => format!("read {what}"),
+        (Access::Write, _) => format!("wrote {what}"),
+        (Access::Delete, _) => format!("deleted {key}"),
+        _ => call(),
     }
 }
 
+fn key_name(operation: &Recorded) -> String {
+    Some(operation.key()).filter(|key| !key.is_empty()).unwrap_or_else(|| "the register".to_owned())
+}
+
 fn assignment(operation: &Recorded) -> String {
-    match (&*operation.function, &*operation.value()) {
-        ("delete", _) => format!("the delete of {}", operation.key()),
-        (_, "") => operation.key(),
-        (_, value) => format!("{} = {value}", operation.key()),
+    match (operation.access, &*operation.key(), &*operation.value()) {
+        (Access::Delete, ..) => format!("the delete of {}", key_name(operation)),
+        (_, "", value) => format!("the value {value}"),
+        (_, key, value) => format!("{key} = {value}"),
     }
 }
 
@@ -309,7 +330,7 @@ pub(super) fn replaced_writers(run: &Run, lanes: &[NodeLane]) -> Vec<String> {
         let Some(until) = late.iter().map(|operation| operation.end).max() else {
             continue;
         };
-        let writes = late.iter().filter(|operation| operation.function != "read").count();
+        let writes = late.iter().filter(|operation| operation.access != Access::Read).count();
         sentences.push(format!(
             "n{new} replaced n{old} as the writer of shard {} at {}. But n{old} continued as the writer of epoch {}: \
              until {} it acknowledged {} and answered {}.",
@@ -322,11 +343,4 @@ pub(super) fn replaced_writers(run: &Run, lanes: &[NodeLane]) -> Vec<String> {
         ));
     }
     sentences
-}
-
-pub(super) fn counted(count: usize, what: &str) -> String {
-    match count {
-        1 => format!("1 {what}"),
-        _ => format!("{count} {what}s"),
-    }
 }

@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use kv_core::Event;
 use serde::Serialize;
 
 use super::run::Run;
-use crate::node_events::{NodeEvent, NodeEventKind};
+use crate::node_events::{NodeEvent, NodeEventKind, Transition};
 
 /// Lane of a node.
 #[derive(Debug, Default, Serialize)]
@@ -55,7 +54,7 @@ pub(super) fn lanes(run: &Run) -> Vec<NodeLane> {
             }
         }
         let Some(node) = event.node else { continue };
-        lanes.entry(node.0).or_default().add(event, at, end);
+        lanes.entry(node).or_default().add(event, at, end);
     }
     for (node, since) in down {
         lanes.entry(node).or_default().down.push((since, end));
@@ -74,13 +73,13 @@ impl NodeLane {
         let shard = event.kind.shard();
         let is_open = |span: &&mut WriterSpan| span.to == end && Some(span.shard) == shard;
         match &recorded.event {
-            Event::ShardRecord(published) => {
+            Transition::ShardRecord(published) => {
                 if published.voters.iter().any(|voter| Some(*voter) == event.node) {
                     self.shard = shard;
                 }
                 return;
             }
-            Event::Promoted(epoch) => {
+            &Transition::Promoted { epoch } => {
                 // A writer may raise its own epoch.
                 if let Some(span) = self.writer.iter_mut().rfind(is_open) {
                     span.to = at;
@@ -89,21 +88,23 @@ impl NodeLane {
                     from: at,
                     to: end,
                     shard: shard.unwrap_or_default(),
-                    epoch: epoch.0,
+                    epoch: epoch,
                 });
                 return;
             }
-            Event::Demoted(_) | Event::Released(_) => {
+            Transition::Demoted { .. } | Transition::Released { .. } => {
                 if let Some(span) = self.writer.iter_mut().rfind(is_open) {
                     span.to = at;
                 }
             }
-            Event::Started { .. } | Event::Stopped { .. } => {
+            Transition::Started | Transition::Stopped { .. } => {
                 for span in self.writer.iter_mut().filter(|span| span.to == end) {
                     span.to = at;
                 }
             }
-            Event::Acknowledged { .. } | Event::Checkpoint(_) | Event::Slots { .. } => return,
+            Transition::Acknowledged { .. }
+            | Transition::Checkpoint(_)
+            | Transition::Slots { .. } => return,
             _ => {}
         }
         if let Some(text) = event.kind.sentence(false)

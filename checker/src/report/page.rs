@@ -3,20 +3,26 @@
 use std::{
     collections::hash_map::DefaultHasher,
     hash::{Hash, Hasher},
+    path::Path,
 };
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::{
+    cycle,
     data::PageData,
     diagram::{Diagram, diagram},
     drawing::COLOURS,
     faults::faults,
-    findings::{Finding, counted, findings, replaced_writers},
+    findings::{Finding, findings, replaced_writers},
     nodes::{NodeLane, lanes},
-    run::{Order, Run},
+    run::{Order, Run, quoted},
 };
-use crate::{Guarantee, Verdict, history::EventKind};
+use crate::{
+    Guarantee, Verdict,
+    history::{Access, EventKind},
+    text::{counted, printable},
+};
 
 const STYLE: &str = include_str!("page/style.css");
 
@@ -31,6 +37,8 @@ const SCRIPT: &str = concat!(
 /// Description of a diagram, for readers who cannot see it.
 const DIAGRAM: &str = "Messages around the evidence";
 
+const CYCLE: &str = "A cycle of dependencies between transactions";
+
 /// Maximum number of operations that are shown of an order.
 const ORDER_SHOWN_MAX: usize = 12;
 
@@ -39,19 +47,26 @@ pub fn page(run: &Run) -> String {
     let (lanes, faults) = (lanes(run), faults(run));
     let findings = findings(run, &lanes, &faults);
     let data = PageData::new(run, &lanes, &faults, &findings).json();
+    let file = Path::new(&run.history.source.file).file_name().unwrap_or_default();
+    let title =
+        printable(&run.about.scenario.as_deref().map_or(file.to_string_lossy(), Into::into))
+            .into_owned();
     let has_operations = !run.operations.is_empty();
     let body = html! {
         header {
-            h1 { (run.about.scenario.as_deref().unwrap_or("Recorded run")) }
+            h1 { (title) }
             @if let Some(title) = &run.about.title { p.title { (title) } }
             p.muted { (summary(run)) }
+            @for line in run.analysis.iter().flat_map(|it| &it.reading).filter(|_| run.about.scenario.is_none()) {
+                p.muted { "Reading: " (line) }
+            }
         }
         @for error in run.errors.iter().chain(&run.about.failures) {
             p.error role="alert" { (error) }
         }
-        @if !run.verdicts.is_empty() {
+        @if !run.verdicts().is_empty() {
             section #verdicts {
-                h2 { (headline(&findings, run)) }
+                h2 { (headline(run)) }
                 @if !findings.is_empty() {
                     @for sentence in replaced_writers(run, &lanes) { p.cause { (sentence) } }
                 }
@@ -59,16 +74,15 @@ pub fn page(run: &Run) -> String {
             }
         }
         @if has_operations {
-            (timeline(!run.events.is_empty()))
+            (timeline(run, !faults.is_empty()))
             @if run.clock.is_time { (charts()) }
-            @if !findings.is_empty() { (messages(run, &lanes, &findings)) }
+            @if !findings.is_empty() && (run.messages.is_some() || !run.events.is_empty()) { (messages(run, &lanes, &findings)) }
             @if let Some(order) = &run.order { (order_section(run, order)) }
         }
         (commands(run, !findings.is_empty() || !run.about.failures.is_empty()))
         script #data type="application/json" { (PreEscaped(&data)) }
     };
-    let title = run.about.scenario.as_deref().unwrap_or("Recorded run");
-    document(title, &body, if has_operations { SCRIPT } else { "" })
+    document(&title, &body, if has_operations { SCRIPT } else { "" })
 }
 
 /// Completes a page. Only its own script can run, and it cannot make a request.
@@ -112,6 +126,10 @@ fn summary(run: &Run) -> String {
         "epoch" => "fenced protocol".to_owned(),
         other => format!("fencing {other}"),
     }));
+    if let Some(analysis) = run.analysis.as_ref().filter(|_| run.about.scenario.is_none()) {
+        let inferred = if analysis.model_inferred { ", inferred from the operations" } else { "" };
+        parts.push(format!("model {}{inferred}", analysis.model));
+    }
     parts.push(format!(
         "{}: {} ok, {} failed, {} with an unknown outcome",
         counted(run.operations.len(), "operation"),
@@ -122,27 +140,45 @@ fn summary(run: &Run) -> String {
     parts.join(" · ")
 }
 
-fn headline(findings: &[Finding], run: &Run) -> String {
-    let checked = run.verdicts.len();
-    let unknown = run.verdicts.iter().filter(|(_, verdict)| verdict.is_unknown()).count();
-    match (findings.len(), unknown) {
-        (0, 0) => format!("All {checked} checked guarantees hold"),
-        (0, _) => format!("No violation; {unknown} of {checked} guarantees could not be checked"),
-        (violated, _) => format!("{violated} of {checked} guarantees are violated"),
+fn headline(run: &Run) -> String {
+    let count = |is_it: fn(&Verdict) -> bool| {
+        run.verdicts().iter().filter(|it| is_it(&it.checked.verdict)).count()
+    };
+    let checked = run.verdicts().len();
+    match (run.verdicts(), count(Verdict::is_violated), count(Verdict::is_unknown)) {
+        ([only], ..) => {
+            format!("{}: {}", only.guarantee.replace('_', " "), only.checked.verdict.word())
+        }
+        (_, 0, 0) => format!("All {checked} checked guarantees hold"),
+        (_, 0, unknown) => {
+            format!("No violation; {unknown} of {checked} guarantees could not be checked")
+        }
+        (_, violated, _) => format!("{violated} of {checked} guarantees are violated"),
     }
 }
 
 fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
     let with = |wanted: fn(&Verdict) -> bool| {
-        run.verdicts.iter().filter(move |(_, verdict)| wanted(verdict))
+        let verdicts = run.verdicts().iter().map(|it| (&it.guarantee, &it.checked.verdict));
+        verdicts.filter(move |(_, verdict)| wanted(verdict))
     };
     html! {
+        @for checked in run.verdicts().iter().map(|named| &named.checked) {
+            @if !checked.ruled_out.is_empty() { p { "Ruled out: " (checked.ruled_out.join(", ")) } }
+            @for note in &checked.notes { p.muted { "Note: " (note) } }
+        }
         @for (number, finding) in findings.iter().enumerate() {
             details.finding name="finding" data-finding=(number) open[number == 0] {
                 summary {
-                    (name(finding.guarantee)) " " span { (finding.sentence) }
+                    @if finding.is_violation { (name(&finding.guarantee)) } @else { b { "allowed" } }
+                    " " span { (finding.sentence) }
                 }
-                p.muted { "Violated guarantee: " (finding.guarantee.explanation().summary) }
+                @if let Some(summary) = meaning(&finding.guarantee) {
+                    p.muted { "Violated guarantee: " (summary) }
+                }
+                @if let Some(Diagram { drawing, size }) = cycle::diagram(run, &finding.evidence) {
+                    figure.cycle { (drawing.embedded(size, CYCLE)) }
+                }
                 ol.steps {
                     @for (index, step) in finding.steps.iter().enumerate() {
                         li.evidence[step.is_evidence] {
@@ -160,12 +196,12 @@ fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
             }
         }
         @if with(Verdict::is_unknown).next().is_some() {
-            details.unknown {
+            details.unknown open[run.verdicts().len() == 1] {
                 summary { "Not checked: " (with(Verdict::is_unknown).count()) }
                 ul {
                     @for (guarantee, verdict) in with(Verdict::is_unknown) {
                         @if let Verdict::Unknown(reason) = verdict {
-                            li { (name(*guarantee)) " " (reason) }
+                            li { (name(guarantee)) " " (reason) }
                         }
                     }
                 }
@@ -174,28 +210,39 @@ fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
         @if with(Verdict::holds).next().is_some() {
             p.holds {
                 "Holds: "
-                @for (guarantee, _) in with(Verdict::holds) { (name(*guarantee)) " " }
+                @for (guarantee, _) in with(Verdict::holds) { (name(guarantee)) " " }
             }
         }
     }
 }
 
-fn name(guarantee: Guarantee) -> Markup {
-    let summary = guarantee.explanation().summary;
-    html! { b.guarantee title=(summary) { (guarantee.name().replace('_', " ")) } }
+/// What one of the guarantees of registers promises.
+fn meaning(guarantee: &str) -> Option<&'static str> {
+    Some(guarantee.parse::<Guarantee>().ok()?.explanation().summary)
 }
 
-/// `has_events` is for runs whose nodes and faults are known.
-fn timeline(has_events: bool) -> Markup {
-    let of_events =
-        [("fault", "fault"), ("down", "node down or paused"), ("event", "event of a node")];
+fn name(guarantee: &str) -> Markup {
+    html! { b.guarantee title=[meaning(guarantee)] { (guarantee.replace('_', " ")) } }
+}
+
+fn timeline(run: &Run, has_faults: bool) -> Markup {
+    let has_events = !run.events.is_empty();
+    let has_reads = run.operations.iter().any(|it| it.access == Access::Read);
+    let changes = match run.is_of_registers() {
+        _ if !has_reads => "ok",
+        true => "write, delete",
+        false => "update",
+    };
     let legend = [
-        ("write", "write, delete"),
-        ("read", "read"),
-        ("failed", "failed"),
-        ("unknown", "unknown outcome"),
+        ("write", changes, true),
+        ("read", "read", has_reads),
+        ("failed", "failed", true),
+        ("unknown", "unknown outcome", true),
+        ("fault", "fault", has_events || has_faults),
+        ("down", "node down or paused", has_events),
+        ("event", "event of a node", has_events),
     ];
-    let legend = legend.iter().chain(of_events.iter().filter(|_| has_events));
+    let legend = legend.into_iter().filter(|(.., is_used)| *is_used);
     html! {
         section #timeline {
             h2 { "Timeline" }
@@ -220,7 +267,7 @@ fn timeline(has_events: bool) -> Markup {
                 div #tip role="status" hidden {}
             }
             p.legend {
-                @for (class, text) in legend { span { i class=(class) {} (text) } }
+                @for (class, text, _) in legend { span { i class=(class) {} (text) } }
             }
             p.muted {
                 "Drag to move. Zoom with Ctrl and the wheel, or with a double click. Keys: "
@@ -260,7 +307,7 @@ fn messages(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Markup {
                     figure data-diagram=(number) hidden[number > 0] {
                         @match diagram(run, lanes, finding) {
                             Some(Diagram { drawing, size }) => (drawing.embedded(size, DIAGRAM)),
-                            None => p.muted { "The evidence of " (name(finding.guarantee)) " includes no messages." }
+                            None => p.muted { "The evidence of " (name(&finding.guarantee)) " includes no messages." }
                         }
                     }
                 }
@@ -273,10 +320,15 @@ fn messages(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Markup {
     }
 }
 
-/// Draws the messages around the first violation that has some, as an SVG file.
+/// Draws the first cycle of transactions, or else the messages around the first violation that has
+/// some, as an SVG file.
 pub fn diagram_alone(run: &Run) -> Option<String> {
     let (lanes, faults) = (lanes(run), faults(run));
     let findings = findings(run, &lanes, &faults);
+    let cycle = findings.iter().find_map(|finding| cycle::diagram(run, &finding.evidence));
+    if let Some(Diagram { drawing, size }) = cycle {
+        return Some(drawing.file(size, CYCLE));
+    }
     let diagram = |finding| diagram(run, &lanes, finding);
     let Diagram { drawing, size } = findings.iter().find_map(diagram)?;
     Some(drawing.file(size, DIAGRAM))
@@ -284,45 +336,39 @@ pub fn diagram_alone(run: &Run) -> Option<String> {
 
 fn order_section(run: &Run, order: &Order) -> Markup {
     let skipped = order.placed.len().saturating_sub(ORDER_SHOWN_MAX);
-    let text = |index: u32| {
-        let operation = &run.operations[index as usize];
-        format!("{} {}", operation.function, operation.value())
-    };
     let chip = |index: u32, class: &str| {
         let operation = &run.operations[index as usize];
         html! {
             li class=(class) {
                 button type="button" data-operation=(index) title="Show in the timeline" {
-                    (text(index)) small { (operation.client()) }
+                    (operation.call()) small { (operation.client()) }
                 }
             }
         }
     };
     html! {
         section #order {
-            h2 { "Order of the operations on " (order.key) }
+            h2 { "Order of the operations" @if let Some(key) = &order.key { " on " (key) } }
             p {
-                "If the store were linearizable, some order would explain every result. The longest one that fits has "
-                (order.placed.len()) " operations"
-                @if order.misfit.is_some() { ". The marked operation has no place after them" }
-                ". Failed operations are no part of an order. "
-                button type="button" data-key=(order.key) { "Show only " (order.key) " in the timeline" }
+                "If the history were linearizable, some order would explain every result. The longest one that was found has "
+                (counted(order.placed.len(), "operation"))
+                ". The marked operation has no place after them. "
+                @if let Some(key) = &order.key {
+                    button type="button" data-key=(key) { "Show only " (key) " in the timeline" }
+                }
             }
             ol.order start=(skipped + 1) {
                 @if skipped > 0 { li.muted { (skipped) " earlier" } }
                 @for index in &order.placed[skipped..] { (chip(*index, "placed")) }
-                @if let Some(misfit) = order.misfit { (chip(misfit, "misfit")) }
+                (chip(order.misfit, "misfit"))
             }
         }
     }
 }
 
 fn commands(run: &Run, is_wrong: bool) -> Markup {
-    let path = if run.path.contains(|c: char| c.is_whitespace() || c == '\'') {
-        format!("'{}'", run.path.replace('\'', r"'\''"))
-    } else {
-        run.path.clone()
-    };
+    let path =
+        printable(&format!("{}{}", quoted(&run.history.source.file), run.flags)).into_owned();
     let check = format!("cargo checker check {path}");
     // A run of real processes can only be checked again.
     let replay = run.about.replay.clone();

@@ -1,43 +1,44 @@
 //! Reads a run: the history, and the files beside it, as far as they exist and are valid.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{fs, io::Read, path::Path};
 
-use kv_core::RecordedMessage;
 use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::{Map, Value};
 
 use super::{clock::Clock, shortened};
 use crate::{
-    Error, Guarantee, Limits, NodeEvent, Verdict, check_all,
-    history::{Event, EventKind, Function, History, parse::for_each_line},
-    linearizable::longest_order,
-    node_events,
+    analysis::{Analysis, ModelName, Named, Options},
+    error::Error,
+    history::{Access, Event, EventKind, History, Position, Reading},
+    linearizable::{Kv, Linearizable, Mutex, Registers},
+    node_events::{self, NodeEvent},
+    value::Value,
+    verdict::Verdict,
 };
 
 /// Recorded run with its verdicts.
 pub struct Run {
+    pub(super) history: History,
     pub(super) operations: Vec<Recorded>,
     pub(super) events: Vec<NodeEvent>,
     pub(super) clock: Clock,
-    /// Empty if the input is invalid.
-    pub(super) verdicts: Vec<(Guarantee, Verdict)>,
+    /// `None` if the input is invalid.
+    pub(super) analysis: Option<Analysis>,
     /// Longest order of a key that is not linearizable.
     pub(super) order: Option<Order>,
     /// Messages between the nodes, if they were recorded.
-    pub(super) messages: Option<Vec<RecordedMessage>>,
+    pub(super) messages: Option<Vec<Message>>,
     pub(super) about: About,
     /// The scenario file.
     pub(super) scenario: Option<String>,
-    /// Path of the history, as the user gave it.
-    pub(super) path: String,
+    /// The flags with which the history was checked, each after a space.
+    pub(super) flags: String,
     /// Reasons why the run cannot be checked.
     pub(super) errors: Vec<String>,
 }
 
 /// Operation with its events as they were recorded.
 pub(super) struct Recorded {
-    /// Name of the operation. It may be one that the checker does not support.
-    pub(super) function: String,
+    pub(super) access: Access,
     pub(super) invoke: Event,
     pub(super) completion: Option<Event>,
     pub(super) start: u64,
@@ -45,11 +46,24 @@ pub(super) struct Recorded {
     pub(super) end: u64,
 }
 
+/// A message between two nodes: a line of `messages.jsonl`, which `FORMAT.md` describes.
+#[derive(Deserialize)]
+pub(super) struct Message {
+    pub(super) sent: Option<u64>,
+    pub(super) received: Option<u64>,
+    pub(super) from: u64,
+    pub(super) to: u64,
+    pub(super) epoch: u64,
+    pub(super) text: String,
+    pub(super) entries: Option<(u64, u64)>,
+}
+
 /// Longest order that explains the results of a key. Operations are given by their index.
 pub(super) struct Order {
-    pub(super) key: String,
+    /// `None` if the history has no keys.
+    pub(super) key: Option<String>,
     pub(super) placed: Vec<u32>,
-    pub(super) misfit: Option<u32>,
+    pub(super) misfit: u32,
 }
 
 /// Description of a run: what the report uses of `verdict.json`.
@@ -69,74 +83,80 @@ impl Run {
     /// Reads a history and the files beside it, and checks the run. `events` replaces
     /// `events.jsonl`.
     ///
-    /// Invalid lines are left out and reported on the page.
+    /// Invalid events are left out and reported on the page.
     ///
     /// # Errors
     /// If the history or the given file of events cannot be read.
-    pub fn read(path: &Path, events: Option<&Path>) -> Result<Self, Error> {
-        let bytes = read(path)?;
-        let beside = path.with_file_name("events.jsonl");
-        let events_path = events.or_else(|| beside.exists().then_some(&*beside));
-        let events = match events_path {
-            Some(path) => Some((read(path)?, path.display().to_string())),
+    pub fn read(
+        path: &Path,
+        events: Option<&Path>,
+        reading: &Reading,
+        options: &Options,
+    ) -> Result<Self, Error> {
+        let events = match events.map(Path::to_owned).or_else(|| node_events::beside(path)) {
+            Some(path) => Some((read(&path)?, path.display().to_string())),
             None => None,
         };
         let events = events.as_ref().map(|(bytes, name)| (&**bytes, &**name));
-        let mut run = Self::parse(&bytes, &path.display().to_string(), events);
+        let mut run =
+            Self::parse(&*read(path)?, &path.display().to_string(), events, reading, options)?;
         let verdict = fs::read(path.with_file_name("verdict.json")).unwrap_or_default();
         run.about = serde_json::from_slice(&verdict).unwrap_or_default();
-        run.messages = match fs::read(path.with_file_name("messages.jsonl")) {
-            Ok(messages) => Some(valid_lines(&messages)),
-            Err(_) => None,
-        };
+        run.messages =
+            fs::read(path.with_file_name("messages.jsonl")).ok().map(|it| valid_lines(&it));
         run.scenario = fs::read_to_string(path.with_file_name("scenario.toml")).ok();
         Ok(run)
     }
 
     /// Parses and checks a history, and the events of the nodes if there are any. Both come with
     /// their names for errors.
-    pub fn parse(history: &[u8], file: &str, events: Option<(&[u8], &str)>) -> Self {
-        let mut errors = Vec::new();
-        let (bytes, name) = events.unwrap_or_default();
-        let node_events = node_events::parse(bytes, name).unwrap_or_else(|error| {
-            errors.push(error.to_string());
-            valid_lines(bytes)
+    ///
+    /// # Errors
+    /// If the history cannot be read.
+    pub fn parse(
+        history: impl Read,
+        file: &str,
+        events: Option<(&[u8], &str)>,
+        reading: &Reading,
+        options: &Options,
+    ) -> Result<Self, Error> {
+        let (history, error) = History::parse_valid(history, file, reading, true)?;
+        let mut errors: Vec<Error> = error.into_iter().collect();
+        let events = events.map(|(bytes, name)| {
+            node_events::parse(bytes, name).unwrap_or_else(|error| {
+                errors.push(error);
+                valid_lines(bytes)
+            })
         });
-        let (lines, verdicts, order) = match History::parse(history, file) {
-            Ok(history) => {
-                let guarantees = Guarantee::for_input(&history, events.is_some());
-                let verdicts = if errors.is_empty() {
-                    check_all(&history, &node_events, &guarantees, &Limits::default())
-                } else {
-                    Vec::new()
-                };
-                let order = order(&history, &verdicts);
-                let lines: Vec<_> = history
-                    .events()
-                    .iter()
-                    .cloned()
-                    .map(|event| (event.f.to_string(), event))
-                    .collect();
-                (lines, verdicts, order)
-            }
-            Err(error) => {
-                errors.insert(0, error.to_string());
-                (lenient_lines(history), Vec::new(), None)
-            }
-        };
-        let clock = Clock::new(lines.iter().map(|(_, event)| event));
-        Self {
-            operations: pair(lines, clock),
-            events: node_events,
+        let analysis =
+            errors.is_empty().then(|| Analysis::new(&history, events.as_deref(), options));
+        let analysis = analysis.and_then(|it| it.map_err(|error| errors.push(error)).ok());
+        let clock = Clock::new(&history, events.is_some());
+        let operations = history.operations().iter().map(|operation| {
+            let (invoke, completion) = history.events(operation);
+            let start = clock.of(operation.invocation);
+            let end = operation.completion.map_or(start, |mark| clock.of(mark).max(start));
+            Recorded { access: operation.access, invoke, completion, start, end }
+        });
+        Ok(Self {
+            operations: operations.collect(),
+            events: events.unwrap_or_default(),
             clock,
-            verdicts,
-            order,
+            order: analysis.as_ref().and_then(|analysis| order(&history, analysis)),
+            analysis,
+            history,
             messages: None,
             about: About::default(),
             scenario: None,
-            path: file.to_owned(),
-            errors,
-        }
+            flags: String::new(),
+            errors: errors.iter().map(Error::to_string).collect(),
+        })
+    }
+
+    /// Sets the flags that the page adds to its commands, so that they check the same.
+    #[must_use]
+    pub fn with_flags(self, flags: &[String]) -> Self {
+        Self { flags: flags.iter().map(|flag| format!(" {}", quoted(flag))).collect(), ..self }
     }
 
     /// Reasons why the run cannot be checked, each as one line.
@@ -144,11 +164,27 @@ impl Run {
         &self.errors
     }
 
+    pub(super) fn verdicts(&self) -> &[Named] {
+        self.analysis.as_ref().map_or(&[], |analysis| &analysis.verdicts)
+    }
+
+    /// Whether the operations are the reads and writes of registers.
+    pub(super) fn is_of_registers(&self) -> bool {
+        self.analysis.as_ref().is_some_and(|analysis| analysis.model.is_of_registers(&self.history))
+    }
+
+    /// The operation that was invoked at a position of the history, and its index.
+    pub(super) fn invoked_at(&self, position: Position) -> Option<(u32, &Recorded)> {
+        let (index, _) = self.history.invoked_at(position)?;
+        Some((index as u32, &self.operations[index]))
+    }
+
     /// Time of the last event.
     pub(super) fn end(&self) -> u64 {
         let operations = self.operations.iter().map(|operation| operation.end);
         let events = self.events.iter().map(|event| self.clock.of_node(event));
-        operations.chain(events).max().unwrap_or(0)
+        let nemesis = self.history.source.nemesis.iter().map(|event| self.clock.of(event.mark));
+        operations.chain(events).chain(nemesis).max().unwrap_or(0)
     }
 }
 
@@ -173,8 +209,14 @@ impl Recorded {
         }
     }
 
+    /// The key; empty if the history has none.
     pub(super) fn key(&self) -> String {
-        shortened(self.invoke.key.as_deref().unwrap_or("the register"))
+        shortened(self.invoke.key.as_deref().unwrap_or_default())
+    }
+
+    /// The operation without its key: `read 1`.
+    pub(super) fn call(&self) -> String {
+        format!("{} {}", shortened(&self.invoke.f), self.value()).trim_end().to_owned()
     }
 
     /// The written or returned value; empty if there is none.
@@ -184,20 +226,23 @@ impl Recorded {
             Value::String(text) => shortened(text),
             value => shortened(&value.to_string()),
         };
-        match (&*self.function, self.outcome()) {
-            ("delete", _) => String::new(),
-            ("read", EventKind::Ok) => text(&self.last().value),
-            ("read", _) => String::new(),
-            (_, EventKind::Ok) => text(&self.last().value),
+        let output = Some(&self.last().value).filter(|_| self.outcome() == EventKind::Ok);
+        match (self.access, output) {
+            (Access::Delete, _) | (Access::Read, None) => String::new(),
+            (Access::Read, Some(output)) => text(output),
+            (_, Some(output)) if &*self.invoke.f == "txn" => text(output),
+            (Access::Other, _) if self.invoke.value.is_null() => String::new(),
             _ => text(&self.invoke.value),
         }
     }
 }
 
-impl Guarantee {
-    /// Guarantees that are checked unless the user selects some: those that the input can show.
-    pub fn for_input(history: &History, has_events: bool) -> Vec<Self> {
-        if has_events { Self::ALL.to_vec() } else { Self::shown_by(history) }
+/// A word for a shell.
+pub(super) fn quoted(word: &str) -> String {
+    if word.chars().all(|c| c.is_alphanumeric() || "-_./=:,+".contains(c)) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
     }
 }
 
@@ -206,86 +251,28 @@ fn read(path: &Path) -> Result<Vec<u8>, Error> {
 }
 
 /// Finds the longest order of the key whose operations prove that the history is not linearizable.
-fn order(history: &History, verdicts: &[(Guarantee, Verdict)]) -> Option<Order> {
-    let evidence = verdicts.iter().find_map(|(guarantee, verdict)| match verdict {
-        Verdict::Violated(evidence) if *guarantee == Guarantee::Linearizable => Some(evidence),
-        _ => None,
-    })?;
-    let key = evidence.operations().next()?.0.key.as_deref();
-    let longest = longest_order(history, history.key_id(key)?);
-    let index = |invoked| {
-        let all = history.operations();
-        all.partition_point(|operation| operation.invoked < invoked) as u32
+fn order(history: &History, analysis: &Analysis) -> Option<Order> {
+    let named = analysis.verdicts.iter().find(|named| named.guarantee == "linearizable")?;
+    let Verdict::Violated(evidence) = &named.checked.verdict else { return None };
+    let (_, first) = history.invoked_at(evidence.positions().next()?)?;
+    let longest = match analysis.model {
+        model if model.is_of_registers(history) => Registers::longest_order(history, first.key)?,
+        ModelName::Mutex => Linearizable(Mutex).longest_order(history, first.key)?,
+        _ => Linearizable(Kv::default()).longest_order(history, first.key)?,
     };
-    let placed = longest.placed.iter();
+    let index = |position| Some(history.invoked_at(position)?.0 as u32);
+    let key = history.key(first);
     Some(Order {
-        key: shortened(key.unwrap_or("the register")),
-        placed: placed.map(|operation| index(operation.invoked)).collect(),
-        misfit: longest.misfit.map(|operation| index(operation.invoked)),
+        key: (!key.is_null()).then(|| shortened(&key.name())),
+        placed: longest.placed.into_iter().filter_map(index).collect(),
+        misfit: index(longest.misfit)?,
     })
 }
 
 /// Content of the valid lines of a file.
 fn valid_lines<T: DeserializeOwned>(bytes: &[u8]) -> Vec<T> {
-    let mut events = Vec::new();
-    let all = for_each_line(bytes, "", |_, text| {
-        events.extend(serde_json::from_slice::<T>(text));
-        Ok(())
-    });
-    debug_assert!(all.is_ok(), "no line is refused");
-    events
-}
-
-/// Events of the lines that describe any operation, with its name. Unsupported operations count as
-/// writes.
-fn lenient_lines(bytes: &[u8]) -> Vec<(String, Event)> {
-    let event = |text: &[u8]| {
-        let mut fields: Map<String, Value> = serde_json::from_slice(text).ok()?;
-        let function = fields.get("f")?.as_str()?.to_owned();
-        let is_supported = serde_json::from_value::<Function>(fields["f"].clone()).is_ok();
-        if !is_supported {
-            fields.insert("f".to_owned(), Value::from("write"));
-        }
-        fields.entry("value").or_insert(Value::Null);
-        let event = serde_json::from_value(Value::Object(fields)).ok()?;
-        Some((function, event))
-    };
-    let mut events = Vec::new();
-    let all = for_each_line(bytes, "", |_, text| {
-        events.extend(event(text));
-        Ok(())
-    });
-    debug_assert!(all.is_ok(), "no line is refused");
-    events
-}
-
-/// Pairs invocations and completions. A completion without an invocation becomes an operation
-/// without a duration.
-fn pair(lines: Vec<(String, Event)>, clock: Clock) -> Vec<Recorded> {
-    let mut operations: Vec<Recorded> = Vec::new();
-    let mut open: BTreeMap<u64, usize> = BTreeMap::new();
-    for (line, (function, event)) in lines.into_iter().enumerate() {
-        let at = clock.of(&event, line);
-        let is_invocation = event.kind == EventKind::Invoke;
-        match open.remove(&event.process).filter(|_| !is_invocation) {
-            Some(index) => {
-                let operation = &mut operations[index];
-                operation.end = at.max(operation.start);
-                operation.completion = Some(event);
-            }
-            None => {
-                if is_invocation {
-                    open.insert(event.process, operations.len());
-                }
-                operations.push(Recorded {
-                    function,
-                    completion: (!is_invocation).then(|| event.clone()),
-                    invoke: event,
-                    start: at,
-                    end: at,
-                });
-            }
-        }
-    }
-    operations
+    bytes
+        .split(|byte| *byte == b'\n')
+        .filter_map(|line| serde_json::from_slice(line).ok())
+        .collect()
 }

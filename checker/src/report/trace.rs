@@ -26,13 +26,13 @@ pub fn trace(run: &Run) -> String {
         })
     };
     for (operation, lane) in run.operations.iter().zip(&clients.of) {
-        let (function, key, value) = (&operation.function, operation.key(), operation.value());
+        let (function, key, value) = (&operation.invoke.f, operation.key(), operation.value());
         let last = operation.last();
         let args = json!({
             "outcome": operation.outcome(), "value": value, "node": last.node, "shard": last.shard,
             "version": last.version, "error": last.error,
         });
-        let name = format!("{function} {key} {value}");
+        let name = format!("{function} {key} {value}").replacen("  ", " ", 1);
         let (from, to) = (operation.start, operation.end);
         events.push(slice(CLIENTS, u64::from(*lane), name.trim_end(), from, to, args));
     }

@@ -61,9 +61,9 @@ impl<'h> OnKey<'_, 'h> {
         let mut verdict = Verdict::Holds;
         for read in reads {
             while let Some(before) = by_end.next_if(|before| before.precedes(read)) {
-                self.add(sessions.entry(before.session).or_default(), before);
+                self.add(sessions.entry(before.session()).or_default(), before);
             }
-            let Some(seen) = sessions.get(&read.session) else {
+            let Some(seen) = sessions.get(&read.session()) else {
                 continue;
             };
             if let Some((begun, before)) = seen.newest
@@ -78,8 +78,8 @@ impl<'h> OnKey<'_, 'h> {
                 continue;
             }
             let highest = seen.highest.0;
-            if let Some(before) =
-                highest.filter(|before| read.version.is_some() && read.version < before.version)
+            if let Some(before) = highest
+                .filter(|before| read.version().is_some() && read.version() < before.version())
             {
                 return self.violated(before, read);
             }
@@ -90,12 +90,12 @@ impl<'h> OnKey<'_, 'h> {
     fn add(&self, seen: &mut Seen<'h>, read: &'h Operation) {
         seen.ended.push(read);
         seen.highest.add(read);
-        if read.value == ValueId::ABSENT {
+        if read.value == ValueId::INITIAL {
             return;
         }
-        let begun = sources(self.writers, read.value, read).map(|write| write.invoked);
+        let begun = sources(self.writers, read.value, read).next().map(|write| write.invoked);
         let newest = seen.newest.map(|(begun, _)| begun);
-        if let Some(begun) = begun.min().filter(|begun| newest < Some(*begun)) {
+        if let Some(begun) = begun.filter(|begun| newest < Some(*begun)) {
             seen.newest = Some((begun, read));
         }
     }
@@ -115,7 +115,7 @@ impl<'h> OnKey<'_, 'h> {
             // The read can only have returned the initial state, and so did the earlier one.
             let mut earlier = sources(self.writers, before.value, before);
             return read.value == before.value
-                && read.value == ValueId::ABSENT
+                && read.value == ValueId::INITIAL
                 && earlier.next().is_none();
         }
         later.all(|later| {
@@ -126,16 +126,18 @@ impl<'h> OnKey<'_, 'h> {
 
     fn violated(&self, before: &'h Operation, read: &'h Operation) -> Verdict {
         let key = self.history.key_name(read.key);
-        let (first, then) = (self.history.value_text(before), self.history.value_text(read));
-        let because = match (before.version, read.version) {
+        let (first, then) = (before.value_text(), read.value_text());
+        let because = match (before.version(), read.version()) {
             (Some(before), Some(read)) if read < before => {
                 format!("version {read} is older than {before}")
             }
-            _ if read.value == ValueId::ABSENT => "no delete since then can explain it".to_owned(),
+            _ if read.value == ValueId::INITIAL && read.register_value().is_null() => {
+                "no delete since then can explain it".to_owned()
+            }
             _ => format!("every write of {then} had ended before one of {first} began"),
         };
         let why =
-            format!("{} read {key} = {first}, and then {key} = {then}: {because}", read.session);
+            format!("{} read {key} = {first}, and then {key} = {then}: {because}", read.session());
         let source = |of: &'h Operation| sources(self.writers, of.value, of).next();
         let proof = [source(before), source(read), Some(before), Some(read)];
         self.history.violation(why, [], proof.into_iter().flatten())

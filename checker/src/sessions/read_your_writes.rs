@@ -26,12 +26,10 @@
 
 use std::{cell::OnceCell, collections::BTreeMap};
 
-use kv_core::{Event, NodeId};
-
 use super::{Highest, in_scope, is_older_than, sources, undecided};
 use crate::{
     history::{History, Level, Operation, Session, ValueId},
-    node_events::NodeEvent,
+    node_events::{NodeEvent, Transition},
     verdict::Verdict,
     versions::{VersionIndex, contradiction},
 };
@@ -52,7 +50,7 @@ pub(crate) fn check_stable(
     versions: &VersionIndex<'_>,
     events: &[NodeEvent],
 ) -> Verdict {
-    let nameless = |operation: &&Operation| operation.is_ok() && operation.node.is_none();
+    let nameless = |operation: &&Operation| operation.is_ok() && operation.node().is_none();
     if let Some(operation) = history.operations().iter().find(nameless) {
         let line = operation.invoked + 1;
         return Verdict::unknown(format!("the reply to event {line} names no node"));
@@ -61,7 +59,7 @@ pub(crate) fn check_stable(
     Verdict::of_all(history.key_ids().map(|key| {
         let mut periods: BTreeMap<StablePeriod, Vec<&Operation>> = BTreeMap::new();
         for operation in history.on_key(key).filter(|it| it.is_ok()) {
-            if let Some(period) = changes.period(history, operation) {
+            if let Some(period) = changes.period(operation) {
                 periods.entry(period).or_default().push(operation);
             }
         }
@@ -75,7 +73,7 @@ pub(crate) fn check_stable(
                 history,
                 versions.writers(key),
                 operations,
-                |read| read.level != Some(Level::Replica),
+                |read| read.level() != Some(Level::Replica),
                 contradiction,
             )
         }))
@@ -94,10 +92,10 @@ struct Changes {
 
 impl Changes {
     fn new(events: &[NodeEvent]) -> Self {
-        let mut homes: BTreeMap<NodeId, Vec<u32>> = BTreeMap::new();
+        let mut homes: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
         let mut by_shard: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
         for event in events {
-            if let (Some(Event::ShardRecord(published)), Some(shard)) =
+            if let (Some(Transition::ShardRecord(published)), Some(shard)) =
                 (event.kind.node_event(), event.kind.shard())
             {
                 by_shard.entry(shard).or_default();
@@ -109,8 +107,8 @@ impl Changes {
         let mut anywhere = Vec::new();
         for event in events {
             let is_role = match event.kind.node_event() {
-                Some(Event::Started { .. }) => false,
-                Some(Event::Promoted(_) | Event::Demoted(_)) => true,
+                Some(Transition::Started) => false,
+                Some(Transition::Promoted { .. } | Transition::Demoted { .. }) => true,
                 _ => continue,
             };
             anywhere.push(event.index);
@@ -133,13 +131,13 @@ impl Changes {
 
     /// The stable period that contains an operation; `None` if the writer changed while it ran, or
     /// if it has no completion.
-    fn period(&self, history: &History, operation: &Operation) -> Option<StablePeriod> {
-        let by_shard = operation.shard.and_then(|shard| self.by_shard.get(&shard));
+    fn period(&self, operation: &Operation) -> Option<StablePeriod> {
+        let by_shard = operation.shard().and_then(|shard| self.by_shard.get(&shard));
         let changes = by_shard.unwrap_or(&self.anywhere);
         let before = |index: u64| changes.partition_point(|&change| change < index);
-        let changes_before = before(history.invocation(operation).index?);
-        let unchanged = before(history.completion(operation)?.index?) == changes_before;
-        unchanged.then_some((operation.node?, changes_before))
+        let changes_before = before(operation.invocation.index?);
+        let unchanged = before(operation.completion?.index?) == changes_before;
+        unchanged.then_some((operation.node()?, changes_before))
     }
 }
 
@@ -177,9 +175,9 @@ fn check_period<'c>(
     let mut verdict = Verdict::Holds;
     for read in reads.into_iter().filter(|read| in_scope(read)) {
         while let Some(write) = writes.next_if(|write| write.precedes(read)) {
-            sessions.entry(write.session).or_default().add(write);
+            sessions.entry(write.session()).or_default().add(write);
         }
-        let Some(own) = sessions.get(&read.session) else {
+        let Some(own) = sessions.get(&read.session()) else {
             continue;
         };
         let Some(latest) = own.latest else { continue };
@@ -194,7 +192,7 @@ fn check_period<'c>(
         }
         let highest = own.highest.0;
         if let Some(write) =
-            highest.filter(|write| read.version.is_some() && read.version < write.version)
+            highest.filter(|write| read.version().is_some() && read.version() < write.version())
         {
             return violated(history, writers, write, read);
         }
@@ -215,11 +213,13 @@ fn violated(
     read: &Operation,
 ) -> Verdict {
     let key = history.key_name(read.key);
-    let (wrote, saw) = (history.value_text(own), history.value_text(read));
-    let session = read.session;
-    let because = match (own.version, read.version) {
+    let (wrote, saw) = (own.value_text(), read.value_text());
+    let session = read.session();
+    let because = match (own.version(), read.version()) {
         (Some(own), Some(read)) if read < own => format!("version {read} is older than {own}"),
-        _ if read.value == ValueId::ABSENT => "no delete since then can explain it".to_owned(),
+        _ if read.value == ValueId::INITIAL && read.register_value().is_null() => {
+            "no delete since then can explain it".to_owned()
+        }
         _ => format!("every write of {saw} had ended before"),
     };
     let why = format!("{session} wrote {key} = {wrote}, and then read {key} = {saw}: {because}");

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use super::{Highest, in_scope, sources};
 use crate::{
-    history::{History, KeyId, Operation, Session, ValueId},
+    history::{Access, History, KeyId, Operation, Session, ValueId},
     verdict::Verdict,
     versions::VersionIndex,
 };
@@ -29,8 +29,12 @@ pub(crate) fn monotonic_writes(history: &History, versions: &VersionIndex<'_>) -
 /// Checks writes-follow-reads.
 pub(crate) fn writes_follow_reads(history: &History, versions: &VersionIndex<'_>) -> Verdict {
     check(history, versions, |operation| {
-        let saw_something = operation.version.is_some() || operation.value != ValueId::ABSENT;
-        !operation.is_write() && in_scope(operation) && saw_something
+        let saw_something = operation.version().is_some() || operation.value != ValueId::INITIAL;
+        match operation.access {
+            // Nothing comes between a compare-and-set and what it read, so its own version counts.
+            Access::Cas => true,
+            access => access == Access::Read && in_scope(operation) && saw_something,
+        }
     })
 }
 
@@ -66,19 +70,19 @@ fn check_key<'h>(
     let mut has_pairs = false;
     for write in answered.iter().copied().filter(|write| write.is_write()) {
         while let Some(before) = by_end.next_if(|before| before.precedes(write)) {
-            let bound = sessions.entry(before.session).or_default();
+            let bound = sessions.entry(before.session()).or_default();
             bound.highest.add(before);
-            if before.version.is_none() {
+            if before.version().is_none() {
                 bound.without_version = bound.without_version.or(Some(before));
             }
         }
-        let Some(bound) = sessions.get(&write.session) else {
+        let Some(bound) = sessions.get(&write.session()) else {
             continue;
         };
         has_pairs = true;
         if let Some(before) = bound.highest.0
-            && write.version.is_some()
-            && write.version <= before.version
+            && write.version().is_some()
+            && write.version() <= before.version()
         {
             return violated(history, versions, before, write);
         }
@@ -99,12 +103,12 @@ fn check_key<'h>(
 
 /// Whether a write and all operations that bind it have versions.
 fn comparable(history: &History, bound: &Bound<'_>, write: &Operation) -> Verdict {
-    let without = bound.without_version.or(Some(write).filter(|write| write.version.is_none()));
+    let without = bound.without_version.or(Some(write).filter(|write| write.version().is_none()));
     if let Some(without) = without {
         return Verdict::unknown(format!(
             "event {} is a {} of {}, and its ok has no version, which shows the order of writes",
             without.invoked + 1,
-            without.function,
+            without.f,
             history.key_name(without.key)
         ));
     }
@@ -119,18 +123,18 @@ fn violated(
 ) -> Verdict {
     let key = history.key_name(write.key);
     let did = if before.is_write() { "wrote" } else { "read" };
-    let (first, then) = (history.value_text(before), history.value_text(write));
-    let because = match (before.version, write.version) {
+    let (first, then) = (before.value_text(), write.value_text());
+    let because = match (before.version(), write.version()) {
         (Some(before), Some(write)) => format!("its version {write} does not come after {before}"),
         _ => "its version does not come after the other".to_owned(),
     };
     let why = format!(
         "{} {did} {key} = {first}, and then wrote {key} = {then}: {because}",
-        write.session
+        write.session()
     );
     let mut sources = sources(versions.writers(write.key), before.value, before);
     let source = sources.find(|source| {
-        let may_be_source = source.version.is_none() || source.version == before.version;
+        let may_be_source = source.version().is_none() || source.version() == before.version();
         !before.is_write() && source.invoked != write.invoked && may_be_source
     });
     history.violation(why, [], [before, write].into_iter().chain(source))

@@ -5,9 +5,9 @@ mod chromium;
 
 use std::fs;
 
-use checker::report::page;
 use chromium::Chromium;
 use serde_json::Value;
+use splitbrain_checker::report::page;
 
 const SHOWN: &str = "{ ...document.getElementById('lanes').dataset }";
 

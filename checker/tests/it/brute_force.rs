@@ -1,220 +1,314 @@
-//! Linearizability agrees with a brute-force search of all orders, on small random histories of one
-//! key.
+//! Linearizability agrees with a brute-force search of all orders on small random histories, and
+//! the fast paths of registers agree with the general search on larger ones.
 //!
-//! The histories repeat values, delete, leave operations open, and carry versions that are right,
-//! wrong or missing. The oracle below is independent of the checker: it tries all orders of all
-//! subsets of the open writes.
+//! The histories repeat values, delete, compare and set, leave operations open, and carry versions
+//! that are right, wrong or missing. The oracle is independent of the checker: it tries all orders
+//! of all subsets of the open operations.
 
-use checker::{Event, EventKind, Function, Guarantee, History, Level, Limits, Verdict, check_all};
+use std::collections::BTreeSet;
+
 use proptest::prelude::*;
-use serde_json::Value;
+use splitbrain_checker::{
+    Check, Effect, Event, EventKind, Guarantee, History, Invalid, Kv, Limits, Linearizable, Model,
+    Mutex, Operation, Reading, Registers, Value, Verdict, Witness, check_all,
+    history::{FailedCas, NilRead},
+};
 
-/// A random operation: its function, times, outcome and version.
-#[derive(Clone, Debug)]
-struct Plan {
-    function: Function,
-    value: i64,
-    outcome: EventKind,
-    begin: u32,
-    length: u32,
-    version: Option<u64>,
-    is_replica: bool,
+use crate::simulation::{Simulation, plant_shortage};
+
+/// The specification of all operations. A string is a register that has appends, and a lock is one
+/// that holds nothing or `true`.
+fn step(state: &Value, f: &str, value: &Value) -> Option<Value> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    match (f, value.as_pair()) {
+        ("read", _) => (state == value).then(|| state.clone()),
+        ("get", _) => (text(state) == text(value)).then(|| state.clone()),
+        ("cas", Some((from, to))) => (state == from).then(|| to.clone()),
+        ("mismatch", Some((from, _))) => (state != from).then(|| state.clone()),
+        ("append", _) => Some((text(state) + &text(value)).into()),
+        ("acquire", _) => state.is_null().then_some(true.into()),
+        ("release", _) => (!state.is_null()).then_some(Value::Null),
+        _ => Some(value.clone()),
+    }
 }
 
-fn plan(values: i64, deletes: u32, replicas: bool) -> impl Strategy<Value = Plan> {
-    let function = prop_oneof![
-        5 => Just(Function::Read),
-        5 => Just(Function::Write),
-        deletes => Just(Function::Delete),
-    ];
-    let outcome = prop_oneof![8 => Just(EventKind::Ok), 2 => Just(EventKind::Info), 1 => Just(EventKind::Fail)];
-    let version = prop_oneof![1 => Just(None), 2 => (0..8u64).prop_map(Some)];
-    let is_replica = if replicas { prop::bool::weighted(0.1).boxed() } else { Just(false).boxed() };
-    (function, 0..=values, outcome, 0..40u32, 1..14u32, version, is_replica).prop_map(
-        |(function, value, outcome, begin, length, version, is_replica)| Plan {
-            function,
-            value,
-            outcome,
-            begin,
-            length,
-            version,
-            is_replica,
+/// The specification as a user's model, with or without the hints.
+#[derive(Clone)]
+struct Plain {
+    has_hints: bool,
+}
+
+impl Model for Plain {
+    type State = Value;
+    type Call = (String, Value);
+
+    fn parse(&mut self, operation: &Operation) -> Result<Option<Self::Call>, Invalid> {
+        let is_read = matches!(operation.f(), "read" | "get");
+        let value = if is_read { operation.output() } else { Some(operation.input()) };
+        Ok(value.map(|value| (operation.f().to_owned(), value.clone())))
+    }
+
+    fn init(&self) -> Value {
+        Value::Null
+    }
+
+    fn step(&self, state: &Value, (f, value): &Self::Call) -> Option<Value> {
+        step(state, f, value)
+    }
+
+    fn effect(&self, (f, _): &Self::Call) -> Effect {
+        match &**f {
+            "read" | "get" if self.has_hints => Effect::Read,
+            "write" | "put" | "delete" if self.has_hints => Effect::Overwrite,
+            "append" if self.has_hints => Effect::Update,
+            _ => Effect::Conditional,
+        }
+    }
+}
+
+/// An operation in the form that the oracle uses.
+#[derive(Clone, Debug)]
+struct Step {
+    f: String,
+    value: Value,
+    begin: usize,
+    end: usize,
+    is_required: bool,
+}
+
+fn steps(events: &[Event], reading: &Reading) -> Vec<Step> {
+    let invocations = events.iter().enumerate().filter(|(_, it)| it.kind == EventKind::Invoke);
+    let step = |(begin, invoke): (usize, &Event)| {
+        let end =
+            begin + 1 + events[begin + 1..].iter().position(|it| it.process == invoke.process)?;
+        let is_read = matches!(&*invoke.f, "read" | "get");
+        let value = if is_read { &events[end].value } else { &invoke.value }.clone();
+        let (f, end) = match events[end].kind {
+            EventKind::Fail
+                if &*invoke.f == "cas" && reading.failed_cas == Some(FailedCas::Mismatch) =>
+            {
+                ("mismatch", end)
+            }
+            EventKind::Ok
+                if is_read && value.is_null() && reading.nil_read == Some(NilRead::Any) =>
+            {
+                return None;
+            }
+            EventKind::Ok => (&*invoke.f, end),
+            EventKind::Info if !is_read => (&*invoke.f, usize::MAX),
+            _ => return None,
+        };
+        Some(Step { f: f.to_owned(), value, begin, end, is_required: end != usize::MAX })
+    };
+    invocations.filter_map(step).collect()
+}
+
+/// Whether the steps have an order. `done` has a bit for each step that is placed or left out.
+fn explains(steps: &[Step], done: u32, state: Value, seen: &mut BTreeSet<(u32, Value)>) -> bool {
+    let left = || steps.iter().enumerate().filter(|(at, _)| done & 1 << at == 0);
+    left().all(|(_, it)| !it.is_required)
+        || seen.insert((done, state.clone()))
+            && left().any(|(at, it)| {
+                let before = || left().filter(|(_, other)| other.end < it.begin);
+                let done = before().fold(done | 1 << at, |done, (at, _)| done | 1 << at);
+                before().all(|(_, other)| !other.is_required)
+                    && step(&state, &it.f, &it.value)
+                        .is_some_and(|it| explains(steps, done, it, seen))
+            })
+}
+
+fn oracle(steps: &[Step]) -> bool {
+    explains(steps, 0, Value::Null, &mut BTreeSet::new())
+}
+
+/// Compares a check with the oracle. The evidence must be a proof, whatever the other operations
+/// did.
+fn agree(check: &dyn Check, events: &[Event], reading: &Reading) {
+    let lines: String = events.iter().map(|it| serde_json::to_string(it).unwrap() + "\n").collect();
+    let history = History::parse(lines.as_bytes(), "history", reading).unwrap();
+    let mut steps = steps(events, reading);
+    match check.check(&history).unwrap() {
+        Verdict::Holds => assert!(oracle(&steps), "a violation was missed\n{lines}"),
+        Verdict::Unknown(reason) => assert_eq!(reason.reason, "no operation has completed"),
+        Verdict::Violated(evidence) => {
+            for step in &mut steps {
+                step.is_required &= evidence.events.iter().any(
+                    |it| matches!(it, Witness::Operation { position, .. } if *position as usize == step.begin),
+                );
+            }
+            assert!(!oracle(&steps), "this proves nothing: {evidence}\n{lines}");
+        }
+    }
+}
+
+fn simulation(operations: usize, clients: u64) -> impl Strategy<Value = Simulation> {
+    let timeouts = prop::sample::select(vec![0.0, 0.1, 0.4]);
+    (any::<u64>(), 1..=operations, 1..=clients, timeouts).prop_map(
+        |(seed, operations, clients, timeouts)| Simulation {
+            seed,
+            operations,
+            clients,
+            keys: 1,
+            timeouts,
         },
     )
 }
 
-/// Creates the events of the planned operations. Each operation has a process of its own.
-fn events(plans: &[Plan], versions: bool) -> Vec<Event> {
-    let mut moments: Vec<(u32, usize, EventKind)> = Vec::new();
-    for (process, plan) in plans.iter().enumerate() {
-        moments.push((plan.begin, process, EventKind::Invoke));
-        moments.push((plan.begin + plan.length, process, plan.outcome));
+/// Changes of a history, each as two random numbers.
+type Damage = Vec<(usize, usize)>;
+
+fn damage() -> impl Strategy<Value = Damage> {
+    prop::collection::vec((0..1000usize, 0..1000usize), 0..4)
+}
+
+/// Gives some reads the value of another event, and turns some other outcomes around.
+fn damaged(mut events: Vec<Event>, damage: &Damage) -> Vec<Event> {
+    for (place, source) in damage {
+        let (place, source) = (place % events.len(), &events[source % events.len()].value);
+        let value = source.as_pair().map_or(source, |(_, to)| to).clone();
+        let event = &mut events[place];
+        match (event.kind, &*event.f) {
+            (EventKind::Ok, "read" | "get") => event.value = value,
+            (EventKind::Ok, _) => event.kind = EventKind::Fail,
+            (EventKind::Fail, _) => event.kind = EventKind::Ok,
+            _ => {}
+        }
     }
-    moments.sort_by_key(|&(at, process, kind)| (at, kind != EventKind::Invoke, process));
-    let event = |(_, process, kind): (u32, usize, EventKind)| {
-        let plan = &plans[process];
-        let value = match (plan.function, kind) {
-            (Function::Delete, _) | (Function::Read, EventKind::Invoke) => Value::Null,
-            // Value 0 means no value: reading a missing key returns it, and writing it equals a
-            // delete.
-            _ if plan.value == 0 => Value::Null,
-            _ => Value::from(plan.value),
+    events
+}
+
+fn functions() -> impl Strategy<Value = &'static [&'static str]> {
+    prop::sample::select(vec![
+        &["read", "write"][..],
+        &["read", "read", "write", "delete"],
+        &["read", "write", "cas"],
+        &["read", "cas", "cas", "write", "delete"],
+    ])
+}
+
+fn reading() -> impl Strategy<Value = Reading> {
+    (any::<bool>(), any::<bool>()).prop_map(|(is_any, is_mismatch)| Reading {
+        nil_read: is_any.then_some(NilRead::Any),
+        failed_cas: is_mismatch.then_some(FailedCas::Mismatch),
+        ..Reading::default()
+    })
+}
+
+/// More with `PROPTEST_CASES`.
+pub(crate) fn config(cases: u32) -> ProptestConfig {
+    let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::default() };
+    ProptestConfig { cases: config.cases.max(cases), ..config }
+}
+
+proptest! {
+    #![proptest_config(config(2_000))]
+
+    #[test]
+    fn registers_agree_with_brute_force(
+        simulation in simulation(13, 6), values in 0..4i64, functions in functions(), damage in damage(),
+        reading in reading(), versions in prop::collection::vec(0..8u64, 0..30),
+    ) {
+        let mut events = damaged(simulation.registers(values, functions), &damage);
+        for (event, offset) in events.iter_mut().zip(versions) {
+            event.version = (offset > 0).then_some((1, offset).into());
+        }
+        agree(&Registers, &events, &reading);
+        for has_hints in [false, true] {
+            agree(&Linearizable(Plain { has_hints }), &events, &Reading::default());
+        }
+    }
+
+    #[test]
+    fn strings_agree_with_brute_force(simulation in simulation(9, 5), damage in damage(), repeats: bool) {
+        let mut events = damaged(simulation.strings(), &damage);
+        for event in events.iter_mut().filter(|_| repeats) {
+            let short = |text: &str| text.chars().filter_map(|c| c.to_digit(10)).map(|it| ["a", "b", "ab"][it as usize % 3]).collect::<String>();
+            event.value = event.value.as_str().map(short).into();
+        }
+        agree(&Linearizable(Kv::default()), &events, &Reading::default());
+        agree(&Linearizable(Plain { has_hints: true }), &events, &Reading::default());
+    }
+
+    #[test]
+    fn locks_agree_with_brute_force(simulation in simulation(13, 6), damage in damage()) {
+        let generate = |rng: &mut rand::rngs::StdRng, _: &Value| {
+            (if rand::Rng::random(rng) { "acquire" } else { "release" }, Value::Null)
         };
-        let mut event = Event::new(process as u64, kind, plan.function, "k", value);
-        if kind == EventKind::Ok && versions {
-            event.version = plan.version.map(|offset| (1, offset + 1).into());
-        }
-        event.level = plan.is_replica.then_some(Level::Replica);
-        event
-    };
-    moments.into_iter().map(event).collect()
-}
-
-/// An operation in the form that the oracle uses: kind, value, begin, end.
-#[derive(Clone, Copy)]
-struct Step {
-    is_write: bool,
-    value: i64,
-    begin: usize,
-    end: usize,
-}
-
-fn oracle(events: &[Event]) -> bool {
-    let mut steps: Vec<Step> = Vec::new();
-    for (begin, invoke) in
-        events.iter().enumerate().filter(|(_, event)| event.kind == EventKind::Invoke)
-    {
-        let is_end =
-            |event: &&(usize, &Event)| event.1.process == invoke.process && event.0 > begin;
-        let (end, completion) =
-            events.iter().enumerate().find(|event| is_end(&event)).expect("every plan has an end");
-        let is_write = invoke.f != Function::Read;
-        let is_weak = !is_write && invoke.level == Some(Level::Replica);
-        let end = match completion.kind {
-            EventKind::Fail => continue,
-            EventKind::Info if !is_write => continue,
-            EventKind::Info => usize::MAX,
-            _ if is_weak => continue,
-            _ => end,
-        };
-        steps.push(Step { is_write, value: completion.value.as_i64().unwrap_or(0), begin, end });
-    }
-    explains(&mut steps, 0)
-}
-
-fn explains(left: &mut Vec<Step>, register: i64) -> bool {
-    if left.iter().all(|step| step.end == usize::MAX) {
-        return true;
-    }
-    for at in 0..left.len() {
-        let step = left[at];
-        let comes_next = left.iter().all(|other| other.end > step.begin);
-        if !comes_next || (!step.is_write && step.value != register) {
-            continue;
-        }
-        left.remove(at);
-        let found = explains(left, if step.is_write { step.value } else { register });
-        left.insert(at, step);
-        if found {
-            return true;
-        }
-    }
-    false
-}
-
-fn checked(events: Vec<Event>) -> Verdict {
-    let history = History::from_events(events).expect("plans make a history");
-    let guarantees = [Guarantee::Linearizable];
-    check_all(&history, &[], &guarantees, &Limits::default()).remove(0).1
-}
-
-fn agree(plans: &[Plan], versions: bool) {
-    let events = events(plans, versions);
-    let verdict = checked(events.clone());
-    let expected = oracle(&events);
-    assert_eq!(
-        verdict.word(),
-        if expected { "holds" } else { "violated" },
-        "{verdict}\n{events:#?}"
-    );
-    if let Verdict::Violated(evidence) = verdict {
-        assert!((1..=5).contains(&evidence.events.len()), "{evidence}");
+        let events = simulation.run(generate, |lock, f, _| {
+            *lock = step(lock, f, &Value::Null)?;
+            Some(Value::Null)
+        });
+        agree(&Linearizable(Mutex), &damaged(events, &damage), &Reading::default());
     }
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 4_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(config(300))]
 
     #[test]
-    fn agrees_on_few_values_with_deletes(plans in prop::collection::vec(plan(2, 3, true), 1..9), versions: bool) {
-        agree(&plans, versions);
-    }
-
-    #[test]
-    fn agrees_without_deletes(plans in prop::collection::vec(plan(3, 0, false), 1..9), versions: bool) {
-        agree(&plans, versions);
-    }
-
-    #[test]
-    fn agrees_on_almost_unique_values(plans in prop::collection::vec(plan(9, 1, false), 1..9), versions: bool) {
-        agree(&plans, versions);
-    }
-
-    /// Histories of a simulated register, mostly valid, with versions in its order.
-    #[test]
-    fn agrees_on_runs_of_a_real_register(
-        plans in prop::collection::vec(plan(4, 2, false), 1..10),
-        unique: bool,
-        versions: bool,
-        spoilt in prop::option::weighted(0.4, (0..10usize, 0..6i64)),
+    fn fast_paths_agree_with_the_general_search(
+        simulation in simulation(80, 6), values in 0..6i64, functions in functions(), damage in damage(),
     ) {
-        let mut plans = run(plans, unique);
-        if let Some((at, value)) = spoilt {
-            let at = at % plans.len();
-            plans[at].value = value;
+        let simulation = Simulation { timeouts: simulation.timeouts / 4.0, ..simulation };
+        let history = History::from_events(&damaged(simulation.registers(values, functions), &damage)).unwrap();
+        let expected = Registers.check(&history).unwrap();
+        for has_hints in [false, true] {
+            prop_assert_eq!(Linearizable(Plain { has_hints }).check(&history).unwrap().word(), expected.word());
         }
-        agree(&plans, versions);
+    }
+
+    #[test]
+    fn no_guarantee_raises_a_false_alarm(simulation in simulation(200, 8), values in 0..4i64, functions in functions()) {
+        let history = History::from_events(&simulation.registers(values, functions)).unwrap();
+        for guarantee in Guarantee::ALL {
+let (_, verdict) = check_all(&history, &[], &[guarantee], &Limits::default()).remove(0);
+            prop_assert!(!verdict.is_violated(), "{guarantee}: {verdict}");
+        }
     }
 }
 
-/// Simulates a register: each operation takes effect at some moment between its begin and its end,
-/// and reads return the current value.
-fn run(mut plans: Vec<Plan>, unique: bool) -> Vec<Plan> {
-    let mut order: Vec<usize> = (0..plans.len()).collect();
-    // The spare random number of each plan determines the moment at which it takes effect.
-    order.sort_by_key(|&at| {
-        (plans[at].begin * 8 + plans[at].length * plans[at].version.unwrap_or(3) as u32 + 1, at)
-    });
-    let (mut register, mut version) = (0, None);
-    for (offset, at) in order.into_iter().enumerate() {
-        let plan = &mut plans[at];
-        if unique && plan.function == Function::Write {
-            plan.value = 10 + offset as i64;
-        }
-        if plan.function == Function::Read {
-            (plan.value, plan.version) = (register, version);
-        } else if plan.outcome != EventKind::Fail {
-            register = if plan.function == Function::Delete { 0 } else { plan.value };
-            version = Some(offset as u64);
-            plan.version = version;
-        }
+#[test]
+fn long_histories_with_many_timeouts_are_decided_and_their_evidence_is_small() {
+    for seed in 1..=3 {
+        let simulation =
+            Simulation { seed, operations: 1_500, clients: 10, keys: 1, timeouts: 0.05 };
+        let mut events = simulation.registers(5, &["read", "write", "cas"]);
+        let check =
+            |events: &[Event]| Registers.check(&History::from_events(events).unwrap()).unwrap();
+        assert_eq!(check(&events), Verdict::Holds, "seed {seed}");
+        plant_shortage(&mut events, 2_000);
+        let Verdict::Violated(evidence) = check(&events) else { panic!("seed {seed}") };
+        assert_eq!(evidence.events.len(), 9, "seed {seed}: {evidence}");
     }
-    plans
+}
+
+#[test]
+fn search_beyond_its_limits_is_unknown_and_says_how_far_it_came() {
+    let simulation = Simulation { seed: 1, operations: 500, clients: 10, keys: 2, timeouts: 0.05 };
+    let history =
+        History::from_events(&simulation.registers(5, &["read", "write", "cas"])).unwrap();
+    let no_time = Limits { time: std::time::Duration::ZERO, ..Limits::default() };
+    let no_memory = Limits { memory: 1_000, ..Limits::default() };
+    for (limits, flag) in [(no_time, "--time-limit"), (no_memory, "--memory-limit")] {
+        let verdict = Registers.check_within(&history, &limits).unwrap().verdict;
+        let text = verdict.to_string();
+        assert!(
+            verdict.is_unknown() && text.contains(flag) && text.contains("an order for"),
+            "{text}"
+        );
+    }
 }
 
 #[test]
 fn the_oracle_itself_tells_right_from_wrong() {
-    let write = Plan {
-        function: Function::Write,
-        value: 1,
-        outcome: EventKind::Ok,
-        begin: 0,
-        length: 1,
-        version: None,
-        is_replica: false,
+    let step = |f: &str, value: i64, begin| Step {
+        f: f.to_owned(),
+        value: value.into(),
+        begin,
+        end: begin + 1,
+        is_required: true,
     };
-    let read = |value| Plan { function: Function::Read, value, begin: 5, ..write.clone() };
-    assert!(oracle(&events(&[write.clone(), read(1)], false)));
-    assert!(!oracle(&events(&[write.clone(), read(0)], false)));
-    assert!(!oracle(&events(&[write.clone(), read(2)], false)));
+    assert!(oracle(&[step("write", 1, 0), step("read", 1, 2)]));
+    assert!(!oracle(&[step("write", 1, 0), step("read", 2, 2)]));
+    assert!(!oracle(&[step("read", 1, 0), step("write", 1, 2)]));
 }

@@ -7,7 +7,7 @@ use std::{
     process::{Command, Output},
 };
 
-fn checker(arguments: &[&str]) -> Output {
+pub(crate) fn checker(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_checker"))
         .args(arguments)
         .output()
@@ -18,18 +18,18 @@ fn testdata(name: &str) -> String {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(name).display().to_string()
 }
 
-fn code(output: &Output) -> Option<i32> {
+pub(crate) fn code(output: &Output) -> Option<i32> {
     output.status.code()
 }
 
-fn text(bytes: &[u8]) -> String {
+pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
 const INVOKE: &str = r#"{"process":1,"type":"invoke","f":"write","key":"a","value":7,"time":0}"#;
 const OK: &str = r#"{"process":1,"type":"ok","f":"write","key":"a","value":7,"time":1}"#;
 
-fn file(dir: &tempfile::TempDir, name: &str, content: &str) -> PathBuf {
+pub(crate) fn file(dir: &tempfile::TempDir, name: &str, content: &str) -> PathBuf {
     let path = dir.path().join(name);
     fs::write(&path, content).expect("a temporary file");
     path
@@ -105,7 +105,7 @@ fn json_is_for_machines() {
     assert_eq!(value["verdicts"][0]["guarantee"], "linearizable");
     assert_eq!(value["verdicts"][0]["verdict"], "violated");
     assert_eq!(value["verdicts"][0]["events"].as_array().map(Vec::len), Some(3));
-    let others = checker::Guarantee::ALL.len() - 1;
+    let others = splitbrain_checker::Guarantee::ALL.len() - 1;
     assert_eq!(value["not_checked"].as_array().map(Vec::len), Some(others));
 }
 
@@ -144,16 +144,9 @@ fn each_bad_history_gets_one_clear_line_and_exit_code_2() {
         (format!("{INVOKE}\n{info}\n{INVOKE}\n"), "line 3: process 1 ended in info on line 2"),
         (
             INVOKE.replace("invoke", "begin"),
-            "unknown variant `begin`, expected one of `invoke`, `ok`, `fail`, `info`",
+            "line 1: the field type is \"begin\"; expected invoke, ok, fail or info",
         ),
-        (
-            INVOKE.replace("write", "append"),
-            "\"append\" is not supported; this checker supports read, write and delete",
-        ),
-        (
-            INVOKE.replace("\"time\":0", "\"version\":[1,2,3]"),
-            "the field version must be [epoch, offset]",
-        ),
+        (INVOKE.replace("write", "swap"), "line 1: the field f is \"swap\"; expected read, write,"),
         (
             format!(
                 "{}\n{}\n",
@@ -300,7 +293,7 @@ fn node_events_that_only_look_impossible_are_read() {
 fn every_guarantee_is_explained() {
     let all = checker(&["explain"]);
     assert_eq!(code(&all), Some(0), "{all:?}");
-    for guarantee in checker::Guarantee::ALL {
+    for guarantee in splitbrain_checker::Guarantee::ALL {
         let name = guarantee.name();
         assert!(text(&all.stdout).contains(name), "{name}: {all:?}");
         let one = checker(&["explain", &name.replace('_', "-")]);

@@ -1,42 +1,38 @@
-//! Histories and verdicts of other projects: every history of read-write registers in the shared
-//! corpora.
+//! Histories and verdicts of other projects: the shared corpora, converted and as their tools wrote
+//! them.
 
 use std::{fs, path::Path};
 
-use checker::{Guarantee, History, Limits, Verdict, check_all};
 use serde_json::Value;
+
+use crate::cli::{checker, code};
 
 #[test]
 #[ignore = "needs ../shared/corpora"]
 fn the_corpora_are_judged_right() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/corpora");
+    let judge = |file: &str, flags: &[&str], is_legal: bool| {
+        let output = checker(&[&["check", dir.join(file).to_str().unwrap()], flags].concat());
+        assert_eq!(code(&output), Some(i32::from(!is_legal)), "{file} {flags:?}: {output:?}");
+    };
     let manifest = fs::read_to_string(dir.join("manifest.json")).unwrap();
     let manifest: Vec<Value> = serde_json::from_str(&manifest).unwrap();
-    let registers = manifest.iter().filter(|entry| entry["model"] == "kv-register");
-    let mut judged = [0, 0];
-    for entry in registers {
-        let file = entry["file"].as_str().unwrap();
-        let history = History::read(&dir.join(file)).unwrap();
-        let guarantees = [Guarantee::Linearizable];
-        let (_, verdict) = check_all(&history, &[], &guarantees, &Limits::default()).remove(0);
-        match entry["expected"].as_str().unwrap() {
-            "ok" => assert_eq!(verdict, Verdict::Holds, "{file}"),
-            "bad" => assert!(verdict.is_violated(), "{file}: {verdict}"),
-            other => panic!("{file} expects {other}, which says nothing"),
+    assert!(manifest.len() > 100);
+    for entry in &manifest {
+        let model = match entry["model"].as_str().unwrap() {
+            "kv-register" => "register",
+            "kv-append" => "kv",
+            "txn-list-append" => "list-append",
+            model => model,
+        };
+        for file in [&entry["file"], &entry["raw"]].into_iter().filter_map(Value::as_str) {
+            judge(file, &["--model", model], entry["expected"] == "ok");
+            judge(file, &[], entry["expected"] == "ok");
         }
-        if let Verdict::Violated(evidence) = &verdict {
-            println!("{file}: {evidence}");
-            assert!((2..=5).contains(&evidence.events.len()), "{file}: {evidence}");
-        }
-        judged[usize::from(verdict.is_violated())] += 1;
     }
-    assert!(judged[0] > 0 && judged[1] > 0, "vacuous: {judged:?} were judged right and wrong");
-}
-
-#[test]
-#[ignore = "needs ../shared/corpora"]
-fn the_corpora_of_other_models_are_refused_and_not_guessed_at() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/corpora/etcd_000.jsonl");
-    let message = History::read(&file).unwrap_err().to_string();
-    assert!(message.contains("\"cas\" is not supported"), "{message}");
+    for model in ["counter", "set", "bank"] {
+        judge(&format!("raw/elle-cli/{model}.edn"), &["--model", model], true);
+    }
+    judge("raw/elle-cli/bank-negative-balances.json", &["--model", "bank"], false);
+    judge("elle_si-without-g-single.jsonl", &["--consistency", "snapshot-isolation"], true);
 }

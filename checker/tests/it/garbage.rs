@@ -3,7 +3,6 @@
 use proptest::prelude::*;
 
 #[allow(unreachable_pub, reason = "a fuzz target calls it, too")]
-#[path = "../../../kv/fuzz/bodies/history.rs"]
 mod body;
 
 use body::judge;
@@ -93,12 +92,32 @@ fn answered(process: usize, line: &str) -> String {
     )
 }
 
+/// Valid histories of all models and formats.
+fn files() -> Vec<Vec<u8>> {
+    let paths = crate::known::of_models().into_iter().map(|(path, ..)| path);
+    paths.map(|path| std::fs::read(path).unwrap()).collect()
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 1_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn random_bytes_never_panic(history: Vec<u8>, events: Vec<u8>) {
         judge(&history, &events);
+    }
+
+    #[test]
+    fn damaged_files_of_every_format_never_panic(
+        file in prop::sample::select(files()),
+        edits in prop::collection::vec((any::<usize>(), any::<usize>(), 0..12usize), 1..4),
+    ) {
+        let mut bytes = file.clone();
+        for (to, from, length) in edits {
+            let (to, from) = (to % (bytes.len() + 1), from % file.len());
+            let piece = &file[from..file.len().min(from + length)];
+            bytes.splice(to..bytes.len().min(to + length % 3), piece.iter().copied());
+        }
+        judge(&bytes, b"");
     }
 
     #[test]

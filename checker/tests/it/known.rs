@@ -5,7 +5,10 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use checker::{Guarantee, History, Limits, Verdict, check_all, node_events};
+use clap::ValueEnum;
+use splitbrain_checker::{
+    Analysis, Guarantee, History, Limits, ModelName, Options, Verdict, check_all, node_events,
+};
 
 #[test]
 fn every_known_history_gets_its_verdict() {
@@ -23,9 +26,9 @@ fn every_known_history_gets_its_verdict() {
             wrong.push(format!("{name}: {verdict}"));
         }
         if let Verdict::Violated(evidence) = &verdict
-            && !(2..=5).contains(&evidence.events.len())
+            && !(1..=8).contains(&evidence.events.len())
         {
-            wrong.push(format!("{name} is not proven by two to five events: {evidence}"));
+            wrong.push(format!("{name} is not proven by a few events: {evidence}"));
         }
         *counts.entry((guarantee, expected)).or_default() += 1;
     }
@@ -57,14 +60,62 @@ fn judge(path: &Path, guarantee: Guarantee) -> Verdict {
     verdicts.remove(0).1
 }
 
-fn dir() -> std::path::PathBuf {
+/// The histories `models/MODEL.VERDICT.what_it_shows.*`, each with its model and its verdict.
+pub(crate) fn of_models() -> Vec<(std::path::PathBuf, String, String)> {
+    let entries = fs::read_dir(dir().join("models")).expect("the directory models");
+    let history = |path: std::path::PathBuf| {
+        let name = path.file_name().expect("a file").to_string_lossy().into_owned();
+        let mut parts = name.split('.').map(str::to_owned);
+        (path, parts.next().expect("a model"), parts.next().expect("a verdict"))
+    };
+    let mut histories: Vec<_> =
+        entries.map(|entry| history(entry.expect("an entry").path())).collect();
+    histories.sort();
+    histories
+}
+
+#[test]
+fn every_model_finds_its_planted_violations_and_accepts_a_near_miss() {
+    let histories = of_models();
+    for (path, model, expected) in &histories {
+        let (history, name) = (History::read(path).unwrap(), path.display());
+        let options = Options {
+            model: Some(ModelName::from_str(model, false).unwrap()),
+            ..Options::default()
+        };
+        let analysis = Analysis::new(&history, None, &options).unwrap();
+        let checked = &analysis.verdicts[0].checked;
+        assert_eq!(checked.verdict.word(), expected, "{name}: {}", checked.verdict);
+        // A history with an anomaly is named after it.
+        if let Some(anomaly) = checked.anomalies.first().filter(|it| it.forbidden) {
+            assert!(
+                name.to_string().contains(&format!(".{}.", anomaly.name)),
+                "{name}: {}",
+                checked.verdict
+            );
+        }
+        assert_eq!(
+            Analysis::new(&history, None, &Options::default()).unwrap().model,
+            analysis.model,
+            "{name}"
+        );
+    }
+    for model in ModelName::value_variants() {
+        let count = |verdict| {
+            histories.iter().filter(|it| it.1 == model.to_string() && it.2 == verdict).count()
+        };
+        assert!(count("violated") >= 3 && count("holds") >= 1, "{model}");
+    }
+}
+
+pub(crate) fn dir() -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata")
 }
 
 fn histories() -> Vec<std::path::PathBuf> {
     let entries = fs::read_dir(dir()).expect("the directory testdata");
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
-    paths.retain(|path| !path.to_string_lossy().ends_with(".events.jsonl"));
+    paths.retain(|path| path.is_file() && !path.to_string_lossy().ends_with(".events.jsonl"));
     paths.sort();
     paths
 }

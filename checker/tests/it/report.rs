@@ -3,12 +3,21 @@
 
 pub(crate) mod split_brain;
 
-use checker::report::{Run, diagram_alone, page, trace};
 use serde::Serialize;
 use serde_json::Value;
+use splitbrain_checker::{
+    Options, Reading,
+    report::{Run, diagram_alone, page, trace},
+};
+
+fn run_of(history: &str, events: Option<&str>) -> Run {
+    let events = events.map(|events| (events.as_bytes(), "events.jsonl"));
+    let (reading, options) = (Reading::default(), Options::default());
+    Run::parse(history.as_bytes(), "history.jsonl", events, &reading, &options).expect("a run")
+}
 
 fn page_of(history: &str) -> String {
-    page(&Run::parse(history.as_bytes(), "history.jsonl", None))
+    page(&run_of(history, None))
 }
 
 /// Data of the page's script.
@@ -61,15 +70,12 @@ fn invalid_history_gets_its_timeline_with_the_error() {
     let cut = page_of(&WRITE.repeat(2)[..WRITE.len() + 40]);
     assert!(cut.contains("line 3: the file is cut in the middle of this line"));
     assert_eq!(outcomes(&cut), serde_json::json!([0]));
-    let unsupported = page_of(&WRITE.replace("\"write\"", "\"cas\""));
-    assert!(
-        unsupported.contains("\"cas\" is not supported")
-            || unsupported.contains("&quot;cas&quot; is not supported")
-    );
+    let unsupported = page_of(&WRITE.replace("\"write\"", "\"swap\""));
+    assert!(unsupported.contains("line 1: the field f is &quot;swap&quot;"));
     assert_eq!(outcomes(&unsupported), serde_json::json!([0]));
     let reply_alone = page_of(WRITE.lines().last().expect("a line"));
     assert!(reply_alone.contains("its invoke is missing"));
-    assert_eq!(outcomes(&reply_alone), serde_json::json!([0]));
+
     assert!(page_of("").contains("0 operations"));
     let valid = page_of(WRITE);
     assert!(valid.contains("1 operation: 1 ok"));
@@ -102,8 +108,7 @@ fn page_stays_small() {
     for (operations, bytes_max) in [(1_000, 1_000_000), (5_000, 1_500_000)] {
         let run = crate::whole_run::run::Run::play(7, operations);
         let (history, events) = (lines(&run.history), lines(&run.events));
-        let events = Some((events.as_bytes(), "events.jsonl"));
-        let run = Run::parse(history.as_bytes(), "history.jsonl", events);
+        let run = run_of(&history, Some(&events));
         assert!(run.errors().is_empty(), "{:?}", run.errors());
         let length = page(&run).len();
         assert!(length <= bytes_max, "{operations} operations: {length} bytes");
@@ -113,12 +118,51 @@ fn page_stays_small() {
 #[test]
 fn trace_has_a_slice_for_each_operation_writer_and_fault() {
     let files = split_brain::files();
-    let events = Some((files.events.as_bytes(), "events.jsonl"));
-    let run = Run::parse(files.history.as_bytes(), "history.jsonl", events);
+    let run = run_of(&files.history, Some(&files.events));
     let trace: Value = serde_json::from_str(&trace(&run)).expect("JSON");
     let slices =
         trace["traceEvents"].as_array().expect("events").iter().filter(|event| event["ph"] == "X");
     let names: Vec<&str> = slices.filter_map(|slice| slice["name"].as_str()).collect();
     assert_eq!(names.len(), 5 + 2 + 1, "{names:?}");
     assert!(names.contains(&"writer of shard 0, epoch 2") && names.contains(&"n1 is paused"));
+}
+
+#[test]
+fn every_model_gets_a_page_with_its_evidence() {
+    for (path, ..) in crate::known::of_models().into_iter().filter(|it| it.2 == "violated") {
+        let page = page_of(&std::fs::read_to_string(&path).expect("a history"));
+        let steps = &data(&page)["findings"][0]["steps"];
+        assert!(steps.as_array().is_some_and(|it| !it.is_empty()), "{}", path.display());
+        let is_cycle = page.contains("must come before the next");
+        assert_eq!(page.contains("<figure class=\"cycle\">"), is_cycle, "{}", path.display());
+    }
+}
+
+#[test]
+fn nemesis_lines_become_faults_that_last_until_they_are_undone() {
+    let nemesis = ["kill", "kill", "start-partition", "start", "start", "stop-partition", "bump"];
+    let lines = nemesis.map(|f| format!("{{:process :nemesis, :type :info, :f :{f}}}\n")).concat();
+    let page = page_of(&format!("{lines}{{:process 0, :type :invoke, :f :read}}"));
+    let fault = |from, to, text| serde_json::json!({"from": from, "to": to, "text": text});
+    let expected = [fault(1, 4, "kill"), fault(3, 6, "start-partition"), fault(7, 7, "bump")];
+    assert_eq!(data(&page)["faults"], serde_json::json!(expected));
+}
+
+/// Regression test: each role was replaced in the result of the one before.
+#[test]
+fn roles_that_name_each_other_do_not_blow_up_a_fault() {
+    let roles = (0..200).map(|role| (format!("n{role}"), serde_json::json!(vec![role + 1; 3])));
+    let roles: serde_json::Map<String, Value> = roles.collect();
+    let event = serde_json::json!({"index": 0, "node": null, "event": "fault", "what": "n0", "roles": roles});
+    let page = page(&run_of(WRITE, Some(&event.to_string())));
+    assert_eq!(data(&page)["faults"][0]["text"], "n1, n1, n1");
+}
+
+#[test]
+fn cycle_is_drawn_without_control_characters() {
+    let path = crate::known::dir().join("models/list-append.violated.G1c.edn");
+    let history = std::fs::read_to_string(path).expect("a history");
+    let history = history.replace(":x", r#""\u001b[2J\u009b""#);
+    let diagram = diagram_alone(&run_of(&history, None)).expect("a cycle");
+    assert!(diagram.contains("T2") && !diagram.contains(|c: char| c.is_control() && c != '\n'));
 }

@@ -3,16 +3,17 @@
 
 pub(crate) mod run;
 
-use checker::{
-    Guarantee, History, Limits, NodeEvent, NodeEventKind as Kind, Verdict, check_all, node_events,
+use splitbrain_checker::{
+    Guarantee, History, Limits, NodeEvent, NodeEventKind as Kind, Verdict, check_all,
+    node_events::{self, ShardEvent, Transition},
 };
-use kv_core::{Event, ShardEvent};
+
 use run::Run;
 
 const OPERATIONS: usize = 300;
 
 fn check(run: &Run) -> Vec<(Guarantee, Verdict)> {
-    let history = History::from_events(run.history.clone()).expect("a possible history");
+    let history = History::from_events(&run.history).expect("a possible history");
     check_all(&history, &run.events, &Guarantee::ALL, &Limits::default())
 }
 
@@ -66,7 +67,7 @@ fn one_thing_that_goes_wrong_breaks_what_it_should() {
     type Spoil = fn(&mut Kind) -> bool;
     let cases: [(&str, Guarantee, Spoil); 7] = [
         ("another entry", Guarantee::OneLog, |kind| match kind {
-            Kind::Node(ShardEvent { event: Event::Committed { chain, .. }, .. }) => {
+            Kind::Node(ShardEvent { event: Transition::Committed { chain, .. }, .. }) => {
                 *chain += 1;
                 true
             }
@@ -101,7 +102,7 @@ fn one_thing_that_goes_wrong_breaks_what_it_should() {
             _ => false,
         }),
         ("lonely", Guarantee::QuorumDurability, |kind| match kind {
-            Kind::Node(ShardEvent { event: Event::Acknowledged { members, .. }, .. }) => {
+            Kind::Node(ShardEvent { event: Transition::Acknowledged { members, .. }, .. }) => {
                 members.truncate(1);
                 true
             }

@@ -8,7 +8,7 @@ mod message;
 use std::collections::BTreeSet;
 
 use serde::ser::Error as _;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Serialize, Serializer};
 
 use crate::migration::{MigrationId, SlotChange};
 use crate::{Epoch, NodeId, ObservedRecord, Offset, OwnedSlots, ShardId, SlotRange, Version};
@@ -16,7 +16,7 @@ use crate::{Epoch, NodeId, ObservedRecord, Offset, OwnedSlots, ShardId, SlotRang
 pub use self::message::RecordedMessage;
 
 /// Event of a node.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {
     /// A new incarnation of the node began.
@@ -50,11 +50,11 @@ pub enum Event {
         members: Vec<NodeId>,
     },
     /// The member became the writer of the epoch.
-    Promoted(#[serde(with = "epoch_field")] Epoch),
+    Promoted(#[serde(serialize_with = "epoch_field")] Epoch),
     /// The member stopped being the writer of the epoch.
-    Demoted(#[serde(with = "epoch_field")] Epoch),
+    Demoted(#[serde(serialize_with = "epoch_field")] Epoch),
     /// The member promised the epoch.
-    Promised(#[serde(with = "epoch_field")] Epoch),
+    Promised(#[serde(serialize_with = "epoch_field")] Epoch),
     /// The member, as the elector, chose a writer.
     Elected {
         /// The epoch.
@@ -77,7 +77,7 @@ pub enum Event {
         after: Offset,
     },
     /// The member released the writer role (R17).
-    Released(#[serde(with = "epoch_field")] Epoch),
+    Released(#[serde(serialize_with = "epoch_field")] Epoch),
     /// The member removed all entries above `after` from its log.
     Truncated {
         /// The last entry that stayed.
@@ -131,33 +131,29 @@ pub enum Event {
     /// The node stopped.
     Stopped {
         /// The reason.
-        #[serde(default)]
         why: String,
     },
-    /// An event that this version does not know. Only readers of files encounter it.
-    #[serde(other)]
-    Unknown,
 }
 
 /// Configuration of a shard, as one revision of its record has it.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 pub struct Configuration {
     /// The epoch.
     pub epoch: Epoch,
     /// The revision of the record; `None` if it is unknown.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
     /// The voting members.
     pub voters: BTreeSet<NodeId>,
     /// The number of voters that must commit a write before it is acknowledged.
     pub write_quorum: usize,
     /// E, if it is above N − Q + 1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub election_quorum: Option<usize>,
     /// The writer; `None` during an election and after a release.
     pub writer: Option<NodeId>,
     /// The slots of the shard; `None` if they are unknown.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub slots: Option<Vec<SlotRange>>,
 }
 
@@ -186,23 +182,13 @@ impl From<&ObservedRecord> for Configuration {
 }
 
 /// Writes an epoch as the field `epoch`.
-mod epoch_field {
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    use crate::Epoch;
-
-    #[derive(Serialize, Deserialize)]
+fn epoch_field<S: Serializer>(epoch: &Epoch, to: S) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
     struct Field {
         epoch: Epoch,
     }
 
-    pub(super) fn serialize<S: Serializer>(epoch: &Epoch, to: S) -> Result<S::Ok, S::Error> {
-        Field { epoch: *epoch }.serialize(to)
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Epoch, D::Error> {
-        Field::deserialize(from).map(|field| field.epoch)
-    }
+    Field { epoch: *epoch }.serialize(to)
 }
 
 impl Event {
@@ -233,7 +219,6 @@ impl Event {
             Self::SnapshotRefused { .. } => "snapshot-refused",
             Self::Checkpoint(_) => "checkpoint",
             Self::Stopped { .. } => "stopped",
-            Self::Unknown => "unknown",
         }
     }
 }
@@ -277,20 +262,17 @@ impl Serialize for ShardEvent {
 }
 
 /// An event with its position among all events of a run: one line of `events.jsonl`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RecordedEvent<E = ShardEvent> {
     /// Position in the global order that the events share with the history.
     pub index: u64,
     /// Time in nanoseconds, on the clock of the program that recorded the event.
-    #[serde(default)]
     pub time: u64,
     /// The node that recorded the event; `None` for events outside of all nodes.
     pub node: Option<NodeId>,
     /// Incarnation of the node.
-    #[serde(default)]
     pub incarnation: u64,
     /// Number of the event within that incarnation.
-    #[serde(default)]
     pub sequence: u64,
     /// Kind of the event, with its fields.
     #[serde(flatten)]

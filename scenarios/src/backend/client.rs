@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use checker::{EventKind, Function};
+use checker::EventKind;
 use kv::error::Outcome;
 use kv::request::Reply;
 use kv::status::Status;
 use kv_core::{Level, ShardId, slot_of};
 
 use super::{Client, Completion, Invocation, NodeStatus};
+use crate::scenario::Function;
 use crate::scenario::{Workload, key_bytes};
 use crate::seed::stream;
 

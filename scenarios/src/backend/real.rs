@@ -135,7 +135,7 @@ pub(super) fn keep<H: ClusterControl>(
 fn number_from_one(played: &mut RunResult) {
     let operations = played.history.iter_mut().filter_map(|event| Some((0, event.index.as_mut()?)));
     let events =
-        played.events.iter_mut().map(|event| (event.node.unwrap_or_default().0, &mut event.index));
+        played.events.iter_mut().map(|event| (event.node.unwrap_or_default(), &mut event.index));
     let mut places: Vec<(u64, &mut u64)> = operations.chain(events).collect();
     places.sort_by_key(|(node, index)| (**index, *node));
     for (place, (_, index)) in (1..).zip(places) {

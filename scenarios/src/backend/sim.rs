@@ -211,10 +211,10 @@ impl TestCluster for SimCluster {
             .map(|recorded| NodeEvent {
                 index: recorded.index,
                 time: recorded.time,
-                node: recorded.node,
+                node: recorded.node.map(|node| node.0),
                 incarnation: recorded.incarnation,
                 sequence: recorded.sequence,
-                kind: NodeEventKind::Node(recorded.kind),
+                kind: crate::record::kind_of(recorded.kind),
             })
             .collect()
     }

@@ -1,13 +1,14 @@
 //! Directed run: the steps of the scenario, one after the other, instead of clients and nemesis.
 
 use checker::limits::LINK_GRACE_NS;
-use checker::{Function, Level, NodeEventKind};
+use checker::{Level, NodeEventKind};
 use serde_json::json;
 use tokio::task::JoinHandle;
 
 use super::RunContext;
 use crate::backend::Direction;
 use crate::result::Failure;
+use crate::scenario::Function;
 use crate::scenario::{DirectedStep, StepKind};
 use crate::workload::Session;
 

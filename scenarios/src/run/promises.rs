@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use checker::{Event, EventKind, Function, Level, NodeEvent, NodeEventKind};
+use checker::{Event, EventKind, Level, NodeEvent, NodeEventKind};
 use kv_core::Fencing;
 
 use crate::result::Failure;
@@ -60,7 +60,7 @@ fn is_promised(fault: &Fault, event: &Event) -> bool {
     match fault {
         Fault::Kill(group) => group.0 == [Target::Coordination],
         Fault::Disk { node, fault: DiskFault::LowSpace } => {
-            event.f != Function::Write && matches!(node.0[..], [one] if one.is_single())
+            &*event.f != "write" && matches!(node.0[..], [one] if one.is_single())
         }
         Fault::SlowDisk { .. } => matches!(event.level, Some(Level::Lease | Level::Quorum)),
         _ => false,

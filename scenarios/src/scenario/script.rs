@@ -8,9 +8,32 @@
 use std::fmt;
 use std::time::Duration;
 
-use checker::{Function, Level};
+use checker::Level;
 
 use super::HumanDuration;
+
+/// Kind of an operation on a key.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Function {
+    /// Returns the value of the key.
+    Read,
+    /// Sets the value of the key.
+    Write,
+    /// Removes the key.
+    Delete,
+}
+
+impl Function {
+    /// Name of the operation in a history.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::Delete => "delete",
+        }
+    }
+}
 
 /// One operation of a script.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use checker::node_events::Transition;
 use checker::{NodeEvent, NodeEventKind};
-use kv_core::Event;
 
 /// Number of further runs of a scenario that has shown new behaviour.
 const FURTHER_RUNS: usize = 8;
@@ -60,25 +60,31 @@ fn pairs(events: &[NodeEvent]) -> BTreeSet<Pair> {
 
 fn name(kind: &NodeEventKind) -> Option<String> {
     match (kind.node_event(), kind) {
-        (Some(Event::Synced(_) | Event::Committed { .. } | Event::Acknowledged { .. }), _) => None,
-        (Some(event), _) => Some(event.name().to_owned()),
-        (None, NodeEventKind::Other { kind, .. }) => Some(kind.clone()),
+        (
+            Some(
+                Transition::Synced(_)
+                | Transition::Committed { .. }
+                | Transition::Acknowledged { .. },
+            ),
+            _,
+        ) => None,
+        (Some(_), _) | (None, NodeEventKind::Other { .. }) => Some(kind.name()),
         _ => None,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use kv_core::{Epoch, NodeId, ShardEvent, ShardId};
+    use checker::node_events::ShardEvent;
 
     use super::*;
 
-    fn event(node: u64, event: Event) -> NodeEvent {
-        let shard = Some(ShardId(0));
+    fn event(node: u64, event: Transition) -> NodeEvent {
+        let shard = Some(0);
         NodeEvent {
             index: 0,
             time: 0,
-            node: Some(NodeId(node)),
+            node: Some(node),
             incarnation: 0,
             sequence: 0,
             kind: NodeEventKind::Node(ShardEvent { shard, event }),
@@ -88,8 +94,8 @@ mod tests {
     #[test]
     fn a_scenario_with_a_new_pair_of_events_runs_more_often() {
         let mut behaviour = Behaviour::default();
-        let promoted = event(1, Event::Promoted(Epoch(1)));
-        let demoted = |node| event(node, Event::Demoted(Epoch(1)));
+        let promoted = event(1, Transition::Promoted { epoch: 1 });
+        let demoted = |node| event(node, Transition::Demoted { epoch: 1 });
         behaviour.add(5, std::slice::from_ref(&promoted));
         assert_eq!(behaviour.next(), None, "one event is no pair");
         behaviour.add(5, &[promoted.clone(), demoted(1)]);

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::str::FromStr;
 
+use checker::node_events::Transition;
 use checker::{NodeEvent, NodeEventKind};
-use kv_core::Event;
 
 use crate::result::RunResult;
 use crate::scenario::{HumanDuration, Scenario};
@@ -138,10 +138,10 @@ fn is_turn(event: &NodeEvent) -> bool {
     match &event.kind {
         NodeEventKind::Node(recorded) => !matches!(
             recorded.event,
-            Event::Synced(_)
-                | Event::Committed { .. }
-                | Event::Acknowledged { .. }
-                | Event::RefusedStale { .. }
+            Transition::Synced(_)
+                | Transition::Committed { .. }
+                | Transition::Acknowledged { .. }
+                | Transition::RefusedStale { .. }
         ),
         NodeEventKind::FinalLog { .. } | NodeEventKind::Other { .. } => true,
         _ => false,

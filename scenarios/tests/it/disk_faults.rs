@@ -9,8 +9,9 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
+use checker::node_events::Transition;
 use checker::{Guarantee, NodeEventKind};
-use kv_core::{Event, Fencing};
+use kv_core::Fencing;
 use scenarios::backend::sim::SimBackend;
 use scenarios::result::SeedReport;
 use scenarios::result::{Failure, RunResult};
@@ -70,10 +71,10 @@ fn each_fault_hits_each_disk_that_it_names_and_nothing_breaks() {
                 assert!(hits.iter().all(|(_, what)| what.contains(expected)), "{hits:?}");
                 // The affected nodes, and no others, start a second incarnation.
                 let starts = played.events.iter().filter(|event| {
-                    let is_start = matches!(event.kind.node_event(), Some(Event::Started { .. }));
+                    let is_start = matches!(event.kind.node_event(), Some(Transition::Started));
                     is_start && event.incarnation == 2
                 });
-                let starts: Vec<u64> = starts.filter_map(|event| Some(event.node?.0)).collect();
+                let starts: Vec<u64> = starts.filter_map(|event| event.node).collect();
                 assert_eq!(starts.len(), count, "{starts:?}");
                 assert!(hits.iter().all(|(node, _)| starts.contains(node)));
             }

@@ -14,6 +14,7 @@ mod format;
 mod hostile_text;
 #[cfg(madsim)]
 mod members;
+mod node_events;
 #[cfg(madsim)]
 mod regressions;
 #[cfg(madsim)]

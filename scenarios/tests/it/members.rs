@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use checker::NodeEventKind;
-use kv_core::{Event, ShardEvent};
+use checker::node_events::{ShardEvent, Transition};
 use scenarios::backend::sim::SimBackend;
 use scenarios::runner::run_seed;
 use scenarios::scenario::suite;
@@ -36,7 +36,7 @@ fn every_guarantee_holds(name: &str, changes: usize) {
             assert!(verdict.holds(), "seed {seed}: {guarantee} {verdict}");
         }
         let voters = played.events.iter().filter_map(|event| match &event.kind {
-            NodeEventKind::Node(ShardEvent { event: Event::ShardRecord(record), .. }) => {
+            NodeEventKind::Node(ShardEvent { event: Transition::ShardRecord(record), .. }) => {
                 Some(&record.voters)
             }
             _ => None,

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use checker::NodeEventKind;
+use checker::node_events::{ShardEvent, Transition};
 use kv_core::migration::SlotChange;
-use kv_core::{Event, ShardEvent};
 use scenarios::backend::sim::SimBackend;
 use scenarios::runner::run_seed;
 use scenarios::scenario::suite;
@@ -39,9 +39,7 @@ fn every_guarantee_holds(name: &str, moves: usize) {
             matches!(
                 &event.kind,
                 NodeEventKind::Node(ShardEvent {
-                    event: Event::Slots { change: SlotChange::Adopt { .. }, .. },
-                    ..
-                })
+                    event: Transition::Slots { change, .. }, .. }) if matches!(serde_json::from_value(change.clone()), Ok(SlotChange::Adopt { .. }))
             )
         });
         move_count += adopted.count();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::NodeEventKind;
-use kv_core::{Event, ShardEvent};
+use checker::node_events::{ShardEvent, Transition};
 use scenarios::backend::sim::SimBackend;
 use scenarios::runner::run_seed;
 use scenarios::scenario::{Fault, suite};
@@ -22,7 +22,10 @@ fn writers_by_delay(name: &str) -> Vec<usize> {
             assert!(verdict.holds(), "{step}00 ms: {guarantee} {verdict}");
         }
         let is_promotion = |kind: &NodeEventKind| {
-            matches!(kind, NodeEventKind::Node(ShardEvent { event: Event::Promoted { .. }, .. }))
+            matches!(
+                kind,
+                NodeEventKind::Node(ShardEvent { event: Transition::Promoted { .. }, .. })
+            )
         };
         played.events.iter().filter(|event| is_promotion(&event.kind)).count()
     };

@@ -228,7 +228,8 @@ impl Solution<'_> {
             let expected = name.split('.').nth(1).unwrap_or_default();
             let path = format!("checker/testdata/{name}");
             let arguments = ["check", &path, "--guarantee", guarantee];
-            let ended = self.programs.run(("checker", "bin"), &arguments, &[], TEST_TIMEOUT)?;
+            let ended =
+                self.programs.run(("splitbrain-checker", "bin"), &arguments, &[], TEST_TIMEOUT)?;
             let verdict = match ended.code {
                 Some(0) => "holds",
                 Some(1) => "violated",

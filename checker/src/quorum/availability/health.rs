@@ -10,12 +10,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::Event;
-
 use super::super::records::{Configuration, Links, NodeEventIndex};
 use crate::{
     limits::LINK_GRACE_NS,
-    node_events::{NodeEvent, NodeEventKind as Kind},
+    node_events::{NodeEvent, NodeEventKind as Kind, Transition},
 };
 
 /// Maximum number of voters, since all their subsets are enumerated.
@@ -117,20 +115,20 @@ impl Health {
         let mut links = records.links.iter();
         let mut condition = Condition::default();
         for event in &records.conditions {
-            let node = event.node.unwrap_or_default().0;
+            let node = event.node.unwrap_or_default();
             let is_here = event.kind.shard() == Some(shard);
             match &event.kind {
                 Kind::Links { .. } => condition.links = links.next(),
                 _ if !self.voters.contains(&node) => continue,
                 Kind::Node(recorded) => match recorded.event {
-                    Event::Started { .. } => {
+                    Transition::Started => {
                         condition.stopped.insert(node);
                         self.begin_state(&condition, event);
                         condition.stopped.remove(&node);
                     }
-                    Event::Stopped { .. } => drop(condition.stopped.insert(node)),
-                    Event::DataLost { .. } if is_here => drop(condition.lost.insert(node)),
-                    Event::RepairFinished if is_here => drop(condition.lost.remove(&node)),
+                    Transition::Stopped { .. } => drop(condition.stopped.insert(node)),
+                    Transition::DataLost { .. } if is_here => drop(condition.lost.insert(node)),
+                    Transition::RepairFinished if is_here => drop(condition.lost.remove(&node)),
                     _ => continue,
                 },
                 _ => continue,

@@ -21,12 +21,15 @@ for (let index = 0; index < operationCount; index++) {
 function textOf(index) {
   const [name, key] = [run.texts[operations.function[index]], run.texts[operations.key[index]]];
   const value = operations.value[index];
+  if (key === "") return `${name} ${value}`;
   return value === "" ? `${name} ${key}` : `${name} ${key} = ${value}`;
 }
 
 // Text of a bar, whose colour shows the kind of the operation.
 function labelOf(index) {
   const [key, value] = [run.texts[operations.key[index]], operations.value[index]];
+  const name = run.texts[operations.function[index]];
+  if (key === "" || !["read", "write", "delete"].includes(name)) return textOf(index);
   return value === "" ? key : `${key} = ${value}`;
 }
 

@@ -11,7 +11,7 @@ const LANE_GAP = 8;
 const faultRows = [];
 for (const fault of run.faults) {
   let row = faultRows.findIndex((end) => end < fault.from);
-  if (row < 0) row = faultRows.length;
+  if (row < 0) row = Math.min(faultRows.length, 11);
   faultRows[row] = Math.max(fault.to, fault.from + run.end / 12);
   fault.row = row;
 }
@@ -113,7 +113,7 @@ const KINDS = ["read", "write", "failed", "unknown"];
 
 const kindOf = Uint8Array.from(operations.outcome, (outcome, index) => {
   if (outcome > 0) return outcome + 1;
-  return run.texts[operations.function[index]] === "read" ? 0 : 1;
+  return ["read", "get"].includes(run.texts[operations.function[index]]) ? 0 : 1;
 });
 
 // Operations that are narrower than this are drawn together, as strips without a text.
@@ -129,7 +129,7 @@ function drawOperations(context, width) {
   let visible = 0;
   for (let index = 0; index < operationCount; index++) {
     const start = operations.start[index];
-    if (start > view.to) break;
+    if (start > view.to) continue;
     const length = operations.length[index];
     if (!isShown[index] || start + length < view.from) continue;
     visible++;

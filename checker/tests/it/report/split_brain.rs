@@ -3,8 +3,8 @@
 
 use std::{fs, path::Path};
 
-use checker::report::Run;
 use serde_json::{Value, json};
+use splitbrain_checker::{Options, Reading, report::Run};
 
 /// Files of the run, as text.
 pub(crate) struct Files {
@@ -81,5 +81,5 @@ pub(crate) fn read(dir: &Path) -> Run {
     fs::write(dir.join("messages.jsonl"), files.messages).expect("a file");
     let verdict = json!({"replay": "cargo checker check /elsewhere/history.jsonl"});
     fs::write(dir.join("verdict.json"), verdict.to_string()).expect("a file");
-    Run::read(&history, None).expect("a readable history")
+    Run::read(&history, None, &Reading::default(), &Options::default()).expect("a readable history")
 }

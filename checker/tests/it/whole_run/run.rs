@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use checker::{Event, EventKind, Function, Level, NodeEvent, NodeEventKind as Kind, Version};
-use kv_core::{Configuration, Epoch, NodeId, Offset, ShardEvent, ShardId};
-use serde_json::Value;
+use splitbrain_checker::{
+    Event, EventKind, Level, NodeEvent, NodeEventKind as Kind, Value, Version,
+    node_events::{Configuration, ShardEvent, Transition},
+};
 
 const CLIENTS: u64 = 8;
 const KEYS: u64 = 16;
@@ -64,20 +65,19 @@ impl Run {
         for shard in 0..SHARDS {
             let writer = nodes(shard)[0];
             for node in nodes(shard) {
-                let (cut, suspect) = (None, None);
-                self.record_in(shard, node, kv_core::Event::Started { cut, suspect });
+                self.record_in(shard, node, Transition::Started);
             }
             let published = Configuration {
                 election_quorum: None,
-                epoch: Epoch(1),
+                epoch: 1,
                 revision: None,
-                voters: nodes(shard).map(NodeId).into(),
+                voters: nodes(shard).into(),
                 write_quorum: 2,
-                writer: Some(NodeId(writer)),
+                writer: Some(writer),
                 slots: None,
             };
-            self.record_in(shard, writer, kv_core::Event::ShardRecord(published));
-            self.record_in(shard, writer, kv_core::Event::Promoted(Epoch(1)));
+            self.record_in(shard, writer, Transition::ShardRecord(published));
+            self.record_in(shard, writer, Transition::Promoted { epoch: 1 });
         }
         let timeout_ns = 1_000_000_000;
         self.record(None, Kind::Availability { timeout_ns });
@@ -97,7 +97,7 @@ impl Run {
     }
 
     fn links(&mut self, down: Vec<u64>, cut: Vec<(u64, u64)>) {
-        let grace_ns = checker::limits::LINK_GRACE_NS;
+        let grace_ns = splitbrain_checker::limits::LINK_GRACE_NS;
         self.record(
             None,
             Kind::Links {
@@ -139,18 +139,19 @@ impl Run {
 
     fn ask(&mut self, client: &Client) -> Event {
         let key = self.draw(KEYS);
-        let (f, value) = match self.draw(10) {
-            0..5 => (Function::Read, Value::Null),
-            5..9 => {
-                self.next_value += 1;
-                (Function::Write, self.next_value.into())
+        let (f, value) = match self.draw(12) {
+            0..5 => ("read", Value::Null),
+            5..9 => ("write", self.new_value()),
+            9..11 => {
+                let present = self.values.get(&key).map(|(value, _)| value.clone());
+                ("cas", [present.unwrap_or_default(), self.new_value()].into())
             }
-            _ => (Function::Delete, Value::Null),
+            _ => ("delete", Value::Null),
         };
         let name = format!("k{key}");
         let mut event = Event::new(client.process, EventKind::Invoke, f, &name, value);
         event.session = Some(client.session);
-        if f == Function::Read {
+        if f == "read" {
             let levels = [Level::Lease, Level::Quorum, Level::Replica];
             event.level = Some(levels[self.draw(3) as usize]);
             if event.level == Some(Level::Replica) {
@@ -160,18 +161,33 @@ impl Run {
         event
     }
 
+    /// A value to write. Every other one is among a few that repeat.
+    fn new_value(&mut self) -> Value {
+        self.next_value += 1;
+        if self.draw(2) == 0 { self.next_value } else { self.next_value % 3 }.into()
+    }
+
     fn take_effect(&mut self, answer: &mut Event, client: &mut Client) {
         let name = answer.key.as_deref().unwrap_or_default();
         let key: u64 = name[1..].parse().expect("a key is k and a number");
         let shard = shard_of(key);
         answer.shard = Some(shard);
         answer.node = Some(nodes(shard)[0]);
-        if answer.f == Function::Read {
+        if &*answer.f == "read" {
             let (value, version) = self.values.get(&key).cloned().unzip();
             (answer.value, answer.version) = (value.unwrap_or(Value::Null), version);
         } else {
+            let present = self.values.get(&key).map_or(&Value::Null, |(value, _)| value);
+            let value = match answer.value.as_pair() {
+                Some((from, _)) if from != present => {
+                    answer.kind = EventKind::Fail;
+                    return;
+                }
+                Some((_, to)) => to.clone(),
+                None => answer.value.clone(),
+            };
             let version = self.append(shard, answer.kind == EventKind::Ok);
-            self.values.insert(key, (answer.value.clone(), version));
+            self.values.insert(key, (value, version));
             answer.version = Some(version);
         }
         if let Some(version) = answer.version.filter(|_| answer.kind == EventKind::Ok) {
@@ -183,21 +199,21 @@ impl Run {
     fn append(&mut self, shard: u32, acknowledge: bool) -> Version {
         let offset = self.logs.entry(shard).or_default();
         *offset += 1;
-        let version = kv_core::Version::new(Epoch(1), Offset(*offset));
+        let version = Version { epoch: 1, offset: *offset };
         let chain = 77 * *offset as u32;
         let members = nodes(shard);
         for node in members {
-            self.record_in(shard, node, kv_core::Event::Synced(version));
+            self.record_in(shard, node, Transition::Synced(version));
         }
         for node in members {
-            self.record_in(shard, node, kv_core::Event::Committed { version, chain });
+            self.record_in(shard, node, Transition::Committed { version, chain });
         }
         if acknowledge {
-            let members = members[..2].iter().copied().map(NodeId).collect();
-            let event = kv_core::Event::Acknowledged { version, members };
+            let members = members[..2].to_vec();
+            let event = Transition::Acknowledged { version, members };
             self.record_in(shard, nodes(shard)[0], event);
         }
-        version.into()
+        version
     }
 
     /// Ends the run: all faults heal, every shard accepts a write, every key is read, and the final
@@ -215,14 +231,13 @@ impl Run {
             };
             self.record(None, kind);
         }
-        let probes = (0..u64::from(SHARDS)).map(|key| (Function::Write, key));
-        for (f, key) in probes.chain((0..KEYS).map(|key| (Function::Read, key))) {
+        let probes = (0..u64::from(SHARDS)).map(|key| ("write", key));
+        for (f, key) in probes.chain((0..KEYS).map(|key| ("read", key))) {
             let mut event =
                 Event::new(last.process, EventKind::Invoke, f, &format!("k{key}"), Value::Null);
             event.session = Some(last.session);
-            if f == Function::Write {
-                self.next_value += 1;
-                event.value = self.next_value.into();
+            if f == "write" {
+                event.value = self.new_value();
             }
             self.tell(event.clone());
             event.kind = EventKind::Ok;
@@ -248,8 +263,8 @@ impl Run {
         }
     }
 
-    fn record_in(&mut self, shard: u32, node: u64, event: kv_core::Event) {
-        let event = ShardEvent::new(Some(ShardId(shard.into())), event);
+    fn record_in(&mut self, shard: u32, node: u64, event: Transition) {
+        let event = ShardEvent::new(Some(shard), event);
         self.record(Some(node), Kind::Node(event.expect("it has a shard")));
     }
 
@@ -260,7 +275,7 @@ impl Run {
         self.events.push(NodeEvent {
             index: self.index,
             time: self.time,
-            node: node.map(NodeId),
+            node,
             incarnation: 1,
             sequence: *sequence,
             kind,

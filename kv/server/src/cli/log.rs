@@ -56,10 +56,7 @@ fn log_event(recorded: &ShardEvent, replica: &Replica) {
     let node = replica.id().0;
     let name = recorded.event.name();
     let (level, message) = match &recorded.event {
-        Event::Synced(_)
-        | Event::Committed { .. }
-        | Event::Acknowledged { .. }
-        | Event::Unknown => {
+        Event::Synced(_) | Event::Committed { .. } | Event::Acknowledged { .. } => {
             return trace!(node, event = name); // For every entry, so it must be cheap.
         }
         Event::Started { cut, suspect } => {

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
-use checker::{Event, EventKind, Function, Guarantee, History, Limits, Verdict};
+use checker::{Event, EventKind, Guarantee, History, Limits, Verdict};
 use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 use serde_json::Value;
 
@@ -76,7 +76,7 @@ fn json(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-fn judge(events: Vec<Event>) -> Vec<(Guarantee, Verdict)> {
+fn judge(events: &[Event]) -> Vec<(Guarantee, Verdict)> {
     let history = History::from_events(events).unwrap();
     checker::check_all(&history, &[], &SEEN, &Limits::default())
 }
@@ -89,12 +89,12 @@ fn make_stale(events: &mut [Event]) {
     };
     let stale = (0..events.len()).rev().find_map(|at| {
         let read = &events[at];
-        let is_ok = |event: &Event, f| event.kind == EventKind::Ok && event.f == f;
-        if !is_ok(read, Function::Read) || read.value.is_null() {
+        let is_ok = |event: &Event, f: &str| event.kind == EventKind::Ok && *event.f == *f;
+        if !is_ok(read, "read") || read.value.is_null() {
             return None;
         }
         let asked = place(&events[..at], read.process, EventKind::Invoke)?;
-        let is_write = |event: &&Event| is_ok(event, Function::Write) && event.key == read.key;
+        let is_write = |event: &&Event| is_ok(event, "write") && event.key == read.key;
         let seen = events[..asked].iter().filter(is_write);
         let seen = seen.max_by_key(|event| event.version)?;
         if seen.value != read.value {
@@ -124,13 +124,14 @@ fn what_a_cluster_answers_under_load_is_recorded_and_a_stale_value_in_it_is_foun
         let report = json(&cluster.run(&run));
         assert!(report["operations"]["get"]["ok"].as_u64() > Some(0), "{report}");
         assert!(report["operations"]["set"]["ok"].as_u64() > Some(0), "{report}");
-        let history = History::read(&file).unwrap();
-        let mut events = history.events().to_vec();
-        for (guarantee, verdict) in judge(events.clone()) {
+        let lines = std::fs::read_to_string(&file).unwrap();
+        let mut events: Vec<Event> =
+            lines.lines().map(|it| serde_json::from_str(it).unwrap()).collect();
+        for (guarantee, verdict) in judge(&events) {
             assert_eq!(verdict, Verdict::Holds, "{guarantee}");
         }
         make_stale(&mut events);
-        let judged = judge(events);
+        let judged = judge(&events);
         let (_, verdict) = judged.last().unwrap();
         assert!(verdict.is_violated(), "{verdict:?}");
     }

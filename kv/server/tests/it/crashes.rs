@@ -135,7 +135,7 @@ impl Run {
         let file = dir.join(format!("kills-{engine}-{seed}.jsonl"));
         let lines = events.iter().map(|it| serde_json::to_string(it).unwrap() + "\n");
         std::fs::write(&file, lines.collect::<String>()).unwrap();
-        let history = History::from_events(events).unwrap();
+        let history = History::from_events(&events).unwrap();
         let verdicts = checker::check_all(&history, &[], &GUARANTEES, &Limits::default());
         if verdicts.iter().all(|(_, verdict)| verdict.holds()) {
             std::fs::remove_file(file).unwrap()

@@ -6,11 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use checker::NodeEvent;
+use checker::node_events::{Configuration, Transition};
 use futures::future::join_all;
 use kv::client::{Client, ClientConfig};
 use kv::credentials::Credentials;
 use kv::wire::Info;
-use kv_core::{Configuration, Event, RecordedMessage};
+use kv_core::RecordedMessage;
 use kv_server::zookeeper::ZooKeeperAddress;
 
 use super::clock::RunClock;
@@ -197,7 +198,7 @@ impl Observer {
 }
 
 fn learn(records: &mut BTreeMap<u32, Configuration>, event: &NodeEvent) {
-    if let Some(Event::ShardRecord(published)) = event.kind.node_event()
+    if let Some(Transition::ShardRecord(published)) = event.kind.node_event()
         && let Some(shard) = event.kind.shard()
         && records.get(&shard).is_none_or(|known| known.order() <= published.order())
     {

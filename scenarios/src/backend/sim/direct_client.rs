@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use checker::{EventKind, Function};
+use checker::EventKind;
 use kv::error::client_outcome;
 use kv::handle::NodeHandle;
 use kv::request::Request;
@@ -13,6 +13,7 @@ use kv_core::Epoch;
 
 use crate::backend::client::{completion, level};
 use crate::backend::{Client, Completion, Invocation};
+use crate::scenario::Function;
 use crate::scenario::key_bytes;
 
 /// A client of one node.

@@ -4,8 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use checker::{Function, Guarantee};
+use checker::Guarantee;
 
+use crate::scenario::script::Function;
 use crate::scenario::{Count, Counted, Levels, Step, Workload};
 
 /// Upper bound on the acknowledged operations of a type.

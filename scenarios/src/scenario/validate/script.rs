@@ -1,10 +1,11 @@
 //! Validates the script of a workload: existing clients and keys, times within the duration, one
 //! operation per step.
 
-use checker::{Function, Level};
+use checker::Level;
 use toml::Spanned;
 
 use super::{Located, out_of_range};
+use crate::scenario::script::Function;
 use crate::scenario::script::level;
 use crate::scenario::{HumanDuration, Problem, Step, Workload, file};
 

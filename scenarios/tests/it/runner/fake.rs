@@ -9,14 +9,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use checker::{EventKind, Function, NodeEvent, NodeEventKind, Version};
-use kv_core::{Configuration, Epoch, Event, NodeId, Offset, ShardEvent, ShardId};
+use checker::node_events::{Configuration, ShardEvent, Transition};
+use checker::{EventKind, NodeEvent, NodeEventKind, Version};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use scenarios::backend::{
     Backend, Client, Completion, Endpoint, Invocation, NodeStatus, Roles, RunFn, TestCluster, Work,
 };
 use scenarios::result::RunResult;
+use scenarios::scenario::Function;
 use scenarios::scenario::{DiskFault, Fault, FaultKind, Scenario};
 use scenarios::seed::stream;
 use tokio::task::JoinHandle;
@@ -150,15 +151,15 @@ impl State {
         self.events.push(NodeEvent {
             index,
             time,
-            node: Some(NodeId(node)),
+            node: Some(node),
             incarnation: 1,
             sequence: index,
             kind,
         });
     }
 
-    fn record_in(&mut self, time: Duration, node: u64, shard: u32, event: Event) {
-        let event = ShardEvent::new(Some(ShardId(shard.into())), event).unwrap();
+    fn record_in(&mut self, time: Duration, node: u64, shard: u32, event: Transition) {
+        let event = ShardEvent::new(Some(shard), event).unwrap();
         self.record(time, node, NodeEventKind::Node(event));
     }
 
@@ -169,15 +170,15 @@ impl State {
         let (writer, epoch) = (shard.writer, shard.epoch());
         let published = Configuration {
             election_quorum: None,
-            epoch: Epoch(epoch),
+            epoch,
             revision: None,
-            voters: shard.members.iter().copied().map(NodeId).collect(),
+            voters: shard.members.iter().copied().collect(),
             write_quorum: 2,
-            writer: Some(NodeId(writer)),
+            writer: Some(writer),
             slots: None,
         };
-        self.record_in(time, writer, id, Event::ShardRecord(published));
-        self.record_in(time, writer, id, Event::Promoted(Epoch(epoch)));
+        self.record_in(time, writer, id, Transition::ShardRecord(published));
+        self.record_in(time, writer, id, Transition::Promoted { epoch });
     }
 
     /// Replaces unreachable writers.
@@ -402,11 +403,11 @@ impl FakeClient {
         let (epoch, offset) = (Epoch(version.epoch), Offset(version.offset));
         let (version, chain) = (kv_core::Version::new(epoch, offset), offset.0 as u32);
         for member in &members {
-            state.record_in(now, *member, id, Event::Synced(version));
-            state.record_in(now, *member, id, Event::Committed { version, chain });
+            state.record_in(now, *member, id, Transition::Synced(version));
+            state.record_in(now, *member, id, Transition::Committed { version, chain });
         }
-        let members = members.into_iter().map(NodeId).collect();
-        state.record_in(now, writer, id, Event::Acknowledged { version, members });
+        let members = members.into_iter().collect();
+        state.record_in(now, writer, id, Transition::Acknowledged { version, members });
         Some(completion)
     }
 }

@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use checker::{Event, EventKind, Function, Guarantee};
+use checker::{Event, EventKind, Guarantee, Value};
 use kv::client::{Client, ClientConfig};
 use kv::error::Outcome;
 use kv::request::Reply;
 use kv_core::Level;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
-use serde_json::Value;
+
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
@@ -150,30 +150,30 @@ impl Session {
     async fn write(&mut self, key: u64) {
         self.values += 1;
         let number = self.number * 1_000_000 + self.values;
-        self.record(EventKind::Invoke, Function::Write, key, number.into(), |_| {});
+        self.record(EventKind::Invoke, "write", key, number.into(), |_| {});
         let outcome = self.client.set(name(key), value(number)).await;
-        self.end(Function::Write, key, number.into(), outcome);
+        self.end("write", key, number.into(), outcome);
     }
 
     async fn delete(&mut self, key: u64) {
-        self.record(EventKind::Invoke, Function::Delete, key, Value::Null, |_| {});
+        self.record(EventKind::Invoke, "delete", key, Value::Null, |_| {});
         let outcome = self.client.delete(name(key)).await;
-        self.end(Function::Delete, key, Value::Null, outcome);
+        self.end("delete", key, Value::Null, outcome);
     }
 
     async fn read(&mut self, key: u64, level: Level) {
-        self.record(EventKind::Invoke, Function::Read, key, Value::Null, |_| {});
+        self.record(EventKind::Invoke, "read", key, Value::Null, |_| {});
         let outcome = self.client.get(name(key), level).await;
-        self.end(Function::Read, key, Value::Null, outcome);
+        self.end("read", key, Value::Null, outcome);
     }
 
     /// Records the completion of an operation.
-    fn end(&mut self, f: Function, key: u64, asked: Value, outcome: Outcome<Reply>) {
+    fn end(&mut self, f: &str, key: u64, asked: Value, outcome: Outcome<Reply>) {
         match outcome {
             Outcome::Ok(reply) => {
                 let value = match f {
-                    Function::Read => reply.value.map_or(Value::Null, |bytes| number_of(&bytes)),
-                    Function::Write | Function::Delete => asked,
+                    "read" => reply.value.map_or(Value::Null, |bytes| number_of(&bytes)),
+                    _ => asked,
                 };
                 self.record(EventKind::Ok, f, key, value, |event| {
                     event.version = reply.version.map(|it| (it.epoch.0, it.offset.0).into());
@@ -181,7 +181,7 @@ impl Session {
                     event.version_shard = Some(u32::try_from(reply.version_shard.0).unwrap());
                     event.node = Some(reply.node.0);
                 });
-                if f != Function::Read {
+                if f != "read" {
                     self.recorder.acknowledged.fetch_add(1, Ordering::Relaxed);
                 }
             }
@@ -200,7 +200,7 @@ impl Session {
     fn record(
         &self,
         kind: EventKind,
-        f: Function,
+        f: &str,
         key: u64,
         value: Value,
         more: impl FnOnce(&mut Event),

@@ -214,7 +214,7 @@ impl Cluster {
         let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
         let lines = events.iter().map(|it| serde_json::to_string(it).unwrap() + "\n");
         std::fs::write(&file, lines.collect::<String>()).unwrap();
-        let history = History::from_events(events).unwrap();
+        let history = History::from_events(&events).unwrap();
         let verdicts = checker::check_all(&history, &[], &GUARANTEES, &Limits::default());
         for (guarantee, verdict) in verdicts {
             let (name, file) = (guarantee.name(), file.display());

@@ -4,7 +4,7 @@
 //! and the read. This does not require unique values. So it finds the stale reads of deleted keys
 //! and of repeated values that the zones leave to the search.
 
-use super::register::{Conflict, Register};
+use super::actions::{Conflict, Register};
 use crate::history::Position;
 
 pub(super) fn find(register: &Register) -> Option<Conflict> {

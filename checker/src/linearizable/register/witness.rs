@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use super::register::{Action, Register};
+use super::actions::{Action, Register};
 use crate::history::{Position, Version};
 
 /// Position in the order: 0 is the initial state, and each version has its own after that.

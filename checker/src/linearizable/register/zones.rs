@@ -21,7 +21,7 @@
 //! still refute one: each such operation takes effect between its invocation and its completion,
 //! and that must not be inside a forward zone of another value.
 
-use super::register::{Conflict, Decision, Register};
+use super::actions::{Conflict, Decision, Register};
 use crate::history::Position;
 
 /// Position in the order of lines, counted from 1, so that 0 is before everything.
@@ -88,7 +88,7 @@ pub(super) fn decide(register: &Register) -> Decision {
                 if let Some(&read) =
                     reads.iter().find(|read| action(read).completed < action(write).invoked)
                 {
-                    return Decision::Refuted(Conflict::ReadBeforeWrite { read, write: *write });
+                    return Decision::Refuted(Conflict::ReadBeforeWrite { read });
                 }
                 single(write)
             }

@@ -1,0 +1,354 @@
+//! Chooses the checks for a history and runs them: what the command line and the page share.
+
+use clap::ValueEnum;
+use serde::Serialize;
+
+use crate::{
+    check::{Check, Checked},
+    error::{Error, Invalid},
+    guarantee::Guarantee,
+    guarantees::{check_valid, shown_by},
+    history::{FailedCas, History, Keys, NilRead, Operation},
+    invariants::{Bank, Counter, Set},
+    limits::Limits,
+    linearizable::{Kv, Linearizable, Mutex, Registers},
+    node_events::NodeEvent,
+    transactions::{Consistency, ListAppend, RwRegister},
+    value::Value,
+};
+
+/// The kinds of objects that the checker knows by name.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum ModelName {
+    /// Linearizable registers: read, write, delete.
+    Register,
+    /// Linearizable registers with compare-and-set: read, write, delete, cas.
+    CasRegister,
+    /// A linearizable key-value store: get, put, append, delete.
+    Kv,
+    /// A linearizable lock: acquire, release.
+    Mutex,
+    /// A set that loses no element: add, read.
+    #[value(alias = "set-full")]
+    Set,
+    /// A counter: add, read.
+    Counter,
+    /// Accounts with a constant total: transfer, read.
+    Bank,
+    /// Transactions that append to lists and read them.
+    ListAppend,
+    /// Transactions that write registers and read them.
+    RwRegister,
+}
+
+/// What to check.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The model; by default it is inferred from the operations.
+    pub model: Option<ModelName>,
+    /// The guarantees of registers. By default these are all if there are node events; otherwise
+    /// linearizability if a model is given, and else all that the history can show.
+    pub guarantees: Vec<Guarantee>,
+    /// The level of transactions; by default, strict serializability.
+    pub consistency: Option<Consistency>,
+    /// Options of the model `set`.
+    pub set: Set,
+    /// Options of the model `bank`.
+    pub bank: Bank,
+    /// Limits of a search.
+    pub limits: Limits,
+}
+
+/// The verdicts on a history, and how it was read.
+#[derive(Clone, Debug, Serialize)]
+pub struct Analysis {
+    /// The model that was checked.
+    pub model: ModelName,
+    /// Whether the model was inferred from the operations.
+    pub model_inferred: bool,
+    /// Each choice among several readings of the history, and each doubt about it, as a sentence.
+    pub reading: Vec<String>,
+    /// The verdicts, in the order in which they are reported.
+    pub verdicts: Vec<Named>,
+    /// The guarantees of registers that were left out, so that nobody takes them for checked.
+    pub not_checked: Vec<Guarantee>,
+}
+
+/// The result of a check, with the name of its promise.
+#[derive(Clone, Debug, Serialize)]
+pub struct Named {
+    /// Name of the guarantee, the consistency level or the model.
+    pub guarantee: String,
+    /// The result.
+    #[serde(flatten)]
+    pub checked: Checked,
+}
+
+impl Analysis {
+    /// Checks a history. `events` are those of the nodes, if they were recorded.
+    ///
+    /// # Errors
+    /// If an operation does not fit the model, an option does not, or the history is ambiguous.
+    pub fn new(
+        history: &History,
+        events: Option<&[NodeEvent]>,
+        options: &Options,
+    ) -> Result<Self, Error> {
+        let analysis = analyse(history, events, options);
+        let Some(alternative) = history.alternative() else { return analysis };
+        let words =
+            |it: &Self| it.verdicts.iter().map(|it| it.checked.verdict.word()).collect::<Vec<_>>();
+        match (analysis, analyse(&alternative, events, options)) {
+            (Ok(whole), Ok(split)) if words(&whole) != words(&split) => Err(in_file(
+                history,
+                "all values are pairs, and the verdict depends on whether they are [key, value]; \
+                 pass --keys independent or --keys none",
+            )),
+            (Err(_), Ok(split)) => Ok(split),
+            (analysis, _) => analysis,
+        }
+    }
+}
+
+fn in_file(history: &History, problem: impl Into<String>) -> Error {
+    Error::File { file: history.source.file.clone(), problem: problem.into() }
+}
+
+fn analyse(
+    history: &History,
+    events: Option<&[NodeEvent]>,
+    options: &Options,
+) -> Result<Analysis, Error> {
+    let invalid = |invalid: Invalid| invalid.in_file(&history.source.file);
+    let model = options.model.map_or_else(|| ModelName::infer(history), Ok)?;
+    let foreign = history.source.functions.iter().find(|f| !model.functions().contains(&&***f));
+    if let Some(operation) = foreign.and_then(|f| history.operations().iter().find(|it| it.f == *f))
+    {
+        let expected =
+            format!("an operation of the model {model}: {}", model.functions().join(", "));
+        return Err(invalid(operation.unknown_function(&expected)));
+    }
+    let is_register = model.is_of_registers(history);
+    if let Some(flag) = options.misfit(model, is_register, history) {
+        return Err(in_file(
+            history,
+            format!("{flag} does not apply to the model {model} here; remove it"),
+        ));
+    }
+    let mut analysis = Analysis {
+        model,
+        model_inferred: options.model.is_none(),
+        reading: reading(history, model, is_register),
+        verdicts: Vec::new(),
+        not_checked: Vec::new(),
+    };
+    let consistency = options.consistency.unwrap_or_default();
+    let check: &dyn Check = match model {
+        _ if is_register
+            && options.model.is_some()
+            && options.guarantees.is_empty()
+            && events.is_none() =>
+        {
+            &Registers
+        }
+        _ if is_register => {
+            check_guarantees(&mut analysis, history, events, options).map_err(invalid)?;
+            return Ok(analysis);
+        }
+        ModelName::Register | ModelName::CasRegister | ModelName::Kv => {
+            &Linearizable(Kv::default())
+        }
+        ModelName::Mutex => &Linearizable(Mutex),
+        ModelName::Set => &options.set,
+        ModelName::Counter => &Counter,
+        ModelName::Bank => &options.bank,
+        ModelName::ListAppend => &ListAppend(consistency),
+        ModelName::RwRegister => &RwRegister(consistency),
+    };
+    options.limits.progress.set(format!("checking {}", check.name()));
+    let checked = check.check_within(history, &options.limits).map_err(invalid)?;
+    analysis.verdicts.push(Named { guarantee: check.name().to_owned(), checked });
+    Ok(analysis)
+}
+
+fn check_guarantees(
+    analysis: &mut Analysis,
+    history: &History,
+    events: Option<&[NodeEvent]>,
+    options: &Options,
+) -> Result<(), Invalid> {
+    history.validate_registers()?;
+    let needs_fields =
+        |it: &Guarantee| matches!(it, Guarantee::MonotonicWrites | Guarantee::WritesFollowReads);
+    if let Some(ignored) = &history.source.ignored
+        && (events.is_some() || options.guarantees.iter().any(needs_fields))
+    {
+        return Err(ignored.clone());
+    }
+    let guarantees = match events {
+        _ if !options.guarantees.is_empty() => options.guarantees.clone(),
+        Some(_) => Guarantee::ALL.to_vec(),
+        None => shown_by(history),
+    };
+    let verdicts = check_valid(history, events.unwrap_or_default(), &guarantees, &options.limits);
+    let named = verdicts
+        .into_iter()
+        .map(|(it, verdict)| Named { guarantee: it.to_string(), checked: verdict.into() });
+    analysis.verdicts = named.collect();
+    analysis.not_checked =
+        Guarantee::ALL.into_iter().filter(|it| !guarantees.contains(it)).collect();
+    Ok(())
+}
+
+/// Describes how the history is read.
+fn reading(history: &History, model: ModelName, is_register: bool) -> Vec<String> {
+    let mut lines = Vec::new();
+    if history.reading().keys == Some(Keys::Independent) {
+        lines.push("each value is [key, value] (--keys independent)".to_owned());
+    }
+    if (is_register && history.has("read")) || model == ModelName::Counter {
+        lines.push(match history.nil_read() {
+            NilRead::Absent => {
+                "a read of nil means that there is no value (--nil-read absent)".to_owned()
+            }
+            NilRead::Any => "a read of nil says nothing, as in Knossos (--nil-read any)".to_owned(),
+        });
+    }
+    if history.has("cas") {
+        lines.push(match history.failed_cas() {
+            FailedCas::DidNotHappen => {
+                "a failed cas did not happen (--failed-cas did-not-happen)".to_owned()
+            }
+            FailedCas::Mismatch => {
+                "a failed cas found another value (--failed-cas mismatch)".to_owned()
+            }
+        });
+    }
+    if let Some(ignored) = history.source.ignored.as_ref().filter(|_| is_register) {
+        lines.push(format!("a field is ignored: {ignored}"));
+    }
+    if let Some(line) = history.source.disorder {
+        lines.push(format!(
+            "the order of the lines counts, but the times contradict it at line {line}; if they are \
+             right, sort the events by time"
+        ));
+    }
+    if history.emptiness().is_none() && !history.operations().iter().any(Operation::is_ok) {
+        lines.push("no operation is ok, so the history shows little".to_owned());
+    }
+    lines
+}
+
+impl Options {
+    /// A flag that was given, and has no meaning for the model.
+    fn misfit(
+        &self,
+        model: ModelName,
+        is_register: bool,
+        history: &History,
+    ) -> Option<&'static str> {
+        let is_search = matches!(model, ModelName::Kv | ModelName::Mutex);
+        let is_other = |it: &Guarantee| !is_search || *it != Guarantee::Linearizable;
+        let is_transactional = matches!(model, ModelName::ListAppend | ModelName::RwRegister);
+        let flags = [
+            ("--guarantee", !is_register && self.guarantees.iter().any(is_other)),
+            ("--initial", !is_register && !history.reading().initial.is_null()),
+            ("--consistency", !is_transactional && self.consistency.is_some()),
+            ("--forbid-stale", model != ModelName::Set && self.set.forbids_stale),
+            ("--total", model != ModelName::Bank && self.bank.total.is_some()),
+            ("--allow-negative", model != ModelName::Bank && self.bank.allows_negative),
+        ];
+        flags.into_iter().find_map(|(flag, is_misfit)| is_misfit.then_some(flag))
+    }
+}
+
+impl ModelName {
+    /// The names of its operations.
+    fn functions(self) -> &'static [&'static str] {
+        match self {
+            Self::Register => &["read", "write", "delete", "get", "put"],
+            Self::CasRegister => &["read", "write", "delete", "cas", "get", "put"],
+            Self::Kv => &["get", "put", "append", "delete", "read", "write"],
+            Self::Mutex => &["acquire", "release"],
+            Self::Set | Self::Counter => &["add", "read"],
+            Self::Bank => &["transfer", "read"],
+            Self::ListAppend | Self::RwRegister => &["txn"],
+        }
+    }
+
+    /// Whether the history is one of registers. Without appends, a key-value store is.
+    pub(crate) fn is_of_registers(self, history: &History) -> bool {
+        match self {
+            Self::Register | Self::CasRegister => true,
+            Self::Kv => !history.has("append"),
+            _ => false,
+        }
+    }
+
+    /// Infers the model from the first operation that only some models have.
+    fn infer(history: &History) -> Result<Self, Error> {
+        let operations = || history.operations().iter();
+        let has = |f| history.has(f);
+        let results = || operations().filter(|it| it.f() == "read").filter_map(Operation::output);
+        let result = results().find(|value| !value.is_null());
+        let Some(first) = operations().find(|operation| operation.f() != "read") else {
+            return Ok(if matches!(result, Some(Value::Map(_))) {
+                Self::Bank
+            } else {
+                Self::Register
+            });
+        };
+        let ambiguous = |one: Self, other: Self| {
+            in_file(history, format!("the operations fit both {one} and {other}; pass --model"))
+        };
+        Ok(match first.f() {
+            "write" | "delete" | "cas" | "get" | "put" if has("cas") => Self::CasRegister,
+            "write" | "delete" | "get" | "put" | "append" if has("append") || has("get") => {
+                Self::Kv
+            }
+            "write" | "delete" | "put" => Self::Register,
+            "acquire" | "release" => Self::Mutex,
+            "transfer" => Self::Bank,
+            "add" => match result {
+                Some(Value::List(_)) => Self::Set,
+                Some(_) => Self::Counter,
+                None if first.input().as_i64().is_none() => Self::Set,
+                // Nobody tests a set with one element.
+                None if operations()
+                    .skip(1)
+                    .any(|it| it.f() == "add" && it.input() == first.input()) =>
+                {
+                    Self::Counter
+                }
+                None => return Err(ambiguous(Self::Set, Self::Counter)),
+            },
+            "txn" => {
+                let steps = || {
+                    operations()
+                        .filter_map(|it| it.output().unwrap_or(it.input()).as_list())
+                        .flatten()
+                };
+                let model = |step: &Value| match step.as_list()? {
+                    [f, ..] if f.as_str() == Some("append") => Some(Self::ListAppend),
+                    [f, ..] if matches!(f.as_str(), Some("w" | "write")) => Some(Self::RwRegister),
+                    _ => None,
+                };
+                let reads_scalar = |step: &Value| matches!(step.as_list(), Some([_, _, value]) if !value.is_null() && value.as_list().is_none());
+                let by_reads =
+                    || if steps().any(reads_scalar) { Self::RwRegister } else { Self::ListAppend };
+                steps().find_map(model).unwrap_or_else(by_reads)
+            }
+            _ => {
+                let known = "read, write, delete, cas, get, put, append, acquire, release, add, transfer or txn";
+                return Err(first.unknown_function(known).in_file(&history.source.file));
+            }
+        })
+    }
+}
+
+impl std::fmt::Display for ModelName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.serialize(f)
+    }
+}

@@ -1,0 +1,134 @@
+//! The interface of a check.
+
+use serde::Serialize;
+
+use crate::{
+    error::Invalid,
+    history::History,
+    limits::Limits,
+    verdict::{Evidence, Verdict},
+};
+
+/// A function from a history to a verdict with evidence.
+///
+/// ```
+/// use splitbrain_checker::{Check, Checked, History, Invalid, Limits, Recorder, Verdict};
+///
+/// /// No two `generate` operations return the same id.
+/// struct UniqueIds;
+///
+/// impl Check for UniqueIds {
+///     fn name(&self) -> &str {
+///         "unique_ids"
+///     }
+///
+///     fn examine(&self, history: &History, _: &Limits) -> Result<Checked, Invalid> {
+///         let mut seen = std::collections::BTreeMap::new();
+///         for operation in history.operations() {
+///             let Some(id) = operation.output() else { continue };
+///             if let Some(first) = seen.insert(id, operation) {
+///                 let why = format!("the id {id} was returned twice");
+///                 return Ok(Verdict::Violated(history.evidence(why, [first, operation])).into());
+///             }
+///         }
+///         Ok(Verdict::Holds.into())
+///     }
+/// }
+///
+/// let recorder = Recorder::new();
+/// recorder.invoke(0, "generate", ()).ok(7);
+/// recorder.invoke(1, "generate", ()).ok(7);
+/// assert!(UniqueIds.check(&recorder.finish()?)?.is_violated());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub trait Check {
+    /// Name of the promise that is checked.
+    fn name(&self) -> &str;
+
+    /// Does the work of the check. Callers use [`Self::check`] or [`Self::check_within`].
+    ///
+    /// # Errors
+    /// At the first operation that the check cannot interpret.
+    fn examine(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid>;
+
+    /// Checks a history within the default limits.
+    ///
+    /// # Errors
+    /// As [`Self::examine`].
+    fn check(&self, history: &History) -> Result<Verdict, Invalid> {
+        Ok(self.check_within(history, &Limits::default())?.verdict)
+    }
+
+    /// Checks a history, and returns all findings. Without a completed operation nothing holds: the
+    /// verdict is `unknown`.
+    ///
+    /// # Errors
+    /// As [`Self::examine`].
+    fn check_within(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid> {
+        let checked = self.examine(history, limits)?;
+        Ok(match history.emptiness() {
+            Some(reason) if !checked.verdict.is_violated() => Verdict::unknown(reason).into(),
+            _ => checked,
+        })
+    }
+}
+
+/// The result of a check.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Checked {
+    /// The verdict. If there are anomalies, its evidence is that of the first forbidden one.
+    #[serde(flatten)]
+    pub verdict: Verdict,
+    /// One example of each kind of anomaly that was found, if the check knows several kinds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub anomalies: Vec<Anomaly>,
+    /// The consistency levels that the anomalies rule out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ruled_out: Vec<String>,
+    /// What a reader must know to understand the verdict.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+/// An example of a kind of anomaly.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Anomaly {
+    /// Name of the kind, such as `G-single` or `lost`.
+    pub name: String,
+    /// Whether it violates the promise that was checked.
+    pub forbidden: bool,
+    /// The proof.
+    #[serde(flatten)]
+    pub evidence: Evidence,
+}
+
+impl Anomaly {
+    /// Creates an anomaly. The sentence of its evidence begins with the name.
+    pub fn new(name: &str, forbidden: bool, mut evidence: Evidence) -> Self {
+        evidence.why = format!("{name}: {}", evidence.why);
+        Self { name: name.to_owned(), forbidden, evidence }
+    }
+}
+
+impl From<Verdict> for Checked {
+    fn from(verdict: Verdict) -> Self {
+        Self { verdict, anomalies: Vec::new(), ruled_out: Vec::new(), notes: Vec::new() }
+    }
+}
+
+/// The promise holds unless an anomaly is forbidden. The worst anomaly comes first.
+impl From<Vec<Anomaly>> for Checked {
+    fn from(mut anomalies: Vec<Anomaly>) -> Self {
+        anomalies.sort_by_key(|anomaly| !anomaly.forbidden);
+        let first = anomalies.first().filter(|anomaly| anomaly.forbidden);
+        let verdict = first.map_or(Verdict::Holds, |it| Verdict::Violated(it.evidence.clone()));
+        Self { anomalies, ..verdict.into() }
+    }
+}
+
+impl Checked {
+    /// The anomalies besides the one that the verdict shows.
+    pub fn other_anomalies(&self) -> &[Anomaly] {
+        self.anomalies.get(usize::from(self.verdict.is_violated())..).unwrap_or_default()
+    }
+}

@@ -1,0 +1,289 @@
+//! Files of histories. The format is recognised by the content.
+//!
+//! Each reader turns its syntax into [`Record`]s, the fields of an event without an interpretation.
+//! No reader panics, and each error names the line and the remedy. `FORMAT.md`, beside the crate's
+//! manifest, describes the formats.
+
+mod edn;
+mod json;
+mod log;
+mod record;
+
+use std::{
+    fs::File,
+    io::{self, BufRead, BufReader, Read, Write},
+    path::Path,
+};
+
+use clap::ValueEnum;
+
+use self::record::Record;
+use crate::{
+    error::{Error, Problem},
+    history::{Builder, FailedCas, History, NilRead, Reading, Source},
+};
+
+/// Size of the buffer of a file. The format is recognised by one buffer of content.
+const BUFFER_BYTES: usize = 1 << 16;
+
+/// Format of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Format {
+    JsonLines,
+    JsonArray,
+    Edn,
+    /// One operation a line: `0 :invoke :read nil`.
+    JepsenLog,
+    /// The same after `INFO  jepsen.util - `, as in Porcupine's test data.
+    PorcupineLog,
+}
+
+/// A format that [`convert`] writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Output {
+    /// JSON Lines: one object a line.
+    #[value(alias = "json")]
+    Jsonl,
+    /// EDN: one map a line, as in Jepsen's `history.edn`.
+    Edn,
+}
+
+impl Format {
+    fn detect(start: &[u8]) -> Self {
+        let start = start.trim_ascii_start();
+        let mut significant = start.iter().filter(|byte| !byte.is_ascii_whitespace());
+        match (significant.next(), significant.next(), significant.next()) {
+            (Some(b'['), Some(b'{'), Some(b':' | b';')) | (Some(b'{'), Some(b':' | b';'), _) => {
+                Self::Edn
+            }
+            (Some(b'['), Some(b'#' | b';' | b',' | b':'), _) | (Some(b'(' | b'#' | b';'), ..) => {
+                Self::Edn
+            }
+            (Some(b'['), ..) => Self::JsonArray,
+            (Some(b'{') | None, ..) => Self::JsonLines,
+            _ => log::detect(&String::from_utf8_lossy(start)).unwrap_or(Self::JsonLines),
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::JsonLines => "JSON Lines",
+            Self::JsonArray => "a JSON array",
+            Self::Edn => "EDN",
+            Self::JepsenLog => "Jepsen's log",
+            Self::PorcupineLog => "Porcupine's log",
+        }
+    }
+
+    /// How the tool that reads this format interprets it.
+    fn reading(self) -> (NilRead, FailedCas) {
+        match self {
+            Self::JsonLines | Self::JsonArray => (NilRead::Absent, FailedCas::DidNotHappen),
+            Self::Edn | Self::JepsenLog => (NilRead::Any, FailedCas::DidNotHappen),
+            Self::PorcupineLog => (NilRead::Absent, FailedCas::Mismatch),
+        }
+    }
+}
+
+/// Where an event is: its line, and its number if it shares the line with others.
+#[derive(Clone, Copy, Debug)]
+struct Place {
+    line: usize,
+    event: Option<usize>,
+}
+
+impl Place {
+    fn line(line: usize) -> Self {
+        Self { line, event: None }
+    }
+
+    fn error(self, file: &str, problem: &Problem) -> Error {
+        let event = self.event.map_or(String::new(), |event| format!("event {event}: "));
+        Error::Line { file: file.to_owned(), line: self.line, problem: format!("{event}{problem}") }
+    }
+}
+
+/// Finds the places of the events in a text, from its beginning to its end.
+#[derive(Default)]
+struct Places {
+    offset: usize,
+    newlines: usize,
+    events: usize,
+}
+
+impl Places {
+    /// The place of the next event, which begins at this offset.
+    fn next(&mut self, text: &[u8], offset: usize) -> Place {
+        let passed = memchr::memchr_iter(b'\n', &text[self.offset..offset]).count();
+        (self.offset, self.newlines, self.events) =
+            (offset, self.newlines + passed, self.events + 1);
+        let shares_line = passed == 0 && self.events > 1;
+        Place { line: self.newlines + 1, event: shares_line.then_some(self.events) }
+    }
+}
+
+/// Receives each event of a file, or the reason why it is unreadable. Returns whether to go on.
+type Sink<'s> = dyn FnMut(Place, Result<&mut Record<'_>, Problem>) -> bool + 's;
+
+/// A file whose format is known.
+struct Input<R> {
+    format: Format,
+    content: BufReader<io::Chain<io::Cursor<Vec<u8>>, R>>,
+}
+
+impl<R: Read> Input<R> {
+    fn new(mut content: R) -> io::Result<Self> {
+        let mut start = Vec::new();
+        content.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut start)?;
+        if start.starts_with("\u{feff}".as_bytes()) {
+            start.drain(..3);
+        }
+        let format = Format::detect(&start);
+        let content = BufReader::new(io::Cursor::new(start).chain(content));
+        Ok(Self { format, content })
+    }
+
+    fn read(mut self, sink: &mut Sink<'_>) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        let by_line = match self.format {
+            Format::JsonLines => json::line,
+            Format::JepsenLog | Format::PorcupineLog => log::line,
+            whole => {
+                self.content.read_to_end(&mut bytes)?;
+                match text(&bytes) {
+                    Ok(text) if whole == Format::Edn => edn::read(text, sink),
+                    Ok(text) => json::array(text, sink),
+                    Err((line, problem)) => drop(sink(Place::line(line), Err(problem))),
+                }
+                return Ok(());
+            }
+        };
+        let mut line = 0;
+        loop {
+            // A buffer of whole lines.
+            bytes.clear();
+            self.content.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut bytes)?;
+            self.content.read_until(b'\n', &mut bytes)?;
+            if bytes.is_empty() {
+                return Ok(());
+            }
+            let (valid, mut start) = (text(&bytes).ok(), 0);
+            let ends = memchr::memchr_iter(b'\n', &bytes).map(|at| at + 1);
+            for end in ends.chain((!bytes.ends_with(b"\n")).then_some(bytes.len())) {
+                let mut record = Record::default();
+                let is_event = match valid
+                    .map_or_else(|| text(&bytes[start..end]), |it| Ok(&it[start..end]))
+                {
+                    Ok(text) if text.trim_ascii().is_empty() => Ok(false),
+                    Ok(text) => by_line(text, &mut record),
+                    Err((_, problem)) => Err(problem),
+                };
+                (line, start) = (line + 1, end);
+                if !matches!(is_event, Ok(false))
+                    && !sink(Place::line(line), is_event.map(|_| &mut record))
+                {
+                    return Ok(());
+                }
+            }
+        }
+    }
+}
+
+/// Decodes UTF-8. An error comes with its line.
+fn text(bytes: &[u8]) -> Result<&str, (usize, Problem)> {
+    str::from_utf8(bytes).map_err(|error| {
+        let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
+        (line, if error.error_len().is_some() { Problem::NotText } else { Problem::Cut })
+    })
+}
+
+fn unreadable(file: &str) -> impl Fn(io::Error) -> Error {
+    move |reason| Error::Unreadable { path: file.into(), reason }
+}
+
+impl History {
+    /// Reads a history from a file, as the tool that writes its format would.
+    ///
+    /// # Errors
+    /// If the file cannot be read, or at the first event that is invalid or impossible.
+    pub fn read(path: &Path) -> Result<Self, Error> {
+        let file = path.display().to_string();
+        Self::parse(File::open(path).map_err(unreadable(&file))?, &file, &Reading::default())
+    }
+
+    /// Parses a history in any format; `file` is its name in errors.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub fn parse(content: impl Read, file: &str, reading: &Reading) -> Result<Self, Error> {
+        match Self::parse_valid(content, file, reading, false)? {
+            (_, Some(error)) => Err(error),
+            (history, None) => Ok(history),
+        }
+    }
+
+    /// Parses the valid events, and returns the error of the first other one. It ends the history
+    /// unless `skips` is set.
+    pub(crate) fn parse_valid(
+        content: impl Read,
+        file: &str,
+        reading: &Reading,
+        skips: bool,
+    ) -> Result<(Self, Option<Error>), Error> {
+        let input = Input::new(content).map_err(unreadable(file))?;
+        let format = input.format;
+        let mut source =
+            Source { file: file.to_owned(), format: Some(format.name()), ..Source::default() };
+        let (mut builder, mut error) = (Builder::default(), None);
+        let mut add = |place: Place, record: Result<&mut Record<'_>, Problem>| {
+            let added =
+                record.and_then(|it| it.add_to(&mut builder, place.line, &mut source.ignored));
+            if let Err(problem) = &added {
+                error.get_or_insert_with(|| place.error(file, problem));
+            }
+            added.is_ok() || skips
+        };
+        input.read(&mut add).map_err(unreadable(file))?;
+        let (nil_read, failed_cas) = format.reading();
+        let reading = Reading {
+            nil_read: reading.nil_read.or(Some(nil_read)),
+            failed_cas: reading.failed_cas.or(Some(failed_cas)),
+            ..reading.clone()
+        };
+        let (history, invalid) = Self::build(builder, source, reading);
+        Ok((history, error.or(invalid.map(|invalid| invalid.in_file(file)))))
+    }
+}
+
+/// Converts a history, with all its fields and the events of the nemesis.
+///
+/// Returns the new file, and the reading under which it means the same as the old one. That has
+/// only the fields that matter for this history and are not the new format's default.
+///
+/// # Errors
+/// As [`History::read`].
+pub fn convert(content: &[u8], file: &str, output: Output) -> Result<(Vec<u8>, Reading), Error> {
+    let history = History::parse(content, file, &Reading::default())?;
+    let mut converted = Vec::new();
+    let mut write = |_, record: Result<&mut Record<'_>, Problem>| {
+        let Ok(record) = record else { return false };
+        let line = match output {
+            Output::Jsonl => json::write(record),
+            Output::Edn => edn::write(record),
+        };
+        writeln!(converted, "{line}").is_ok()
+    };
+    Input::new(content).and_then(|input| input.read(&mut write)).map_err(unreadable(file))?;
+    let format = if output == Output::Edn { Format::Edn } else { Format::JsonLines };
+    let (nil_read, failed_cas) = format.reading();
+    let operations = || history.operations().iter();
+    let reads_nil =
+        operations().any(|it| it.f() == "read" && it.output().is_some_and(|it| it.is_null()));
+    let fails_cas = operations().any(|it| it.f() == "cas" && it.is_failed());
+    let reading = Reading {
+        nil_read: Some(history.nil_read()).filter(|it| reads_nil && *it != nil_read),
+        failed_cas: Some(history.failed_cas()).filter(|it| fails_cas && *it != failed_cas),
+        ..Reading::default()
+    };
+    Ok((converted, reading))
+}

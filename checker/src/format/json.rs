@@ -1,0 +1,204 @@
+//! JSON: one object a line, or one array of objects.
+
+use std::{borrow::Cow, fmt, mem};
+
+use serde::{Deserialize, Deserializer, de};
+
+use super::{Place, Places, Sink, record::Record};
+use crate::{error::Problem, history::Name, value::Visitor};
+
+/// Parses a line of JSON Lines into an empty record. Each line is an event.
+pub(super) fn line<'a>(text: &'a str, record: &mut Record<'a>) -> Result<bool, Problem> {
+    let mut parser = serde_json::Deserializer::from_str(text);
+    match parser.deserialize_map(RecordVisitor(record)).and_then(|()| parser.end()) {
+        Ok(()) => Ok(true),
+        Err(error) if error.is_eof() && !text.ends_with('\n') => Err(Problem::Cut),
+        Err(error) => Err(Problem::of_json(&error)),
+    }
+}
+
+/// Reads an array of events.
+pub(super) fn array(text: &str, sink: &mut Sink<'_>) {
+    let mut places = Places::default();
+    let mut place = |rest: &str| places.next(text.as_bytes(), text.len() - rest.len());
+    let syntax =
+        |detail: &str| Problem::Syntax { format: "a JSON array", detail: detail.to_owned() };
+    let mut rest = text.trim_ascii_start().strip_prefix('[').unwrap_or(text).trim_ascii_start();
+    let (place, problem) = loop {
+        if let Some(after) = rest.strip_prefix(']') {
+            match after.trim_ascii_start() {
+                "" => return,
+                more => break (place(more), syntax("text after its end")),
+            }
+        }
+        let here = place(rest);
+        let mut stream = serde_json::Deserializer::from_str(rest).into_iter::<Record<'_>>();
+        match stream.next() {
+            None => break (here, Problem::Unclosed),
+            Some(Err(error)) if error.is_eof() => break (here, Problem::Cut),
+            Some(Err(error)) if error.is_data() => break (here, Problem::of_json(&error)),
+            Some(Err(error)) => {
+                let line = here.line + error.line().saturating_sub(1);
+                break (Place { line, ..here }, syntax(&Problem::detail(&error)));
+            }
+            Some(Ok(mut record)) => {
+                if !sink(here, Ok(&mut record)) {
+                    return;
+                }
+            }
+        }
+        rest = rest[stream.byte_offset()..].trim_ascii_start();
+        match rest.strip_prefix(',') {
+            Some(next) => rest = next.trim_ascii_start(),
+            None if rest.is_empty() || rest.starts_with(']') => {}
+            None => break (place(rest), syntax("expected `,` or `]`")),
+        }
+    };
+    sink(place, Err(problem));
+}
+
+/// Writes an event as an object.
+pub(super) fn write(record: &Record<'_>) -> String {
+    let fields = record.fields().into_iter();
+    let fields = fields.map(|(name, value)| (name.to_owned(), serde_json::json!(value)));
+    serde_json::Value::Object(fields.collect()).to_string()
+}
+
+impl<'de> Deserialize<'de> for Record<'de> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let mut record = Self::default();
+        from.deserialize_map(RecordVisitor(&mut record))?;
+        Ok(record)
+    }
+}
+
+/// Fills a record in place, since moving it would take a tenth of the time of a large check.
+struct RecordVisitor<'r, 'de>(&'r mut Record<'de>);
+
+impl<'de> de::Visitor<'de> for RecordVisitor<'_, 'de> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an event as an object")
+    }
+
+    fn visit_map<A: de::MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        let record = self.0;
+        let mut seen = [false; Field::Other as usize + 1];
+        let mut other = String::new();
+        while let Some(field) = map.next_key_seed(FieldVisitor(&mut other))? {
+            if mem::replace(&mut seen[field as usize], true) && field != Field::Other {
+                let name = FIELDS[field as usize];
+                return Err(de::Error::custom(format_args!("the field {name} is there twice")));
+            }
+            match field {
+                Field::Index => record.index = map.next_value_seed(Visitor::Lenient)?,
+                Field::Process => record.process = map.next_value()?,
+                Field::Type => record.kind = map.next_value()?,
+                Field::F => record.f = map.next_value()?,
+                Field::Key => record.key = map.next_value()?,
+                Field::Value => record.value = Some(map.next_value()?),
+                Field::Time => record.time = map.next_value_seed(Visitor::Lenient)?,
+                Field::Other => {
+                    record
+                        .others
+                        .push((mem::take(&mut other), map.next_value_seed(Visitor::Lenient)?));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The fields that a record has a place for, in the order of [`Field`].
+const FIELDS: [&str; 7] = ["index", "process", "type", "f", "key", "value", "time"];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Field {
+    Index,
+    Process,
+    Type,
+    F,
+    Key,
+    Value,
+    Time,
+    Other,
+}
+
+/// Recognises the name of a field, and stores it if it is another one.
+struct FieldVisitor<'n>(&'n mut String);
+
+impl<'de> de::DeserializeSeed<'de> for FieldVisitor<'_> {
+    type Value = Field;
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Field, D::Error> {
+        from.deserialize_identifier(self)
+    }
+}
+
+impl de::Visitor<'_> for FieldVisitor<'_> {
+    type Value = Field;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the name of a field")
+    }
+
+    fn visit_str<E>(self, name: &str) -> Result<Field, E> {
+        Ok(match name {
+            "index" => Field::Index,
+            "process" => Field::Process,
+            "type" => Field::Type,
+            "f" => Field::F,
+            "key" => Field::Key,
+            "value" => Field::Value,
+            "time" => Field::Time,
+            _ => {
+                name.clone_into(self.0);
+                Field::Other
+            }
+        })
+    }
+}
+
+impl<'de> Deserialize<'de> for Name<'de> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(NameVisitor)
+    }
+}
+
+/// Borrows a string, and leaves everything else to the visitor of values.
+struct NameVisitor;
+
+macro_rules! as_value {
+    ($($method:ident($type:ty)),*) => {$(
+        fn $method<E: de::Error>(self, found: $type) -> Result<Name<'de>, E> {
+            Visitor::Exact.$method(found).map(Name::Other)
+        }
+    )*};
+}
+
+impl<'de> de::Visitor<'de> for NameVisitor {
+    type Value = Name<'de>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Visitor::Exact.expecting(f)
+    }
+
+    fn visit_borrowed_str<E>(self, text: &'de str) -> Result<Name<'de>, E> {
+        Ok(Name::Text(Cow::Borrowed(text)))
+    }
+
+    as_value!(visit_bool(bool), visit_i64(i64), visit_u64(u64), visit_f64(f64), visit_str(&str));
+
+    fn visit_unit<E>(self) -> Result<Name<'de>, E> {
+        Ok(Name::default())
+    }
+
+    fn visit_seq<A: de::SeqAccess<'de>>(self, list: A) -> Result<Name<'de>, A::Error> {
+        Visitor::Exact.visit_seq(list).map(Name::Other)
+    }
+
+    fn visit_map<A: de::MapAccess<'de>>(self, map: A) -> Result<Name<'de>, A::Error> {
+        Visitor::Exact.visit_map(map).map(Name::Other)
+    }
+}

@@ -1,0 +1,153 @@
+//! The fields of an event as a file has them, and their interpretation.
+
+use crate::{
+    error::{Invalid, Problem},
+    history::{
+        Builder, ClientEvent, Details, EventKind, Level, Mark, Name, Nemesis, Version, invalid,
+    },
+    value::Value,
+};
+
+/// The fields of an event. One that is missing is null.
+#[derive(Debug, Default)]
+pub(super) struct Record<'a> {
+    pub(super) index: Value,
+    pub(super) process: Value,
+    pub(super) kind: Name<'a>,
+    pub(super) f: Name<'a>,
+    pub(super) key: Name<'a>,
+    /// `None` if it is missing in a format that tells this from null.
+    pub(super) value: Option<Value>,
+    pub(super) time: Value,
+    pub(super) others: Vec<(String, Value)>,
+}
+
+impl Record<'_> {
+    /// The fields that are there, in the order in which they are written.
+    pub(super) fn fields(&self) -> Vec<(&str, Value)> {
+        let known = [
+            ("index", self.index.clone()),
+            ("process", self.process.clone()),
+            ("type", self.kind.to_value()),
+            ("f", self.f.to_value()),
+            ("key", self.key.to_value()),
+            ("value", self.value.clone().unwrap_or_default()),
+            ("time", self.time.clone()),
+        ];
+        let known = known.into_iter().filter(|(name, value)| *name == "value" || !value.is_null());
+        known.chain(self.others.iter().map(|(name, value)| (&**name, value.clone()))).collect()
+    }
+
+    /// Adds the event to a history. `ignored` gets the first field of the guarantees that has a
+    /// wrong type.
+    pub(super) fn add_to(
+        &mut self,
+        builder: &mut Builder,
+        line: usize,
+        ignored: &mut Option<Invalid>,
+    ) -> Result<(), Problem> {
+        let line = u32::try_from(line).unwrap_or(u32::MAX);
+        let time = self.time.as_u64().unwrap_or(0);
+        let mark = Mark { index: self.index.as_u64(), time, line, position: 0 };
+        if self.process.as_str().is_some_and(|name| name.starts_with("nemesis")) {
+            let value = self.value.take().unwrap_or_default();
+            builder.push_nemesis(Nemesis { f: self.f.to_value().name(), value, mark });
+            return Ok(());
+        }
+        let kind = match self.kind.as_str() {
+            Some("invoke") => EventKind::Invoke,
+            Some("ok") => EventKind::Ok,
+            Some("fail") => EventKind::Fail,
+            Some("info") => EventKind::Info,
+            _ => return Err(expected("type", &self.kind.to_value(), "invoke, ok, fail or info")),
+        };
+        // Elle needs neither the name nor the process of a transaction.
+        let f = match self.f.as_str() {
+            Some(f) => f,
+            None if self.f.is_null() && self.value.as_ref().is_some_and(is_transaction) => "txn",
+            None => return Err(expected("f", &self.f.to_value(), "the name of the operation")),
+        };
+        let process = match self.process.as_u64() {
+            Some(process) => process,
+            None if self.process.is_null() && f == "txn" => 0,
+            None => return Err(expected("process", &self.process, "a number from 0, or nemesis")),
+        };
+        let needs_value = || match kind {
+            EventKind::Invoke => matches!(f, "write" | "put" | "cas" | "append" | "add" | "txn"),
+            EventKind::Ok => matches!(f, "read" | "get" | "txn"),
+            EventKind::Fail | EventKind::Info => false,
+        };
+        if self.value.is_none() && needs_value() {
+            let what = if kind == EventKind::Ok { "result" } else { "argument" };
+            return Err(expected("value", &Value::Null, &format!("the {what} of the {f}")));
+        }
+        let details = details(&self.others, mark, ignored);
+        let value = self.value.take().unwrap_or_default();
+        builder.push(ClientEvent { process, kind, f, key: &self.key, value, mark, details })
+    }
+}
+
+fn expected(field: &'static str, found: &Value, expected: &str) -> Problem {
+    let found = if found.is_null() { "missing".to_owned() } else { found.brief() };
+    Problem::Expected { field, found, expected: expected.to_owned() }
+}
+
+fn is_transaction(value: &Value) -> bool {
+    let is_step = |step: &Value| matches!(step.as_list(), Some([f, _, _]) if f.as_str().is_some());
+    value.as_list().is_some_and(|steps| steps.iter().all(is_step))
+}
+
+/// Interprets the optional fields. One of a wrong type counts as missing.
+fn details(
+    fields: &[(String, Value)],
+    mark: Mark,
+    ignored: &mut Option<Invalid>,
+) -> Option<Box<Details>> {
+    const NUMBER: &str = "a number from 0";
+    const VERSION: &str = "[epoch, offset], two numbers from 0";
+    const LEVEL: &str = "local, lease, quorum or replica";
+    let (mut it, mut has_any) = (Details::default(), false);
+    for (name, value) in fields.iter().filter(|(_, value)| !value.is_null()) {
+        let small = value.as_u64().and_then(|number| u32::try_from(number).ok());
+
+        let (field, expected, is_valid) = match &**name {
+            "session" => ("session", NUMBER, set(&mut it.session, value.as_u64())),
+            "slot" => ("slot", NUMBER, set(&mut it.slot, small)),
+            "shard" => ("shard", NUMBER, set(&mut it.shard, small)),
+            "version_shard" => ("version_shard", NUMBER, set(&mut it.version_shard, small)),
+            "version" => ("version", VERSION, set(&mut it.version, version(value))),
+            "token" => ("token", VERSION, set(&mut it.token, version(value))),
+            "level" => ("level", LEVEL, set(&mut it.level, level(value))),
+            "error" => ("error", "", set(&mut it.error, Some(value.name()))),
+            // Jepsen names its nodes.
+            "node" if set(&mut it.node, value.as_u64()) => ("node", NUMBER, true),
+            _ => continue,
+        };
+        has_any |= is_valid;
+        if !is_valid && ignored.is_none() {
+            *ignored = Some(invalid(mark, field, value, expected));
+        }
+    }
+    has_any.then(|| Box::new(it))
+}
+
+/// Sets a field, and returns whether it has a value.
+fn set<T>(field: &mut Option<T>, value: Option<T>) -> bool {
+    *field = value;
+    field.is_some()
+}
+
+fn version(value: &Value) -> Option<Version> {
+    let (epoch, offset) = value.as_pair()?;
+    Some(Version { epoch: epoch.as_u64()?, offset: offset.as_u64()? })
+}
+
+fn level(value: &Value) -> Option<Level> {
+    match value.as_str()? {
+        "local" => Some(Level::Local),
+        "lease" => Some(Level::Lease),
+        "quorum" => Some(Level::Quorum),
+        "replica" => Some(Level::Replica),
+        _ => None,
+    }
+}

@@ -1,0 +1,141 @@
+//! Checks the guarantees of a replicated register: those of sessions, of quorums, and
+//! linearizability.
+
+use std::cell::LazyCell;
+
+use crate::{
+    accepted_loss,
+    guarantee::Guarantee,
+    history::{History, Operation},
+    limits::Limits,
+    linearizable,
+    node_events::NodeEvent,
+    phantom,
+    quorum::{
+        availability::{self, Gap},
+        connectivity, convergence, durability, lost_write, one_log,
+        records::NodeEventIndex,
+        recovery,
+    },
+    sessions::{monotonic_reads, read_your_writes, write_order},
+    verdict::Verdict,
+    versions::VersionIndex,
+};
+
+/// Checks guarantees of one history, in the given order. `events` are the nodes' own, and may be
+/// empty. A history with other operations than those of registers is `unknown`.
+pub fn check_all(
+    history: &History,
+    events: &[NodeEvent],
+    guarantees: &[Guarantee],
+    limits: &Limits,
+) -> Vec<(Guarantee, Verdict)> {
+    if let Err(invalid) = history.validate_registers() {
+        return guarantees.iter().map(|&it| (it, Verdict::unknown(invalid.to_string()))).collect();
+    }
+    check_valid(history, events, guarantees, limits)
+}
+
+/// As [`check_all`], for a history that is known to be one of registers.
+pub(crate) fn check_valid(
+    history: &History,
+    events: &[NodeEvent],
+    guarantees: &[Guarantee],
+    limits: &Limits,
+) -> Vec<(Guarantee, Verdict)> {
+    let (emptiness, registers) = (history.emptiness(), history.registers());
+    let history = &*registers;
+    // A loss changes what was written, not when the store answered.
+    let (answered, remains) = (history, accepted_loss::remains(history, events));
+    let (history, events) = remains.as_ref().map_or((history, events), |(it, of)| (it, of));
+    let records = NodeEventIndex::new(events);
+    let versions = VersionIndex::new(history);
+    let linearizable = LazyCell::new(|| linearizable::register::check(history, limits));
+    // Without versions and weaker reads, linearizability implies the guarantees of sessions.
+    let is_implied = LazyCell::new(|| {
+        let is_plain = |it: &Operation| it.version().is_none() && it.level().is_none();
+        guarantees.contains(&Guarantee::Linearizable)
+            && history.operations().iter().all(is_plain)
+            && linearizable.holds()
+    });
+    let check = |guarantee| {
+        limits.progress.set(format!("checking {guarantee}"));
+        if let Some(reason) = missing_input(history, events, guarantee) {
+            return Verdict::unknown(reason);
+        }
+        match guarantee {
+            Guarantee::ReadYourWrites | Guarantee::MonotonicReads if *is_implied => Verdict::Holds,
+            Guarantee::ReadYourWrites => read_your_writes::check(history, &versions),
+            Guarantee::ReadYourWritesStable => {
+                read_your_writes::check_stable(history, &versions, events)
+            }
+            Guarantee::MonotonicReads => monotonic_reads::check(history, &versions),
+            Guarantee::MonotonicWrites => write_order::monotonic_writes(history, &versions),
+            Guarantee::WritesFollowReads => write_order::writes_follow_reads(history, &versions),
+            Guarantee::QuorumDurability => durability::check(history, &versions, &records),
+            Guarantee::NoQuorumNoAck => connectivity::check(history, &records),
+            Guarantee::NoLostWrite => lost_write::check(history, &versions, &records),
+            Guarantee::NoPhantom => phantom::check(history),
+            Guarantee::OneLog => one_log::check(history, &records),
+            Guarantee::Convergence => convergence::check(history, &records),
+            Guarantee::Availability => availability::check(answered, &records),
+            Guarantee::Recovery => recovery::check(history, &records),
+            Guarantee::Linearizable => linearizable.clone(),
+        }
+    };
+    let verdict = |guarantee| match (check(guarantee), emptiness) {
+        (verdict, Some(reason)) if !verdict.is_violated() => Verdict::unknown(reason),
+        (verdict, _) => verdict,
+    };
+    guarantees.iter().map(|&guarantee| (guarantee, verdict(guarantee))).collect()
+}
+
+/// The longest time that clients waited for an acknowledged write of a shard while enough of its
+/// members were healthy.
+///
+/// `None` if the events do not show which members were healthy, or if no client waited for a write.
+pub fn longest_gap(history: &History, events: &[NodeEvent]) -> Option<Gap> {
+    availability::longest_gap(&history.registers(), &NodeEventIndex::new(events))
+}
+
+/// The input that every check of a guarantee needs, if it is missing.
+fn missing_input(
+    history: &History,
+    events: &[NodeEvent],
+    guarantee: Guarantee,
+) -> Option<&'static str> {
+    let needs_events = matches!(
+        guarantee,
+        Guarantee::ReadYourWritesStable
+            | Guarantee::QuorumDurability
+            | Guarantee::NoQuorumNoAck
+            | Guarantee::OneLog
+            | Guarantee::Convergence
+            | Guarantee::Availability
+            | Guarantee::Recovery
+    );
+    let needs_order = needs_events && guarantee != Guarantee::OneLog;
+    if needs_events && events.is_empty() {
+        Some("there are no node events")
+    } else if needs_order && !history.source.is_indexed {
+        Some("the history has no field index, which orders it among the node events")
+    } else {
+        None
+    }
+}
+
+/// The guarantees that a history of registers can show without node events.
+pub(crate) fn shown_by(history: &History) -> Vec<Guarantee> {
+    let operations = || history.operations().iter();
+    let has_versions = operations().any(|it| it.is_ok() && it.version().is_some());
+    let is_shown = |guarantee: &Guarantee| match guarantee {
+        Guarantee::ReadYourWrites | Guarantee::MonotonicReads | Guarantee::Linearizable => true,
+        Guarantee::MonotonicWrites | Guarantee::WritesFollowReads => has_versions,
+        Guarantee::NoPhantom => {
+            operations().filter(|it| it.is_failed()).any(Operation::is_write)
+                && !phantom::check(&history.registers()).is_unknown()
+        }
+        _ => false,
+    };
+    Guarantee::ALL.into_iter().filter(is_shown).collect()
+}

@@ -1,0 +1,255 @@
+//! An operation: an invocation and its completion.
+
+use std::{fmt, sync::Arc};
+
+use super::event::{EventKind, Level, Version};
+use crate::{
+    error::{Invalid, Problem},
+    value::Value,
+};
+
+/// Position in the order of events, counted from 0.
+pub(crate) type Position = u32;
+
+/// Completion of an operation that stays open permanently.
+pub(crate) const NEVER: Position = Position::MAX;
+
+/// A key, as its index in the history.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub(crate) struct KeyId(pub(crate) u32);
+
+/// An interned value of a register: equal values of one key have equal ids.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub(crate) struct ValueId(pub(crate) u32);
+
+impl ValueId {
+    /// The value before the first write. As a rule it is no value, which a delete writes, too.
+    pub(crate) const INITIAL: Self = Self(0);
+}
+
+/// What an operation is to a register.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Access {
+    Read,
+    Write,
+    Delete,
+    /// A compare-and-set that has not failed, as a write.
+    Cas,
+    /// A successful compare-and-set, as a read of the value that it expected.
+    Compare,
+    /// A failed compare-and-set. It is neither a write nor a read of a known value.
+    FailedCas,
+    /// No operation of a register.
+    Other,
+}
+
+impl Access {
+    pub(crate) fn of(f: &str) -> Self {
+        match f {
+            "read" | "get" => Self::Read,
+            "write" | "put" => Self::Write,
+            "delete" => Self::Delete,
+            "cas" => Self::Cas,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// The client that an operation belongs to.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub(crate) enum Session {
+    Named(u64),
+    /// A process without a session; it is a session of its own.
+    Process(u64),
+}
+
+impl fmt::Display for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Named(session) => write!(f, "session {session}"),
+            Self::Process(process) => write!(f, "process {process}"),
+        }
+    }
+}
+
+/// When and where an event was recorded.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Mark {
+    /// Position in the global order that the history shares with the node events.
+    pub(crate) index: Option<u64>,
+    /// In nanoseconds; 0 if it is unknown.
+    pub(crate) time: u64,
+    pub(crate) line: u32,
+    pub(crate) position: Position,
+}
+
+/// The optional fields of an operation, which `Event` describes. Most histories have none.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Details {
+    pub(crate) session: Option<u64>,
+    pub(crate) slot: Option<u32>,
+    pub(crate) shard: Option<u32>,
+    pub(crate) node: Option<u64>,
+    pub(crate) level: Option<Level>,
+    pub(crate) version: Option<Version>,
+    pub(crate) version_shard: Option<u32>,
+    /// The token of the invocation.
+    pub(crate) token: Option<Version>,
+    pub(crate) reply_token: Option<Version>,
+    pub(crate) error: Option<String>,
+}
+
+/// An operation: an invocation and its completion.
+#[derive(Clone, Debug)]
+pub struct Operation {
+    pub(crate) process: u64,
+    pub(crate) f: Arc<str>,
+    pub(crate) key: KeyId,
+    pub(crate) input: Value,
+    /// Value of the completion, whatever the outcome.
+    pub(crate) output: Value,
+    /// `Ok`, `Fail`, or `Info`, which is also the outcome without a completion.
+    pub(crate) outcome: EventKind,
+    pub(crate) invoked: Position,
+    /// Position of the `ok` or `fail`; [`NEVER`] if there is none.
+    pub(crate) completed: Position,
+    pub(crate) invocation: Mark,
+    pub(crate) completion: Option<Mark>,
+    pub(crate) details: Option<Box<Details>>,
+    pub(crate) access: Access,
+    /// Of a register: the written value, or the result of an `ok` read.
+    pub(crate) value: ValueId,
+    /// Of a compare-and-set: the value that it expects.
+    pub(crate) expected: ValueId,
+}
+
+impl Operation {
+    /// The logical client.
+    pub fn process(&self) -> u64 {
+        self.process
+    }
+
+    /// Name of the operation, such as `read`.
+    pub fn f(&self) -> &str {
+        &self.f
+    }
+
+    /// The value of the invocation, without the key.
+    pub fn input(&self) -> &Value {
+        &self.input
+    }
+
+    /// The result, without the key; `None` unless the operation is `ok`.
+    pub fn output(&self) -> Option<&Value> {
+        self.is_ok().then_some(&self.output)
+    }
+
+    /// `Ok`, `Fail`, or `Info`, which is also the outcome without a completion.
+    pub fn outcome(&self) -> EventKind {
+        self.outcome
+    }
+
+    /// Whether it was acknowledged.
+    pub fn is_ok(&self) -> bool {
+        self.outcome == EventKind::Ok
+    }
+
+    /// Whether it certainly did not happen.
+    pub fn is_failed(&self) -> bool {
+        self.outcome == EventKind::Fail
+    }
+
+    /// Whether it changes a register: a write, a delete, or a compare-and-set.
+    pub fn is_write(&self) -> bool {
+        matches!(self.access, Access::Write | Access::Delete | Access::Cas)
+    }
+
+    /// `self < other`: this operation ended as `ok` or `fail` before the other was invoked.
+    pub fn precedes(&self, other: &Self) -> bool {
+        self.completed < other.invoked
+    }
+
+    /// The error that a check does not know this operation. `expected` lists those that it knows.
+    pub fn unknown_function(&self, expected: &str) -> Invalid {
+        invalid(self.invocation, "f", &Value::String(self.f.clone()), expected)
+    }
+
+    /// The error that the value of the invocation is not what a check `expected`.
+    pub fn invalid_input(&self, expected: &str) -> Invalid {
+        invalid(self.invocation, "value", &self.input, expected)
+    }
+
+    /// The error that the result is not what a check `expected`.
+    pub fn invalid_output(&self, expected: &str) -> Invalid {
+        invalid(self.completion.unwrap_or(self.invocation), "value", &self.output, expected)
+    }
+
+    pub(crate) fn session(&self) -> Session {
+        let named = self.details.as_ref().and_then(|details| details.session);
+        named.map_or(Session::Process(self.process), Session::Named)
+    }
+
+    pub(crate) fn slot(&self) -> Option<u32> {
+        self.details.as_ref()?.slot
+    }
+
+    /// The node that replied.
+    pub(crate) fn node(&self) -> Option<u64> {
+        self.details.as_ref()?.node
+    }
+
+    /// The shard that replied.
+    pub(crate) fn shard(&self) -> Option<u32> {
+        self.details.as_ref()?.shard
+    }
+
+    pub(crate) fn level(&self) -> Option<Level> {
+        self.details.as_ref()?.level
+    }
+
+    /// Version of the entry that wrote the returned value, or that this write became.
+    pub(crate) fn version(&self) -> Option<Version> {
+        self.details.as_ref()?.version
+    }
+
+    /// The shard whose log has that version.
+    pub(crate) fn version_shard(&self) -> Option<u32> {
+        self.details.as_ref()?.version_shard.or(self.shard())
+    }
+
+    /// Whether the invocation carried a session token.
+    pub(crate) fn has_token(&self) -> bool {
+        self.details.as_ref().is_some_and(|details| details.token.is_some())
+    }
+
+    /// Whether it is an `ok` read of a level that is to be linearizable.
+    pub(crate) fn is_strong_read(&self) -> bool {
+        let is_strong = matches!(self.level(), None | Some(Level::Lease | Level::Quorum));
+        !self.is_write() && self.is_ok() && is_strong
+    }
+
+    /// The value that it wrote to a register, or found there.
+    pub(crate) fn register_value(&self) -> &Value {
+        match (self.access, self.input.as_pair()) {
+            (Access::Write, _) => &self.input,
+            (Access::Read, _) if self.is_ok() => &self.output,
+            (Access::Compare, Some((from, _))) => from,
+            (Access::Cas | Access::FailedCas, Some((_, to))) => to,
+            _ => &Value::Null,
+        }
+    }
+
+    /// The written or returned value of a register, as text for messages.
+    pub(crate) fn value_text(&self) -> String {
+        match self.register_value() {
+            _ if self.access == Access::Delete => "nothing (a delete)".to_owned(),
+            Value::Null => "nothing".to_owned(),
+            value => value.brief(),
+        }
+    }
+}
+
+pub(crate) fn invalid(at: Mark, field: &'static str, found: &Value, expected: &str) -> Invalid {
+    let problem = Problem::Expected { field, found: found.brief(), expected: expected.to_owned() };
+    Invalid { line: at.line as usize, problem: problem.to_string() }
+}

@@ -1,0 +1,42 @@
+//! Checks without a search, after those of Jepsen: a [`Set`], a [`Counter`] and a [`Bank`].
+//!
+//! Each key of a history is an object of its own. They take about linear time, and check less than
+//! linearizability: each read must be possible, but the reads need not agree on one order.
+
+mod bank;
+mod counter;
+mod set;
+
+pub use self::{bank::Bank, counter::Counter, set::Set};
+use crate::{
+    check::Anomaly,
+    history::{History, Operation},
+    map::Map,
+};
+
+/// The first example of each kind of anomaly, and the number of all.
+#[derive(Default)]
+struct Tally<'h>(Map<&'static str, (usize, String, Vec<&'h Operation>)>);
+
+impl<'h> Tally<'h> {
+    fn add(&mut self, name: &'static str, example: impl FnOnce() -> (String, Vec<&'h Operation>)) {
+        let new = || {
+            let (why, operations) = example();
+            (0, why, operations)
+        };
+        self.0.entry(name).or_insert_with(new).0 += 1;
+    }
+
+    /// The anomalies in the order of `kinds`, each a name and whether it is forbidden. `unit` is
+    /// what was counted, in the plural.
+    fn anomalies(mut self, history: &History, kinds: &[(&str, bool)], unit: &str) -> Vec<Anomaly> {
+        let anomaly = |&(name, forbidden): &(&str, bool)| {
+            let (count, mut why, operations) = self.0.swap_remove(name)?;
+            if count > 1 {
+                why += &format!(" ({count} such {unit} in all)");
+            }
+            Some(Anomaly::new(name, forbidden, history.evidence(why, operations)))
+        };
+        kinds.iter().filter_map(anomaly).collect()
+    }
+}

@@ -1,0 +1,147 @@
+//! Transfers between accounts, after Jepsen's `bank`.
+
+use super::Tally;
+use crate::{
+    check::{Check, Checked},
+    error::Invalid,
+    history::{History, KeyId, Operation},
+    limits::Limits,
+    map::Map,
+    value::Value,
+    verdict::Verdict,
+};
+
+/// Checks accounts with the operations `transfer` and `read`.
+///
+/// A read returns all balances, as a map or a list. Every read must have the same accounts, each
+/// with a balance, and the same total.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Bank {
+    /// The sum of all balances. By default it is the one that most reads return.
+    pub total: Option<i64>,
+    /// Whether a balance may be negative.
+    pub allows_negative: bool,
+}
+
+/// An `ok` read.
+struct Snapshot<'h> {
+    read: &'h Operation,
+    /// Each account, and its balance unless that is nil.
+    balances: Vec<(Value, Option<i64>)>,
+    total: i128,
+}
+
+impl<'h> Snapshot<'h> {
+    fn new(read: &'h Operation) -> Result<Self, Invalid> {
+        let invalid = || read.invalid_output("a map from accounts to whole numbers");
+        let balance = |account: Value, value: &Value| match value {
+            Value::Null | Value::Int(_) => Ok((account, value.as_i64())),
+            _ => Err(invalid()),
+        };
+        let balances: Result<Vec<_>, Invalid> = match &read.output {
+            Value::Map(map) => {
+                map.iter().map(|(account, it)| balance(account.clone(), it)).collect()
+            }
+            Value::List(list) => {
+                (0..).zip(&**list).map(|(at, it)| balance(Value::Int(at), it)).collect()
+            }
+            _ => Err(invalid()),
+        };
+        let balances = balances?;
+        let total = balances.iter().filter_map(|(_, it)| it.map(i128::from)).sum();
+        Ok(Self { read, balances, total })
+    }
+
+    /// An account that the other read lacks.
+    fn account_missing_in(&self, other: &Self) -> Option<&Value> {
+        let lacks =
+            |account: &&Value| other.balances.binary_search_by(|it| it.0.cmp(account)).is_err();
+        self.balances.iter().map(|(account, _)| account).find(lacks)
+    }
+}
+
+impl Check for Bank {
+    fn name(&self) -> &str {
+        "bank"
+    }
+
+    fn examine(&self, history: &History, _: &Limits) -> Result<Checked, Invalid> {
+        let (mut tally, mut totals) = (Tally::default(), Vec::new());
+        for key in history.key_ids() {
+            totals.extend(self.check_key(history, key, &mut tally)?);
+        }
+        let kinds = [
+            ("wrong-total", true),
+            ("wrong-accounts", true),
+            ("nil-balance", true),
+            ("negative-balance", true),
+        ];
+        let mut checked = Checked::from(tally.anomalies(history, &kinds, "reads"));
+        match (totals.first(), self.total) {
+            (None, _) => checked.verdict = Verdict::unknown("no read returned the balances"),
+            (Some(total), None) => {
+                checked
+                    .notes
+                    .push(format!("the total is taken from the reads as {total}; see --total"));
+            }
+            _ => {}
+        }
+        Ok(checked)
+    }
+}
+
+impl Bank {
+    /// Returns the expected total, if there is a read.
+    fn check_key<'h>(
+        &self,
+        history: &'h History,
+        key: KeyId,
+        tally: &mut Tally<'h>,
+    ) -> Result<Option<i128>, Invalid> {
+        let mut reads = Vec::new();
+        for operation in history.on_key(key) {
+            match operation.f() {
+                "read" if operation.is_ok() => reads.push(Snapshot::new(operation)?),
+                "read" | "transfer" => {}
+                _ => return Err(operation.unknown_function("transfer or read")),
+            }
+        }
+        let mut votes: Map<(i128, usize), (usize, &Snapshot<'h>)> = Map::default();
+        for read in &reads {
+            votes.entry((read.total, read.balances.len())).or_insert((0, read)).0 += 1;
+        }
+        let Some(&(_, usual)) = votes.values().rev().max_by_key(|(count, _)| *count) else {
+            return Ok(None);
+        };
+        let (total, on) = (self.total.map_or(usual.total, i128::from), history.on(key));
+        for it in &reads {
+            let both = || vec![usual.read, it.read];
+            let with =
+                |is_wrong: fn(Option<i64>) -> bool| it.balances.iter().find(|it| is_wrong(it.1));
+            if let Some(account) = it.account_missing_in(usual).or(usual.account_missing_in(it)) {
+                let why = format!(
+                    "one read{on} has the account {}, and another lacks it",
+                    account.brief()
+                );
+                tally.add("wrong-accounts", || (why, both()));
+            } else if let Some((account, _)) = with(|balance| balance.is_none()) {
+                let why = format!("a read{on} has no balance for the account {}", account.brief());
+                tally.add("nil-balance", || (why, vec![it.read]));
+            } else if it.total != total {
+                let sum = format!("the balances of a read{on} add up to {}", it.total);
+                tally.add("wrong-total", || match self.total {
+                    Some(_) => (format!("{sum}, not {total}"), vec![it.read]),
+                    None => (format!("{sum}, and those of another to {total}"), both()),
+                });
+            }
+            if let Some((account, Some(balance))) =
+                with(|balance| balance.is_some_and(i64::is_negative))
+                && !self.allows_negative
+            {
+                let why = format!("a read{on} shows {balance} in the account {}", account.brief());
+                tally.add("negative-balance", || (why, vec![it.read]));
+            }
+        }
+        Ok(Some(total))
+    }
+}

@@ -1,0 +1,106 @@
+//! A counter, after Jepsen's `counter`, and with negative amounts, too.
+
+use super::Tally;
+use crate::{
+    check::{Check, Checked},
+    error::Invalid,
+    history::{History, KeyId, Operation},
+    limits::Limits,
+    map::Map,
+    value::Value,
+};
+
+/// Checks a counter with the operations `add` and `read`. It is 0 at first.
+///
+/// A read includes every `add` that was `ok` before it began, and may include each other one that
+/// began before it ended and did not fail. Its result must lie between the least and the greatest
+/// such sum.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counter;
+
+impl Check for Counter {
+    fn name(&self) -> &str {
+        "counter"
+    }
+
+    fn examine(&self, history: &History, _: &Limits) -> Result<Checked, Invalid> {
+        let mut tally = Tally::default();
+        for key in history.key_ids() {
+            check_key(history, key, &mut tally)?;
+        }
+        let mut checked = Checked::from(tally.anomalies(
+            history,
+            &[("too-low", true), ("too-high", true)],
+            "reads",
+        ));
+        if !history.operations().iter().any(|it| it.f() == "read" && it.is_ok()) {
+            checked.notes.push("no read returned, so nothing could contradict the adds".to_owned());
+        }
+        Ok(checked)
+    }
+}
+
+/// Sums of the positive and of the negative amounts.
+#[derive(Clone, Copy, Default)]
+struct Sums {
+    up: i128,
+    down: i128,
+}
+
+impl Sums {
+    fn add(&mut self, amount: i64) {
+        *if amount > 0 { &mut self.up } else { &mut self.down } += i128::from(amount);
+    }
+}
+
+fn check_key<'h>(history: &'h History, key: KeyId, tally: &mut Tally<'h>) -> Result<(), Invalid> {
+    let mut events = Vec::new();
+    for operation in history.on_key(key) {
+        let number = match (operation.f(), operation.output()) {
+            ("add", _) => operation
+                .input()
+                .as_i64()
+                .ok_or_else(|| operation.invalid_input("a whole number"))?,
+            ("read", Some(Value::Null)) if !history.is_blind(operation) => 0,
+            ("read", None | Some(Value::Null)) => continue,
+            ("read", Some(sum)) => {
+                sum.as_i64().ok_or_else(|| operation.invalid_output("a whole number"))?
+            }
+            _ => return Err(operation.unknown_function("add or read")),
+        };
+        events.extend((!operation.is_failed()).then_some((operation.invoked, operation, number)));
+        events.extend(operation.is_ok().then_some((operation.completed, operation, number)));
+    }
+    events.sort_by_key(|(position, ..)| *position);
+    let (mut begun, mut done, mut last_done) = (Sums::default(), Sums::default(), None);
+    let mut reads: Map<u32, (Sums, Option<&Operation>)> = Map::default();
+    for (position, operation, number) in events {
+        match (operation.f() == "add", position == operation.invoked) {
+            (true, true) => begun.add(number),
+            (true, false) => {
+                done.add(number);
+                last_done = Some(operation);
+            }
+            (false, true) => drop(reads.insert(position, (done, last_done))),
+            (false, false) => {
+                let (before, last) = reads.swap_remove(&operation.invoked).unwrap_or_default();
+                let (least, greatest) = (before.up + begun.down, before.down + begun.up);
+                let (name, bound) = match i128::from(number) {
+                    sum if sum < least => ("too-low", format!("at least {least}")),
+                    sum if sum > greatest => ("too-high", format!("at most {greatest}")),
+                    _ => continue,
+                };
+                tally.add(name, || {
+                    let why = format!(
+                        "a read{} returned {number}, but the adds before and during it make {bound}; \
+                         those acknowledged before it make {}",
+                        history.on(key),
+                        before.up + before.down,
+                    );
+                    (why, last.into_iter().chain([operation]).collect())
+                });
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,97 @@
+//! The input of the search: the calls on one key, and when each may take effect.
+
+use super::model::{Effect, Model};
+use crate::{
+    history::{KeyId, NEVER, Operation, Position},
+    map::Set,
+};
+
+/// Whether an order must contain a call.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Need {
+    /// It takes effect between its invocation and its deadline.
+    Required,
+    /// It takes effect between its invocation and its deadline, or not at all.
+    Optional,
+    /// Its outcome is unknown: it takes effect after its invocation, or never. Its deadline is the
+    /// position after which it cannot matter, and is the same for equal calls.
+    Open,
+}
+
+/// An operation for the search.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Entry {
+    /// Index in [`Problem::calls`]. Equal calls have one index.
+    pub(super) call: u32,
+    pub(super) effect: Effect,
+    pub(super) need: Need,
+    /// It also identifies the operation.
+    pub(super) invoked: Position,
+    pub(super) deadline: Position,
+}
+
+/// The operations on one key, by invocation, and their model.
+pub(super) struct Problem<M: Model> {
+    pub(super) key: KeyId,
+    pub(super) model: M,
+    pub(super) calls: Set<M::Call>,
+    pub(super) entries: Vec<Entry>,
+}
+
+impl<M: Model> Problem<M> {
+    pub(super) fn new<'h>(
+        key: KeyId,
+        model: M,
+        operations: impl IntoIterator<Item = (&'h Operation, M::Call)>,
+    ) -> Self {
+        let mut calls = Set::default();
+        let entries = operations.into_iter().map(|(operation, call)| Entry {
+            effect: model.effect(&call),
+            call: calls.insert_full(call).0 as u32,
+            need: if operation.completed == NEVER { Need::Open } else { Need::Required },
+            invoked: operation.invoked,
+            deadline: operation.completed,
+        });
+        let entries = entries.filter(|it| it.need == Need::Required || it.effect != Effect::Read);
+        Self { entries: entries.collect(), key, model, calls }
+    }
+}
+
+/// The entries of which only some are required, and the others optional. If these have no
+/// linearization, neither have the given ones. `required` is sorted by invocation.
+///
+/// What cannot matter is left out: optional reads, whatever begins after the last required call has
+/// ended, and whatever is overwritten before the first required result.
+pub(super) fn relaxed(entries: &[Entry], required: &[Entry]) -> Vec<Entry> {
+    let end = required.iter().map(|entry| entry.deadline).max().unwrap_or(0);
+    let first_result = required.iter().find(|entry| !entry.effect.is_always_possible());
+    let hides = |entry: &&Entry| {
+        entry.effect == Effect::Overwrite
+            && first_result.is_none_or(|it| entry.deadline < it.invoked)
+    };
+    let start = required.iter().rfind(hides).map_or(0, |overwrite| overwrite.invoked);
+    let mut required = required.iter().peekable();
+    let relax = |entry: &Entry| {
+        if let Some(entry) = required.next_if(|it| it.invoked == entry.invoked) {
+            return Some(*entry);
+        }
+        let need = if entry.need == Need::Open { Need::Open } else { Need::Optional };
+        (entry.effect != Effect::Read && entry.deadline > start).then_some(Entry { need, ..*entry })
+    };
+    entries.iter().take_while(|entry| entry.invoked < end).filter_map(relax).collect()
+}
+
+/// The last required entries that end by `end`: about `count`, and more to begin with an overwrite,
+/// which makes the earlier history irrelevant. Also returns whether these are all.
+pub(super) fn window(entries: &[Entry], end: Position, count: usize) -> (Vec<Entry>, bool) {
+    let ended = entries.iter().filter(|it| it.need == Need::Required && it.deadline <= end);
+    let mut window: Vec<Entry> = ended.copied().collect();
+    let first = window.len().saturating_sub(count);
+    let limit = window.get(first).map_or(0, |entry| entry.invoked);
+    let hides = |entry: &&Entry| entry.effect == Effect::Overwrite && entry.deadline < limit;
+    let Some(&overwrite) = window[..first].iter().rfind(hides) else {
+        return (window, true);
+    };
+    window.retain(|entry| entry.invoked == overwrite.invoked || entry.invoked > overwrite.deadline);
+    (window, false)
+}

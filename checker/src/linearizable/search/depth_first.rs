@@ -1,0 +1,96 @@
+//! Depth-first search: it extends one order as far as possible, and backtracks at a dead end.
+
+use super::{
+    meter::{Meter, Stop},
+    space::{Configuration, Placed, Space},
+    visited::Visited,
+};
+use crate::{history::Position, linearizable::model::Model, map::Set};
+
+/// A configuration on the way to the present one.
+struct Frame {
+    configuration: Configuration,
+    /// Number of its moves that were tried.
+    tried: usize,
+}
+
+/// Whether there is a linearization.
+pub(super) fn search<M: Model>(
+    space: &mut Space<'_, M>,
+    meter: &mut Meter<'_>,
+) -> Result<bool, Stop> {
+    explore(space, meter, |_| {})
+}
+
+/// The order that meets the most deadlines within a budget, as the invocations of its calls.
+pub(super) fn longest<M: Model>(
+    space: &mut Space<'_, M>,
+    steps: u64,
+    meter: &mut Meter<'_>,
+) -> Vec<Position> {
+    let (mut level, mut moves) = (0, Vec::new());
+    let on_dead_end = |path: &[Frame]| {
+        if let Some(last) = path.last().filter(|last| last.configuration.level > level) {
+            level = last.configuration.level;
+            let before = path.iter().take_while(|frame| frame.configuration.level < level);
+            moves = before.map(|frame| frame.tried - 1).collect();
+        }
+    };
+    // However it ends, the best order so far is the result.
+    let _ = meter.limited(steps, |meter| explore(space, meter, on_dead_end));
+    space.trace = Some(Vec::new());
+    moves.into_iter().fold(space.start(), |from, choice| {
+        space.moves(&from);
+        space.apply(&from, choice).expect("the move was made before")
+    });
+    // An update without an effect may have been placed twice.
+    let (mut order, mut overwrite) = (Set::default(), 0);
+    for placed in space.trace.take().unwrap_or_default() {
+        match placed {
+            Placed::Call(call) => {
+                order.shift_remove(&call);
+                order.insert(call);
+            }
+            Placed::Overwrite(call) => overwrite = order.insert_full(call).0,
+            Placed::Hidden(call) if order.contains(&call) => {}
+            Placed::Hidden(call) => {
+                order.shift_insert(overwrite.min(order.len()), call);
+                overwrite += 1;
+            }
+        }
+    }
+    order.into_iter().collect()
+}
+
+fn explore<M: Model>(
+    space: &mut Space<'_, M>,
+    meter: &mut Meter<'_>,
+    mut on_dead_end: impl FnMut(&[Frame]),
+) -> Result<bool, Stop> {
+    let mut visited = Visited::default();
+    let mut path = vec![Frame { configuration: space.start(), tried: 0 }];
+    while let Some(Frame { configuration, tried }) = path.last_mut() {
+        if space.is_goal(configuration) {
+            return Ok(true);
+        }
+        let before = *tried;
+        let next = (before..space.moves(configuration)).find_map(|choice| {
+            *tried += 1;
+            space.apply(configuration, choice).filter(|next| !visited.covers(next))
+        });
+        meter.tick((*tried - before) as u64 + 1 + visited.take_steps())?;
+        meter.hold(visited.size + space.size + 2 * path.len() * size_of::<Frame>())?;
+        match next {
+            Some(next) => {
+                visited.add(next);
+                let added = visited.all.last().cloned().flatten();
+                path.extend(added.map(|configuration| Frame { configuration, tried: 0 }));
+            }
+            None => {
+                on_dead_end(&path);
+                path.pop();
+            }
+        }
+    }
+    Ok(false)
+}

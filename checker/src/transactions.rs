@@ -1,0 +1,92 @@
+//! Isolation of transactions: Adya, *Weak consistency* (1999), checked as in Kingsbury and Alvaro,
+//! *Elle: inferring isolation anomalies from experimental observations* (VLDB 2020).
+//!
+//! ```text
+//! transactions ──▶ order of each key's versions ──▶ dependency graph ──▶ cycles ──▶ levels ruled out
+//!                   └─▶ anomalies without a cycle ───────────────────────────────────┘
+//! ```
+//!
+//! A transaction is an operation `txn` whose value is a list of steps, each `[f, key, value]`. Each
+//! value is written to a key at most once, so that a read shows which transaction it has seen. A
+//! transaction with an unknown outcome counts as committed if one of its writes was read; its own
+//! reads are unknown.
+//!
+//! Every reported anomaly is real. With lists, a read shows the whole order of the earlier
+//! versions, so few anomalies can hide. With registers the order is known only in part.
+
+mod analysis;
+mod anomaly;
+mod cycles;
+mod graph;
+mod list_append;
+mod rw_register;
+mod transaction;
+
+use clap::ValueEnum;
+
+pub use self::anomaly::Consistency;
+use self::{analysis::Analysis, transaction::Shape};
+use crate::{
+    check::{Anomaly, Check, Checked},
+    error::Invalid,
+    history::History,
+    limits::Limits,
+};
+
+/// Checks transactions over lists, with the steps `["append", key, element]` and `["r", key, list]`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ListAppend(pub Consistency);
+
+/// Checks transactions over registers, with the steps `["w", key, value]` and `["r", key, value]`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RwRegister(pub Consistency);
+
+impl Check for ListAppend {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn examine(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid> {
+        let mut analysis = Analysis::new(history, Shape::List)?;
+        list_append::infer(&mut analysis);
+        Ok(conclude(analysis, self.0, limits))
+    }
+}
+
+impl Check for RwRegister {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn examine(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid> {
+        let mut analysis = Analysis::new(history, Shape::Register)?;
+        rw_register::infer(&mut analysis);
+        let mut checked = conclude(analysis, self.0, limits);
+        if checked.verdict.holds() {
+            let note = "the verdict is about the inferred order of versions; registers show only a \
+                part of the order, so an anomaly can hide that list-append would find";
+            checked.notes.push(note.to_owned());
+        }
+        Ok(checked)
+    }
+}
+
+fn conclude(mut analysis: Analysis<'_>, level: Consistency, limits: &Limits) -> Checked {
+    limits.progress.set("searching the dependency graph for cycles");
+    analysis.add_client_orders();
+    let has_invocations = analysis.history.source.has_invocations;
+    let found = analysis.anomalies();
+    let is_ruled_out = |level: &&Consistency| found.keys().any(|kind| level.forbids(*kind));
+    let ruled_out = Consistency::value_variants().iter().filter(is_ruled_out);
+    let ruled_out = ruled_out.map(Consistency::to_string).collect();
+    let anomalies = found.into_iter();
+    let anomalies =
+        anomalies.map(|(kind, it)| Anomaly::new(&kind.to_string(), level.forbids(kind), it));
+    let mut checked = Checked { ruled_out, ..anomalies.collect::<Vec<_>>().into() };
+    if !has_invocations {
+        checked
+            .notes
+            .push("the history has no invocations, so it shows no order in real time".into());
+    }
+    checked
+}

@@ -1,0 +1,307 @@
+//! What lists and registers share: who wrote each value, the anomalies of single reads, the order
+//! of the clients, and the words for a cycle.
+
+use std::collections::BTreeMap;
+
+use super::{
+    anomaly::{Cycle, Kind, Order},
+    cycles::{self, Link},
+    graph::{self, Edge, Graph},
+    transaction::{self, Keys, Shape, Step, TransactionId},
+};
+use crate::{
+    error::Invalid,
+    history::{History, Operation, Session},
+    map::Map,
+    value::Value,
+    verdict::{Dependency, Evidence},
+};
+
+/// The write of a value.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Write {
+    pub(super) by: TransactionId,
+    /// Whether it is the transaction's last write of the key.
+    pub(super) is_final: bool,
+}
+
+pub(super) struct Analysis<'h> {
+    pub(super) history: &'h History,
+    shape: Shape,
+    pub(super) steps: Vec<Vec<Step<'h>>>,
+    pub(super) keys: Keys<'h>,
+    writes: Map<(u32, &'h Value), Write>,
+    /// Whether each transaction is `ok`, or has an unknown outcome and was read from.
+    pub(super) is_committed: Vec<bool>,
+    pub(super) graph: Graph,
+    /// The first example of each kind.
+    found: BTreeMap<Kind, Evidence>,
+}
+
+impl<'h> Analysis<'h> {
+    pub(super) fn new(history: &'h History, shape: Shape) -> Result<Self, Invalid> {
+        let (steps, keys) = transaction::parse(history, shape)?;
+        let operations = history.operations();
+        let mut writes: Map<(u32, &Value), Write> = Map::default();
+        let mut written_by = vec![TransactionId::MAX; keys.len()];
+        for (by, (operation, steps)) in (0..).zip(operations.iter().zip(&steps)) {
+            for step in steps.iter().rev().filter(|step| step.is_write) {
+                let is_final = std::mem::replace(&mut written_by[step.key as usize], by) != by;
+                let write = Write { by, is_final };
+                let known = writes.insert((step.key, step.value), write);
+                // A failed transaction may be tried again with the same values.
+                match known.filter(|known| !operations[known.by as usize].is_failed()) {
+                    Some(known) if operation.is_failed() => writes[&(step.key, step.value)] = known,
+                    Some(known) => {
+                        let (value, line) =
+                            (step.value.brief(), operations[known.by as usize].invocation.line);
+                        let key = keys[step.key as usize].1.brief();
+                        return Err(operation.invalid_input(&format!(
+                            "unique writes, but line {line} writes {value} to key {key}, too"
+                        )));
+                    }
+                    None => {}
+                }
+            }
+        }
+        let is_committed = operations.iter().map(Operation::is_ok).collect();
+        let (graph, found) = (Graph::new(operations.len()), BTreeMap::new());
+        Ok(Self { history, shape, steps, keys, writes, is_committed, graph, found })
+    }
+
+    pub(super) fn operation(&self, id: TransactionId) -> &'h Operation {
+        &self.history.operations()[id as usize]
+    }
+
+    pub(super) fn key_name(&self, key: u32) -> String {
+        format!("key {}", crate::text::shortened(&self.keys[key as usize].1.name(), 60))
+    }
+
+    /// Records an anomaly, unless one of its kind is known.
+    pub(super) fn report(
+        &mut self,
+        kind: Kind,
+        proof: &[TransactionId],
+        why: impl FnOnce(&Self) -> String,
+    ) {
+        if !self.found.contains_key(&kind) {
+            let evidence =
+                self.history.evidence(why(self), proof.iter().map(|id| self.operation(*id)));
+            self.found.insert(kind, evidence);
+        }
+    }
+
+    /// The write of a value, unless there is none or it failed.
+    pub(super) fn write(&self, key: u32, value: &Value) -> Option<Write> {
+        self.writes.get(&(key, value)).copied().filter(|it| !self.operation(it.by).is_failed())
+    }
+
+    /// Notes that a transaction read a value.
+    pub(super) fn observe(&mut self, reader: TransactionId, key: u32, value: &Value) {
+        let read =
+            |it: &Self| format!("a transaction read {} in {}", value.brief(), it.key_name(key));
+        match self.writes.get(&(key, value)).copied() {
+            None => self.report(Kind::GarbageRead, &[reader], |it| {
+                format!("{}, which no transaction wrote", read(it))
+            }),
+            Some(Write { by, .. }) if self.operation(by).is_failed() => {
+                self.report(Kind::G1a, &[by, reader], |it| {
+                    format!("{}, which a failed transaction wrote", read(it))
+                });
+            }
+            Some(Write { by, .. }) => self.is_committed[by as usize] = true,
+        }
+    }
+
+    /// Notes the latest write of another transaction that a read has seen, and returns it.
+    pub(super) fn read_from(
+        &mut self,
+        reader: TransactionId,
+        key: u32,
+        value: &Value,
+    ) -> Option<Write> {
+        let write = self.write(key, value).filter(|write| write.by != reader)?;
+        if !write.is_final {
+            self.report(Kind::G1b, &[write.by, reader], |it| {
+                let (value, key) = (value.brief(), it.key_name(key));
+                format!("a transaction read {key} up to {value}, which was not the last write of its transaction there")
+            });
+        }
+        self.graph.add(write.by, reader, Edge::data(graph::Kind::WriteRead, key));
+        Some(write)
+    }
+
+    /// Finds the anomalies within each transaction, and lost updates.
+    pub(super) fn check_steps(&mut self) {
+        // The first transaction that read a version and then wrote its key.
+        let mut updates: Map<(u32, &[Value]), TransactionId> = Map::default();
+        for id in 0..self.steps.len() as TransactionId {
+            let mut steps = self.steps[id as usize].clone();
+            steps.sort_by_key(|step| step.key);
+            for steps in steps.chunk_by(|a, b| a.key == b.key) {
+                self.check_own_reads(id, steps);
+                let (first, key) = (steps[0], steps[0].key);
+                if first.is_write || !steps.iter().any(|step| step.is_write) {
+                    continue;
+                }
+                let other = *updates.entry((key, first.seen(self.shape))).or_insert(id);
+                if other != id {
+                    self.report(Kind::LostUpdate, &[other, id], |it| {
+                        let (key, value) = (it.key_name(key), first.value.brief());
+                        format!("two transactions read {key} = {value}, and both then wrote it")
+                    });
+                }
+            }
+        }
+    }
+
+    /// Checks the steps of a transaction on one key against each other.
+    fn check_own_reads(&mut self, id: TransactionId, steps: &[Step<'h>]) {
+        // The result of the last read, and the writes since.
+        let mut read: Option<&[Value]> = None;
+        let mut written: Vec<&Value> = Vec::new();
+        for (place, step) in steps.iter().enumerate() {
+            if step.is_write {
+                if self.shape == Shape::Register {
+                    (read, written) = (Some(&[][..]), Vec::new());
+                }
+                written.push(step.value);
+                continue;
+            }
+            let seen = step.seen(self.shape);
+            let result = |it: &Self| {
+                format!("a transaction read {} = {}", it.key_name(step.key), step.value.brief())
+            };
+            if steps[place..].iter().any(|later| later.is_write && seen.contains(later.value)) {
+                self.report(Kind::FutureRead, &[id], |it| {
+                    format!("{}, which includes a write that it made only later", result(it))
+                });
+            }
+            let (start, end) = seen.split_at(seen.len().saturating_sub(written.len()));
+            if read.is_some_and(|read| read != start) || !end.iter().eq(written.iter().copied()) {
+                let earlier = if written.is_empty() { "read" } else { "write" };
+                self.report(Kind::Internal, &[id], |it| {
+                    format!("{}, which contradicts its own earlier {earlier}", result(it))
+                });
+            }
+            (read, written) = (Some(seen), Vec::new());
+        }
+    }
+
+    /// Adds the order of each session, and that of real time.
+    pub(super) fn add_client_orders(&mut self) {
+        let committed: Vec<TransactionId> =
+            (0..self.steps.len() as u32).filter(|id| self.is_committed[*id as usize]).collect();
+        let mut sessions: Map<Session, Vec<TransactionId>> = Map::default();
+        for &id in &committed {
+            sessions.entry(self.operation(id).session()).or_default().push(id);
+        }
+        let all = self.history.source.has_invocations.then_some((Order::Realtime, &committed));
+        for (order, ids) in sessions.values().map(|ids| (Order::Session, ids)).chain(all) {
+            let junctions = self.graph.chain(ids.iter().copied());
+            for &id in ids {
+                let ended = self.operation(id);
+                let next = ids.partition_point(|later| !ended.precedes(self.operation(*later)));
+                if let Some(&junction) = junctions.get(next) {
+                    self.graph.add(id, junction, Edge { kind: graph::Kind::Client, order, key: 0 });
+                }
+            }
+        }
+    }
+
+    /// All anomalies, the worst first.
+    pub(super) fn anomalies(mut self) -> BTreeMap<Kind, Evidence> {
+        for ((order, cycle), links) in cycles::find(&self.graph) {
+            self.found.insert(Kind::Cycle(order, cycle), self.explain(cycle, links));
+        }
+        self.found
+    }
+
+    fn explain(&self, cycle: Cycle, mut links: Vec<Link>) -> Evidence {
+        let mut members: Vec<TransactionId> = links.iter().map(|link| link.from).collect();
+        members.sort_unstable();
+        let first = links.iter().position(|link| link.from == members[0]);
+        links.rotate_left(first.unwrap_or(0));
+        let place = |id: TransactionId| members.partition_point(|member| *member < id);
+        let meaning = match cycle {
+            Cycle::G0 => "a cycle of writes",
+            Cycle::G1c => "a cycle of writes and reads",
+            Cycle::GSingle => "a cycle in which one read misses a write",
+            Cycle::GNonadjacent => "a cycle in which several reads miss writes, never two in a row",
+            Cycle::G2 => "a cycle in which two reads in a row miss writes",
+        };
+        let why = format!(
+            "each of these {} transactions must come before the next, and the last before the first ({meaning})",
+            links.len()
+        );
+        let mut evidence = self.history.evidence(why, members.iter().map(|id| self.operation(*id)));
+        evidence.cycle =
+            links.iter().map(|it| self.dependency(it, place(it.from), place(it.to))).collect();
+        evidence
+    }
+
+    /// Tells a dependency. `from` and `to` are the places of its transactions in the evidence.
+    fn dependency(&self, link: &Link, from: usize, to: usize) -> Dependency {
+        let (first, second, Edge { kind, order, key }) =
+            (format!("T{}", from + 1), format!("T{}", to + 1), link.edge);
+        let steps = |id: TransactionId, is_write: bool| {
+            self.steps[id as usize]
+                .iter()
+                .filter(move |it| it.key == key && it.is_write == is_write)
+        };
+        let wrote = |id| {
+            let values: Vec<String> = steps(id, true).map(|step| step.value.brief()).collect();
+            let verb = if self.shape == Shape::List { "appended" } else { "wrote" };
+            format!("{verb} {}", values.join(", "))
+        };
+        let by_writer = |id: TransactionId| {
+            move |value: &Value| self.write(key, value).is_some_and(|write| write.by == id)
+        };
+        // The read that has seen a write of a transaction, or the one that has not.
+        let read = |id, of: TransactionId, has_seen: bool| {
+            let is_it =
+                |step: &&Step<'_>| step.seen(self.shape).iter().any(by_writer(of)) == has_seen;
+            let step = steps(id, false).find(is_it).or_else(|| steps(id, false).next());
+            step.filter(|it| !it.value.is_null())
+                .map_or("nothing".to_owned(), |it| it.value.brief())
+        };
+        let inferred = match order {
+            Order::None => "",
+            Order::Session => ", by the order of a session",
+            Order::Realtime => ", by the order in real time",
+        };
+        let name = || self.key_name(key);
+        let (kind, why) = match (kind, order) {
+            (graph::Kind::WriteWrite, _) => {
+                let (before, after) = (wrote(link.from), wrote(link.to));
+                (
+                    "ww",
+                    format!(
+                        "{first} {before} to {}, and {second} {after} after that{inferred}",
+                        name()
+                    ),
+                )
+            }
+            (graph::Kind::WriteRead, _) => {
+                let (write, read) = (wrote(link.from), read(link.to, link.from, true));
+                ("wr", format!("{first} {write} to {}, and {second} read {read}", name()))
+            }
+            (graph::Kind::ReadWrite, _) => {
+                let (read, write) = (read(link.from, link.to, false), wrote(link.to));
+                (
+                    "rw",
+                    format!(
+                        "{first} read {read} in {}, and {second} {write} after that{inferred}",
+                        name()
+                    ),
+                )
+            }
+            (_, Order::Session) => {
+                let session = self.operation(link.from).session();
+                ("session", format!("{session} ran {first}, and then {second}"))
+            }
+            _ => ("realtime", format!("{first} ended before {second} began")),
+        };
+        Dependency { from, to, kind: kind.to_owned(), why }
+    }
+}

@@ -1,0 +1,252 @@
+//! Finds short cycles of each kind in the dependency graph.
+//!
+//! Whether a level is ruled out is decided exactly, in linear time: by the strongly connected
+//! components of the edges that its cycles may use. For cycles without two anti-dependencies in a
+//! row, each node is doubled: once as it is reached by an anti-dependency, and then cannot be left
+//! by one, and once otherwise (Cerone and Gotsman 2016). Only the search for the shortest cycle, by
+//! breadth-first searches within a component, has a budget.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use petgraph::{algo::kosaraju_scc, graph::DiGraph, visit::EdgeRef};
+
+use super::{
+    anomaly::{Cycle, Order},
+    graph::{Edge, Graph, Kind},
+};
+use crate::map::Map;
+
+/// Number of edges that the searches for a shorter cycle may visit, for each kind of cycle.
+const VISITS_MAX: usize = 2_000_000;
+
+/// An edge between two nodes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Link {
+    pub(super) from: u32,
+    pub(super) to: u32,
+    pub(super) edge: Edge,
+}
+
+/// The shortest cycle that was found of each kind.
+pub(super) type Cycles = BTreeMap<(Order, Cycle), Vec<Link>>;
+
+pub(super) fn find(graph: &Graph) -> Cycles {
+    let link = |it: petgraph::graph::EdgeReference<'_, Edge>| Link {
+        from: it.source().index() as u32,
+        to: it.target().index() as u32,
+        edge: *it.weight(),
+    };
+    let component = components(&graph.0);
+    let links = graph.0.edge_references().map(link);
+    let cyclic: Vec<Link> =
+        links.filter(|it| component[it.from as usize] == component[it.to as usize]).collect();
+    let mut cycles = Cycles::new();
+    for order in [Order::None, Order::Session, Order::Realtime] {
+        let mut links: Vec<Link> =
+            cyclic.iter().filter(|it| it.edge.order <= order).copied().collect();
+        // Each kind uses a part of the edges of the one before.
+        for cycle in [Cycle::G2, Cycle::GNonadjacent, Cycle::GSingle, Cycle::G1c, Cycle::G0] {
+            links.retain(|link| may_use(cycle, link.edge));
+            let mut search = Search::new(&links, cycle);
+            search.run(order, &mut cycles);
+            links = search.cyclic_links();
+        }
+    }
+    cycles
+}
+
+fn may_use(cycle: Cycle, edge: Edge) -> bool {
+    // A version order that is inferred from the order of the clients rests on a read.
+    let is_inferred = edge.kind == Kind::WriteWrite && edge.order != Order::None;
+    match cycle {
+        Cycle::G0 => !is_inferred && !matches!(edge.kind, Kind::ReadWrite | Kind::WriteRead),
+        Cycle::G1c => !is_inferred && edge.kind != Kind::ReadWrite,
+        _ => true,
+    }
+}
+
+/// The strongly connected component of each node. Edges never lead to one with a higher number.
+fn components<E>(graph: &DiGraph<(), E>) -> Vec<u32> {
+    let mut component = vec![0; graph.node_count()];
+    for (number, nodes) in (0..).zip(kosaraju_scc(graph)) {
+        nodes.into_iter().for_each(|node| component[node.index()] = number);
+    }
+    component
+}
+
+/// The search for cycles of one kind, or of a worse one.
+struct Search<'l> {
+    links: &'l [Link],
+    cycle: Cycle,
+    /// Each edge has the index of its link.
+    graph: DiGraph<(), u32>,
+    component: Vec<u32>,
+    /// For G-single: no path without anti-dependencies leads to a node of a higher rank.
+    rank: Vec<u32>,
+    /// For each node: the number of the search that last reached it, its distance then, and the
+    /// edge by which it was reached.
+    reached: Vec<(u32, u32, u32)>,
+    searches: u32,
+    visits: usize,
+}
+
+impl<'l> Search<'l> {
+    fn new(links: &'l [Link], cycle: Cycle) -> Self {
+        let is_doubled = matches!(cycle, Cycle::GSingle | Cycle::GNonadjacent);
+        let size = links.iter().map(|link| link.from.max(link.to) as usize + 1).max().unwrap_or(0);
+        let mut nodes = vec![[None; 2]; size];
+        let mut graph = DiGraph::new();
+        for (index, link) in (0..).zip(links) {
+            let moves: &[(usize, usize)] = match link.edge.kind {
+                _ if !is_doubled => &[(0, 0)],
+                Kind::ReadWrite => &[(0, 1)],
+                Kind::Continuation => &[(0, 0), (1, 1)],
+                _ => &[(0, 0), (1, 0)],
+            };
+            for &(before, after) in moves {
+                let mut node = |node: u32, copy: usize| {
+                    *nodes[node as usize][copy].get_or_insert_with(|| graph.add_node(()))
+                };
+                let (from, to) = (node(link.from, before), node(link.to, after));
+                graph.add_edge(from, to, index);
+            }
+        }
+        let (component, reached) = (components(&graph), vec![(0, 0, 0); graph.node_count()]);
+        let rank = if cycle == Cycle::GSingle {
+            let is_kept =
+                |_, link: &u32| (links[*link as usize].edge.kind != Kind::ReadWrite).then_some(());
+            components(&graph.filter_map(|_, ()| Some(()), is_kept))
+        } else {
+            vec![0; graph.node_count()]
+        };
+        Self { links, cycle, graph, component, rank, reached, searches: 0, visits: 0 }
+    }
+
+    /// The edges on cycles: each with its index, its two nodes, and its link.
+    fn cyclic_edges(&self) -> impl Iterator<Item = (u32, usize, usize, u32)> {
+        let edges = self.graph.edge_references();
+        let edges = edges.map(|it| {
+            (it.id().index() as u32, it.source().index(), it.target().index(), *it.weight())
+        });
+        edges.filter(|&(_, from, to, _)| self.component[from] == self.component[to])
+    }
+
+    fn cyclic_links(&self) -> Vec<Link> {
+        let mut indexes: Vec<u32> = self.cyclic_edges().map(|(.., link)| link).collect();
+        indexes.dedup();
+        indexes.into_iter().map(|index| self.links[index as usize]).collect()
+    }
+
+    /// Searches from each edge that every cycle of this kind has one of. The first search succeeds,
+    /// except for G-single; the others look for shorter cycles, and for other kinds.
+    fn run(&mut self, order: Order, cycles: &mut Cycles) {
+        let needed = match self.cycle {
+            Cycle::G0 => Kind::WriteWrite,
+            Cycle::G1c => Kind::WriteRead,
+            _ => Kind::ReadWrite,
+        };
+        let starts =
+            self.cyclic_edges().filter(|&(.., link)| self.links[link as usize].edge.kind == needed);
+        // One edge of each component comes before the second of any.
+        let mut counts: Map<u32, u32> = Map::default();
+        let turn = |(edge, from, to, link): (u32, usize, usize, u32)| {
+            let count = counts.entry(self.component[from]).or_default();
+            *count += 1;
+            (*count, edge, from, to, link)
+        };
+        let mut starts: Vec<_> = starts.map(turn).collect();
+        starts.sort_unstable();
+        for (.., from, to, link) in starts {
+            let length_max = cycles.get(&(order, self.cycle)).map_or(usize::MAX, |it| it.len() - 1);
+            if length_max < 2 || self.visits > VISITS_MAX {
+                return;
+            }
+            let Some(mut path) = self.path(to, from, length_max - 1) else { continue };
+            path.insert(0, self.links[link as usize]);
+            let found = simplified(&path);
+            let known = cycles.entry(classify(&found)).or_insert_with(|| found.clone());
+            if found.len() < known.len() {
+                *known = found;
+            }
+        }
+    }
+
+    /// A path with the fewest dependencies, if it has at most `length_max`.
+    fn path(&mut self, from: usize, to: usize, length_max: usize) -> Option<Vec<Link>> {
+        self.searches += 1;
+        self.reached[from] = (self.searches, 0, 0);
+        let mut queue = VecDeque::from([(from, 0)]);
+        loop {
+            let (node, distance) = queue.pop_front()?;
+            if node == to {
+                break;
+            }
+            if distance > self.reached[node].1 {
+                continue;
+            }
+            for edge in self.graph.edges((node as u32).into()) {
+                self.visits += 1;
+                let (next, kind) =
+                    (edge.target().index(), self.links[*edge.weight() as usize].edge.kind);
+                let further = distance + u32::from(kind != Kind::Continuation);
+                let (search, known, _) = self.reached[next];
+                if self.component[next] != self.component[from]
+                    || self.rank[next] < self.rank[to]
+                    || further as usize > length_max
+                    || (search == self.searches && known <= further)
+                    || (self.cycle == Cycle::GSingle && kind == Kind::ReadWrite)
+                {
+                    continue;
+                }
+                self.reached[next] = (self.searches, further, edge.id().index() as u32);
+                if further == distance {
+                    queue.push_front((next, further))
+                } else {
+                    queue.push_back((next, further))
+                }
+            }
+        }
+        let (mut path, mut node) = (Vec::new(), to);
+        while node != from {
+            let edge = &self.graph.raw_edges()[self.reached[node].2 as usize];
+            path.push(self.links[edge.weight as usize]);
+            node = edge.source().index();
+        }
+        path.reverse();
+        Some(path)
+    }
+}
+
+/// Leaves out the junctions. If a transaction occurs twice, as the doubled nodes allow, only the
+/// loop between is kept.
+fn simplified(walk: &[Link]) -> Vec<Link> {
+    let mut links: Vec<Link> = Vec::new();
+    for link in walk {
+        match links.last_mut() {
+            Some(last) if link.edge.kind == Kind::Continuation => last.to = link.to,
+            _ => links.push(*link),
+        }
+    }
+    let mut places = Map::default();
+    for (place, link) in links.iter().enumerate() {
+        places.insert(link.from, place);
+        if let Some(&first) = places.get(&link.to) {
+            return links[first..=place].to_vec();
+        }
+    }
+    links
+}
+
+fn classify(cycle: &[Link]) -> (Order, Cycle) {
+    let is = |kind: Kind, place: usize| cycle[place % cycle.len()].edge.kind == kind;
+    let count = |kind: Kind| (0..cycle.len()).filter(|&place| is(kind, place)).count();
+    let is_pair = |place: usize| is(Kind::ReadWrite, place) && is(Kind::ReadWrite, place + 1);
+    let kind = match count(Kind::ReadWrite) {
+        0 if count(Kind::WriteRead) == 0 => Cycle::G0,
+        0 => Cycle::G1c,
+        1 => Cycle::GSingle,
+        _ if (0..cycle.len()).any(is_pair) => Cycle::G2,
+        _ => Cycle::GNonadjacent,
+    };
+    (cycle.iter().map(|link| link.edge.order).max().unwrap_or(Order::None), kind)
+}

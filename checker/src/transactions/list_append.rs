@@ -1,0 +1,133 @@
+//! Dependencies between transactions over lists.
+//!
+//! The longest read of a key shows the order of its appends, and every other read must be a prefix
+//! of it. A committed append that no read shows comes after all that are shown.
+
+use super::{
+    analysis::Analysis,
+    anomaly::Kind,
+    graph::{self, Edge},
+    transaction::{Shape, TransactionId},
+};
+use crate::{map::Set, value::Value};
+
+/// The steps on one key.
+#[derive(Clone, Default)]
+struct List<'h> {
+    reads: Vec<(TransactionId, &'h [Value])>,
+    appends: Vec<(TransactionId, &'h Value)>,
+}
+
+pub(super) fn infer(analysis: &mut Analysis<'_>) {
+    analysis.check_steps();
+    let mut lists = vec![List::default(); analysis.keys.len()];
+    for (id, steps) in (0..).zip(&analysis.steps) {
+        for step in steps {
+            let list = &mut lists[step.key as usize];
+            if step.is_write {
+                list.appends.push((id, step.value));
+            } else {
+                list.reads.push((id, step.seen(Shape::List)));
+            }
+        }
+    }
+    // All reads come first, since they show which transactions have committed.
+    let orders: Vec<_> = (0..).zip(&lists).map(|(key, list)| order(analysis, key, list)).collect();
+    for (key, (list, order)) in (0..).zip(lists.iter().zip(orders)) {
+        for &(reader, seen) in &list.reads {
+            if let Some(last) = seen.last() {
+                analysis.read_from(reader, key, last);
+            }
+        }
+        if let Some(order) = order {
+            add_dependencies(analysis, key, list, &order);
+        }
+    }
+}
+
+/// The order of the elements that were read; `None` if the reads show no single order.
+fn order<'h>(analysis: &mut Analysis<'h>, key: u32, list: &List<'h>) -> Option<Set<&'h Value>> {
+    let longest = list.reads.iter().rev().max_by_key(|(_, seen)| seen.len());
+    let &(longest_reader, longest) = longest.unwrap_or(&(0, &[]));
+    let mut order = elements(analysis, key, longest_reader, longest);
+    for &(reader, seen) in list.reads.iter().filter(|(_, seen)| !longest.starts_with(seen)) {
+        elements(analysis, key, reader, seen);
+        analysis.report(Kind::IncompatibleOrder, &[reader, longest_reader], |it| {
+            let place = seen.iter().zip(longest).take_while(|(one, other)| one == other).count();
+            let (one, other, key) = (seen[place].brief(), longest[place].brief(), it.key_name(key));
+            format!("two reads of {key} disagree on element number {}: it is {one} in one, and {other} in the other", place + 1)
+        });
+        order = None;
+    }
+    order
+}
+
+/// Checks the elements of a read. Returns them unless one is there twice.
+fn elements<'h>(
+    analysis: &mut Analysis<'h>,
+    key: u32,
+    reader: TransactionId,
+    seen: &'h [Value],
+) -> Option<Set<&'h Value>> {
+    let mut elements = Set::default();
+    for element in seen {
+        analysis.observe(reader, key, element);
+        if !elements.insert(element) {
+            analysis.report(Kind::Duplicate, &[reader], |it| {
+                format!("a transaction read {} twice in {}", element.brief(), it.key_name(key))
+            });
+        }
+    }
+    (elements.len() == seen.len()).then_some(elements)
+}
+
+fn add_dependencies(analysis: &mut Analysis<'_>, key: u32, list: &List<'_>, order: &Set<&Value>) {
+    let (ww, rw) =
+        (Edge::data(graph::Kind::WriteWrite, key), Edge::data(graph::Kind::ReadWrite, key));
+    // The places of the elements that were committed, and their writers.
+    let writer =
+        |(place, element): (usize, &&Value)| Some((place, analysis.write(key, element)?.by));
+    let writers: Vec<(usize, TransactionId)> =
+        order.iter().enumerate().filter_map(writer).collect();
+    check_own_order(analysis, key, list, order);
+    for pair in writers.windows(2) {
+        analysis.graph.add(pair[0].1, pair[1].1, ww);
+    }
+    let unread = list
+        .appends
+        .iter()
+        .filter(|(id, element)| analysis.is_committed[*id as usize] && !order.contains(element));
+    let mut unread: Vec<TransactionId> = unread.map(|(id, _)| *id).collect();
+    unread.dedup();
+    let last = writers.last().map(|(_, id)| *id);
+    analysis.graph.add_all(last.as_slice(), &unread, ww);
+    // A read of a part of a transaction's appends is G1b, and no anti-dependency.
+    unread.retain(|id| Some(*id) != last);
+    let mut readers_of_all = Vec::new();
+    for &(reader, seen) in &list.reads {
+        let next = writers.partition_point(|(place, _)| *place < seen.len());
+        match writers.get(next) {
+            Some(&(_, next_writer)) if next > 0 && writers[next - 1].1 == next_writer => {}
+            Some(&(_, next_writer)) => analysis.graph.add(reader, next_writer, rw),
+            None => readers_of_all.push(reader),
+        }
+    }
+    analysis.graph.add_all(&readers_of_all, &unread, rw);
+}
+
+/// Checks that the appends of each transaction are in the list in the order of its steps.
+fn check_own_order(analysis: &mut Analysis<'_>, key: u32, list: &List<'_>, order: &Set<&Value>) {
+    let place = |element: &Value| order.get_index_of(element).unwrap_or(usize::MAX);
+    for pair in list.appends.windows(2) {
+        let ((id, first), (same, second)) = (pair[0], pair[1]);
+        if id != same || place(first) <= place(second) || !analysis.is_committed[id as usize] {
+            continue;
+        }
+        let reader = list.reads.iter().find(|(_, seen)| seen.len() > place(second));
+        let proof: Vec<TransactionId> = reader.map(|(id, _)| *id).into_iter().chain([id]).collect();
+        analysis.report(Kind::IncompatibleOrder, &proof, |it| {
+            let (first, second, key) = (first.brief(), second.brief(), it.key_name(key));
+            format!("a transaction appended {first} and then {second} to {key}, but a read has {second} without {first} before it")
+        });
+    }
+}

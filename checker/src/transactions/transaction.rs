@@ -1,0 +1,94 @@
+//! The steps of a transaction.
+
+use crate::{
+    error::Invalid,
+    history::{History, KeyId, Operation},
+    map::Set,
+    value::Value,
+};
+
+/// A transaction, as the index of its operation in the history.
+pub(super) type TransactionId = u32;
+
+/// What a key holds.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Shape {
+    List,
+    Register,
+}
+
+/// A read or a write of one key.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Step<'h> {
+    pub(super) is_write: bool,
+    /// Index in the table of keys.
+    pub(super) key: u32,
+    pub(super) value: &'h Value,
+}
+
+impl<'h> Step<'h> {
+    /// The writes that a read has seen: the elements of a list, or the value of a register.
+    pub(super) fn seen(&self, shape: Shape) -> &'h [Value] {
+        match (self.value, shape) {
+            (Value::Null, _) => &[],
+            (_, Shape::List) => self.value.as_list().unwrap_or_default(),
+            (_, Shape::Register) => std::slice::from_ref(self.value),
+        }
+    }
+}
+
+/// The keys of all steps. Transactions on different independent keys share none.
+pub(super) type Keys<'h> = Set<(KeyId, &'h Value)>;
+
+/// The steps of each transaction. One that is not `ok` has only its writes.
+pub(super) fn parse<'h>(
+    history: &'h History,
+    shape: Shape,
+) -> Result<(Vec<Vec<Step<'h>>>, Keys<'h>), Invalid> {
+    let mut keys = Keys::default();
+    let all = history.operations().iter().map(|operation| steps(operation, shape, &mut keys));
+    Ok((all.collect::<Result<_, _>>()?, keys))
+}
+
+fn steps<'h>(
+    operation: &'h Operation,
+    shape: Shape,
+    keys: &mut Keys<'h>,
+) -> Result<Vec<Step<'h>>, Invalid> {
+    if operation.f() != "txn" {
+        return Err(operation.unknown_function("txn"));
+    }
+    let expected = match shape {
+        Shape::List => "a list of steps, each [\"append\", key, element] or [\"r\", key, list]",
+        Shape::Register => "a list of steps, each [\"w\", key, value] or [\"r\", key, value]",
+    };
+    let mut step = |step: &'h Value| {
+        let [f, key, value] = step.as_list()? else { return None };
+        let is_write = match (f.as_str()?, shape) {
+            ("r" | "read", Shape::List) if value.is_null() || value.as_list().is_some() => false,
+            ("r" | "read", Shape::Register) => false,
+            ("append", Shape::List) | ("w" | "write", Shape::Register) if !value.is_null() => true,
+            _ => return None,
+        };
+        Some(Step { is_write, key: keys.insert_full((operation.key, key)).0 as u32, value })
+    };
+    let mut parse =
+        |value: &'h Value| value.as_list()?.iter().map(&mut step).collect::<Option<Vec<_>>>();
+    let mut invoked = parse(operation.input()).ok_or_else(|| operation.invalid_input(expected))?;
+    let Some(output) = operation.output() else {
+        invoked.retain(|step| step.is_write);
+        return Ok(invoked);
+    };
+    let completed = parse(output).ok_or_else(|| operation.invalid_output(expected))?;
+    let is_same = |(before, after): (&Step<'_>, &Step<'_>)| {
+        (before.is_write, before.key) == (after.is_write, after.key)
+            && (!before.is_write || before.value == after.value)
+    };
+    if invoked.len() != completed.len() || !invoked.iter().zip(&completed).all(is_same) {
+        let line = operation.invocation.line;
+        return Err(
+            operation.invalid_output(&format!("the steps of the invocation on line {line}"))
+        );
+    }
+    Ok(completed)
+}

@@ -1,0 +1,32 @@
+//! Arbitrary bytes as a history, and as the events of the nodes. A fuzz target uses this, too.
+
+use std::time::Duration;
+
+use splitbrain_checker::{
+    Analysis, History, Limits, NodeEvent, Options, Reading,
+    format::{Output, convert},
+    report::{Run, page},
+};
+
+/// Parses, checks, converts and reports the input. This must end in a verdict or an error.
+pub fn judge(history: &[u8], events: &[u8]) {
+    let limits = Limits { time: Duration::from_millis(200), ..Limits::default() };
+    let (reading, options) = (Reading::default(), Options { limits, ..Options::default() });
+    let file = Some((events, "events")).filter(|_| !events.is_empty());
+    let run = Run::parse(history, "history", file, &reading, &options).expect("bytes can be read");
+    assert!(!page(&run).is_empty());
+    assert!(run.errors().iter().all(|error| !error.contains(char::is_control)));
+
+    let Ok(parsed) = History::parse(history, "history", &reading) else { return };
+    for output in [Output::Jsonl, Output::Edn] {
+        convert(history, "history", output).expect("a valid history can be converted");
+    }
+    // Callers of the library can pass events that a file must not contain.
+    let lines = events.split(|&byte| byte == b'\n');
+    let events: Vec<NodeEvent> = lines.filter_map(|it| serde_json::from_slice(it).ok()).collect();
+    for named in
+        Analysis::new(&parsed, Some(&events), &options).into_iter().flat_map(|it| it.verdicts)
+    {
+        assert!(!named.checked.verdict.to_string().contains(|c: char| c.is_control() && c != '\n'));
+    }
+}
