@@ -13,6 +13,7 @@ use crate::{
     limits::Limits,
     linearizable::{Kv, Linearizable, Mutex, Registers},
     node_events::NodeEvent,
+    text::counted,
     transactions::{Consistency, ListAppend, RwRegister},
     value::Value,
 };
@@ -179,8 +180,7 @@ fn check_guarantees(
     options: &Options,
 ) -> Result<(), Invalid> {
     history.validate_registers()?;
-    let needs_fields =
-        |it: &Guarantee| matches!(it, Guarantee::MonotonicWrites | Guarantee::WritesFollowReads);
+    let needs_fields = |it: &Guarantee| *it != Guarantee::Linearizable;
     if let Some(ignored) = &history.source.ignored
         && (events.is_some() || options.guarantees.iter().any(needs_fields))
     {
@@ -228,6 +228,16 @@ fn reading(history: &History, model: ModelName, is_register: bool) -> Vec<String
     if let Some(ignored) = history.source.ignored.as_ref().filter(|_| is_register) {
         lines.push(format!("a field is ignored: {ignored}"));
     }
+    let is_weak = |it: &&Operation| !it.is_write() && it.is_ok() && !it.is_strong_read();
+    if is_register && let weak @ 1.. = history.operations().iter().filter(is_weak).count() {
+        lines.push(format!(
+            "linearizability does not cover {} of the levels local and replica",
+            counted(weak, "read")
+        ));
+    }
+    if let Some(line) = history.source.unterminated {
+        lines.push(format!("line {line} has no line end, so its value may be cut"));
+    }
     if let Some(line) = history.source.disorder {
         lines.push(format!(
             "the order of the lines counts, but the times contradict it at line {line}; if they are \
@@ -273,7 +283,7 @@ impl ModelName {
             Self::Mutex => &["acquire", "release"],
             Self::Set | Self::Counter => &["add", "read"],
             Self::Bank => &["transfer", "read"],
-            Self::ListAppend | Self::RwRegister => &["txn"],
+            Self::ListAppend | Self::RwRegister => &["txn", "read", "write"],
         }
     }
 
@@ -292,7 +302,9 @@ impl ModelName {
         let has = |f| history.has(f);
         let results = || operations().filter(|it| it.f() == "read").filter_map(Operation::output);
         let result = results().find(|value| !value.is_null());
-        let Some(first) = operations().find(|operation| operation.f() != "read") else {
+        let has_steps =
+            |it: &Operation| it.input().is_transaction() && it.input().as_list() != Some(&[]);
+        let Some(first) = operations().find(|it| it.f() != "read" || has_steps(it)) else {
             return Ok(if matches!(result, Some(Value::Map(_))) {
                 Self::Bank
             } else {
@@ -302,7 +314,7 @@ impl ModelName {
         let ambiguous = |one: Self, other: Self| {
             in_file(history, format!("the operations fit both {one} and {other}; pass --model"))
         };
-        Ok(match first.f() {
+        Ok(match if has_steps(first) { "txn" } else { first.f() } {
             "write" | "delete" | "cas" | "get" | "put" if has("cas") => Self::CasRegister,
             "write" | "delete" | "get" | "put" | "append" if has("append") || has("get") => {
                 Self::Kv

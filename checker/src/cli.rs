@@ -99,14 +99,14 @@ pub(crate) struct Input {
     /// Say whether values are [key, value] [default: by the invocations of the reads].
     #[arg(long, help_heading = "Reading")]
     keys: Option<Keys>,
-    /// Start each register with this JSON value [default: no value].
+    /// Start the keys of `register` and `cas-register` with this value [default: none].
     #[arg(long, value_name = "VALUE", value_parser = json, allow_negative_numbers = true, help_heading = "Reading")]
     initial: Option<Value>,
 
     /// Count stale elements of a set as a violation.
     #[arg(long, help_heading = "Sets and banks")]
     forbid_stale: bool,
-    /// Expect this sum of a bank's balances [default: that of most reads].
+    /// Expect this sum of a bank's balances [default: that of the first read].
     #[arg(
         long,
         value_name = "SUM",
@@ -187,7 +187,10 @@ pub(crate) fn flag(name: &str, value: Option<impl ValueEnum>) -> Option<String> 
 }
 
 fn json(text: &str) -> Result<Value, &'static str> {
-    serde_json::from_str(text).map_err(|_| "expected JSON, such as 0 or '\"a\"'")
+    let keyword = text.strip_prefix(':').map(|name| Value::Keyword(name.into()));
+    keyword
+        .or_else(|| serde_json::from_str(text).ok())
+        .ok_or("expected JSON or a keyword, such as 0, '\"a\"' or :a")
 }
 
 /// Parses a duration. A number without a unit is seconds, as in Jepsen.

@@ -71,7 +71,7 @@ pub(crate) enum Problem {
     Cut,
     #[error("{detail}; correct the field")]
     Field { detail: String },
-    #[error("this is not {format} ({detail}), as the file began; a file has one format")]
+    #[error("this is not {format} ({detail}); correct the line, and use one format in a file")]
     Syntax { format: &'static str, detail: String },
     #[error(
         "the file ends before its list of events does; record the run again, or close the list"

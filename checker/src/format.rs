@@ -21,6 +21,7 @@ use self::record::Record;
 use crate::{
     error::{Error, Problem},
     history::{Builder, FailedCas, History, NilRead, Reading, Source},
+    map::Set,
 };
 
 /// Size of the buffer of a file. The format is recognised by one buffer of content.
@@ -90,11 +91,13 @@ impl Format {
 struct Place {
     line: usize,
     event: Option<usize>,
+    /// Whether the file ends in a value that may be longer.
+    may_be_cut: bool,
 }
 
 impl Place {
     fn line(line: usize) -> Self {
-        Self { line, event: None }
+        Self { line, event: None, may_be_cut: false }
     }
 
     fn error(self, file: &str, problem: &Problem) -> Error {
@@ -118,7 +121,11 @@ impl Places {
         (self.offset, self.newlines, self.events) =
             (offset, self.newlines + passed, self.events + 1);
         let shares_line = passed == 0 && self.events > 1;
-        Place { line: self.newlines + 1, event: shares_line.then_some(self.events) }
+        Place {
+            line: self.newlines + 1,
+            event: shares_line.then_some(self.events),
+            may_be_cut: false,
+        }
     }
 }
 
@@ -145,9 +152,9 @@ impl<R: Read> Input<R> {
 
     fn read(mut self, sink: &mut Sink<'_>) -> io::Result<()> {
         let mut bytes = Vec::new();
-        let by_line = match self.format {
-            Format::JsonLines => json::line,
-            Format::JepsenLog | Format::PorcupineLog => log::line,
+        let mut log = match self.format {
+            Format::JsonLines => None,
+            Format::JepsenLog | Format::PorcupineLog => Some(log::Parser::default()),
             whole => {
                 self.content.read_to_end(&mut bytes)?;
                 match text(&bytes) {
@@ -175,13 +182,18 @@ impl<R: Read> Input<R> {
                     .map_or_else(|| text(&bytes[start..end]), |it| Ok(&it[start..end]))
                 {
                     Ok(text) if text.trim_ascii().is_empty() => Ok(false),
-                    Ok(text) => by_line(text, &mut record),
+                    Ok(text) => match &mut log {
+                        Some(log) => log.line(text, &mut record),
+                        None => json::line(text, &mut record),
+                    },
                     Err((_, problem)) => Err(problem),
                 };
                 (line, start) = (line + 1, end);
-                if !matches!(is_event, Ok(false))
-                    && !sink(Place::line(line), is_event.map(|_| &mut record))
-                {
+                let place = Place {
+                    may_be_cut: log.is_some() && bytes[end - 1].is_ascii_digit(),
+                    ..Place::line(line)
+                };
+                if !matches!(is_event, Ok(false)) && !sink(place, is_event.map(|_| &mut record)) {
                     return Ok(());
                 }
             }
@@ -236,6 +248,7 @@ impl History {
             Source { file: file.to_owned(), format: Some(format.name()), ..Source::default() };
         let (mut builder, mut error) = (Builder::default(), None);
         let mut add = |place: Place, record: Result<&mut Record<'_>, Problem>| {
+            source.unterminated = place.may_be_cut.then_some(place.line);
             let added =
                 record.and_then(|it| it.add_to(&mut builder, place.line, &mut source.ignored));
             if let Err(problem) = &added {
@@ -261,7 +274,7 @@ impl History {
 /// only the fields that matter for this history and are not the new format's default.
 ///
 /// # Errors
-/// As [`History::read`].
+/// As [`History::read`], and if the new format cannot tell two of the values apart.
 pub fn convert(content: &[u8], file: &str, output: Output) -> Result<(Vec<u8>, Reading), Error> {
     let history = History::parse(content, file, &Reading::default())?;
     let mut converted = Vec::new();
@@ -274,6 +287,12 @@ pub fn convert(content: &[u8], file: &str, output: Output) -> Result<(Vec<u8>, R
         writeln!(converted, "{line}").is_ok()
     };
     Input::new(content).and_then(|input| input.read(&mut write)).map_err(unreadable(file))?;
+    let again = History::parse(&*converted, file, &Reading::default()).ok();
+    if again.is_none_or(|again| different_values(&again) != different_values(&history)) {
+        let problem = "some values that differ, such as :a and \"a\", would be equal after the \
+            conversion; check the file as it is";
+        return Err(Error::File { file: file.to_owned(), problem: problem.to_owned() });
+    }
     let format = if output == Output::Edn { Format::Edn } else { Format::JsonLines };
     let (nil_read, failed_cas) = format.reading();
     let operations = || history.operations().iter();
@@ -286,4 +305,16 @@ pub fn convert(content: &[u8], file: &str, output: Output) -> Result<(Vec<u8>, R
         ..Reading::default()
     };
     Ok((converted, reading))
+}
+
+/// The number of different keys and values in a history.
+fn different_values(history: &History) -> (usize, usize) {
+    let (mut keys, mut values) = (Set::default(), Set::default());
+    for operation in history.operations() {
+        keys.insert(history.key(operation));
+        for value in [operation.input()].into_iter().chain(operation.output()) {
+            value.collect_parts(&mut values);
+        }
+    }
+    (keys.len(), values.len())
 }

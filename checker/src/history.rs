@@ -73,6 +73,8 @@ pub(crate) struct Source {
     pub(crate) ignored: Option<Invalid>,
     /// The first line whose operation, by its times, ended before an earlier line's began.
     pub(crate) disorder: Option<u32>,
+    /// The last line, if nothing shows that it is complete.
+    pub(crate) unterminated: Option<usize>,
     /// Whether every event has the global index that node events share.
     pub(crate) is_indexed: bool,
     /// Whether the operations have invocations, which show their order in real time.
@@ -251,6 +253,7 @@ impl History {
     pub(crate) fn on(&self, key: KeyId) -> String {
         match &self.keys[key.0 as usize] {
             (Value::Null, _) => String::new(),
+            (Value::Int(_), name) => format!(" on {name}"),
             (_, name) => format!(" on key {name}"),
         }
     }
@@ -305,6 +308,7 @@ impl History {
 fn names(table: KeyTable) -> Arc<[(Value, String)]> {
     let name = |key: Value| match key {
         Value::Null => (key, "the register".to_owned()),
+        Value::Int(number) => (key, format!("key {number}")),
         _ => (key.clone(), shortened(&key.name(), KEY_MAX)),
     };
     table.keys.into_iter().map(name).collect()

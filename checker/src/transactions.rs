@@ -17,6 +17,7 @@
 mod analysis;
 mod anomaly;
 mod cycles;
+mod explanation;
 mod graph;
 mod list_append;
 mod rw_register;
@@ -25,7 +26,7 @@ mod transaction;
 use clap::ValueEnum;
 
 pub use self::anomaly::Consistency;
-use self::{analysis::Analysis, transaction::Shape};
+use self::{analysis::Analysis, anomaly::Kind, transaction::Shape};
 use crate::{
     check::{Anomaly, Check, Checked},
     error::Invalid,
@@ -75,7 +76,14 @@ fn conclude(mut analysis: Analysis<'_>, level: Consistency, limits: &Limits) -> 
     limits.progress.set("searching the dependency graph for cycles");
     analysis.add_client_orders();
     let has_invocations = analysis.history.source.has_invocations;
-    let found = analysis.anomalies();
+    let mut found = std::mem::take(&mut analysis.found);
+    for ((order, cycle), links) in cycles::find(&analysis.graph) {
+        found.insert(Kind::Cycle(order, cycle), explanation::evidence(&analysis, cycle, links));
+    }
+    // Without a cycle there is a serial order, which also orders those appends.
+    let may_hide = analysis.has_unordered_appends
+        && level.forbids(Kind::LostUpdate)
+        && found.keys().any(|kind| matches!(kind, Kind::Cycle(..)));
     let is_ruled_out = |level: &&Consistency| found.keys().any(|kind| level.forbids(*kind));
     let ruled_out = Consistency::value_variants().iter().filter(is_ruled_out);
     let ruled_out = ruled_out.map(Consistency::to_string).collect();
@@ -83,6 +91,11 @@ fn conclude(mut analysis: Analysis<'_>, level: Consistency, limits: &Limits) -> 
     let anomalies =
         anomalies.map(|(kind, it)| Anomaly::new(&kind.to_string(), level.forbids(kind), it));
     let mut checked = Checked { ruled_out, ..anomalies.collect::<Vec<_>>().into() };
+    if may_hide && checked.verdict.holds() {
+        let note = "the verdict is about the inferred order of versions; some appends were never \
+            read, so read each key at the end to show theirs";
+        checked.notes.push(note.to_owned());
+    }
     if !has_invocations {
         checked
             .notes

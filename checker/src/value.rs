@@ -7,7 +7,7 @@ use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::text::shortened;
+use crate::{map::Set, text::shortened};
 
 /// Maximum number of characters of a value in a message.
 const TEXT_MAX: usize = 120;
@@ -87,6 +87,38 @@ impl Value {
         }
     }
 
+    /// What was expected instead, if the value cannot be compared exactly with others.
+    pub(crate) fn flaw(&self) -> Option<&'static str> {
+        match self {
+            // A parser has made a float of it, and may have lost digits.
+            Self::Number(text) if text.contains('e') && !text.parse().is_ok_and(is_exact) => {
+                Some("numbers of at most 64 bits; write larger ones as strings")
+            }
+            Self::List(elements) => elements.iter().find_map(Self::flaw),
+            Self::Map(entries) if entries.windows(2).any(|pair| pair[0].0 == pair[1].0) => {
+                Some("each field of an object once")
+            }
+            Self::Map(entries) => entries.iter().find_map(|(_, value)| value.flaw()),
+            _ => None,
+        }
+    }
+
+    /// Adds the value, and the elements of a list at any depth, to a set.
+    pub(crate) fn collect_parts<'v>(&'v self, parts: &mut Set<&'v Self>) {
+        if parts.insert(self) {
+            self.as_list().into_iter().flatten().for_each(|element| element.collect_parts(parts));
+        }
+    }
+
+    /// Whether the value is a list of steps, each `[f, key, value]`.
+    pub(crate) fn is_transaction(&self) -> bool {
+        let is_step = |step: &Self| match step.as_list() {
+            Some([f, _, _]) => matches!(f.as_str(), Some("r" | "read" | "w" | "write" | "append")),
+            _ => false,
+        };
+        self.as_list().is_some_and(|steps| steps.iter().all(is_step))
+    }
+
     /// The value as the name of a key or an account: strings have no quotes.
     pub(crate) fn name(&self) -> String {
         self.as_str().map_or_else(|| self.to_string(), str::to_owned)
@@ -119,7 +151,8 @@ impl fmt::Display for Value {
             Self::Map(entries) => {
                 f.write_str("{")?;
                 for (place, (key, value)) in entries.iter().enumerate() {
-                    write!(f, "{}{key}:{value}", comma(place))?;
+                    let colon = if matches!(value, Self::Keyword(_)) { " " } else { ":" };
+                    write!(f, "{}{key}{colon}{value}", comma(place))?;
                 }
                 f.write_str("}")
             }
@@ -218,26 +251,12 @@ fn is_exact(number: f64) -> bool {
 
 impl<'de> Deserialize<'de> for Value {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(Visitor::Exact)
+        from.deserialize_any(Visitor)
     }
 }
 
 /// Builds a value from any input of serde.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Visitor {
-    /// It refuses numbers that may have lost digits.
-    Exact,
-    /// For values that are never compared.
-    Lenient,
-}
-
-impl<'de> de::DeserializeSeed<'de> for Visitor {
-    type Value = Value;
-
-    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Value, D::Error> {
-        from.deserialize_any(self)
-    }
-}
+pub(crate) struct Visitor;
 
 impl<'de> de::Visitor<'de> for Visitor {
     type Value = Value;
@@ -262,12 +281,7 @@ impl<'de> de::Visitor<'de> for Visitor {
         Ok(number.into())
     }
 
-    fn visit_f64<E: de::Error>(self, number: f64) -> Result<Value, E> {
-        if self == Self::Exact && !is_exact(number) {
-            return Err(E::custom(format_args!(
-                "the number {number:e} is too large to be compared exactly; write it as a string"
-            )));
-        }
+    fn visit_f64<E>(self, number: f64) -> Result<Value, E> {
         Ok(number.into())
     }
 
@@ -277,7 +291,7 @@ impl<'de> de::Visitor<'de> for Visitor {
 
     fn visit_seq<A: de::SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
         let mut elements = smallvec::SmallVec::<[Value; 16]>::new();
-        while let Some(element) = list.next_element_seed(self)? {
+        while let Some(element) = list.next_element()? {
             elements.push(element);
         }
         Ok(Value::List(elements.drain(..).collect()))
@@ -285,7 +299,7 @@ impl<'de> de::Visitor<'de> for Visitor {
 
     fn visit_map<A: de::MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
         let mut entries = Vec::new();
-        while let Some(entry) = map.next_entry_seed(self, self)? {
+        while let Some(entry) = map.next_entry()? {
             entries.push(entry);
         }
         Ok(Value::map(entries))
@@ -315,7 +329,10 @@ mod tests {
     }
 
     #[test]
-    fn number_that_would_lose_digits_is_refused() {
-        assert!(serde_json::from_str::<Value>("123456789012345678901234567890").is_err());
+    fn values_that_cannot_be_compared_have_a_flaw() {
+        assert!(parsed("[123456789012345678901234567890]").flaw().is_some());
+        assert!(parsed(r#"{"a":1,"a":2}"#).flaw().is_some());
+        assert!(parsed("[1e-30,18446744073709551615]").flaw().is_none());
+        assert_ne!(parsed("950.2890310743691"), parsed("950.2890310743692"));
     }
 }

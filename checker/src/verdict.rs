@@ -263,11 +263,20 @@ fn describe(invoke: &Event, completion: Option<&Event>) -> String {
         (Access::Delete, _) => (false, None),
         (_, Some(output)) if input.is_null() || &*invoke.f == "txn" => (false, Some(text(output))),
         (_, Some(output)) => (false, Some(format!("{} -> {}", text(input), text(output)))),
-        (_, None) => (false, (!input.is_null()).then(|| text(input))),
+        (_, None) if !input.is_null() => (false, Some(text(input))),
+        (_, None) => {
+            (false, output.filter(|_| !matches!(&*invoke.f, "acquire" | "release")).map(text))
+        }
     };
     let mut words = vec![shortened(&invoke.f, TEXT_MAX)];
+    let is_number = invoke.key.as_ref().is_some_and(|key| key.parse::<i64>().is_ok());
+    words.extend(is_number.then(|| "key".to_owned()));
     words.extend(invoke.key.as_deref().map(|key| shortened(key, TEXT_MAX)));
-    words.extend(value.map(|value| if sign { format!("= {value}") } else { value }));
+    words.extend(value.map(|value| match (sign, is_number) {
+        (true, _) => format!("= {value}"),
+        (false, true) => format!("with {value}"),
+        (false, false) => value,
+    }));
     words.join(" ")
 }
 

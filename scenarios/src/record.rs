@@ -104,7 +104,7 @@ impl RunRecorder {
         let mut event = self.event(who, EventKind::Invoke, invocation);
         event.value = invocation.value.map_or(Value::Null, Value::from);
         event.token = invocation.token;
-        event.slot = Some(slot_of(invocation.key.as_bytes()).0.into());
+        event.slot = Some(slot_of(invocation.key.as_bytes()).number().into());
         self.push(event);
     }
 

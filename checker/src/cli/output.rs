@@ -90,7 +90,9 @@ pub(crate) fn summaries() -> String {
         format!("{guarantee:<24} {summary}\n")
     };
     let lines: String = Guarantee::ALL.into_iter().map(line).collect();
-    format!("{lines}\nFor more: checker explain GUARANTEE\n")
+    format!(
+        "{lines}\nFor more: checker explain GUARANTEE\nThe other models and their anomalies: docs/anomalies.md\n"
+    )
 }
 
 pub(crate) fn explanation(guarantee: Guarantee) -> String {

@@ -15,7 +15,7 @@ use crate::{error::Problem, history::Name, value::Value};
 const DEPTH_MAX: usize = 128;
 
 pub(super) fn read(text: &str, sink: &mut Sink<'_>) {
-    let text = &*without_rare_escapes(text);
+    let text = &*standard(text);
     let mut places = Places::default();
     let mut place = |rest: &str| places.next(text.as_bytes(), text.len() - rest.len());
     let mut rest = skip_blank(text);
@@ -71,7 +71,7 @@ fn problem(error: &Error) -> Problem {
         Code::UnexpectedEOF => syntax("a value is missing"),
         Code::HashMapDuplicateKey => syntax("a map has a key twice"),
         Code::SetDuplicateKey => syntax("a set has an element twice"),
-        Code::InvalidEscape => syntax("an invalid escape in a string"),
+
         Code::InvalidKeyword => syntax("an invalid keyword"),
         Code::InvalidNumber | Code::InvalidRadix(_) => syntax("an invalid number"),
         Code::InvalidTag => syntax("an invalid tag"),
@@ -94,45 +94,61 @@ fn skip_blank(mut text: &str) -> &str {
     }
 }
 
-/// Replaces the escapes that Clojure writes and the parser lacks by their characters.
-fn without_rare_escapes(text: &str) -> Cow<'_, str> {
-    if !text.contains('\\') {
+/// Replaces what Clojure prints and the parser lacks: the escapes `\u`, `\b` and `\f` by their
+/// characters; `##NaN` and `#'var` by symbols; `#"regex"` and `#<object>` by strings.
+fn standard(text: &str) -> Cow<'_, str> {
+    if !text.contains('\\') && !["##", "#'", "#\"", "#<"].iter().any(|it| text.contains(it)) {
         return text.into();
     }
-    let mut plain = String::with_capacity(text.len());
-    let (mut rest, mut is_in_string) = (text, false);
-    while let Some(at) = rest.find(['\\', '"', ';']) {
+    let (mut plain, mut rest) = (String::with_capacity(text.len()), text);
+    while let Some(at) = rest.find(['\\', '"', ';', '#']) {
         plain.push_str(&rest[..at]);
         rest = &rest[at..];
-        let decode = |length: usize| {
-            let json = format!("\"{}\"", rest.get(..length)?);
-            Some((serde_json::from_str::<char>(&json).ok()?, length))
+
+        let mut copy = |length: usize| {
+            plain.push_str(&rest[..length]);
+            length
         };
-        let is_escape = is_in_string && rest.starts_with('\\');
-        let decoded = [2, 6, 12].into_iter().filter(|_| is_escape).find_map(decode);
-        let length = match decoded {
-            Some((c, length)) => {
-                match c {
-                    '"' | '\\' | '\n' | '\r' => plain.extend(c.escape_default()),
-                    _ => plain.push(c),
-                }
-                length
+        let length = match rest.as_bytes() {
+            [b';', ..] => copy(rest.find('\n').unwrap_or(rest.len())),
+            [b'\\', ..] => copy(1 + rest[1..].chars().next().map_or(0, char::len_utf8)),
+            [b'#', b'#' | b'\'', ..] => 2,
+            [b'#', b'<', ..] => {
+                plain.push_str("\"object\"");
+                rest.find(['>', '\n']).map_or(rest.len(), |end| end + 1)
             }
-            None => {
-                is_in_string ^= rest.starts_with('"');
-                let length = match rest.as_bytes()[0] {
-                    b';' if !is_in_string => rest.find('\n').unwrap_or(rest.len()),
-                    b'\\' => 1 + rest[1..].chars().next().map_or(0, char::len_utf8),
-                    _ => 1,
-                };
-                plain.push_str(&rest[..length]);
-                length
-            }
+            [b'#', b'"', ..] => 1 + copy_string(&rest[1..], &mut plain),
+            [b'"', ..] => copy_string(rest, &mut plain),
+            _ => copy(1),
         };
         rest = &rest[length..];
     }
     plain.push_str(rest);
     plain.into()
+}
+
+/// Copies the string at the start of a text with the escapes that the parser knows, and returns its
+/// length. A backslash that begins no escape, as in a regex, stands for itself.
+fn copy_string(text: &str, plain: &mut String) -> usize {
+    plain.push('"');
+    let mut at = 1;
+    while let Some(c) = text[at..].chars().next() {
+        let decode = |length: usize| {
+            let json = format!("\"{}\"", text.get(at..at + length)?);
+            Some((serde_json::from_str::<char>(&json).ok()?, length))
+        };
+        let escape = [2, 6, 12].into_iter().filter(|_| c == '\\').find_map(decode);
+        let (meant, length) = escape.unwrap_or((c, c.len_utf8()));
+        match meant {
+            '"' | '\\' | '\n' | '\r' if c == '\\' => plain.extend(meant.escape_default()),
+            _ => plain.push(meant),
+        }
+        at += length;
+        if c == '"' {
+            break;
+        }
+    }
+    at
 }
 
 fn record<'a>(mut event: &'a Edn<'_>) -> Result<Record<'a>, Problem> {

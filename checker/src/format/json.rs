@@ -92,17 +92,15 @@ impl<'de> de::Visitor<'de> for RecordVisitor<'_, 'de> {
                 return Err(de::Error::custom(format_args!("the field {name} is there twice")));
             }
             match field {
-                Field::Index => record.index = map.next_value_seed(Visitor::Lenient)?,
+                Field::Index => record.index = map.next_value()?,
                 Field::Process => record.process = map.next_value()?,
                 Field::Type => record.kind = map.next_value()?,
                 Field::F => record.f = map.next_value()?,
                 Field::Key => record.key = map.next_value()?,
                 Field::Value => record.value = Some(map.next_value()?),
-                Field::Time => record.time = map.next_value_seed(Visitor::Lenient)?,
+                Field::Time => record.time = map.next_value()?,
                 Field::Other => {
-                    record
-                        .others
-                        .push((mem::take(&mut other), map.next_value_seed(Visitor::Lenient)?));
+                    record.others.push((mem::take(&mut other), map.next_value()?));
                 }
             }
         }
@@ -172,7 +170,7 @@ struct NameVisitor;
 macro_rules! as_value {
     ($($method:ident($type:ty)),*) => {$(
         fn $method<E: de::Error>(self, found: $type) -> Result<Name<'de>, E> {
-            Visitor::Exact.$method(found).map(Name::Other)
+            Visitor.$method(found).map(Name::Other)
         }
     )*};
 }
@@ -181,7 +179,7 @@ impl<'de> de::Visitor<'de> for NameVisitor {
     type Value = Name<'de>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        Visitor::Exact.expecting(f)
+        Visitor.expecting(f)
     }
 
     fn visit_borrowed_str<E>(self, text: &'de str) -> Result<Name<'de>, E> {
@@ -195,10 +193,10 @@ impl<'de> de::Visitor<'de> for NameVisitor {
     }
 
     fn visit_seq<A: de::SeqAccess<'de>>(self, list: A) -> Result<Name<'de>, A::Error> {
-        Visitor::Exact.visit_seq(list).map(Name::Other)
+        Visitor.visit_seq(list).map(Name::Other)
     }
 
     fn visit_map<A: de::MapAccess<'de>>(self, map: A) -> Result<Name<'de>, A::Error> {
-        Visitor::Exact.visit_map(map).map(Name::Other)
+        Visitor.visit_map(map).map(Name::Other)
     }
 }

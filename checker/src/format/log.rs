@@ -1,6 +1,7 @@
 //! Jepsen's log: `INFO  jepsen.util - 3 :ok :cas [1 2]`, with or without the logger's part.
 //!
-//! The columns are the process, the type, the name, the value in EDN, and an optional error.
+//! The columns are the process, the type, the name, the value in EDN, and an optional error. Errors
+//! and the messages of other loggers may go on over several lines.
 
 use std::borrow::Cow;
 
@@ -8,37 +9,56 @@ use super::{Format, edn::first_value, record::Record};
 use crate::{error::Problem, history::Name, value::Value};
 
 const TYPES: [&str; 4] = [":invoke", ":ok", ":fail", ":info"];
+const LEVELS: [&str; 4] = ["INFO", "WARN", "ERROR", "DEBUG"];
 
-/// Recognises a log by its first event.
+/// Recognises a log by its first event, or by its first message.
 pub(super) fn detect(start: &str) -> Option<Format> {
-    let line = start.lines().find(|line| columns(line).is_some())?;
+    let Some(line) = start.lines().find(|line| columns(line).is_some()) else {
+        return is_message(start).then_some(Format::JepsenLog);
+    };
     let is_porcupines = line.split_whitespace().take(3).eq(["INFO", "jepsen.util", "-"]);
     Some(if is_porcupines { Format::PorcupineLog } else { Format::JepsenLog })
 }
 
-/// Parses a line into a record. Returns `false` for a message of another logger.
-pub(super) fn line<'a>(text: &'a str, event: &mut Record<'a>) -> Result<bool, Problem> {
-    let is_message = || {
+/// Whether a line begins like that of a logger.
+fn is_message(line: &str) -> bool {
+    line.split(|c: char| !c.is_ascii_alphanumeric()).take(10).any(|word| LEVELS.contains(&word))
+}
+
+/// Parses the lines of a log, one after the other.
+#[derive(Default)]
+pub(super) struct Parser {
+    /// Whether the last line was text that may go on.
+    is_in_text: bool,
+}
+
+impl Parser {
+    /// Parses a line into a record. Returns whether it is an event.
+    pub(super) fn line<'a>(
+        &mut self,
+        text: &'a str,
+        event: &mut Record<'a>,
+    ) -> Result<bool, Problem> {
+        let cut_or = |problem| if text.ends_with('\n') { problem } else { Problem::Cut };
+        if let Some(columns) = columns(text) {
+            *event = record(columns).map_err(cut_or)?;
+            self.is_in_text = !event.others.is_empty() || event.process.as_i64().is_none();
+            return Ok(true);
+        }
         let mut words = text.split_whitespace();
-        words.any(|word| ["INFO", "WARN", "ERROR", "DEBUG"].contains(&word))
-            && !text.contains("jepsen.util")
-            && text.ends_with('\n')
-    };
-    match columns(text) {
-        Some(columns) => {
-            *event = record(columns).map_err(|problem| cut_or(text, problem))?;
-            Ok(true)
+        let is_like_event = text.contains("jepsen.util - ")
+            || words.next().is_some_and(|it| it.parse::<u64>().is_ok())
+                && words.next().is_none_or(|it| it.starts_with(':'));
+        self.is_in_text |= is_message(text);
+        if self.is_in_text && !is_like_event && text.ends_with('\n') {
+            return Ok(false);
         }
-        None if is_message() => Ok(false),
-        None => {
-            let detail = "expected the process, the type, f and the value".to_owned();
-            Err(cut_or(text, Problem::Syntax { format: "a line of Jepsen's log", detail }))
-        }
+        Err(cut_or(syntax("expected the process, the type, f and the value")))
     }
 }
 
-fn cut_or(text: &str, problem: Problem) -> Problem {
-    if text.ends_with('\n') { problem } else { Problem::Cut }
+fn syntax(detail: &str) -> Problem {
+    Problem::Syntax { format: "a line of Jepsen's log", detail: detail.to_owned() }
 }
 
 /// Splits off the next word.
@@ -49,26 +69,26 @@ fn word(text: &str) -> (&str, &str) {
 
 /// The process, the type, f, and the rest of a line.
 fn columns(line: &str) -> Option<(Value, &str, &str, &str)> {
-    let (mut before, mut rest) = word(line);
+    let ((mut before, mut rest), mut is_first) = (word(line), true);
     loop {
         let (next, after) = word(rest);
         if next.is_empty() || before.starts_with('{') {
             return None;
         }
-        if TYPES.contains(&next) {
-            let name = || Some(Value::Keyword(before.strip_prefix(':')?.into()));
-            let process = before.parse().ok().map(Value::Int).or_else(name)?;
+        if TYPES.contains(&next) && (is_first || is_message(line)) {
+            let nemesis = || (before == ":nemesis").then(|| Value::Keyword("nemesis".into()));
+            let process = before.parse().ok().map(Value::Int).or_else(nemesis)?;
             let (f, rest) = word(after);
             return Some((process, &next[1..], f.strip_prefix(':')?, rest.trim_ascii()));
         }
-        (before, rest) = (next, after);
+        (before, rest, is_first) = (next, after, false);
     }
 }
 
 fn record<'a>(
     (process, kind, f, rest): (Value, &'a str, &'a str, &str),
 ) -> Result<Record<'a>, Problem> {
-    let (value, error) = match (rest, rest.parse()) {
+    let (mut value, error) = match (rest, rest.parse()) {
         ("nil", _) => (Value::Null, ""),
         (_, Ok(number)) => (Value::Int(number), ""),
         // The nemesis logs any text.
@@ -76,6 +96,12 @@ fn record<'a>(
         _ => first_value(rest)?,
     };
     let error = Some(error.trim()).filter(|error| !error.is_empty());
+    match (error, kind) {
+        (Some(_), "invoke" | "ok") => return Err(syntax("text after the value")),
+        // A cas that fails with a reason has not found another value.
+        (Some(reason), "fail") if f == "cas" => value = reason.into(),
+        _ => {}
+    }
     Ok(Record {
         process,
         kind: Name::Text(Cow::Borrowed(kind)),

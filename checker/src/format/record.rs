@@ -64,12 +64,18 @@ impl Record<'_> {
         // Elle needs neither the name nor the process of a transaction.
         let f = match self.f.as_str() {
             Some(f) => f,
-            None if self.f.is_null() && self.value.as_ref().is_some_and(is_transaction) => "txn",
+            None if self.f.is_null() && self.value.as_ref().is_some_and(Value::is_transaction) => {
+                "txn"
+            }
             None => return Err(expected("f", &self.f.to_value(), "the name of the operation")),
         };
         let process = match self.process.as_u64() {
             Some(process) => process,
-            None if self.process.is_null() && f == "txn" => 0,
+            None if self.process.is_null()
+                && self.value.as_ref().is_some_and(Value::is_transaction) =>
+            {
+                0
+            }
             None => return Err(expected("process", &self.process, "a number from 0, or nemesis")),
         };
         let needs_value = || match kind {
@@ -83,6 +89,16 @@ impl Record<'_> {
         }
         let details = details(&self.others, mark, ignored);
         let value = self.value.take().unwrap_or_default();
+        if let Some(flaw) =
+            value.flaw().filter(|_| matches!(kind, EventKind::Invoke | EventKind::Ok))
+        {
+            return Err(expected("value", &value, flaw));
+        }
+        if let Name::Other(key) = &self.key
+            && let Some(flaw) = key.flaw()
+        {
+            return Err(expected("key", key, flaw));
+        }
         builder.push(ClientEvent { process, kind, f, key: &self.key, value, mark, details })
     }
 }
@@ -90,11 +106,6 @@ impl Record<'_> {
 fn expected(field: &'static str, found: &Value, expected: &str) -> Problem {
     let found = if found.is_null() { "missing".to_owned() } else { found.brief() };
     Problem::Expected { field, found, expected: expected.to_owned() }
-}
-
-fn is_transaction(value: &Value) -> bool {
-    let is_step = |step: &Value| matches!(step.as_list(), Some([f, _, _]) if f.as_str().is_some());
-    value.as_list().is_some_and(|steps| steps.iter().all(is_step))
 }
 
 /// Interprets the optional fields. One of a wrong type counts as missing.

@@ -13,6 +13,9 @@ use crate::{
     value::Value,
 };
 
+/// A version, and the shard whose log has it.
+type Entry = (Version, Option<u32>);
+
 impl History {
     /// Numbers the values of each register.
     pub(super) fn intern_values(&mut self) {
@@ -98,8 +101,8 @@ impl History {
         Cow::Owned(self.with_operations(operations))
     }
 
-    /// The version of each value that only one operation can have written, and its shard.
-    fn versions_of_unique_values(&self) -> Map<(KeyId, ValueId), Option<(Version, Option<u32>)>> {
+    /// The version of each value that only one operation can have written.
+    fn versions_of_unique_values(&self) -> Map<(KeyId, ValueId), Option<Entry>> {
         let mut versions = Map::default();
         if self.operations.iter().any(|operation| operation.version().is_some()) {
             for write in self.operations.iter().filter(|it| it.is_write() && !it.is_failed()) {

@@ -6,7 +6,6 @@ use crate::{
     error::Invalid,
     history::{History, KeyId, Operation},
     limits::Limits,
-    map::Map,
     value::Value,
     verdict::Verdict,
 };
@@ -17,7 +16,7 @@ use crate::{
 /// with a balance, and the same total.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Bank {
-    /// The sum of all balances. By default it is the one that most reads return.
+    /// The sum of all balances. By default it is that of the first read.
     pub total: Option<i64>,
     /// Whether a balance may be negative.
     pub allows_negative: bool,
@@ -80,9 +79,9 @@ impl Check for Bank {
         match (totals.first(), self.total) {
             (None, _) => checked.verdict = Verdict::unknown("no read returned the balances"),
             (Some(total), None) => {
-                checked
-                    .notes
-                    .push(format!("the total is taken from the reads as {total}; see --total"));
+                checked.notes.push(format!(
+                    "the total is taken from the first read as {total}; see --total"
+                ));
             }
             _ => {}
         }
@@ -106,19 +105,13 @@ impl Bank {
                 _ => return Err(operation.unknown_function("transfer or read")),
             }
         }
-        let mut votes: Map<(i128, usize), (usize, &Snapshot<'h>)> = Map::default();
-        for read in &reads {
-            votes.entry((read.total, read.balances.len())).or_insert((0, read)).0 += 1;
-        }
-        let Some(&(_, usual)) = votes.values().rev().max_by_key(|(count, _)| *count) else {
-            return Ok(None);
-        };
-        let (total, on) = (self.total.map_or(usual.total, i128::from), history.on(key));
+        let Some(first) = reads.first() else { return Ok(None) };
+        let (total, on) = (self.total.map_or(first.total, i128::from), history.on(key));
         for it in &reads {
-            let both = || vec![usual.read, it.read];
+            let both = || vec![first.read, it.read];
             let with =
                 |is_wrong: fn(Option<i64>) -> bool| it.balances.iter().find(|it| is_wrong(it.1));
-            if let Some(account) = it.account_missing_in(usual).or(usual.account_missing_in(it)) {
+            if let Some(account) = it.account_missing_in(first).or(first.account_missing_in(it)) {
                 let why = format!(
                     "one read{on} has the account {}, and another lacks it",
                     account.brief()
@@ -131,7 +124,7 @@ impl Bank {
                 let sum = format!("the balances of a read{on} add up to {}", it.total);
                 tally.add("wrong-total", || match self.total {
                     Some(_) => (format!("{sum}, not {total}"), vec![it.read]),
-                    None => (format!("{sum}, and those of another to {total}"), both()),
+                    None => (format!("{sum}, and those of the first read to {total}"), both()),
                 });
             }
             if let Some((account, Some(balance))) =

@@ -92,10 +92,12 @@ fn check_key<'h>(history: &'h History, key: KeyId, tally: &mut Tally<'h>) -> Res
                 };
                 tally.add(name, || {
                     let why = format!(
-                        "a read{} returned {number}, but the adds before and during it make {bound}; \
-                         those acknowledged before it make {}",
+                        "a read{} returned {number}, but it must be {bound}: the adds that were acknowledged \
+                         before it began make {}, and the others that had begun can add {} or take away {}",
                         history.on(key),
                         before.up + before.down,
+                        begun.up - before.up,
+                        before.down - begun.down,
                     );
                     (why, last.into_iter().chain([operation]).collect())
                 });

@@ -93,8 +93,8 @@ pub(super) fn decide<M: Model>(
         more => format!(", and has not decided {}", counted(more, "other key")),
     };
     Verdict::unknown(format!(
-        "the search reached its {limit}: it found {}{others}; raise --{flag}-limit, or record \
-         shorter histories with unique values",
+        "the search reached its {limit}: it found {}{others}; raise the limit (--{flag}-limit), or \
+         record fewer operations on each key",
         first.progress(history),
     ))
 }

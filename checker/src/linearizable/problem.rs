@@ -3,7 +3,7 @@
 use super::model::{Effect, Model};
 use crate::{
     history::{KeyId, NEVER, Operation, Position},
-    map::Set,
+    map::{Map, Set},
 };
 
 /// Whether an order must contain a call.
@@ -36,6 +36,8 @@ pub(super) struct Problem<M: Model> {
     pub(super) model: M,
     pub(super) calls: Set<M::Call>,
     pub(super) entries: Vec<Entry>,
+    /// For some calls, an overwrite that can do whatever they can.
+    pub(super) overwrites: Map<u32, u32>,
 }
 
 impl<M: Model> Problem<M> {
@@ -53,7 +55,19 @@ impl<M: Model> Problem<M> {
             deadline: operation.completed,
         });
         let entries = entries.filter(|it| it.need == Need::Required || it.effect != Effect::Read);
-        Self { entries: entries.collect(), key, model, calls }
+        Self { entries: entries.collect(), key, model, calls, overwrites: Map::default() }
+    }
+
+    /// The entries with overwrites in place of the open calls that have one. That allows more
+    /// orders, and leaves fewer kinds of open calls to count.
+    pub(super) fn coarse(&self, entries: &[Entry]) -> Vec<Entry> {
+        let coarse = |entry: &Entry| match self.overwrites.get(&entry.call) {
+            Some(&call) if entry.need == Need::Open => {
+                Entry { call, effect: Effect::Overwrite, ..*entry }
+            }
+            _ => *entry,
+        };
+        entries.iter().map(coarse).collect()
     }
 }
 
@@ -94,4 +108,23 @@ pub(super) fn window(entries: &[Entry], end: Position, count: usize) -> (Vec<Ent
     };
     window.retain(|entry| entry.invoked == overwrite.invoked || entry.invoked > overwrite.deadline);
     (window, false)
+}
+
+/// The required entries that end by `end`, and are at most `count` places from one with the same
+/// call as the last. Those compete for the same open calls. `None` if they are not much fewer than
+/// all, or if only the last has that call.
+pub(super) fn around_equal_calls(
+    entries: &[Entry],
+    end: Position,
+    count: usize,
+) -> Option<Vec<Entry>> {
+    let (ended, _) = window(entries, end, usize::MAX);
+    let call = ended.iter().max_by_key(|entry| entry.deadline)?.call;
+    let places: Vec<usize> = (0..ended.len()).filter(|&at| ended[at].call == call).collect();
+    let is_near = |at: &usize| {
+        let next = places.get(places.partition_point(|place| place + count < *at));
+        next.is_some_and(|place| *place <= at + count)
+    };
+    let near: Vec<Entry> = (0..ended.len()).filter(is_near).map(|at| ended[at]).collect();
+    (places.len() > 1 && 4 * near.len() < ended.len()).then_some(near)
 }

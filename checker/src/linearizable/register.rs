@@ -75,6 +75,12 @@ pub(super) fn problem(history: &History, key: KeyId) -> Problem<Interned> {
     let calls = history.on_key(key).filter_map(|operation| Some((operation, call(operation)?)));
     let mut problem = Problem::new(key, Interned, calls);
     expire_open_calls(&mut problem);
+    for entry in problem.entries.iter().filter(|entry| entry.need == Need::Open) {
+        if let Call::Cas { to, .. } = problem.calls[entry.call as usize] {
+            let (write, _) = problem.calls.insert_full(Call::Write(to));
+            problem.overwrites.insert(entry.call, write as u32);
+        }
+    }
     problem
 }
 

@@ -28,11 +28,11 @@ use self::{
 };
 use super::{
     model::Model,
-    problem::{Entry, Need, Problem, relaxed, window},
+    problem::{Entry, Need, Problem, around_equal_calls, relaxed, window},
 };
 use crate::history::{NEVER, Position};
 
-/// Steps of the depth-first search in the first round: this many, and more for each entry.
+/// Steps of the depth-first search in the first two rounds: this many, and more for each entry.
 const FIRST_STEPS: u64 = 20_000;
 const FIRST_STEPS_PER_ENTRY: u64 = 100;
 
@@ -45,7 +45,7 @@ const WINDOW_MIN: usize = 8;
 /// Result of a search.
 pub(super) enum Decision {
     Linearizable,
-    /// These required entries have no linearization, whatever the others did.
+    /// These required entries have no linearization, even if all others are optional.
     Refuted(Vec<Entry>),
 }
 
@@ -86,7 +86,7 @@ impl Search {
         meter: &mut Meter<'_>,
     ) -> Result<Option<Decision>, Stop> {
         let steps = FIRST_STEPS + FIRST_STEPS_PER_ENTRY * entries.len() as u64;
-        let steps = steps.saturating_mul(4u64.saturating_pow(self.rounds));
+        let steps = steps.saturating_mul(4u64.saturating_pow(self.rounds.saturating_sub(1)));
         self.rounds += 1;
         meter.tick(entries.len() as u64)?;
         let refuted = |end| Some(Decision::Refuted(window(entries, end, usize::MAX).0));
@@ -97,6 +97,8 @@ impl Search {
         let is_out_of_memory = match found {
             Ok(Some(true)) => return Ok(Some(Decision::Linearizable)),
             Ok(Some(false)) => return Ok(refuted(space.reached())),
+            // Another key may be quicker to refute.
+            Ok(None) if self.rounds == 1 => return Ok(None),
             Ok(None) => false,
             Err(Stop::Memory) => true,
             Err(stop) => return Err(stop),
@@ -106,12 +108,13 @@ impl Search {
             return Ok(Some(decision));
         }
 
-        let mut sweep = |bound, end, meter: &mut Meter<'_>| {
-            space = Space::new(problem, entries);
+        let sweep = |entries: &[Entry], bound, end, meter: &mut Meter<'_>| {
+            let mut space = Space::new(problem, entries);
             let swept = meter.limited(steps, |it| sweep::sweep(&mut space, bound, end, it));
             (swept, space.reached())
         };
-        let (swept, reached) = sweep(Bound::Under(self.width), NEVER, meter);
+        let before = self.reached;
+        let (swept, reached) = sweep(entries, Bound::Under(self.width), NEVER, meter);
         self.reached = self.reached.max(reached);
         match swept {
             Ok(Some(Swept::Passed)) => return Ok(Some(Decision::Linearizable)),
@@ -120,18 +123,29 @@ impl Search {
             Err(Stop::Memory) if !is_out_of_memory => return Ok(None),
             other => return other.map(|_| None),
         }
-        if let Some(decision) = self.try_windows(problem, entries, steps / 4, meter)? {
+        if self.reached > before
+            && let Some(decision) = self.try_windows(problem, entries, steps / 4, meter)?
+        {
             return Ok(Some(decision));
         }
-        match sweep(Bound::Over(self.width), self.reached, meter) {
-            (Ok(Some(Swept::Refuted)), end) => return Ok(refuted(end)),
-            (Ok(Some(_)) | Err(Stop::Memory), _) => self.width *= 4,
-            (other, _) => drop(other?),
+        let coarse = (!problem.overwrites.is_empty()).then(|| problem.coarse(entries));
+        let mut has_finished = true;
+        for entries in coarse.as_deref().into_iter().chain([entries]) {
+            match sweep(entries, Bound::Over(self.width), self.reached, meter) {
+                (Ok(Some(Swept::Refuted)), end) => return Ok(refuted(end)),
+                (Ok(None), _) => has_finished = false,
+                (Ok(_) | Err(Stop::Memory), _) => {}
+                (Err(stop), _) => return Err(stop),
+            }
+        }
+        if has_finished {
+            self.width = self.width.saturating_mul(4);
         }
         Ok(None)
     }
 
-    /// Tries to refute ever longer windows that end where the search is stuck.
+    /// Tries to refute ever longer windows that end where the search is stuck, alone and together
+    /// with those around earlier calls like the one there.
     fn try_windows<M: Model>(
         &self,
         problem: &Problem<M>,
@@ -139,25 +153,32 @@ impl Search {
         steps: u64,
         meter: &mut Meter<'_>,
     ) -> Result<Option<Decision>, Stop> {
-        let mut refute = |meter: &mut Meter<'_>| {
+        let refute = |meter: &mut Meter<'_>| {
             for count in (0..).map(|power| WINDOW_MIN << (2 * power)) {
-                let (mut required, is_all) = window(entries, self.reached, count);
+                let (recent, is_all) = window(entries, self.reached, count);
                 if is_all {
                     break;
                 }
-                let part = relaxed(entries, &required);
-                for width in [1, 16 * self.width] {
-                    let mut space = Space::new(problem, &part);
-                    if sweep::sweep(&mut space, Bound::Over(width), NEVER, meter)? == Swept::Refuted
+                let scattered = around_equal_calls(entries, self.reached, count / 2);
+                for mut required in [recent].into_iter().chain(scattered) {
+                    let part = relaxed(entries, &required);
+                    for (part, width) in
+                        [(&problem.coarse(&part), 1), (&part, self.width.saturating_mul(4))]
                     {
-                        required.retain(|entry| entry.deadline <= space.reached());
-                        return Ok(Some(Decision::Refuted(required)));
+                        let mut space = Space::new(problem, part);
+                        let sweep = |it: &mut Meter<'_>| {
+                            sweep::sweep(&mut space, Bound::Over(width), NEVER, it)
+                        };
+                        if meter.limited(steps / 4, sweep)? == Some(Swept::Refuted) {
+                            required.retain(|entry| entry.deadline <= space.reached());
+                            return Ok(Some(Decision::Refuted(required)));
+                        }
                     }
                 }
             }
             Ok(None)
         };
-        match meter.limited(steps, &mut refute) {
+        match meter.limited(steps, refute) {
             Err(Stop::Memory) => Ok(None),
             result => Ok(result?.flatten()),
         }

@@ -155,7 +155,7 @@ fn check_by_final_read(history: &History, key: KeyId) -> Verdict {
     if shown.is_empty() && last.value != ValueId::INITIAL {
         let value = last.value_text();
         return Verdict::unknown(format!(
-            "the final read of {name} shows {value}, which no client wrote"
+            "the final read of {name} shows {value}, which no write explains"
         ));
     }
     let writes = history.on_key(key);

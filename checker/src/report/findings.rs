@@ -22,6 +22,9 @@ pub(super) struct Finding {
     /// Whether it violates the guarantee. Otherwise it is an anomaly that the guarantee allows.
     #[serde(skip)]
     pub(super) is_violation: bool,
+    /// Whether the sentence begins with the name of an anomaly.
+    #[serde(skip)]
+    is_anomaly: bool,
     #[serde(skip)]
     pub(super) evidence: Evidence,
     #[serde(skip)]
@@ -54,6 +57,12 @@ pub(super) struct Step {
 }
 
 impl Finding {
+    /// The name of the anomaly, or else of the guarantee, and the rest of the sentence.
+    pub(super) fn heading(&self) -> (&str, &str) {
+        let named = self.sentence.split_once(": ").filter(|_| self.is_anomaly);
+        named.unwrap_or((&self.guarantee, &self.sentence))
+    }
+
     /// The operations among the steps.
     pub(super) fn operations<'r>(&self, run: &'r Run) -> impl Iterator<Item = &'r Recorded> {
         let indexes = self.steps.iter().filter_map(|step| step.operation);
@@ -88,6 +97,7 @@ pub(super) fn findings(run: &Run, lanes: &[NodeLane], faults: &[Fault]) -> Vec<F
                 guarantee: named.guarantee.clone(),
                 is_violation,
                 evidence: evidence.clone(),
+                is_anomaly: !named.checked.anomalies.is_empty(),
                 sentence: sentence.unwrap_or_else(|| printable(&evidence.why).into_owned()),
                 shard,
                 steps,
@@ -300,6 +310,7 @@ fn assignment(operation: &Recorded) -> String {
     match (operation.access, &*operation.key(), &*operation.value()) {
         (Access::Delete, ..) => format!("the delete of {}", key_name(operation)),
         (_, "", value) => format!("the value {value}"),
+        (_, key, value) if key.parse::<i64>().is_ok() => format!("key {key} = {value}"),
         (_, key, value) => format!("{key} = {value}"),
     }
 }

@@ -88,7 +88,7 @@ impl NodeLane {
                     from: at,
                     to: end,
                     shard: shard.unwrap_or_default(),
-                    epoch: epoch,
+                    epoch,
                 });
                 return;
             }

@@ -153,6 +153,7 @@ fn headline(run: &Run) -> String {
         (_, 0, unknown) => {
             format!("No violation; {unknown} of {checked} guarantees could not be checked")
         }
+        (_, 1, _) => format!("1 of {checked} guarantees is violated"),
         (_, violated, _) => format!("{violated} of {checked} guarantees are violated"),
     }
 }
@@ -170,8 +171,9 @@ fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
         @for (number, finding) in findings.iter().enumerate() {
             details.finding name="finding" data-finding=(number) open[number == 0] {
                 summary {
-                    @if finding.is_violation { (name(&finding.guarantee)) } @else { b { "allowed" } }
-                    " " span { (finding.sentence) }
+                    @let (heading, sentence) = finding.heading();
+                    @if finding.is_violation { (name(heading)) } @else { b { (heading) " (allowed)" } }
+                    " " span { (breakable(sentence)) }
                 }
                 @if let Some(summary) = meaning(&finding.guarantee) {
                     p.muted { "Violated guarantee: " (summary) }
@@ -186,7 +188,8 @@ fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
                                 span.time { (run.clock.text(step.to)) }
                                 span.actor { (step.actor) }
                                 span.text {
-                                    (step.text)
+                                    (breakable(&step.text))
+                                    @if step.from < step.to { small { " began at " (run.clock.text(step.from)) } }
                                     @if let Some(remark) = &step.remark { strong { (remark) } }
                                 }
                             }
@@ -216,6 +219,11 @@ fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
     }
 }
 
+/// A text whose lists may break after a comma.
+fn breakable(text: &str) -> Markup {
+    html! { @for part in text.split_inclusive(',') { (part) @if part.len() < 24 && part.ends_with(',') { wbr; } } }
+}
+
 /// What one of the guarantees of registers promises.
 fn meaning(guarantee: &str) -> Option<&'static str> {
     Some(guarantee.parse::<Guarantee>().ok()?.explanation().summary)
@@ -230,6 +238,7 @@ fn timeline(run: &Run, has_faults: bool) -> Markup {
     let has_reads = run.operations.iter().any(|it| it.access == Access::Read);
     let changes = match run.is_of_registers() {
         _ if !has_reads => "ok",
+        true if run.history.has("cas") => "write, cas",
         true => "write, delete",
         false => "update",
     };
@@ -348,13 +357,13 @@ fn order_section(run: &Run, order: &Order) -> Markup {
     };
     html! {
         section #order {
-            h2 { "Order of the operations" @if let Some(key) = &order.key { " on " (key) } }
+            h2 { "Order of the operations" @if let Some(key) = &order.key { " on key " (key) } }
             p {
                 "If the history were linearizable, some order would explain every result. The longest one that was found has "
                 (counted(order.placed.len(), "operation"))
                 ". The marked operation has no place after them. "
                 @if let Some(key) = &order.key {
-                    button type="button" data-key=(key) { "Show only " (key) " in the timeline" }
+                    button type="button" data-key=(key) { "Show only key " (key) " in the timeline" }
                 }
             }
             ol.order start=(skipped + 1) {

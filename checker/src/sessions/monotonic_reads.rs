@@ -134,7 +134,8 @@ impl<'h> OnKey<'_, 'h> {
             _ if read.value == ValueId::INITIAL && read.register_value().is_null() => {
                 "no delete since then can explain it".to_owned()
             }
-            _ => format!("every write of {then} had ended before one of {first} began"),
+            _ if read.value == ValueId::INITIAL => "no write since then can explain it".to_owned(),
+            _ => format!("every write of {then} so far had ended before one of {first} began"),
         };
         let why =
             format!("{} read {key} = {first}, and then {key} = {then}: {because}", read.session());

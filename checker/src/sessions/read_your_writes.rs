@@ -220,7 +220,8 @@ fn violated(
         _ if read.value == ValueId::INITIAL && read.register_value().is_null() => {
             "no delete since then can explain it".to_owned()
         }
-        _ => format!("every write of {saw} had ended before"),
+        _ if read.value == ValueId::INITIAL => "no write since then can explain it".to_owned(),
+        _ => format!("every write of {saw} so far had ended before"),
     };
     let why = format!("{session} wrote {key} = {wrote}, and then read {key} = {saw}: {because}");
     let source = sources(writers, read.value, read).find(|source| source.invoked != own.invoked);

@@ -1,20 +1,20 @@
-//! What lists and registers share: who wrote each value, the anomalies of single reads, the order
-//! of the clients, and the words for a cycle.
+//! What lists and registers share: who wrote each value, the anomalies of single reads, and the
+//! order of the clients.
 
 use std::collections::BTreeMap;
 
 use super::{
-    anomaly::{Cycle, Kind, Order},
-    cycles::{self, Link},
+    anomaly::{Kind, Order},
     graph::{self, Edge, Graph},
     transaction::{self, Keys, Shape, Step, TransactionId},
 };
 use crate::{
     error::Invalid,
     history::{History, Operation, Session},
-    map::Map,
+    map::{Map, Set},
+    text::shortened,
     value::Value,
-    verdict::{Dependency, Evidence},
+    verdict::Evidence,
 };
 
 /// The write of a value.
@@ -27,15 +27,19 @@ pub(super) struct Write {
 
 pub(super) struct Analysis<'h> {
     pub(super) history: &'h History,
-    shape: Shape,
+    pub(super) shape: Shape,
     pub(super) steps: Vec<Vec<Step<'h>>>,
     pub(super) keys: Keys<'h>,
     writes: Map<(u32, &'h Value), Write>,
     /// Whether each transaction is `ok`, or has an unknown outcome and was read from.
     pub(super) is_committed: Vec<bool>,
     pub(super) graph: Graph,
+    /// For each list: the transaction that read most of it, and what it read.
+    pub(super) longest: Map<u32, (TransactionId, &'h [Value])>,
+    /// Whether two committed transactions have appended to one list what no read shows.
+    pub(super) has_unordered_appends: bool,
     /// The first example of each kind.
-    found: BTreeMap<Kind, Evidence>,
+    pub(super) found: BTreeMap<Kind, Evidence>,
 }
 
 impl<'h> Analysis<'h> {
@@ -66,7 +70,18 @@ impl<'h> Analysis<'h> {
         }
         let is_committed = operations.iter().map(Operation::is_ok).collect();
         let (graph, found) = (Graph::new(operations.len()), BTreeMap::new());
-        Ok(Self { history, shape, steps, keys, writes, is_committed, graph, found })
+        Ok(Self {
+            history,
+            shape,
+            steps,
+            keys,
+            writes,
+            is_committed,
+            graph,
+            longest: Map::default(),
+            has_unordered_appends: false,
+            found,
+        })
     }
 
     pub(super) fn operation(&self, id: TransactionId) -> &'h Operation {
@@ -74,7 +89,7 @@ impl<'h> Analysis<'h> {
     }
 
     pub(super) fn key_name(&self, key: u32) -> String {
-        format!("key {}", crate::text::shortened(&self.keys[key as usize].1.name(), 60))
+        format!("key {}", shortened(&self.keys[key as usize].1.name(), 60))
     }
 
     /// Records an anomaly, unless one of its kind is known.
@@ -160,8 +175,12 @@ impl<'h> Analysis<'h> {
         // The result of the last read, and the writes since.
         let mut read: Option<&[Value]> = None;
         let mut written: Vec<&Value> = Vec::new();
-        for (place, step) in steps.iter().enumerate() {
+        let after_read = steps.iter().skip_while(|step| step.is_write);
+        let mut future: Set<&Value> =
+            after_read.filter(|step| step.is_write).map(|step| step.value).collect();
+        for step in steps {
             if step.is_write {
+                future.swap_remove(step.value);
                 if self.shape == Shape::Register {
                     (read, written) = (Some(&[][..]), Vec::new());
                 }
@@ -172,7 +191,7 @@ impl<'h> Analysis<'h> {
             let result = |it: &Self| {
                 format!("a transaction read {} = {}", it.key_name(step.key), step.value.brief())
             };
-            if steps[place..].iter().any(|later| later.is_write && seen.contains(later.value)) {
+            if !future.is_empty() && seen.iter().any(|value| future.contains(value)) {
                 self.report(Kind::FutureRead, &[id], |it| {
                     format!("{}, which includes a write that it made only later", result(it))
                 });
@@ -203,105 +222,13 @@ impl<'h> Analysis<'h> {
                 let ended = self.operation(id);
                 let next = ids.partition_point(|later| !ended.precedes(self.operation(*later)));
                 if let Some(&junction) = junctions.get(next) {
-                    self.graph.add(id, junction, Edge { kind: graph::Kind::Client, order, key: 0 });
+                    self.graph.add(
+                        id,
+                        junction,
+                        Edge { order, ..Edge::data(graph::Kind::Client, 0) },
+                    );
                 }
             }
         }
-    }
-
-    /// All anomalies, the worst first.
-    pub(super) fn anomalies(mut self) -> BTreeMap<Kind, Evidence> {
-        for ((order, cycle), links) in cycles::find(&self.graph) {
-            self.found.insert(Kind::Cycle(order, cycle), self.explain(cycle, links));
-        }
-        self.found
-    }
-
-    fn explain(&self, cycle: Cycle, mut links: Vec<Link>) -> Evidence {
-        let mut members: Vec<TransactionId> = links.iter().map(|link| link.from).collect();
-        members.sort_unstable();
-        let first = links.iter().position(|link| link.from == members[0]);
-        links.rotate_left(first.unwrap_or(0));
-        let place = |id: TransactionId| members.partition_point(|member| *member < id);
-        let meaning = match cycle {
-            Cycle::G0 => "a cycle of writes",
-            Cycle::G1c => "a cycle of writes and reads",
-            Cycle::GSingle => "a cycle in which one read misses a write",
-            Cycle::GNonadjacent => "a cycle in which several reads miss writes, never two in a row",
-            Cycle::G2 => "a cycle in which two reads in a row miss writes",
-        };
-        let why = format!(
-            "each of these {} transactions must come before the next, and the last before the first ({meaning})",
-            links.len()
-        );
-        let mut evidence = self.history.evidence(why, members.iter().map(|id| self.operation(*id)));
-        evidence.cycle =
-            links.iter().map(|it| self.dependency(it, place(it.from), place(it.to))).collect();
-        evidence
-    }
-
-    /// Tells a dependency. `from` and `to` are the places of its transactions in the evidence.
-    fn dependency(&self, link: &Link, from: usize, to: usize) -> Dependency {
-        let (first, second, Edge { kind, order, key }) =
-            (format!("T{}", from + 1), format!("T{}", to + 1), link.edge);
-        let steps = |id: TransactionId, is_write: bool| {
-            self.steps[id as usize]
-                .iter()
-                .filter(move |it| it.key == key && it.is_write == is_write)
-        };
-        let wrote = |id| {
-            let values: Vec<String> = steps(id, true).map(|step| step.value.brief()).collect();
-            let verb = if self.shape == Shape::List { "appended" } else { "wrote" };
-            format!("{verb} {}", values.join(", "))
-        };
-        let by_writer = |id: TransactionId| {
-            move |value: &Value| self.write(key, value).is_some_and(|write| write.by == id)
-        };
-        // The read that has seen a write of a transaction, or the one that has not.
-        let read = |id, of: TransactionId, has_seen: bool| {
-            let is_it =
-                |step: &&Step<'_>| step.seen(self.shape).iter().any(by_writer(of)) == has_seen;
-            let step = steps(id, false).find(is_it).or_else(|| steps(id, false).next());
-            step.filter(|it| !it.value.is_null())
-                .map_or("nothing".to_owned(), |it| it.value.brief())
-        };
-        let inferred = match order {
-            Order::None => "",
-            Order::Session => ", by the order of a session",
-            Order::Realtime => ", by the order in real time",
-        };
-        let name = || self.key_name(key);
-        let (kind, why) = match (kind, order) {
-            (graph::Kind::WriteWrite, _) => {
-                let (before, after) = (wrote(link.from), wrote(link.to));
-                (
-                    "ww",
-                    format!(
-                        "{first} {before} to {}, and {second} {after} after that{inferred}",
-                        name()
-                    ),
-                )
-            }
-            (graph::Kind::WriteRead, _) => {
-                let (write, read) = (wrote(link.from), read(link.to, link.from, true));
-                ("wr", format!("{first} {write} to {}, and {second} read {read}", name()))
-            }
-            (graph::Kind::ReadWrite, _) => {
-                let (read, write) = (read(link.from, link.to, false), wrote(link.to));
-                (
-                    "rw",
-                    format!(
-                        "{first} read {read} in {}, and {second} {write} after that{inferred}",
-                        name()
-                    ),
-                )
-            }
-            (_, Order::Session) => {
-                let session = self.operation(link.from).session();
-                ("session", format!("{session} ran {first}, and then {second}"))
-            }
-            _ => ("realtime", format!("{first} ended before {second} began")),
-        };
-        Dependency { from, to, kind: kind.to_owned(), why }
     }
 }

@@ -56,11 +56,9 @@ pub(super) fn find(graph: &Graph) -> Cycles {
 }
 
 fn may_use(cycle: Cycle, edge: Edge) -> bool {
-    // A version order that is inferred from the order of the clients rests on a read.
-    let is_inferred = edge.kind == Kind::WriteWrite && edge.order != Order::None;
     match cycle {
-        Cycle::G0 => !is_inferred && !matches!(edge.kind, Kind::ReadWrite | Kind::WriteRead),
-        Cycle::G1c => !is_inferred && edge.kind != Kind::ReadWrite,
+        Cycle::G0 => !edge.is_assumed && !matches!(edge.kind, Kind::ReadWrite | Kind::WriteRead),
+        Cycle::G1c => !edge.is_assumed && edge.kind != Kind::ReadWrite,
         _ => true,
     }
 }
@@ -242,6 +240,7 @@ fn classify(cycle: &[Link]) -> (Order, Cycle) {
     let count = |kind: Kind| (0..cycle.len()).filter(|&place| is(kind, place)).count();
     let is_pair = |place: usize| is(Kind::ReadWrite, place) && is(Kind::ReadWrite, place + 1);
     let kind = match count(Kind::ReadWrite) {
+        0 if cycle.iter().any(|link| link.edge.is_assumed) => Cycle::GSingle,
         0 if count(Kind::WriteRead) == 0 => Cycle::G0,
         0 => Cycle::G1c,
         1 => Cycle::GSingle,

@@ -31,13 +31,16 @@ pub(super) struct Edge {
     pub(super) order: Order,
     /// The key, for a dependency of data.
     pub(super) key: u32,
+    /// Whether it is an order of writes that is assumed, since the other order is a G-single.
+    pub(super) is_assumed: bool,
 }
 
 impl Edge {
-    const CONTINUATION: Self = Self { kind: Kind::Continuation, order: Order::None, key: 0 };
+    const CONTINUATION: Self =
+        Self { kind: Kind::Continuation, order: Order::None, key: 0, is_assumed: false };
 
     pub(super) fn data(kind: Kind, key: u32) -> Self {
-        Self { kind, order: Order::None, key }
+        Self { kind, order: Order::None, key, is_assumed: false }
     }
 }
 

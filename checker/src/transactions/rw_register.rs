@@ -134,7 +134,12 @@ impl Register {
             for order in [Order::None, Order::Session, Order::Realtime] {
                 let writers = later.iter().filter(|(_, it)| **it == order).map(|(id, _)| *id);
                 let writers: Vec<TransactionId> = writers.collect();
-                let edge = |kind| Edge { kind, order, key };
+                let edge = |kind| Edge {
+                    kind,
+                    order,
+                    key,
+                    is_assumed: kind == Kind::WriteWrite && order != Order::None,
+                };
                 analysis.graph.add_all(older.as_slice(), &writers, edge(Kind::WriteWrite));
                 analysis.graph.add_all(readers, &writers, edge(Kind::ReadWrite));
             }

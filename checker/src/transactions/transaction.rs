@@ -55,7 +55,8 @@ fn steps<'h>(
     shape: Shape,
     keys: &mut Keys<'h>,
 ) -> Result<Vec<Step<'h>>, Invalid> {
-    if operation.f() != "txn" {
+    // Some of Jepsen's workloads name a transaction after its steps.
+    if !matches!(operation.f(), "txn" | "read" | "write") {
         return Err(operation.unknown_function("txn"));
     }
     let expected = match shape {

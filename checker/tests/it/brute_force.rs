@@ -283,6 +283,21 @@ fn long_histories_with_many_timeouts_are_decided_and_their_evidence_is_small() {
 }
 
 #[test]
+fn timeouts_that_were_used_up_long_before_are_found() {
+    let simulation = Simulation { seed: 1, operations: 1_000, clients: 6, keys: 1, timeouts: 0.05 };
+    let mut events = simulation.registers(5, &["read", "write", "cas"]);
+    plant_shortage(&mut events, 100);
+    // The last two of the planted reads move to the end, and the second write of -1 becomes a cas.
+    let late: Vec<Event> = events.drain(114..118).collect();
+    events.extend(late.into_iter().map(|event| Event { time: 0, ..event }));
+    for event in &mut events[102..104] {
+        (event.f, event.value) = ("cas".into(), [-2, -1].into());
+    }
+    let verdict = Registers.check(&History::from_events(&events).unwrap()).unwrap();
+    assert!(matches!(&verdict, Verdict::Violated(it) if it.events.len() == 9), "{verdict}");
+}
+
+#[test]
 fn search_beyond_its_limits_is_unknown_and_says_how_far_it_came() {
     let simulation = Simulation { seed: 1, operations: 500, clients: 10, keys: 2, timeouts: 0.05 };
     let history =

@@ -29,12 +29,14 @@ fn every_spelling_of_edn_and_of_logs_is_recognised() {
         ; A comment, with a " in it.
         #_{:discarded true}
         #jepsen.history.Op{:process :nemesis, :type :info, :f :start, :value {"n1" #{"n2"}}}
-        {:process 0, :type :ok, :f :read, :value "\u00e9\b\"", :error #object[Foo 0x1f "x"], :n 1N}"#;
+        {:process 0, :type :ok, :f :read, :value "\u00e9\b\"", :error #object[Foo 0x1f "x"], :n [1N ##NaN #"\d" #'a/b #<Foo bar>]}"#;
     let log = "0\t:invoke\t:read\tnil\n:nemesis\t:info\t:start\t[any {text\n0\t:ok\t:read\t3\n";
     let prefixed =
         log.lines().map(|line| format!("INFO [2020-01-01] worker 0 - jepsen.util {line}\n"));
-    let prefixed =
-        format!("INFO [2020-01-01] jepsen.core - Running\n{}", prefixed.collect::<String>());
+    let prefixed = format!(
+        "INFO [2020-01-01] jepsen.core - Running\n{{:name 1,\n :type :ok}}\n\tat a.b(c:1)\n{}",
+        prefixed.collect::<String>()
+    );
     for content in [maps, &format!("[{maps}]"), &format!("\u{feff};\n({maps})\n"), log, &prefixed] {
         let output = check(content, &["--model", "register"]);
         assert!(text(&output.stdout).contains("which no client wrote"), "{content}: {output:?}");
@@ -95,6 +97,19 @@ fn converted_histories_keep_their_verdicts_with_the_flags_that_convert_names() {
 }
 
 #[test]
+fn conversion_that_would_make_two_values_equal_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    for (one, other) in [(":a", "\"a\""), ("{1 2}", "{\"1\" 2}"), ("1.00000000000000000001M", "1")]
+    {
+        let line = |process, value| {
+            format!("{{:process {process}, :type :invoke, :f :write, :value {value}}}")
+        };
+        let path = file(&dir, "history.edn", &(line(0, one) + &line(1, other)));
+        assert_eq!(code(&checker(&["convert", path.to_str().unwrap()])), Some(2), "{one}");
+    }
+}
+
+#[test]
 fn bad_input_gets_one_line_with_its_place() {
     let good = jsonl(&[WRITE]);
     let edn = "{:process 0, :type :invoke, :f :read}\n";
@@ -105,7 +120,7 @@ fn bad_input_gets_one_line_with_its_place() {
         (format!("[{edn}"), "the file ends before its list of events does"),
         (format!("{edn}{}", &edn[..20]), "line 2: the file is cut"),
         (
-            format!("[{}]", good.replace("}\n{", "},{").replace("ok", "fine")),
+            format!("[{}]", good.replace("}\n{", "},{").replace("\"ok", "\"fine")),
             "line 1: event 2: the field type",
         ),
         (format!("[{}]{good}", good.replace("}\n{", "},{")), "text after its end"),
@@ -119,6 +134,15 @@ fn bad_input_gets_one_line_with_its_place() {
                 "[".repeat(9999) + &"]".repeat(9999)
             ),
             "nested too deeply",
+        ),
+        (
+            "0 :invoke :write hello world\n".to_owned(),
+            "line 1: this is not a line of Jepsen's log (text after",
+        ),
+        ("0 :invoke :read nil\nhello\n".to_owned(), "line 2: this is not a line of Jepsen's log"),
+        (
+            jsonl(&[("write", "123456789012345678901", "ok", "null")]),
+            "write larger ones as strings",
         ),
         (good.replace("0,", "\"a\","), "line 1: the field process is \"a\""),
         (good.replace(",\"value\":1", ""), "line 1: the field value is missing"),

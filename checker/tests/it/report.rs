@@ -44,7 +44,7 @@ const WRITE: &str = r#"{"process":1,"type":"invoke","f":"write","key":"a","value
 fn page_names_the_replaced_writer_the_stale_read_and_the_operation_without_a_place() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let run = split_brain::read(dir.path());
-    let page = page(&run);
+    let page = page(&run).replace("<wbr>", "");
     for expected in [
         "n2 replaced n1 as the writer of shard 0 at 5.000 s. But n1 continued as the writer of epoch 1: until 10.000 s it \
          acknowledged 0 writes and answered 1 read.",
@@ -133,7 +133,7 @@ fn every_model_gets_a_page_with_its_evidence() {
         let page = page_of(&std::fs::read_to_string(&path).expect("a history"));
         let steps = &data(&page)["findings"][0]["steps"];
         assert!(steps.as_array().is_some_and(|it| !it.is_empty()), "{}", path.display());
-        let is_cycle = page.contains("must come before the next");
+        let is_cycle = page.contains(" must come before ");
         assert_eq!(page.contains("<figure class=\"cycle\">"), is_cycle, "{}", path.display());
     }
 }

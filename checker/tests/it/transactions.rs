@@ -11,6 +11,7 @@ use splitbrain_checker::{
 
 use crate::simulation::{Simulation, execute};
 
+type Relation = fn(&Operation, &Operation) -> bool;
 type Database = BTreeMap<Value, Vec<Value>>;
 
 fn check(events: &[Event], write: &str, level: Consistency) -> Verdict {
@@ -24,7 +25,7 @@ fn is_serial(
     left: &[&Operation],
     database: &Database,
     write: &str,
-    must_precede: fn(&Operation, &Operation) -> bool,
+    must_precede: Relation,
 ) -> bool {
     left.iter().all(|it| !it.is_ok())
         || left.iter().enumerate().any(|(at, next)| {
@@ -99,7 +100,7 @@ proptest! {
         with_snapshots(&mut events, write, &lags, first_wins);
         let history = History::from_events(&events).unwrap();
         let live: Vec<&Operation> = history.operations().iter().filter(|it| !it.is_failed()).collect();
-        let levels: [(_, fn(&Operation, &Operation) -> bool); 3] = [
+        let levels: [(_, Relation); 3] = [
             (Consistency::Serializable, |_, _| false),
             (Consistency::StrongSessionSerializable, |a, b| a.process() == b.process() && a.precedes(b)),
             (Consistency::StrictSerializable, Operation::precedes),

@@ -24,6 +24,9 @@ pub enum Function {
 }
 
 impl Function {
+    /// Every kind.
+    pub const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Delete];
+
     /// Name of the operation in a history.
     #[must_use]
     pub fn name(self) -> &'static str {

@@ -10,7 +10,9 @@ use checker::{EventKind, NodeEvent, NodeEventKind, Verdict, Witness};
 use serde_json::Value;
 
 use crate::result::RunResult;
-use crate::scenario::{End, Scenario, ScheduledFault, Start, Step, Target, Workload, key_number};
+use crate::scenario::{
+    End, Function, Scenario, ScheduledFault, Start, Step, Target, Workload, key_number,
+};
 
 /// Time that is kept before the first fault or operation.
 const MARGIN: Duration = Duration::from_millis(500);
@@ -30,7 +32,7 @@ pub(super) fn scripted(scenario: &Scenario, played: &RunResult, unit: Duration) 
         (event.kind == EventKind::Invoke).then_some(Step {
             at: nearest(Duration::from_nanos(event.time), unit),
             client: u32::try_from(session).ok()?,
-            function: event.f,
+            function: Function::ALL.into_iter().find(|it| *it.name() == *event.f)?,
             key: event.key.clone()?,
             level: event.level,
         })

@@ -298,7 +298,9 @@ fn the_dir_of_a_run_runs_again_by_itself() {
     let (report, played) = run_seed(&FakeBackend(Flaw::LosesWrites), &Arc::new(again), 5);
     assert_eq!(report, reports[0][0]);
     let history = checker::History::read(&dir.join("history.jsonl")).unwrap();
-    assert_eq!(history.events(), played.history);
+    let events =
+        |of: &checker::History| of.operations().iter().map(|it| of.events(it)).collect::<Vec<_>>();
+    assert_eq!(events(&history), events(&checker::History::from_events(&played.history).unwrap()));
     let events = checker::node_events::read(&dir.join("events.jsonl")).unwrap();
     assert_eq!(events.len(), played.events.len());
     // The directory's finding is outdated: a correct backend has nothing to keep for that seed.

@@ -49,6 +49,17 @@ pub(super) fn evidence(
             (why, source.map(operation).into_iter().chain([over, read]).collect())
         }
         Conflict::BothSides { around: (before, after), between: (begun, ended) } => {
+            // One operation may lie between by itself.
+            let lies_between = |index: &u32| {
+                let it = operation(*index);
+                before.is_none_or(|before| operation(before).precedes(it))
+                    && it.precedes(operation(after))
+            };
+            let alone = [ended, begun]
+                .into_iter()
+                .filter(lies_between)
+                .max_by_key(|it| operation(*it).is_write());
+            let (begun, ended) = alone.map_or((begun, ended), |it| (it, it));
             let (outer, inner) = (operation(after), operation(begun));
             let why = format!(
                 "{} came both before and after {}, and nothing can have written it a second time",

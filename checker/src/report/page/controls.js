@@ -234,4 +234,6 @@ matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {
   redraw();
 });
 new ResizeObserver(redraw).observe(lanesCanvas.parentElement);
-show(0, END);
+// Without nodes and faults, the whole of a long run shows little.
+if (marked.finding && operationCount > 100 && run.nodes.length + run.faults.length === 0) showFinding(marked.finding);
+else show(0, END);

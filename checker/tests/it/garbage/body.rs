@@ -19,7 +19,9 @@ pub fn judge(history: &[u8], events: &[u8]) {
 
     let Ok(parsed) = History::parse(history, "history", &reading) else { return };
     for output in [Output::Jsonl, Output::Edn] {
-        convert(history, "history", output).expect("a valid history can be converted");
+        if let Err(error) = convert(history, "history", output) {
+            assert!(error.to_string().contains("would be equal"), "{error}");
+        }
     }
     // Callers of the library can pass events that a file must not contain.
     let lines = events.split(|&byte| byte == b'\n');

@@ -76,6 +76,11 @@ fn json(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
+fn events_in(file: &std::path::Path) -> Vec<Event> {
+    let lines = std::fs::read_to_string(file).unwrap();
+    lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
 fn judge(events: &[Event]) -> Vec<(Guarantee, Verdict)> {
     let history = History::from_events(events).unwrap();
     checker::check_all(&history, &[], &SEEN, &Limits::default())
@@ -124,9 +129,7 @@ fn what_a_cluster_answers_under_load_is_recorded_and_a_stale_value_in_it_is_foun
         let report = json(&cluster.run(&run));
         assert!(report["operations"]["get"]["ok"].as_u64() > Some(0), "{report}");
         assert!(report["operations"]["set"]["ok"].as_u64() > Some(0), "{report}");
-        let lines = std::fs::read_to_string(&file).unwrap();
-        let mut events: Vec<Event> =
-            lines.lines().map(|it| serde_json::from_str(it).unwrap()).collect();
+        let mut events = events_in(&file);
         for (guarantee, verdict) in judge(&events) {
             assert_eq!(verdict, Verdict::Holds, "{guarantee}");
         }
@@ -144,10 +147,10 @@ fn replica_reads_are_recorded_with_the_token_that_they_asked_with() {
     let file = dir.path().join("history.jsonl");
     let more = ["--level", "replica", "--history", file.to_str().unwrap()];
     cluster.run(&[&FEW_KEYS[..], &more].concat());
-    let history = History::read(&file).unwrap();
+    let events = events_in(&file);
     let is_tokened = |event: &&Event| event.kind == EventKind::Invoke && event.token.is_some();
-    assert!(history.events().iter().filter(is_tokened).count() > 0);
-    for (guarantee, verdict) in judge(history.events().to_vec()) {
+    assert!(events.iter().filter(is_tokened).count() > 0);
+    for (guarantee, verdict) in judge(&events) {
         if guarantee != Guarantee::Linearizable {
             assert_eq!(verdict, Verdict::Holds, "{guarantee}");
         }

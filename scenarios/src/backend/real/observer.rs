@@ -141,8 +141,8 @@ impl Observer {
     pub fn shard(&self, shard: u32) -> Option<Roles> {
         let known = self.look().records.get(&shard).cloned()?;
         Some(Roles {
-            writer: known.writer.map(|writer| writer.0),
-            members: known.voters.iter().map(|voter| voter.0).collect(),
+            writer: known.writer,
+            members: known.voters.into_iter().collect(),
             elector: self.registry.elector(shard),
         })
     }

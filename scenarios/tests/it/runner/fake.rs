@@ -400,13 +400,11 @@ impl FakeClient {
         }
         (completion.version, completion.token) = (Some(version), Some(version));
         let members = shard.members.clone();
-        let (epoch, offset) = (Epoch(version.epoch), Offset(version.offset));
-        let (version, chain) = (kv_core::Version::new(epoch, offset), offset.0 as u32);
+        let chain = version.offset as u32;
         for member in &members {
             state.record_in(now, *member, id, Transition::Synced(version));
             state.record_in(now, *member, id, Transition::Committed { version, chain });
         }
-        let members = members.into_iter().collect();
         state.record_in(now, writer, id, Transition::Acknowledged { version, members });
         Some(completion)
     }
