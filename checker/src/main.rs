@@ -1,5 +1,6 @@
 //! `checker check HISTORY` checks a recorded history of any system; `checker report HISTORY` writes
-//! a page about it; `checker convert` changes its format; `checker explain` explains the guarantees.
+//! a page about it; `checker convert` changes its format; `checker explain` explains the
+//! guarantees.
 //!
 //! Verdicts go to stdout; progress and errors in the input go to stderr. The exit code reports the
 //! worst result: 0 all hold, 1 one is violated, 2 the command or the input is invalid, 3 none is

@@ -9,8 +9,8 @@
 //!
 //! Only reads can show that a failed write was committed, since the nodes' own events contain no
 //! values. So the verdict is `unknown` if a key has a failed write and no `ok` read since that
-//! write began. A failed compare-and-set needs no such read: a mismatch is its usual result. It is a
-//! phantom only if its new value is read, and nothing else wrote that.
+//! write began. A failed compare-and-set needs no such read: a mismatch is its usual result. It is
+//! a phantom only if its new value is read, and nothing else wrote that.
 //!
 //! The meaning of `fail` is Jepsen's. The forbidden anomaly is the aborted read, G1a, of Adya,
 //! Liskov and O'Neil, *Generalized isolation level definitions* (ICDE 2000).

@@ -34,7 +34,8 @@ use crate::{
     limits::Limits,
 };
 
-/// Checks transactions over lists, with the steps `["append", key, element]` and `["r", key, list]`.
+/// Checks transactions over lists, with the steps `["append", key, element]` and
+/// `["r", key, list]`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ListAppend(pub Consistency);
 

@@ -2,8 +2,8 @@
 //!
 //! Leaving operations out would prove nothing: without its write, any read is illegal. So an
 //! operation is made *optional* instead: it may have taken effect during its time, or not at all.
-//! The *core* is a set of operations that has no linearization while all others are optional, and has one
-//! as soon as any of its own becomes optional. The evidence adds the operations that those
+//! The *core* is a set of operations that has no linearization while all others are optional, and
+//! has one as soon as any of its own becomes optional. The evidence adds the operations that those
 //! linearizations need, such as the write of a value that a read of the core returned.
 //!
 //! Both sets are found by delta debugging (Zeller and Hildebrandt 2002).
@@ -103,7 +103,7 @@ fn reduce<M: Model>(
             break;
         }
     }
-    shrink(core, |rest| is_refuted(problem, rest, meter))?;
+    shrink(core, usize::MAX, |rest| is_refuted(problem, rest, meter))?;
     let find_support = |core: &[Entry], meter: &mut Meter<'_>| {
         let found = meter.limited(SUPPORT_STEPS, |meter| support_of(problem, core, meter));
         found.ok().flatten().filter(|it| it.len() <= SUPPORT_MAX).unwrap_or_default()
@@ -122,7 +122,7 @@ fn reduce<M: Model>(
         }
     }
     if all.len() < count {
-        shrink(&mut all, |rest| is_refuted(problem, rest, meter))?;
+        shrink(&mut all, usize::MAX, |rest| is_refuted(problem, rest, meter))?;
         let new_support = find_support(&all, meter);
         if all.len() + new_support.len() < core.len() + support.len() {
             (*core, *support) = (all, new_support);
@@ -142,7 +142,7 @@ fn support_of<M: Model>(
         |entry: &&Entry| core.binary_search_by_key(&entry.invoked, |it| it.invoked).is_err();
     let others = problem.entries.iter().take_while(|entry| entry.invoked < end).filter(is_other);
     let mut others: Vec<Entry> = others.copied().collect();
-    shrink(&mut others, |others| {
+    shrink(&mut others, SUPPORT_MAX, |others| {
         let mut entries = [others, core].concat();
         entries.sort_by_key(|entry| entry.invoked);
         for optional in 0..core.len() {
@@ -160,8 +160,10 @@ fn support_of<M: Model>(
 }
 
 /// Removes ever smaller groups of entries, the earliest first, as long as the rest is `enough`.
+/// Ends early if more than `count_max` will remain.
 fn shrink(
     entries: &mut Vec<Entry>,
+    count_max: usize,
     mut enough: impl FnMut(&[Entry]) -> Result<bool, Stop>,
 ) -> Result<(), Stop> {
     let mut size = entries.len();
@@ -171,7 +173,12 @@ fn shrink(
             let rest = [&entries[..at], &entries[entries.len().min(at + size)..]].concat();
             if enough(&rest)? { *entries = rest } else { at += size }
         }
-        size = if size == 1 { 0 } else { size.min(entries.len()).div_ceil(2) };
+        // Each group that is left has an entry that is needed.
+        size = if size == 1 || entries.len().div_ceil(size) > count_max {
+            0
+        } else {
+            size.min(entries.len()).div_ceil(2)
+        };
     }
     Ok(())
 }

@@ -2,9 +2,9 @@
 //!
 //! The verdict depends on values and real time only: versions guide, but prove nothing. A key goes
 //! through these steps until one decides:
-//! 1. *Stale reads* (`stale`): the most common violation.
-//! 2. *Zones* (`zones`): this step decides every key whose values are unique and that has no reads
+//! 1. *Zones* (`zones`): this step decides every key whose values are unique and that has no reads
 //!    of a deleted key. It also finds most violations of the others, together with the evidence.
+//! 2. *Stale reads* (`stale`): the most common violation, and the one with the plainest evidence.
 //! 3. *Versions* (`witness`): if the completions carry versions, their order is tried as the
 //!    linearization.
 //! 4. The general search.
@@ -38,17 +38,21 @@ pub(crate) fn check(history: &History, limits: &Limits) -> Verdict {
     for key in history.key_ids() {
         let is_covered =
             |it: &&Operation| (it.is_write() && !it.is_failed()) || it.is_strong_read();
-        let register = Register::new(&history.on_key(key).filter(is_covered).collect::<Vec<_>>());
+        let register = Register::new(history.on_key(key).filter(is_covered));
         let compares = |it: &Operation| it.access == Access::Cas || is_mismatch(history, it);
-        let decision =
-            stale::find(&register).map_or_else(|| zones::decide(&register), Decision::Refuted);
+        let decision = match zones::decide(&register) {
+            Decision::Linearizable => Decision::Linearizable,
+            other => stale::find(&register).map_or(other, Decision::Refuted),
+        };
         match decision {
             Decision::Refuted(conflict) => {
                 return Verdict::Violated(explanation::evidence(
                     history, key, &register, &conflict,
                 ));
             }
-            _ if history.on_key(key).any(compares) => problems.push(problem(history, key)),
+            _ if history.has("cas") && history.on_key(key).any(compares) => {
+                problems.push(problem(history, key))
+            }
             Decision::Unknown if !witness::versions_explain(&register) => {
                 problems.push(problem(history, key));
             }

@@ -52,8 +52,8 @@ pub(super) fn faults(run: &Run) -> Vec<Fault> {
     faults
 }
 
-/// The faults of Jepsen's nemesis. It records most actions twice: when they begin, and when they are
-/// done. A fault lasts until an action that undoes it, if its name is one of the usual ones.
+/// The faults of Jepsen's nemesis. It records most actions twice: when they begin, and when they
+/// are done. A fault lasts until an action that undoes it, if its name is one of the usual ones.
 fn nemesis(run: &Run) -> Vec<Fault> {
     let mut faults: Vec<Fault> = Vec::new();
     let mut open: Vec<(&str, usize)> = Vec::new();
@@ -107,7 +107,8 @@ fn text(fields: &Map<String, Value>) -> String {
     let what = fields.get("what").or_else(|| fields.get("description"));
     let mut rest = what.and_then(Value::as_str).unwrap_or("fault");
     let roles = fields.get("roles").and_then(Value::as_object);
-    // One pass: the names of nodes are not searched for roles, which could double the text each time.
+    // One pass: the names of nodes are not searched for roles, which could double the text each
+    // time.
     let mut text = String::new();
     while let Some(next) = rest.chars().next().filter(|_| text.len() <= 4 * TEXT_MAX) {
         let here = roles

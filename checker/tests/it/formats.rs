@@ -1,5 +1,5 @@
-//! Every format gives the same history, is read as its tool reads it, and refuses bad input with one
-//! line.
+//! Every format gives the same history, is read as its tool reads it, and refuses bad input with
+//! one line.
 
 use std::{fs, process::Output};
 

@@ -99,7 +99,7 @@ fn files() -> Vec<Vec<u8>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(crate::brute_force::config(1_000))]
 
     #[test]
     fn random_bytes_never_panic(history: Vec<u8>, events: Vec<u8>) {

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use checker::{Guarantee, NodeEvent, NodeEventKind};
+use checker::{Guarantee, NodeEvent};
 use kv::client::ClientConfig;
 use kv::config::{ClusterConfig, Timing};
 use kv::coordination::registry::shard_lock;

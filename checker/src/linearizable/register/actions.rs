@@ -56,8 +56,8 @@ pub(super) enum Conflict {
 
 impl Register {
     /// Creates the register from the operations on a key that linearizability covers.
-    pub(super) fn new(operations: &[&Operation]) -> Self {
-        let actions = operations.iter().map(|operation| Action {
+    pub(super) fn new<'h>(operations: impl Iterator<Item = &'h Operation>) -> Self {
+        let actions = operations.map(|operation| Action {
             is_write: operation.is_write(),
             value: operation.value.0,
             invoked: operation.invoked,
