@@ -198,3 +198,76 @@ pub(super) fn longest_order<M: Model>(
         |entry: &&Entry| entry.need == Need::Required && entry.deadline == space.reached();
     Some((order, problem.entries.iter().find(is_next)?.invoked))
 }
+
+/// The depth-first search decides small histories before the others begin, so the tests against
+/// brute force reach only that one. Here the others are compared with it.
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::{
+        history::{KeyId, ValueId},
+        linearizable::register::{Call, Interned},
+        map::{Map, Set},
+    };
+
+    /// A register whose calls take effect in the given order. Each has its kind, a value, the time
+    /// that it is open before and after, and a number that may turn it into a timeout or a lie.
+    fn problem(plans: &[(u32, u32, u32, u32, u32)]) -> Problem<Interned> {
+        let (mut calls, mut overwrites, mut state) = (Set::default(), Map::default(), ValueId(0));
+        let mut entries = Vec::new();
+        for (number, &(kind, value, before, after, fate)) in (0..).zip(plans) {
+            let (to, from) =
+                (ValueId(value), if fate == 0 { ValueId((value + 1) % 4) } else { state });
+            let call = [Call::Read(from), Call::Write(to), Call::Cas { from, to }][kind as usize];
+            let is_open = fate > 15 && kind > 0;
+            state = Interned.step(&state, &call).filter(|_| fate != 19).unwrap_or(state);
+            let index = calls.insert_full(call).0 as u32;
+            if kind == 2 {
+                overwrites.insert(index, calls.insert_full(Call::Write(to)).0 as u32);
+            }
+            entries.push(Entry {
+                call: index,
+                effect: Interned.effect(&call),
+                need: if is_open { Need::Open } else { Need::Required },
+                invoked: 200 * (number + 10 - before) + number,
+                deadline: if is_open { NEVER } else { 200 * (number + 10 + after) + 100 + number },
+            });
+        }
+        entries.sort_by_key(|entry| entry.invoked);
+        Problem { key: KeyId(0), model: Interned, calls, entries, overwrites }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn sweeps_and_windows_agree_with_the_depth_first_search(
+            plans in prop::collection::vec((0..3u32, 0..4u32, 0..3u32, 0..3u32, 0..20u32), 1..60),
+        ) {
+            let problem = problem(&plans);
+            let (entries, meter) = (&problem.entries, &mut Meter::new(None, usize::MAX, &|| false));
+            let mut space = Space::new(&problem, entries);
+            let Some(expected) = meter.limited(300_000, |it| depth_first::search(&mut space, it)).unwrap() else {
+                return Ok(());
+            };
+            let mut swept = |entries: &[Entry], bound| sweep::sweep(&mut Space::new(&problem, entries), bound, NEVER, meter).unwrap();
+            for width in [1, 2, 16] {
+                let under = swept(entries, Bound::Under(width));
+                prop_assert!(under == Swept::Stuck || (under == Swept::Passed) == expected);
+                for entries in [entries, &problem.coarse(entries)] {
+                    prop_assert!(swept(entries, Bound::Over(width)) == Swept::Passed || !expected);
+                }
+            }
+            for entry in entries.iter().filter(|entry| entry.need == Need::Required).rev().step_by(7) {
+                let search = Search { reached: entry.deadline, ..Search::new() };
+                if let Some(Decision::Refuted(part)) = search.try_windows(&problem, entries, 1 << 20, meter).unwrap() {
+                    let mut space = Space::new(&problem, &relaxed(entries, &part));
+                    let is_legal = meter.limited(300_000, |it| depth_first::search(&mut space, it));
+                    prop_assert!(!expected && is_legal != Ok(Some(true)));
+                }
+            }
+        }
+    }
+}
