@@ -1,6 +1,6 @@
 //! Files of histories. The format is recognised by the content.
 //!
-//! Each reader turns its syntax into [`Record`]s, the fields of an event without an interpretation.
+//! Each reader turns its syntax into records, the fields of an event without an interpretation.
 //! No reader panics, and each error names the line and the remedy. `FORMAT.md`, beside the crate's
 //! manifest, describes the formats.
 
