@@ -19,6 +19,10 @@ pub(crate) type Variants = BTreeMap<String, Vec<Change>>;
 /// The call that chooses a variant, without its number.
 const CHOICE: &str = "::planted::bug(";
 
+/// The packages that get a chooser. The checker needs its own, since it depends on no other.
+const CORE: &str = "kv/core/";
+const CHECKER: &str = "checker/";
+
 /// Removes the variants whose pieces are no longer in the sources. Returns the reason for each.
 pub(crate) fn remove_stale(root: &Path, variants: &mut Variants) -> BTreeMap<String, String> {
     let mut stale = BTreeMap::new();
@@ -39,10 +43,14 @@ pub(crate) fn remove_stale(root: &Path, variants: &mut Variants) -> BTreeMap<Str
 /// Names the variant whose piece is no longer found.
 pub(crate) fn plant(root: &Path, name: &str, variants: &Variants) -> anyhow::Result<PathBuf> {
     let mut files = planted_files(root, variants)?;
-    let core = files.entry("kv/core/src/lib.rs".to_owned());
-    let core = core.or_insert(fs::read_to_string(root.join("kv/core/src/lib.rs"))?);
-    core.push_str("\npub mod planted;\n");
-    files.insert("kv/core/src/planted.rs".to_owned(), chooser(variants.keys().map(String::as_str)));
+    let has_checker = files.keys().any(|file| file.starts_with(CHECKER));
+    for package in [CORE].into_iter().chain(has_checker.then_some(CHECKER)) {
+        let path = format!("{package}src/lib.rs");
+        let library = fs::read_to_string(root.join(&path))?;
+        files.entry(path).or_insert(library).push_str("\npub mod planted;\n");
+        let chooser = chooser(variants.keys().map(String::as_str));
+        files.insert(format!("{package}src/planted.rs"), chooser);
+    }
     // All copies share one target directory with the original. Cargo distinguishes them by version.
     let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
     let manifest = manifest.replacen("\nversion = \"", &format!("\nversion = \"0.0.0-{name}."), 1);
@@ -95,7 +103,8 @@ fn planted_files(root: &Path, variants: &Variants) -> anyhow::Result<BTreeMap<St
 }
 
 fn condition(file: &str, number: usize) -> String {
-    let core = if file.starts_with("kv/core/") { "crate" } else { "kv_core" };
+    let core =
+        if file.starts_with(CORE) || file.starts_with(CHECKER) { "crate" } else { "kv_core" };
     format!("{core}{CHOICE}{number})")
 }
 
