@@ -66,10 +66,7 @@ pub trait Check {
     /// As [`Self::examine`].
     fn check_within(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid> {
         let checked = self.examine(history, limits)?;
-        Ok(match history.emptiness() {
-            Some(reason) if !checked.verdict.is_violated() => Verdict::unknown(reason).into(),
-            _ => checked,
-        })
+        Ok(history.overrule(&checked.verdict).map_or(checked, Checked::from))
     }
 }
 

@@ -43,7 +43,7 @@ pub(crate) fn check_valid(
     guarantees: &[Guarantee],
     limits: &Limits,
 ) -> Vec<(Guarantee, Verdict)> {
-    let (emptiness, registers) = (history.emptiness(), history.registers());
+    let (recorded, registers) = (history, history.registers());
     let history = &*registers;
     // A loss changes what was written, not when the store answered.
     let (answered, remains) = (history, accepted_loss::remains(history, events));
@@ -83,9 +83,9 @@ pub(crate) fn check_valid(
             Guarantee::Linearizable => linearizable.clone(),
         }
     };
-    let verdict = |guarantee| match (check(guarantee), emptiness) {
-        (verdict, Some(reason)) if !verdict.is_violated() => Verdict::unknown(reason),
-        (verdict, _) => verdict,
+    let verdict = |guarantee| {
+        let verdict = check(guarantee);
+        recorded.overrule(&verdict).unwrap_or(verdict)
     };
     guarantees.iter().map(|&guarantee| (guarantee, verdict(guarantee))).collect()
 }

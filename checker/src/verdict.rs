@@ -189,6 +189,12 @@ impl History {
         Verdict::Violated(evidence)
     }
 
+    /// The `unknown` that replaces a verdict, other than a violation, if no operation has
+    /// completed.
+    pub(crate) fn overrule(&self, verdict: &Verdict) -> Option<Verdict> {
+        self.emptiness().filter(|_| !verdict.is_violated()).map(Verdict::unknown)
+    }
+
     /// An operation with its argument and its result, as text for messages.
     pub(crate) fn describe(&self, operation: &Operation) -> String {
         let (invoke, completion) = self.events(operation);

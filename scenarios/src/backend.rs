@@ -325,3 +325,8 @@ pub trait Client: Send {
     /// earlier.
     async fn perform(&mut self, invocation: &Invocation) -> Completion;
 }
+
+/// A version of our store, as a history has it.
+pub(crate) fn version(version: kv_core::Version) -> Version {
+    Version { epoch: version.epoch.0, offset: version.offset.0 }
+}

@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use checker::node_events::{Configuration, ShardEvent, Transition};
-use checker::{Event, EventKind, NodeEvent, NodeEventKind, Value, Version};
+use checker::{Event, EventKind, NodeEvent, NodeEventKind, Value};
 use kv_core::migration::SlotChange;
 use kv_core::{RecordedMessage, slot_of};
 use serde::Deserialize;
 
-use crate::backend::{Completion, Invocation, TestCluster};
+use crate::backend::{Completion, Invocation, TestCluster, version};
 use crate::scenario::Function;
 use crate::scenario::{Counted, Trigger, WriterEvent};
 
@@ -272,7 +272,6 @@ fn nanoseconds(time: Duration) -> u64 {
 /// If the checker does not read what the store writes. A test keeps the two in step.
 #[must_use]
 pub fn kind_of(recorded: kv_core::ShardEvent) -> NodeEventKind {
-    let version = |it: kv_core::Version| Version { epoch: it.epoch.0, offset: it.offset.0 };
     // The events of each entry are too many for the way through JSON.
     let event = match recorded.event {
         kv_core::Event::Synced(it) => Transition::Synced(version(it)),

@@ -95,11 +95,15 @@ pub(super) fn relaxed(entries: &[Entry], required: &[Entry]) -> Vec<Entry> {
     entries.iter().take_while(|entry| entry.invoked < end).filter_map(relax).collect()
 }
 
+/// The required entries that end by `end`.
+pub(super) fn ended(entries: &[Entry], end: Position) -> Vec<Entry> {
+    entries.iter().filter(|it| it.need == Need::Required && it.deadline <= end).copied().collect()
+}
+
 /// The last required entries that end by `end`: about `count`, and more to begin with an overwrite,
 /// which makes the earlier history irrelevant. Also returns whether these are all.
 pub(super) fn window(entries: &[Entry], end: Position, count: usize) -> (Vec<Entry>, bool) {
-    let ended = entries.iter().filter(|it| it.need == Need::Required && it.deadline <= end);
-    let mut window: Vec<Entry> = ended.copied().collect();
+    let mut window = ended(entries, end);
     let first = window.len().saturating_sub(count);
     let limit = window.get(first).map_or(0, |entry| entry.invoked);
     let hides = |entry: &&Entry| entry.effect == Effect::Overwrite && entry.deadline < limit;
@@ -118,7 +122,7 @@ pub(super) fn around_equal_calls(
     end: Position,
     count: usize,
 ) -> Option<Vec<Entry>> {
-    let (ended, _) = window(entries, end, usize::MAX);
+    let ended = ended(entries, end);
     let call = ended.iter().max_by_key(|entry| entry.deadline)?.call;
     let places: Vec<usize> = (0..ended.len()).filter(|&at| ended[at].call == call).collect();
     let is_near = |at: &usize| {

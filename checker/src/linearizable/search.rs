@@ -28,7 +28,7 @@ use self::{
 };
 use super::{
     model::Model,
-    problem::{Entry, Need, Problem, around_equal_calls, relaxed, window},
+    problem::{Entry, Need, Problem, around_equal_calls, ended, relaxed, window},
 };
 use crate::history::{NEVER, Position};
 
@@ -89,7 +89,7 @@ impl Search {
         let steps = steps.saturating_mul(4u64.saturating_pow(self.rounds.saturating_sub(1)));
         self.rounds += 1;
         meter.tick(entries.len() as u64)?;
-        let refuted = |end| Some(Decision::Refuted(window(entries, end, usize::MAX).0));
+        let refuted = |end| Some(Decision::Refuted(ended(entries, end)));
 
         let mut space = Space::new(problem, entries);
         let found = meter.limited(steps, |meter| depth_first::search(&mut space, meter));

@@ -110,30 +110,30 @@ pub(super) fn findings(run: &Run, lanes: &[NodeLane], faults: &[Fault]) -> Vec<F
 
 /// Describes a read of a value that had been overwritten, if the evidence is one.
 fn stale_read(run: &Run, evidence: &Evidence) -> Option<String> {
-    let operations = evidence.positions().filter_map(|it| run.invoked_at(it));
-    let operations: Vec<&Recorded> = operations.map(|(_, operation)| operation).collect();
+    let (indexes, operations): (Vec<u32>, Vec<&Recorded>) =
+        evidence.positions().filter_map(|it| run.invoked_at(it)).unzip();
     if !run.is_of_registers()
         || operations.len() > 3
         || operations.iter().any(|it| it.access == Access::Cas)
     {
         return None;
     }
-    let is_ok = |operation: &&&Recorded| operation.outcome() == EventKind::Ok;
-    let reads = operations.iter().filter(|it| it.access == Access::Read);
-    let read = reads.filter(is_ok).max_by_key(|read| read.start)?;
+    let is_ok = |operation: &Recorded| operation.outcome() == EventKind::Ok;
+    let reads = indexes
+        .into_iter()
+        .zip(&operations)
+        .filter(|(_, it)| it.access == Access::Read && is_ok(it));
+    let (index, read) = reads.max_by_key(|(_, read)| read.start)?;
     let value = read.value();
     let writes = || operations.iter().filter(|it| it.access != Access::Read);
-    let others = writes().filter(is_ok);
+    let others = writes().filter(|it| is_ok(it));
     let over = others.filter(|write| write.value() != value && write.end < read.start);
     let over = over.max_by_key(|write| write.end)?;
     let mut sources = writes().filter(|write| write.value() == value);
     if sources.any(|source| source.end >= over.start) {
         return None; // The value may have been written again.
     }
-    let (index, _) = evidence
-        .positions()
-        .filter_map(|it| run.invoked_at(it))
-        .find(|(_, it)| std::ptr::eq(*it, *read))?;
+
     let (client, at) = (read.client(), run.clock.text(read.end));
     let (writer, written) = (over.client(), run.clock.text(over.end));
     Some(format!(

@@ -12,6 +12,7 @@ use kv::status::Status;
 use kv_core::{Level, ShardId, slot_of};
 
 use super::{Client, Completion, Invocation, NodeStatus};
+use crate::backend::version;
 use crate::scenario::Function;
 use crate::scenario::{Workload, key_bytes};
 use crate::seed::stream;
@@ -141,10 +142,6 @@ fn integer(value: &[u8]) -> i64 {
     }
     let text = std::str::from_utf8(value.trim_ascii_start()).ok();
     text.and_then(|text| text.parse().ok()).unwrap_or(-1)
-}
-
-fn version(version: kv_core::Version) -> checker::Version {
-    checker::Version { epoch: version.epoch.0, offset: version.offset.0 }
 }
 
 /// Number of a shard in a history.
