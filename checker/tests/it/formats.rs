@@ -145,6 +145,11 @@ fn bad_input_gets_one_line_with_its_place() {
             "write larger ones as strings",
         ),
         (good.replace("0,", "\"a\","), "line 1: the field process is \"a\""),
+        (
+            good.replace("\"invoke\"", "\"invoke\",\"session\":1")
+                .replace("\"ok\"", "\"ok\",\"session\":2"),
+            "but the field session differs",
+        ),
         (good.replace(",\"value\":1", ""), "line 1: the field value is missing"),
         (good.replace("\"f\"", "\"f\":1,\"f\""), "line 1: the field f is there twice"),
         (jsonl(&[("write", "1", "ok", "2")]), "line 2: the field value is 2; expected 1"),

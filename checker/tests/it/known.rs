@@ -26,9 +26,9 @@ fn every_known_history_gets_its_verdict() {
             wrong.push(format!("{name}: {verdict}"));
         }
         if let Verdict::Violated(evidence) = &verdict
-            && !(1..=8).contains(&evidence.events.len())
+            && !(1..=5).contains(&evidence.events.len())
         {
-            wrong.push(format!("{name} is not proven by a few events: {evidence}"));
+            wrong.push(format!("{name} is not proven by one to five events: {evidence}"));
         }
         *counts.entry((guarantee, expected)).or_default() += 1;
     }

@@ -77,6 +77,7 @@ fn json(output: &Output) -> Value {
 }
 
 fn events_in(file: &std::path::Path) -> Vec<Event> {
+    History::read(file).expect("the checker reads the file");
     let lines = std::fs::read_to_string(file).unwrap();
     lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
