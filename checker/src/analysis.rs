@@ -188,6 +188,15 @@ fn check_guarantees(
     }
     let guarantees = match events {
         _ if !options.guarantees.is_empty() => options.guarantees.clone(),
+        // The nodes of many systems record nothing. Then there are only faults and final reads.
+        Some(events)
+            if events.iter().all(|it| it.node.is_none())
+                && events.iter().any(|it| it.kind.is_called("healed")) =>
+        {
+            let shown = shown_by(history);
+            let is_wanted = |it: &Guarantee| shown.contains(it) || *it == Guarantee::NoLostWrite;
+            Guarantee::ALL.into_iter().filter(is_wanted).collect()
+        }
         Some(_) => Guarantee::ALL.to_vec(),
         None => shown_by(history),
     };

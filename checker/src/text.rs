@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-/// Escapes the characters that control a terminal, reorder text, or are invalid in XML.
+///  Escapes the characters that control a terminal, reorder text, or are invalid in XML.
 pub fn printable(text: &str) -> Cow<'_, str> {
     let is_unsafe = |c: char| {
         c.is_control()
@@ -31,5 +31,14 @@ pub fn counted(count: usize, what: &str) -> String {
     match count {
         1 => format!("1 {what}"),
         _ => format!("{count} {what}s"),
+    }
+}
+
+/// A word for a shell.
+pub fn quoted(word: &str) -> String {
+    if word.chars().all(|c| c.is_alphanumeric() || "-_./=:,+".contains(c)) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
     }
 }

@@ -3,8 +3,9 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::backend::error::BackendError;
 use crate::scenario::{FaultKind, ScenarioError};
+use crate::system::SystemError;
+use crate::units::ByteSize;
 
 /// Error that prevents a run, or that prevents writing its results.
 #[derive(Debug, thiserror::Error)]
@@ -12,24 +13,34 @@ pub enum Error {
     /// A scenario is unknown or invalid.
     #[error(transparent)]
     Scenario(#[from] ScenarioError),
+    /// A system is unknown or invalid.
+    #[error(transparent)]
+    System(#[from] SystemError),
+    /// The flags do not fit together, or not this program. The text says what to do.
+    #[error("{0}")]
+    Usage(String),
     /// A replay needs a seed.
-    #[error("no seed is given; choose a run with --seed N: `cargo sim replay {address} --seed 1`")]
+    #[error("no seed is given; choose a run with --seed N: `{program} replay {address} --seed 1`")]
     WhichSeed {
+        /// This program.
+        program: &'static str,
         /// The scenario.
         address: String,
     },
     /// The run to shrink does not violate the guarantee.
     #[error(
-        "nothing to shrink: {address} does not violate {guarantee} with seed {seed} under fencing {fencing}; \
-         find a seed that does with `cargo sim run {address} --fencing {fencing}`"
+        "nothing to shrink: {address} does not violate {guarantee} with seed {seed} under {variant}; \
+         find a seed that does with `{program} run {address} --{variant}`"
     )]
     NothingToShrink {
         /// The scenario.
         address: String,
         /// The seed.
         seed: u64,
-        /// Fencing mode.
-        fencing: &'static str,
+        /// The variant, with the name of its flag.
+        variant: String,
+        /// This program.
+        program: &'static str,
         /// Guarantee that the run should violate.
         guarantee: String,
     },
@@ -66,15 +77,30 @@ pub enum Error {
         /// Reason, and what to do.
         reason: String,
     },
-    /// The unfenced protocol changes no members and moves no slots.
-    #[error(
-        "the unfenced protocol cannot do {kind}, which {scenario} needs; run it with --fencing epoch"
-    )]
-    NeedsFencing {
-        /// The fault.
-        kind: FaultKind,
+    /// The variant lacks an action.
+    #[error("{system} cannot do {action}, which {scenario} needs; run it with {flag}")]
+    NeedsVariant {
+        /// System and variant.
+        system: String,
+        /// The action.
+        action: &'static str,
         /// The scenario.
         scenario: String,
+        /// The flag that selects a variant with the action.
+        flag: String,
+    },
+    /// A run would need too much memory.
+    #[error(
+        "a run of {scenario} needs about {needed} of memory, and the limit is {limit}; use fewer clients or nodes, \
+         a lower rate or a shorter duration, or raise --memory-limit"
+    )]
+    TooLarge {
+        /// The scenario.
+        scenario: String,
+        /// The estimate.
+        needed: ByteSize,
+        /// The limit.
+        limit: ByteSize,
     },
     /// The backend cannot run the scenario's cluster.
     #[error("the backend \"{backend}\" cannot run the cluster of {scenario}: {reason}")]
@@ -87,17 +113,11 @@ pub enum Error {
         reason: String,
     },
     /// This machine cannot start a cluster.
-    #[error(transparent)]
-    Backend(#[from] BackendError),
+    #[error("{0}")]
+    Backend(String),
     /// Ctrl-C or SIGTERM interrupted the program.
     #[error("interrupted: all started processes are removed")]
     Interrupted,
-    /// `cargo sim` cannot be started.
-    #[error("cannot run `cargo sim`: {0}; run it in the repository")]
-    NoCargo(#[source] io::Error),
-    /// This build does not contain the simulator.
-    #[error(transparent)]
-    NotSimulated(#[from] NotSimulated),
     /// A result cannot be written.
     #[error("cannot write {}: {source}; use --out to name a writable directory with free space", path.display())]
     Unwritable {
@@ -106,23 +126,6 @@ pub enum Error {
         /// Error of the operating system.
         source: io::Error,
     },
-}
-
-/// Reason why this build cannot run the requested backend.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotSimulated {
-    /// Flags in the environment replace those that `cargo sim` passes.
-    #[error(
-        "{0} is set in the environment and replaces the flags that `cargo sim` passes, so this build has no simulator in it; \
-         `unset {0}`, then run `cargo sim` again, or name `--backend local`"
-    )]
-    Flags(&'static str),
-    /// This is the build with the simulator, but a backend of real processes is requested.
-    #[error("the backends local and docker are in another build; run it as `cargo scenarios`")]
-    RealBackend,
-    /// The program was not built by `cargo sim`.
-    #[error("this build has no simulator in it; run it as `cargo sim`")]
-    OtherBuild,
 }
 
 /// Reason why the directory of a soak cannot be used.

@@ -1,29 +1,43 @@
-//! Scenarios: faults, the operations of the clients meanwhile, and the guarantees that must hold.
+//! A test bed for distributed systems: it starts a system, injects the faults of a scenario while
+//! clients work, and checks what they saw. It knows no particular system.
+//!
+//! ```
+//! use splitbrain::scenario::Subject;
+//! use splitbrain::system::System;
+//!
+//! let etcd = Subject::new(System::find("etcd")?.leak());
+//! let scenario = etcd.find("leader-isolated")?.under("serializable");
+//! assert_eq!(scenario.faults[0].fault.to_string(), "leader is cut off from the other nodes");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 //!
 //! | file | content |
 //! |---|---|
-//! | `scenario.rs` | the file format, validated |
-//! | `scenario/suite.rs` | the scenarios that come with the program |
-//! | `backend.rs` | backends that run a scenario: the simulator, real processes and containers |
-//! | `run.rs` | one run: clients and faults at the same time, then recovery and the final reads |
-//! | `workload.rs`, `nemesis.rs` | the clients; the faults |
-//! | `record.rs` | the history and the nodes' events, in one order |
-//! | `messages.rs` | the messages between the nodes |
-//! | `result.rs` | the result of a run, before and after its check |
+//! | `system.rs` | what is tested: the format of a system file |
+//! | `scenario.rs` | which faults, and when: the format of a scenario, and the shipped ones |
+//! | `cluster.rs` | a running system, as the runner sees it |
+//! | `workload.rs`, `nemesis.rs` | the operations of the clients; the faults |
+//! | `record.rs`, `messages.rs` | the history and the nodes' events, in one order; their messages |
+//! | `run.rs`, `result.rs` | one run, from the first operation to the final reads; its result |
+//! | `backend.rs` | where a system runs: processes in namespaces or on loopback, and containers |
+//! | `servers.rs` | servers for other tests, without a scenario |
+//! | `client.rs` | clients of real servers: built in, or a program that speaks JSON |
 //! | `runner.rs`, `run_dir.rs` | many runs at the same time, with checks; the directory of a run |
-//! | `summary.rs`, `matrix.rs` | results of many runs; the same as one table |
-//! | `timeline.rs` | timeline of one run, event by event |
-//! | `shrink.rs` | reduction of a failing run |
-//! | `soak.rs` | new seeds until stopped; merged results of several machines |
+//! | `summary.rs`, `matrix.rs` | results of many runs; the same as one page |
+//! | `timeline.rs`, `shrink.rs`, `soak.rs` | what a backend offers whose runs can be repeated |
 //! | `cli.rs` | the command line |
 
 pub mod backend;
+pub mod check;
 pub mod cli;
+#[cfg(not(madsim))]
+mod client;
+pub mod cluster;
 pub mod error;
 pub mod matrix;
 pub mod messages;
 pub mod nemesis;
-pub mod operator;
+pub mod problem;
 pub mod record;
 pub mod result;
 pub mod run;
@@ -31,8 +45,12 @@ pub mod run_dir;
 pub mod runner;
 pub mod scenario;
 pub mod seed;
+#[cfg(not(madsim))]
+pub mod servers;
 pub mod shrink;
 pub mod soak;
 pub mod summary;
+pub mod system;
 pub mod timeline;
+pub mod units;
 pub mod workload;

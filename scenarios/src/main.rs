@@ -1,7 +1,5 @@
-//! `cargo sim`: runs scenarios, summarizes the results, and prints the timeline of a single run.
+//! The program `splitbrain`.
 
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
-    scenarios::cli::main()
+fn main() -> std::process::ExitCode {
+    splitbrain::cli::main(None)
 }

@@ -1,37 +1,44 @@
-//! Matrix of results: a row for each scenario and fencing mode, a column for each guarantee.
+//! Matrix of results: one entry for each scenario on each system.
 //!
-//! The text form fits 160 columns. `matrix.json` has every number, and `index.html` shows them with
-//! links to the pages of the runs. Both files keep the rows of earlier runs, and depend on the
-//! seeds alone.
+//! `matrix.json` has every number, and `index.html` shows them with links to the pages of the runs.
+//! Both files keep the entries of earlier runs. The text form has a column for each guarantee.
 
 mod page;
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use checker::Guarantee;
 use serde::{Deserialize, Serialize};
 
+use crate::check::Check;
 use crate::error::Error;
 use crate::run_dir::write_file;
-use crate::summary::{BatchSummary, Summary, Tally};
+use crate::summary::{BatchSummary, Outcome, Summary, Tally};
 
-/// Results of several batches as a table.
+/// Results of several batches.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Matrix {
-    /// Rows in the order in which they were run.
+    /// Entries in the order in which they were run.
     pub rows: Vec<Row>,
 }
 
-/// Results of a scenario under one fencing mode.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+/// Results of a scenario on one variant of a system.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Row {
     /// The scenario.
     pub scenario: String,
-    /// Fencing mode.
-    pub fencing: String,
+    /// System and variant, as reports name them.
+    pub system: String,
+    /// The backend.
+    pub backend: String,
+    /// Directory of the runs, from that of the matrix.
+    pub dir: PathBuf,
+    /// Comparison with what was expected. `None` if the scenario was left out.
+    pub outcome: Option<Outcome>,
+    /// Why it was left out, or why its first failed run has failed.
+    pub why: Option<String>,
     /// Number of seeds that ran.
     pub seeds: usize,
     /// Number of seeds whose run failed, regardless of the guarantees.
@@ -39,7 +46,7 @@ pub struct Row {
     /// Seeds whose runs have a page.
     pub pages: Vec<u64>,
     /// Cells by guarantee.
-    pub cells: BTreeMap<Guarantee, Cell>,
+    pub cells: BTreeMap<Check, Cell>,
 }
 
 /// Results for one guarantee.
@@ -81,18 +88,21 @@ fn head(guarantee: Guarantee) -> &'static str {
 const NAME_WIDTH: usize = 28;
 const CELL_WIDTH: usize = 8;
 
-const _: () = assert!(NAME_WIDTH + 6 + Guarantee::ALL.len() * (CELL_WIDTH + 1) <= 160);
-
-const LEGEND: &str =
-    "holds: in every seed. 3/100: violated in 3 of 100 seeds. ?: unknown in some of them.";
+const LEGEND: &str = "holds: in every seed. 3/100: violated in 3 of 100 seeds. \
+                      unknown: never violated, but not shown in every seed.";
 
 impl Matrix {
-    /// Creates the matrix of a summary.
+    /// Creates the matrix of a summary. `dir` is the directory of its runs, from that of the
+    /// matrix.
     #[must_use]
-    pub fn new(summary: &Summary) -> Self {
+    pub fn new(summary: &Summary, backend: &str, dir: &Path) -> Self {
         let row = |batch: &BatchSummary| Row {
             scenario: batch.scenario.clone(),
-            fencing: batch.fencing.to_owned(),
+            system: batch.label.clone(),
+            backend: backend.to_owned(),
+            dir: dir.join(&batch.dir),
+            outcome: Some(batch.outcome),
+            why: batch.failed.first().and_then(|failed| failed.why.first().cloned()),
             seeds: batch.seeds,
             failed: batch.failed.len(),
             pages: batch.pages.clone(),
@@ -101,32 +111,24 @@ impl Matrix {
         Self { rows: summary.batches.iter().map(row).collect() }
     }
 
-    /// Returns the matrix as text.
+    /// Returns the guarantees of registers as text.
     #[must_use]
     pub fn text(&self) -> String {
-        let mut text = format!("{:<NAME_WIDTH$} {:<5}", "", "");
-        for guarantee in Guarantee::ALL {
-            let head = head(guarantee);
-            write!(text, " {head:>CELL_WIDTH$}").expect("a string takes everything");
-        }
-        text.push('\n');
+        let width = self.rows.iter().map(|row| row.system.len()).max().unwrap_or(0);
+        let line = |name: &str, system: &str, cells: [String; Guarantee::ALL.len()]| {
+            let cells = cells.map(|cell| format!(" {cell:>CELL_WIDTH$}")).concat();
+            format!("{name:<NAME_WIDTH$} {system:<width$}{cells}\n")
+        };
+        let mut text = line("", "", Guarantee::ALL.map(|it| head(it).to_owned()));
         for row in &self.rows {
-            let (name, fencing) = (&row.scenario, &row.fencing);
-            write!(text, "{name:<NAME_WIDTH$} {fencing:<5}").expect("a string takes everything");
-            for guarantee in Guarantee::ALL {
-                let cell = row.cells.get(&guarantee).map_or(String::new(), Cell::text);
-                write!(text, " {cell:>CELL_WIDTH$}").expect("a string takes everything");
-            }
-            text.push('\n');
+            let cell = |it: Guarantee| row.cells.get(&it.into()).map_or("-".to_owned(), Cell::text);
+            text += &line(&row.scenario, &row.system, Guarantee::ALL.map(cell));
         }
-        text.push_str(LEGEND);
-        text.push('\n');
-        text
+        format!("{text}{LEGEND}\n")
     }
 
     /// Writes `matrix.json` and `index.html` into the directory of the runs, and returns the path
-    /// of the latter. Rows of scenarios that were not run now stay. Readers never see a partial
-    /// file.
+    /// of the latter. Entries that were not run now stay. Readers never see a partial file.
     ///
     /// # Errors
     /// If a file cannot be written.
@@ -135,11 +137,13 @@ impl Matrix {
         let older = fs::read(&data).unwrap_or_default();
         let mut all: Self = serde_json::from_slice(&older).unwrap_or_default();
         for row in &self.rows {
-            let is_same = |known: &&mut Row| {
-                (&known.scenario, &known.fencing) == (&row.scenario, &row.fencing)
-            };
+            let is_same =
+                |known: &&mut Row| known.scenario == row.scenario && known.column() == row.column();
             match all.rows.iter_mut().find(is_same) {
-                Some(known) => known.clone_from(row),
+                Some(known) if row.outcome.is_some() || known.outcome.is_none() => {
+                    known.clone_from(row)
+                }
+                Some(_) => {}
                 None => all.rows.push(row.clone()),
             }
         }
@@ -152,7 +156,13 @@ impl Matrix {
     }
 }
 
-fn cell(tally: &Tally) -> (Guarantee, Cell) {
+impl Row {
+    fn column(&self) -> (&str, &str) {
+        (&self.system, &self.backend)
+    }
+}
+
+fn cell(tally: &Tally) -> (Check, Cell) {
     let cell = Cell {
         expected: tally.expected.to_owned(),
         holds: tally.holds,
@@ -165,15 +175,12 @@ fn cell(tally: &Tally) -> (Guarantee, Cell) {
 
 impl Cell {
     /// Returns the cell as text. Seeds without a verdict are not counted.
-    #[must_use]
-    pub fn text(&self) -> String {
-        let judged = self.holds + self.violated + self.unknown;
-        match (self.violated, self.unknown) {
-            (0, 0) if judged == 0 => "-".to_owned(),
-            (0, 0) => "holds".to_owned(),
-            (0, unknown) => format!("{unknown}?/{judged}"),
-            (violated, 0) => format!("{violated}/{judged}"),
-            (violated, _) => format!("{violated}/{judged}?"),
+    fn text(&self) -> String {
+        match (self.holds, self.violated, self.unknown) {
+            (0, 0, 0) => "-".to_owned(),
+            (_, 0, 0) => "holds".to_owned(),
+            (_, 0, _) => "unknown".to_owned(),
+            (holds, violated, unknown) => format!("{violated}/{}", holds + violated + unknown),
         }
     }
 }
@@ -182,7 +189,7 @@ impl Cell {
 mod tests {
     use super::*;
 
-    fn matrix() -> Matrix {
+    fn matrix(scenario: &str, outcome: Outcome) -> Matrix {
         let cell = |violated, unknown| Cell {
             expected: "any".to_owned(),
             holds: 100 - violated - unknown,
@@ -190,59 +197,57 @@ mod tests {
             unknown,
             page: (violated > 0).then_some(3),
         };
-        let mut cells: BTreeMap<Guarantee, Cell> =
-            Guarantee::ALL.map(|guarantee| (guarantee, cell(0, 0))).into();
-        cells.insert(Guarantee::Linearizable, cell(100, 0));
-        cells.insert(Guarantee::OneLog, cell(7, 2));
-        cells.insert(Guarantee::NoPhantom, cell(0, 3));
-        let row = |fencing: &str| Row {
-            scenario: "writer-cut-from-coordination".to_owned(),
-            fencing: fencing.to_owned(),
+        let mut cells = BTreeMap::from(Guarantee::ALL.map(|it| (Check::from(it), cell(0, 0))));
+        cells.insert(Guarantee::Linearizable.into(), cell(100, 0));
+        cells.insert(Guarantee::OneLog.into(), cell(7, 2));
+        cells.insert(Guarantee::NoPhantom.into(), cell(0, 3));
+        let row = |variant: &str| Row {
+            scenario: scenario.to_owned(),
+            system: variant.to_owned(),
+            dir: Path::new(scenario).join(variant),
+            outcome: Some(outcome),
             seeds: 100,
-            failed: 0,
             pages: vec![3],
             cells: cells.clone(),
+            ..Row::default()
         };
         Matrix { rows: vec![row("epoch"), row("none")] }
     }
 
     #[test]
     fn the_text_fits_and_its_columns_are_straight() {
-        let text = matrix().text();
+        let text = matrix("writer-cut-from-coordination", Outcome::AsExpected).text();
         let lines: Vec<&str> = text.lines().collect();
         let [head, epoch, none, _legend] = lines[..] else {
             panic!("{text}");
         };
         assert!(head.len() <= 160 && head.len() == epoch.len() && head.len() == none.len());
-        for cell in [" holds", " 100/100", " 7/100?", " 3?/100"] {
+        for cell in [" holds", " 100/100", " 7/100 ", " unknown"] {
             assert!(epoch.contains(cell), "{epoch}");
         }
-        assert!(text.is_ascii());
+        assert!(text.is_ascii() && !text.contains('?'));
     }
 
     #[test]
-    fn the_files_have_every_number_and_keep_the_rows_of_other_scenarios() {
+    fn the_files_keep_other_scenarios_show_failures_first_and_encode_links() {
         let out = tempfile::tempdir().expect("a temporary directory");
-        let out = out.path();
-        let mut other = matrix();
-        for row in &mut other.rows {
-            row.scenario = "calm".to_owned();
-        }
-        other.write(out).expect("there is room");
-        matrix().write(out).expect("there is room");
-        let page = |scenario: &str| out.join(scenario).join("none/3");
-        fs::create_dir_all(page("calm")).expect("there is room");
-        fs::write(page("calm").join("report.html"), "").expect("there is room");
-        let index = matrix().write(out).expect("there is room");
+        let (out, odd) = (out.path(), "a #1?");
+        matrix(odd, Outcome::AsExpected).write(out).expect("there is room");
+        let page = out.join(odd).join("none/3");
+        fs::create_dir_all(&page).expect("there is room");
+        fs::write(page.join("report.html"), "").expect("there is room");
+        let index = matrix("wrong", Outcome::NotAsExpected).write(out).expect("there is room");
+
         let text = fs::read_to_string(out.join("matrix.json")).expect("it was written");
         let read: serde_json::Value = serde_json::from_str(&text).expect("it is JSON");
         assert_eq!(read["rows"].as_array().map(Vec::len), Some(4));
         assert_eq!(read["rows"][3]["cells"]["one_log"]["violated"], 7);
-        assert_eq!(read["rows"][3]["fencing"], "none");
+        assert_eq!(read["rows"][3]["system"], "none");
         let index = fs::read_to_string(index).expect("it was written");
-        let links = index.matches("href=\"calm/none/3/report.html\"").count();
-        assert_eq!(links, 3, "the scenario and two violated cells have a page");
-        assert!(!index.contains("href=\"writer-cut"), "a page that is gone has no link");
+        let links = index.matches("href=\"a%20%231%3F/none/3/report.html\"").count();
+        assert_eq!(links, 3, "the verdict and two violated guarantees have a page");
+        assert!(!index.contains("href=\"wrong"), "a page that is gone has no link");
+        assert!(index.find(">wrong<").unwrap() < index.find(odd).unwrap());
         let files = fs::read_dir(out).expect("the directory is there").count();
         assert_eq!(files, 3, "nothing unfinished stays behind");
     }

@@ -1,16 +1,58 @@
 //! Messages between the nodes of a run, for the diagram of its report.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use kv_core::{NodeId, RecordedMessage};
+use serde::{Deserialize, Serialize};
+
+/// One line of `messages.jsonl`, as `checker/FORMAT.md` describes it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Message {
+    /// Time in nanoseconds at which it was sent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sent: Option<u64>,
+    /// Time of its arrival.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub received: Option<u64>,
+    /// The sender.
+    pub from: u64,
+    /// The receiver.
+    pub to: u64,
+    /// The epoch or term of the sender.
+    #[serde(default)]
+    pub epoch: u64,
+    /// Its content in a few words.
+    pub text: Cow<'static, str>,
+    /// First and last offset of the log entries that it is about.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entries: Option<(u64, u64)>,
+}
+
+impl Message {
+    /// Lets the times count from another origin. Returns `None` if the message is older.
+    #[must_use]
+    pub fn since(self, origin: u64) -> Option<Self> {
+        let shifted = |time: u64| time.saturating_sub(origin);
+        let is_newer = self.sent.or(self.received) >= Some(origin);
+        is_newer.then(|| Self {
+            sent: self.sent.map(shifted),
+            received: self.received.map(shifted),
+            ..self
+        })
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        (self.epoch, self.entries, &self.text) == (other.epoch, other.entries, &other.text)
+    }
+}
 
 /// Combines what senders and receivers recorded, in the order of their times. Leaves out heartbeats
 /// that arrive, and messages that repeat the last one on their link.
 #[must_use]
-pub fn pair(recorded: &[RecordedMessage]) -> Vec<RecordedMessage> {
-    let mut messages: Vec<RecordedMessage> = Vec::new();
+pub fn pair(recorded: &[Message], heartbeat: Option<&str>) -> Vec<Message> {
+    let mut messages: Vec<Message> = Vec::new();
     // Indexes of the messages that have not arrived, by link.
-    let mut in_flight: BTreeMap<(NodeId, NodeId), Vec<usize>> = BTreeMap::new();
+    let mut in_flight: BTreeMap<(u64, u64), Vec<usize>> = BTreeMap::new();
     for one in recorded {
         let in_flight = in_flight.entry((one.from, one.to)).or_default();
         if one.received.is_some() {
@@ -25,10 +67,10 @@ pub fn pair(recorded: &[RecordedMessage]) -> Vec<RecordedMessage> {
             messages.push(one.clone());
         }
     }
-    let mut last: BTreeMap<(NodeId, NodeId), RecordedMessage> = BTreeMap::new();
+    let mut last: BTreeMap<(u64, u64), Message> = BTreeMap::new();
     messages.retain(|message| {
         let has_arrived = message.received.is_some();
-        let is_heartbeat = message.text == RecordedMessage::HEARTBEAT;
+        let is_heartbeat = Some(&*message.text) == heartbeat;
         if is_heartbeat && has_arrived {
             return false;
         }
@@ -40,16 +82,12 @@ pub fn pair(recorded: &[RecordedMessage]) -> Vec<RecordedMessage> {
 
 #[cfg(test)]
 mod tests {
-    use kv_core::{Body, Epoch, Message, Offset};
 
     use super::*;
 
-    fn recorded(sent: Option<u64>, received: Option<u64>, upto: u64) -> RecordedMessage {
-        let (epoch, upto) = (Epoch(2), Offset(upto));
-        let committed = upto;
-        let body = Body::Prepared { upto, committed };
-        let message = RecordedMessage::new(NodeId(1), NodeId(2), &Message { epoch, body });
-        RecordedMessage { sent, received, ..message.expect("replies are recorded") }
+    fn recorded(sent: Option<u64>, received: Option<u64>, upto: u64) -> Message {
+        let text = format!("Prepared {upto}").into();
+        Message { sent, received, from: 1, to: 2, epoch: 2, text, entries: Some((1, upto)) }
     }
 
     #[test]
@@ -61,7 +99,7 @@ mod tests {
             recorded(None, Some(4), 7),
             recorded(None, Some(5), 7),
         ];
-        let paired = pair(&all);
+        let paired = pair(&all, None);
         let times: Vec<_> = paired.iter().map(|it| (it.sent, it.received)).collect();
         assert_eq!(times, [(Some(1), Some(5)), (Some(3), None)]);
         assert_eq!(paired[0].text, "Prepared 7");

@@ -6,11 +6,11 @@
 //!
 //! The run records each fault with its targets. A fault that never fired makes the run worthless,
 //! so each task reports whether its fault fired. Disk faults are separate (`nemesis/disk.rs`): they
-//! take effect only when the node uses the disk. So are the faults after which an operator has to
-//! recover the cluster (`nemesis/recovery.rs`).
+//! take effect only when the node uses the disk. The actions that a system defines are left to its
+//! backend ([`Actions`]).
 
 mod disk;
-mod recovery;
+
 mod resolve;
 mod targets;
 
@@ -19,6 +19,7 @@ use std::mem::discriminant;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use checker::NodeEventKind;
 use checker::limits::LINK_GRACE_NS;
 use serde_json::{Map, Value, json};
@@ -27,17 +28,16 @@ use tokio::time::{sleep, timeout};
 
 use self::resolve::resolve;
 use self::targets::ResolvedTargets;
-use crate::backend::{Endpoint, TestCluster};
-use crate::operator::Operator;
+use crate::cluster::{Cluster, Endpoint};
+use crate::problem::listed;
 use crate::record::RunRecorder;
-use crate::scenario::{
-    End, Fault, FaultKind, Scenario, ScheduledFault, Start, Target, WriterEvent,
-};
+use crate::scenario::{Action, End, Fault, Scenario, Start, Target};
+use crate::units::nanoseconds;
 
 /// Poll interval for events that a fault waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Poll interval for elections, which take only a few round trips.
-const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Poll interval for the roles of a system file. An election takes only a few round trips.
+const ROLE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Delay of a disk or a link above which it counts as failed. The bound of `availability` includes
 /// the cost of shorter ones.
@@ -46,11 +46,24 @@ const SLOW: Duration = Duration::from_millis(300);
 /// The nemesis of one run.
 pub struct Nemesis {
     scenario: Arc<Scenario>,
-    cluster: Arc<dyn TestCluster>,
+    cluster: Arc<dyn Cluster>,
     record: Arc<RunRecorder>,
     seed: u64,
     active: Mutex<ActiveFaults>,
-    operator: Arc<Operator>,
+    actions: Arc<dyn Actions>,
+}
+
+/// Performs the faults that a system defines.
+#[async_trait]
+pub trait Actions: Send + Sync {
+    /// Performs the scenario's fault of that index, from its start to its end. `actions` has one
+    /// entry for each node of its target, or a single one.
+    async fn perform(
+        &self,
+        nemesis: &Nemesis,
+        index: usize,
+        actions: Vec<Action<Endpoint>>,
+    ) -> FaultResult;
 }
 
 /// Result of a fault.
@@ -60,9 +73,11 @@ pub enum FaultResult {
     Fired,
     /// The fault had to fire, but did not.
     Never,
+    /// The fault had to fire, but no node had the role of this target.
+    Vacant(String),
     /// The fault fired, but this node kept running although it had to stop by itself.
     NodeKeptRunning(u64),
-    /// The fault fired, but a command or a recovery of the operator did not work, for this reason.
+    /// The fault fired, but its action did not work, for this reason.
     Failed(String),
 }
 
@@ -74,8 +89,8 @@ struct ActiveFaults {
     /// Faults of single endpoints, in the order in which they began, with the index of the
     /// scheduled fault.
     faults: Vec<(usize, Fault<Endpoint>)>,
-    /// The coordination service has been started again, but does not answer yet.
-    is_coordination_starting: bool,
+    /// Services that have been started again, but do not answer yet.
+    starting: BTreeSet<Endpoint>,
     /// Processes that a fault has killed, and that have not been started since.
     killed: BTreeSet<Endpoint>,
     /// Nodes with a flipped bit in their data.
@@ -108,7 +123,8 @@ impl ActiveFaults {
     /// Last active fault of the same type and with the same targets.
     fn last_like(&self, fault: &Fault<Endpoint>) -> Option<Fault<Endpoint>> {
         let is_like = |other: &Fault<Endpoint>| {
-            discriminant(other) == discriminant(fault) && other.targets() == fault.targets()
+            (discriminant(other), other.kind()) == (discriminant(fault), fault.kind())
+                && other.targets() == fault.targets()
         };
         let mut others = self.faults.iter().rev();
         let (_, last) = others.find(|(_, other)| is_like(other))?;
@@ -128,26 +144,18 @@ impl Nemesis {
     #[must_use]
     pub fn new(
         scenario: Arc<Scenario>,
-        cluster: Arc<dyn TestCluster>,
+        cluster: Arc<dyn Cluster>,
         record: Arc<RunRecorder>,
+        actions: Arc<dyn Actions>,
         seed: u64,
     ) -> Arc<Self> {
-        let operator = Operator::new(scenario.clone(), cluster.clone(), record.clone(), seed);
-        Arc::new(Self { scenario, cluster, record, seed, active: Mutex::default(), operator })
-    }
-
-    /// The operator who runs the commands of the scenario.
-    #[must_use]
-    pub fn operator(&self) -> &Arc<Operator> {
-        &self.operator
+        Arc::new(Self { scenario, cluster, record, seed, active: Mutex::default(), actions })
     }
 
     /// Records the availability timeout, which applies while enough members are healthy, and that
     /// no fault is active yet.
     pub async fn begin(&self) {
-        self.operator.begin().await;
-        let timeout = self.scenario.workload.availability_timeout;
-        let timeout_ns = u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX);
+        let timeout_ns = nanoseconds(self.scenario.workload.availability_timeout);
         self.record.note(None, NodeEventKind::Availability { timeout_ns });
         self.note_links().await;
     }
@@ -155,74 +163,97 @@ impl Nemesis {
     /// Runs one fault of the scenario, from its start to its end.
     pub async fn run(self: Arc<Self>, index: usize) -> FaultResult {
         let scheduled = &self.scenario.faults[index];
+        let mut is_due = false;
         let waiting = async {
             self.wait_for_start(&scheduled.start).await;
+            is_due = true;
             self.targets(index, &scheduled.fault).await
         };
-        let Ok(targets) = timeout(self.start_timeout(scheduled), waiting).await else {
+        let Ok(targets) = timeout(self.start_timeout(index), waiting).await else {
             return match scheduled.start_by {
                 Some(_) => FaultResult::Fired,
+                None if is_due => FaultResult::Vacant(listed(scheduled.fault.targets())),
                 None => FaultResult::Never,
             };
         };
         let faults = resolve(&scheduled.fault, &targets);
         self.note("begin", index, &scheduled.fault, &targets);
-        let nodes = faults.iter().flat_map(Fault::targets).filter_map(Endpoint::node).collect();
         let mut result = FaultResult::Fired;
-        if let Some(command) = faults.first().filter(|fault| fault.kind().is_command()) {
-            return self.command(index, command).await;
-        } else if let Fault::Disk { fault, .. } = scheduled.fault {
-            result = self.break_disks(index, fault, nodes).await;
-        } else if let Fault::LostDisks(_) = scheduled.fault {
-            result = self.lose_disks(index, nodes).await;
-        } else if let Fault::LostRecords { backup, while_running } = scheduled.fault {
-            result = self.lose_records(index, backup, while_running).await;
-        } else {
-            for fault in &faults {
-                self.inject(index, fault.clone()).await;
+        match scheduled.fault {
+            Fault::Action(_) => {
+                let actions = faults.into_iter().filter_map(|fault| match fault {
+                    Fault::Action(action) => Some(action),
+                    _ => None,
+                });
+                result = self.actions.perform(&self, index, actions.collect()).await;
             }
-            self.note_links().await;
-            let end = match scheduled.fault.kind() {
-                // Only then can the node open a new session.
-                FaultKind::SessionLoss => End::For(self.scenario.cluster.session_timeout),
-                kind if kind.is_instantaneous() => return result,
-                _ => scheduled.end,
-            };
-            sleep(self.time_until(end)).await;
-            for fault in &faults {
-                self.heal(index, fault).await;
+            Fault::Disk { fault, .. } => {
+                let nodes = faults.iter().flat_map(Fault::targets).filter_map(Endpoint::node);
+                result = self.break_disks(index, fault, nodes.collect()).await;
             }
+            Fault::Restart(_) => {
+                self.inject_all(index, &faults).await;
+                return result;
+            }
+            _ => self.hold(index, &faults, scheduled.end).await,
         }
-        self.note_links().await;
-        self.note("end", index, &scheduled.fault, &targets);
+        if !scheduled.fault.is_command() {
+            self.note_links().await;
+            self.note("end", index, &scheduled.fault, &targets);
+        }
         result
     }
 
-    /// Runs a command until it is accepted, and waits for its report.
-    async fn command(&self, index: usize, command: &Fault<Endpoint>) -> FaultResult {
-        let scheduled = &self.scenario.faults[index];
-        let now = self.record.now();
-        let (accepted_by, done_by) =
-            (now + self.start_timeout(scheduled), now + self.time_until(scheduled.end));
-        match self.operator.run(index, command.clone(), accepted_by, done_by).await {
-            Some(Ok(())) => FaultResult::Fired,
-            Some(Err(error)) if scheduled.end != End::WithTheWorkload => {
-                FaultResult::Failed(error.to_string())
-            }
-            None if scheduled.start_by.is_none() => FaultResult::Never,
-            Some(Err(_)) | None => FaultResult::Fired,
+    /// Injects faults of single endpoints, and records their effect on nodes and links.
+    pub async fn inject_all(&self, index: usize, faults: &[Fault<Endpoint>]) {
+        for fault in faults {
+            self.inject(index, fault.clone()).await;
+        }
+        self.note_links().await;
+    }
+
+    /// Heals faults that were injected under this index.
+    pub async fn heal_all(&self, index: usize, faults: &[Fault<Endpoint>]) {
+        for fault in faults {
+            self.heal(index, fault).await;
         }
     }
 
+    /// Injects faults, and heals them at an end.
+    pub async fn hold(&self, index: usize, faults: &[Fault<Endpoint>], end: End) {
+        self.inject_all(index, faults).await;
+        sleep(self.time_until(end)).await;
+        self.heal_all(index, faults).await;
+    }
+
+    /// Counts an action as active, or as over, without a call of the cluster.
+    pub async fn set_active(&self, index: usize, action: &Action<Endpoint>, is_active: bool) {
+        let (mut active, fault) = (self.active.lock().await, Fault::Action(action.clone()));
+        if is_active {
+            active.faults.push((index, fault));
+        } else {
+            active.remove(index, &fault);
+        }
+        self.note_links_of(&mut active);
+    }
+
+    /// The recorder of the run.
+    #[must_use]
+    pub fn record(&self) -> &Arc<RunRecorder> {
+        &self.record
+    }
+
     /// Maximum time that a fault may still wait for its start and its targets.
-    fn start_timeout(&self, fault: &ScheduledFault) -> Duration {
+    #[must_use]
+    pub fn start_timeout(&self, index: usize) -> Duration {
         let until_start_by = |start_by: Duration| start_by.saturating_sub(self.record.now());
-        let timeout = fault.start_by.map_or(Duration::MAX, until_start_by);
+        let timeout = self.scenario.faults[index].start_by.map_or(Duration::MAX, until_start_by);
         timeout.min(self.time_left())
     }
 
     /// Time until the workload is over.
-    fn time_left(&self) -> Duration {
+    #[must_use]
+    pub fn time_left(&self) -> Duration {
         let duration = self.scenario.workload.duration;
         duration.saturating_sub(self.record.now())
     }
@@ -231,11 +262,9 @@ impl Nemesis {
         match start {
             Start::At(at) => sleep(at.saturating_sub(self.record.now())).await,
             Start::When(trigger) => {
-                let poll_interval = match trigger.turn {
-                    WriterEvent::ElectionStarted => ELECTION_POLL_INTERVAL,
-                    _ => POLL_INTERVAL,
-                };
-                while !self.record.has_seen(*trigger) {
+                let poll_interval =
+                    if trigger.rule.role.is_some() { ROLE_POLL_INTERVAL } else { POLL_INTERVAL };
+                while !self.record.has_seen(*trigger).await {
                     sleep(poll_interval).await;
                 }
             }
@@ -249,16 +278,12 @@ impl Nemesis {
 
     /// Resolves the targets of a fault. Waits while a role is vacant.
     async fn targets(&self, index: usize, fault: &Fault) -> ResolvedTargets {
-        let is_elector = |target: &Target| matches!(target, Target::Elector(_));
-        let groups = fault.targets();
-        let poll_interval = if groups.iter().flat_map(|group| &group.0).any(is_elector) {
-            ELECTION_POLL_INTERVAL
-        } else {
-            POLL_INTERVAL
-        };
+        let wanted: Vec<Target> = fault.targets().into_iter().flat_map(|group| group.0).collect();
+        let has_role = wanted.iter().any(|target| matches!(target, Target::Role(..)));
+        let poll_interval = if has_role { ROLE_POLL_INTERVAL } else { POLL_INTERVAL };
         loop {
-            let (scenario, cluster) = (&self.scenario, &*self.cluster);
-            match ResolvedTargets::find(fault, scenario, cluster, self.seed, index) {
+            let roles = self.cluster.roles(&wanted).await;
+            match ResolvedTargets::find(fault, &self.scenario, &roles, self.seed, index) {
                 Some(targets) => return targets,
                 None => sleep(poll_interval).await,
             }
@@ -266,7 +291,8 @@ impl Nemesis {
     }
 
     /// Time until the end of a fault that begins now.
-    fn time_until(&self, end: End) -> Duration {
+    #[must_use]
+    pub fn time_until(&self, end: End) -> Duration {
         let wanted = match end {
             End::Until(end) => end.saturating_sub(self.record.now()),
             End::For(duration) => duration,
@@ -282,25 +308,27 @@ impl Nemesis {
             ("phase", json!(phase)),
             ("fault", json!(index + 1)),
             ("kind", json!(fault.kind().name())),
-            ("what", json!(fault.to_string())),
+            ("what", json!(fault.describe(&self.scenario))),
             ("roles", Value::Object(roles)),
         ];
         self.record.note(None, NodeEventKind::other("fault", fields));
     }
 
     /// Records the nodes and links that are faulty from now on, if they have changed.
-    async fn note_links(&self) {
+    pub async fn note_links(&self) {
         self.note_links_of(&mut *self.active.lock().await);
     }
 
     /// Same as [`note_links`](Self::note_links), for a caller that holds the lock.
     ///
     /// Healing is recorded before it begins. While it is under way, a link may be open or not, and
-    /// the checker must not report a node that has already used the open link. The coordination
-    /// service is the exception: it counts as healed only when it answers, because the guarantees
+    /// the checker must not report a node that has already used the open link. A service is
+    /// the exception: it counts as healed only when it answers, because the guarantees
     /// that depend on it apply from then on.
     fn note_links_of(&self, active: &mut ActiveFaults) {
-        let mut down = BTreeSet::new();
+        let services = self.scenario.description().services.names();
+        let services: Vec<Endpoint> = services.map(Endpoint::Service).collect();
+        let mut down = active.starting.clone();
         let mut cut = BTreeSet::new();
         let (mut slow_disks, mut slow_links) = (BTreeSet::new(), BTreeSet::new());
         for (_, fault) in &active.faults {
@@ -314,8 +342,11 @@ impl Nemesis {
                 Fault::OneWay { from, to: Some(to) } => {
                     cut.insert((*from, *to));
                 }
-                Fault::SessionLoss(node) => {
-                    cut.insert((*node, Endpoint::Coordination));
+                Fault::Action(Action { rule, target, .. }) => {
+                    let [isolates, disables] = [&rule.isolates, &rule.disables]
+                        .map(|name| name.as_ref().map(|it| Endpoint::Service(it.get_ref())));
+                    cut.extend(target.zip(isolates));
+                    down.extend(disables);
                 }
                 Fault::SlowDisk { node, delay } if *delay > SLOW => slow_disks.extend(node.node()),
                 Fault::Network { conditions, from: Some(from), to: Some(to) }
@@ -323,30 +354,23 @@ impl Nemesis {
                 {
                     slow_links.extend(from.node().zip(to.node()));
                 }
-                // An election takes several replies.
-                Fault::SlowCoordination(_) | Fault::LostRecords { .. } => {
-                    down.insert(Endpoint::Coordination);
-                }
                 _ => {}
             }
         }
-        // The copy of a machine may serve in place of the original, but it may also lack a session.
+        // The copy of a machine may serve in place of the original, but it may also lack its services.
         for (_, fault) in &active.faults {
             if let Fault::Clone(node) = fault
                 && down.remove(node)
             {
-                cut.insert((*node, Endpoint::Coordination));
+                cut.extend(services.iter().map(|service| (*node, *service)));
             }
         }
-        if active.is_coordination_starting {
-            down.insert(Endpoint::Coordination);
-        }
-        let without = |service: Endpoint| {
+        let without = |services: &[Endpoint]| {
             let is_without = |node: &u64| {
                 let node = Endpoint::Node(*node);
-                down.contains(&service)
-                    || cut.contains(&(node, service))
-                    || cut.contains(&(service, node))
+                services.iter().any(|&it| {
+                    down.contains(&it) || cut.contains(&(node, it)) || cut.contains(&(it, node))
+                })
             };
             let nodes = 1..=u64::from(self.scenario.cluster.nodes);
             Some(nodes.filter(is_without).collect())
@@ -356,8 +380,8 @@ impl Nemesis {
             down: down.iter().filter_map(|process| process.node()).collect(),
             cut: cut.iter().filter_map(between_nodes).collect(),
             grace_ns: LINK_GRACE_NS,
-            without_coordination: without(Endpoint::Coordination),
-            without_clients: without(Endpoint::Clients),
+            without_coordination: without(&services),
+            without_clients: without(&[Endpoint::Clients]),
             slow_disks: slow_disks.into_iter().collect(),
             slow_links: slow_links.into_iter().collect(),
         };
@@ -367,7 +391,8 @@ impl Nemesis {
         }
     }
 
-    async fn inject(&self, index: usize, fault: Fault<Endpoint>) {
+    /// Injects a fault of one endpoint, as part of the scenario's fault of that index.
+    pub async fn inject(&self, index: usize, fault: Fault<Endpoint>) {
         let mut active = self.active.lock().await;
         match fault {
             Fault::Restart(node) => {
@@ -420,11 +445,11 @@ impl Nemesis {
             | Fault::Pause(process)
                 if active.is_down(process) => {}
             Fault::Pause(process) if active.is_paused(process) => {}
-            Fault::Kill(Endpoint::Coordination) => {
-                active.is_coordination_starting = true;
+            Fault::Kill(service @ Endpoint::Service(_)) => {
+                active.starting.insert(service);
                 drop(active); // Other faults may begin and end meanwhile.
                 self.cluster.heal(fault).await;
-                self.active.lock().await.is_coordination_starting = false;
+                self.active.lock().await.starting.remove(&service);
             }
             Fault::Kill(node) | Fault::PowerLoss(node) | Fault::Stop(node) => {
                 self.note_links_of(&mut active);
@@ -433,7 +458,7 @@ impl Nemesis {
                 }
                 self.start(node, &mut active).await;
             }
-            Fault::SessionLoss(_) => {} // The node opens a new session by itself.
+            Fault::Action(_) if fault.is_instantaneous() => {} // It has ended by itself.
             _ => match active.last_like(fault) {
                 Some(mut other) => {
                     if let Fault::Clock { offset, .. } = &mut other {

@@ -7,19 +7,17 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use checker::node_events::{Configuration, ShardEvent, Transition};
-use checker::{Event, EventKind, NodeEvent, NodeEventKind, Value};
-use kv_core::migration::SlotChange;
-use kv_core::{RecordedMessage, slot_of};
-use serde::Deserialize;
+use checker::{Event, EventKind, NodeEvent, NodeEventKind};
+use serde_json::Value;
 
-use crate::backend::{Completion, Invocation, TestCluster, version};
-use crate::scenario::Function;
-use crate::scenario::{Counted, Trigger, WriterEvent};
+use crate::cluster::{Cluster, Completion, Invocation};
+use crate::messages::Message;
+use crate::scenario::{Counted, Function, Scenario, Start, Target, Trigger};
+use crate::units::nanoseconds;
 
 /// Recorder of one run.
 pub struct RunRecorder {
-    cluster: Arc<dyn TestCluster>,
+    cluster: Arc<dyn Cluster>,
     /// Start of the workload. All recorded times count from there.
     origin: Duration,
     state: Mutex<State>,
@@ -29,10 +27,11 @@ pub struct RunRecorder {
 struct State {
     history: Vec<Event>,
     events: Vec<NodeEvent>,
-    /// Events of writers since the workload began.
-    turns: Vec<Trigger>,
-    /// The first record of each shard.
-    first_records: BTreeMap<u32, Configuration>,
+    /// The triggers that faults wait for.
+    watches: Vec<Watch>,
+    /// The shard that has answered last for each key, and the slot of each key.
+    shards: BTreeMap<String, u32>,
+    slots: BTreeMap<String, u32>,
     next_value: i64,
     counts: Counts,
     /// First broken invariant of a client.
@@ -78,11 +77,16 @@ pub struct ClientId {
 impl RunRecorder {
     /// Creates the recorder of a workload that begins now.
     #[must_use]
-    pub fn begin(cluster: Arc<dyn TestCluster>) -> Arc<Self> {
-        cluster.begin_workload();
-        let record = Self { origin: cluster.now(), cluster, state: Mutex::default() };
+    pub fn begin(cluster: Arc<dyn Cluster>, scenario: &Scenario) -> Arc<Self> {
+        let triggers = scenario.faults.iter().filter_map(|fault| match fault.start {
+            Start::When(trigger) => Some(Watch { trigger, first: None, is_seen: false }),
+            _ => None,
+        });
+        let state = State { watches: triggers.collect(), ..State::default() };
+        let record = Self { origin: cluster.now(), cluster, state: Mutex::new(state) };
         record.collect();
-        record.state().turns.clear(); // Earlier events trigger nothing.
+        // Earlier events trigger nothing.
+        record.state().watches.iter_mut().for_each(|watch| watch.is_seen = false);
         Arc::new(record)
     }
 
@@ -99,23 +103,42 @@ impl RunRecorder {
         state.next_value
     }
 
+    /// The number of values so far. They are 1 to this number.
+    #[must_use]
+    pub fn last_value(&self) -> i64 {
+        self.state().next_value
+    }
+
+    /// The shard that has answered last for a key.
+    #[must_use]
+    pub fn shard_of(&self, key: &str) -> Option<u32> {
+        self.state().shards.get(key).copied()
+    }
+
     /// Records the invocation of an operation.
     pub fn invoke(&self, who: ClientId, invocation: &Invocation) {
         let mut event = self.event(who, EventKind::Invoke, invocation);
-        event.value = invocation.value.map_or(Value::Null, Value::from);
+
         event.token = invocation.token;
-        event.slot = Some(slot_of(invocation.key.as_bytes()).number().into());
+
         self.push(event);
     }
 
     /// Records the completion of an operation.
     pub fn complete(&self, who: ClientId, invocation: &Invocation, completion: Completion) {
         let mut event = self.event(who, completion.kind, invocation);
-        let value = match invocation.function {
-            Function::Read => completion.value,
-            Function::Write | Function::Delete => invocation.value,
-        };
-        event.value = value.map_or(Value::Null, Value::from);
+        if matches!(invocation.function, Function::Read | Function::Txn)
+            && completion.kind == EventKind::Ok
+        {
+            event.value = completion.value;
+        }
+        if let Some(key) = &invocation.key {
+            let state = &mut *self.state();
+            state.shards.extend(completion.shard.map(|shard| (key.clone(), shard)));
+            if !state.slots.contains_key(key) {
+                state.slots.extend(completion.slot.map(|slot| (key.clone(), slot)));
+            }
+        }
         event.version = completion.version;
         event.version_shard = completion.version_shard;
         event.token = completion.token;
@@ -130,16 +153,14 @@ impl RunRecorder {
         self.push(event);
         if completion.kind == EventKind::Ok {
             let counts = &mut self.state().counts;
-            match invocation.function {
-                Function::Read => counts.reads += 1,
-                Function::Write | Function::Delete => counts.writes += 1,
-            }
+            *(if invocation.is_read() { &mut counts.reads } else { &mut counts.writes }) += 1;
         }
     }
 
     fn event(&self, who: ClientId, kind: EventKind, invocation: &Invocation) -> Event {
         let mut event =
-            Event::new(who.process, kind, invocation.function.name(), &invocation.key, Value::Null);
+            Event::new(who.process, kind, invocation.function.name(), "", invocation.value.clone());
+        event.key.clone_from(&invocation.key);
         event.session = Some(who.session);
         event.level = invocation.level;
         event.time = nanoseconds(self.now());
@@ -173,23 +194,20 @@ impl RunRecorder {
         let origin = nanoseconds(self.origin);
         for mut event in self.cluster.drain() {
             event.time = event.time.saturating_sub(origin);
-            let turn = turn(&event, &mut state.first_records);
-            state.turns.extend(turn);
+            state.watches.iter_mut().for_each(|watch| watch.see(&event.kind));
             state.events.push(event);
         }
     }
 
-    /// Whether the event has happened since the workload began. For an election: whether one is in
-    /// progress.
-    #[must_use]
-    pub fn has_seen(&self, trigger: Trigger) -> bool {
-        if trigger.turn == WriterEvent::ElectionStarted {
-            // No node reports an election. It is visible only while it lasts.
-            let roles = self.cluster.shard(u32::from(trigger.shard));
-            return roles.is_some_and(|roles| roles.elector.is_some());
+    /// Whether the event has happened since the workload began. For a role: whether a node has it
+    /// now.
+    pub async fn has_seen(&self, trigger: Trigger) -> bool {
+        if let Some(role) = &trigger.rule.role {
+            let role = Target::Role(role, trigger.shard);
+            return self.cluster.roles(&[role]).await.named.contains_key(&role);
         }
         self.collect();
-        self.state().turns.contains(&trigger)
+        self.state().watches.iter().any(|watch| watch.trigger == trigger && watch.is_seen)
     }
 
     /// The numbers of `ok` operations so far.
@@ -206,7 +224,11 @@ impl RunRecorder {
         let mut state = self.state();
         let mut events = std::mem::take(&mut state.events);
         events.sort_by_key(|event| event.index);
-        (std::mem::take(&mut state.history), events)
+        let mut history = std::mem::take(&mut state.history);
+        for event in history.iter_mut().filter(|event| event.kind == EventKind::Invoke) {
+            event.slot = event.key.as_ref().and_then(|key| state.slots.get(key)).copied();
+        }
+        (history, events)
     }
 
     /// Takes the first broken invariant of a client, if there is one.
@@ -215,17 +237,11 @@ impl RunRecorder {
         self.state().violation.take()
     }
 
-    /// Takes the messages between the nodes. Their times count from the start of the workload, as
-    /// all others.
+    /// Lets the times of messages count from the start of the workload, as all others do.
     #[must_use]
-    pub fn messages(&self) -> Vec<RecordedMessage> {
-        let mut messages = self.cluster.messages();
+    pub fn align(&self, messages: Vec<Message>) -> Vec<Message> {
         let origin = nanoseconds(self.origin);
-        messages.retain(|message| message.sent.or(message.received) >= Some(origin));
-        for message in &mut messages {
-            message.map_times(|time| time - origin);
-        }
-        messages
+        messages.into_iter().filter_map(|message| message.since(origin)).collect()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -233,60 +249,29 @@ impl RunRecorder {
     }
 }
 
-/// Returns the change of the shard's writer that a node's event means, if any.
-fn turn(event: &NodeEvent, first_records: &mut BTreeMap<u32, Configuration>) -> Option<Trigger> {
-    let turn = match event.kind.node_event()? {
-        Transition::Promoted { .. } => WriterEvent::Elected,
-        Transition::Demoted { .. } => WriterEvent::Demoted,
-        Transition::Released { .. } => WriterEvent::Released,
-        Transition::RolledBack { .. } => WriterEvent::RolledBack,
-        Transition::DataLost { .. } => WriterEvent::RepairStarted,
-        Transition::Installed { .. } => WriterEvent::SnapshotInstalled,
-        Transition::ShardRecord(record) => {
-            let first = first_records.entry(event.kind.shard()?).or_insert_with(|| record.clone());
-            if (&first.voters, first.write_quorum) == (&record.voters, record.write_quorum) {
-                return None;
-            }
-            WriterEvent::MembersChanged
-        }
-        Transition::Slots { change, .. } => match SlotChange::deserialize(change).ok()? {
-            SlotChange::Begin { .. } => WriterEvent::SlotsImporting,
-            SlotChange::Freeze => WriterEvent::SlotsFrozen,
-            SlotChange::Finish { .. } => WriterEvent::SlotsImported,
-            SlotChange::Adopt { .. } => WriterEvent::SlotsAdopted,
-            _ => return None,
-        },
-        _ => return None,
-    };
-    let shard = u16::try_from(event.kind.shard()?).ok()?;
-    Some(Trigger { shard, turn })
+/// A trigger, and what the events so far mean for it.
+struct Watch {
+    trigger: Trigger,
+    /// The fields that `changed` names, of the first event.
+    first: Option<Vec<Value>>,
+    is_seen: bool,
 }
 
-fn nanoseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
-}
-
-/// An event of our store as the checker reads it from a file.
-///
-/// # Panics
-/// If the checker does not read what the store writes. A test keeps the two in step.
-#[must_use]
-pub fn kind_of(recorded: kv_core::ShardEvent) -> NodeEventKind {
-    // The events of each entry are too many for the way through JSON.
-    let event = match recorded.event {
-        kv_core::Event::Synced(it) => Transition::Synced(version(it)),
-        kv_core::Event::Committed { version: it, chain } => {
-            Transition::Committed { version: version(it), chain }
+impl Watch {
+    fn see(&mut self, event: &NodeEventKind) {
+        let Trigger { rule, shard, .. } = self.trigger;
+        if self.is_seen || rule.event.as_ref().is_none_or(|kind| !event.is_called(kind)) {
+            return;
         }
-        kv_core::Event::Acknowledged { version: it, members } => {
-            let members = members.into_iter().map(|member| member.0).collect();
-            Transition::Acknowledged { version: version(it), members }
+        let event = serde_json::to_value(event).expect("an event is JSON");
+        let has = |(field, wanted): (&String, &Value)| {
+            event[field] == *wanted
+                || wanted.as_str().is_some_and(|it| event[field].get(it).is_some())
+        };
+        if shard.is_some_and(|shard| event["shard"] != shard) || !rule.with.iter().all(has) {
+            return;
         }
-        _ => {
-            let json = serde_json::to_value(recorded).and_then(serde_json::from_value);
-            return json.expect("the checker reads the events of the store");
-        }
-    };
-    let shard = recorded.shard.and_then(|shard| shard.0.try_into().ok());
-    NodeEventKind::Node(ShardEvent { shard, event })
+        let fields: Vec<Value> = rule.changed.iter().map(|field| event[field].clone()).collect();
+        self.is_seen = fields.is_empty() || *self.first.get_or_insert(fields.clone()) != fields;
+    }
 }

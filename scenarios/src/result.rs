@@ -4,11 +4,13 @@ mod failure;
 
 use std::collections::BTreeMap;
 
-use checker::{Event, Gap, Guarantee, NodeEvent, Verdict};
-use kv_core::RecordedMessage;
+use checker::{Event, Gap, NodeEvent, Verdict};
+
 use serde::Serialize;
 
-pub use failure::Failure;
+pub use self::failure::Failure;
+use crate::check::Check;
+use crate::messages::Message;
 
 /// Result of a run, before its history is checked.
 #[derive(Clone, Debug, Default)]
@@ -18,7 +20,7 @@ pub struct RunResult {
     /// Events of the nodes, and the faults.
     pub events: Vec<NodeEvent>,
     /// Messages between the nodes; empty if the backend does not record them.
-    pub messages: Vec<RecordedMessage>,
+    pub messages: Vec<Message>,
     /// Number of reads of the workload that were `ok`.
     pub ok_reads: u64,
     /// Number of writes and deletes of the workload that were `ok`.
@@ -30,6 +32,12 @@ pub struct RunResult {
 }
 
 impl RunResult {
+    /// The shard that has answered first for a key.
+    #[must_use]
+    pub fn shard_of(&self, key: &str) -> Option<u32> {
+        self.history.iter().filter(|it| it.key.as_deref() == Some(key)).find_map(|it| it.shard)
+    }
+
     /// Result of a run that failed without a history.
     #[must_use]
     pub fn failed(failure: Failure) -> Self {
@@ -48,8 +56,8 @@ pub struct SeedReport {
     pub ok_writes: u64,
     /// Reasons why the run shows nothing, or cannot be trusted.
     pub failures: Vec<Failure>,
-    /// Verdict on every guarantee.
-    pub verdicts: Vec<(Guarantee, Verdict)>,
+    /// Verdict of every check.
+    pub verdicts: Vec<(Check, Verdict)>,
     /// Longest time that clients waited for a write while enough members were healthy.
     pub longest_gap: Option<Gap>,
 }
@@ -59,6 +67,13 @@ impl SeedReport {
     #[must_use]
     pub fn is_worth_keeping(&self) -> bool {
         !self.failures.is_empty() || self.verdicts.iter().any(|(_, verdict)| !verdict.holds())
+    }
+
+    /// The verdict of a check, if the run has one.
+    #[must_use]
+    pub fn verdict(&self, check: impl Into<Check>) -> Option<&Verdict> {
+        let check = check.into();
+        self.verdicts.iter().find(|(it, _)| *it == check).map(|(_, verdict)| verdict)
     }
 
     /// Number of reads and writes that were `ok`.

@@ -1,217 +1,211 @@
-//! One run, from the first operation to the last.
+//! One run, from the first operation to the last. A backend calls its phases in this order:
 //!
 //! ```text
-//!  cluster ready     workload (clients and nemesis side by side)      all healed   probes   final reads   silence
-//! ──────┼──────────────────────────────────────────────────────────────────┼──────────┼──────────┼────────────┼──
+//!  begin           workload                                  final_checks                     finish
+//!    │  clients and nemesis side by side │ all healed, settle, probes, final reads, inspect │
+//! ───┼───────────────────────────────────┼──────────────────────────────────────────────────┼──
 //! ```
 //!
-//! The final checks (`run/final_checks.rs`) make losses visible.
+//! The final checks make losses visible. A write to each shard, until it is `ok`, shows that the
+//! shard works again. One read of each key then shows the remaining values.
 
-mod directed;
-mod final_checks;
 mod promises;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use checker::Guarantee;
-use tokio::time::{sleep, timeout};
+use async_trait::async_trait;
+use checker::NodeEventKind;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
 
-use crate::backend::{NodeStatus, RunFn, TestCluster};
-use crate::nemesis::{FaultResult, Nemesis};
-use crate::operator::Operator;
-use crate::record::RunRecorder;
+use crate::cluster::{Client, Cluster};
+use crate::messages::Message;
+use crate::nemesis::{Actions, FaultResult, Nemesis};
+use crate::record::{Counts, RunRecorder};
 use crate::result::{Failure, RunResult};
-use crate::scenario::{Expected, Scenario};
+use crate::scenario::{Scenario, WorkloadKind};
+use crate::units::nanoseconds;
 use crate::workload::Session;
 
-/// Time within which every shard of a new cluster must have a writer that serves.
-const READY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Poll interval for the state of the cluster.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Delay before a probe or a final read is tried again.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
 
-/// Returns the function that runs a scenario on a test cluster.
-#[must_use]
-pub fn script(scenario: &Arc<Scenario>, seed: u64) -> RunFn {
-    let scenario = scenario.clone();
-    Box::new(move |cluster| Box::pin(run(scenario, cluster, seed)))
-}
-
-async fn run(scenario: Arc<Scenario>, cluster: Arc<dyn TestCluster>, seed: u64) -> RunResult {
-    if let Err(why) = ready(&scenario, &*cluster).await {
-        let failures = vec![Failure::NotReady { why }];
-        return RunResult {
-            events: cluster.drain(),
-            failures,
-            artifacts: cluster.artifacts().await,
-            ..RunResult::default()
-        };
-    }
-    let record = RunRecorder::begin(cluster.clone());
-    let nemesis = Nemesis::new(scenario.clone(), cluster.clone(), record.clone(), seed);
-    let mut run = RunContext {
-        operator: nemesis.operator().clone(),
-        scenario,
-        cluster,
-        record,
-        seed,
-        damaged: BTreeSet::new(),
-        failures: Vec::new(),
-    };
-    let is_directed = !run.scenario.steps.is_empty();
-    if is_directed {
-        let missed = directed::run(&run).await;
-        run.failures.extend(missed);
-    } else {
-        run.workload(&nemesis).await
-    }
-    let counts = run.record.counts();
-    if !is_directed {
-        run.judge_counts(counts.reads, counts.writes);
-    }
-    let not_recovered = final_checks::run(&run).await;
-    // If the scenario does not expect recovery, only the verdict on that guarantee counts.
-    let expect = &run.scenario.expect;
-    if expect.of(run.scenario.fencing(), Guarantee::Recovery) == Expected::Holds {
-        run.failures.extend(not_recovered);
-        let unfinished = run.cluster.unfinished().await.into_iter();
-        let unfinished = unfinished.map(|what| Failure::Unfinished { what });
-        run.failures.extend(unfinished);
-    }
-    let violation = run.record.violation().map(|what| Failure::Invariant { what });
-    run.failures.splice(..0, violation);
-    let stopped = run.cluster.failures().await;
-    let stopped = stopped
-        .into_iter()
-        .filter(|(node, _)| !run.damaged.contains(node))
-        .map(|(node, why)| Failure::NodeStopped { node, why });
-    run.failures.splice(..0, stopped); // A stopped node explains the other failures.
-    let failed = run.cluster.failed_faults().into_iter().map(|why| Failure::FaultFailed { why });
-    run.failures.extend(failed);
-    let (history, events) = run.record.finish();
-    run.failures.extend(promises::check(&run.scenario, &history, &events));
-    RunResult {
-        history,
-        events,
-        messages: run.record.messages(),
-        ok_reads: counts.reads,
-        ok_writes: counts.writes,
-        failures: run.failures,
-        artifacts: run.cluster.artifacts().await,
-    }
-}
-
-/// Waits until every shard has a writer that serves.
-async fn ready(scenario: &Scenario, cluster: &dyn TestCluster) -> Result<(), String> {
-    let all_serve = async {
-        loop {
-            let statuses = cluster.statuses().await;
-            // While messages are held, no writer can serve. It is enough then that every node knows
-            // the shard.
-            let is_known = |shard| {
-                statuses.values().filter(|it| it.shard == Some(shard)).count() == statuses.len()
-            };
-            let has_writer = |shard| {
-                cluster.shard(shard).is_some()
-                    && if scenario.steps.is_empty() {
-                        writer(&statuses, shard).is_some()
-                    } else {
-                        is_known(shard)
-                    }
-            };
-            if scenario.shards().all(has_writer) {
-                return;
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-    };
-    if timeout(READY_TIMEOUT, all_serve).await.is_ok() {
-        return Ok(());
-    }
-    let stopped = cluster.failures().await;
-    let stopped = stopped.iter().map(|(node, why)| format!("n{node} stopped: {why}"));
-    let why = stopped.collect::<Vec<_>>().join("; ");
-    Err(if why.is_empty() { "some shard has no writer that serves".to_owned() } else { why })
-}
-
-/// Serving writer of a shard, if there is one. If several nodes claim the role, the one with the
-/// highest epoch.
-fn writer(statuses: &BTreeMap<u64, NodeStatus>, shard: u32) -> Option<(u64, &NodeStatus)> {
-    let statuses = statuses.iter().map(|(node, status)| (*node, status));
-    let writers =
-        statuses.filter(|(_, status)| status.shard == Some(shard) && status.writer_of.is_some());
-    writers.max_by_key(|(node, status)| (status.writer_of, status.committed, *node))
-}
-
-struct RunContext {
-    scenario: Arc<Scenario>,
-    cluster: Arc<dyn TestCluster>,
-    record: Arc<RunRecorder>,
-    operator: Arc<Operator>,
+/// A run in progress.
+pub struct Run {
+    /// Its scenario.
+    pub scenario: Arc<Scenario>,
+    /// Its recorder.
+    pub record: Arc<RunRecorder>,
+    /// What has gone wrong so far.
+    pub failures: Vec<Failure>,
+    cluster: Arc<dyn Cluster>,
     seed: u64,
+    /// Operations that were `ok` before the final checks.
+    counts: Option<Counts>,
     /// Nodes that may stop, because their data is damaged.
     damaged: BTreeSet<u64>,
-    failures: Vec<Failure>,
 }
 
-impl RunContext {
-    /// Waits for the immediate effects of an operation.
-    async fn settle(&self) {
-        sleep(2 * POLL_INTERVAL).await;
+/// What a system adds to the final checks.
+#[async_trait]
+pub trait Ending: Sync {
+    /// Waits until the cluster is at rest after the last fault. Returns a key of each shard that
+    /// no client uses, by the number of the shard.
+    async fn settle(&self, record: &RunRecorder) -> Result<Vec<(u32, String)>, Failure>;
+
+    /// Records the final state, after the final reads. `has_recovered` tells whether these have
+    /// succeeded. Returns what is wrong with the cluster.
+    async fn inspect(&self, record: &RunRecorder, has_recovered: bool) -> Vec<Failure>;
+}
+
+impl Run {
+    /// Begins a run on a cluster that is ready. All recorded times count from here.
+    #[must_use]
+    pub fn begin(scenario: Arc<Scenario>, cluster: Arc<dyn Cluster>, seed: u64) -> Self {
+        let record = RunRecorder::begin(cluster.clone(), &scenario);
+        let (failures, damaged) = (Vec::new(), BTreeSet::new());
+        Self { scenario, record, failures, cluster, seed, counts: None, damaged }
     }
 
-    fn session(&self, session: u64) -> Session {
-        let client = self.cluster.client(session);
+    /// Creates the session of a number.
+    #[must_use]
+    pub fn session(&self, session: u64, client: Box<dyn Client>) -> Session {
         Session::new(session, self.scenario.clone(), self.record.clone(), client, self.seed)
     }
 
     /// Runs the clients and the nemesis at the same time. All faults are healed when this returns.
-    async fn workload(&mut self, nemesis: &Arc<Nemesis>) {
+    pub async fn workload(&mut self, actions: Arc<dyn Actions>) {
+        let (scenario, cluster) = (self.scenario.clone(), self.cluster.clone());
+        let nemesis =
+            Nemesis::new(scenario.clone(), cluster, self.record.clone(), actions, self.seed);
         nemesis.begin().await;
-        let faults: Vec<_> = (0..self.scenario.faults.len())
-            .map(|index| tokio::spawn(nemesis.clone().run(index)))
-            .collect();
+        let faults = 0..scenario.faults.len();
+        let faults: Vec<_> = faults.map(|index| tokio::spawn(nemesis.clone().run(index))).collect();
         let mut sessions = Vec::new();
-        for session in 0..u64::from(self.scenario.workload.clients) {
-            let work = Box::pin(self.session(session).work());
+        for session in 0..u64::from(scenario.workload.clients) {
+            let work = Box::pin(self.session(session, self.cluster.client(session)).work());
             sessions.push(self.cluster.spawn(session, work).await);
         }
         for session in sessions {
             session.await.expect("a session does not panic");
         }
+
         for (index, fault) in faults.into_iter().enumerate() {
             let result = fault.await.expect("the nemesis does not panic");
-            let what = || self.scenario.faults[index].fault.to_string();
-            let fault = index + 1;
-            match result {
-                FaultResult::Fired => {}
-                FaultResult::Failed(why) => {
-                    self.failures.push(Failure::Operator { what: format!("{}: {why}", what()) })
+            let what = scenario.faults[index].fault.describe(&scenario);
+            self.failures.push(match result {
+                FaultResult::Fired => continue,
+                FaultResult::Failed(why) => Failure::Operator { what: format!("{what}: {why}") },
+                FaultResult::Never => Failure::NeverFired { fault: index + 1, what },
+                FaultResult::Vacant(target) => {
+                    let why = format!("no node was {target} until the workload ended");
+                    Failure::NoTarget { fault: index + 1, what, why }
                 }
-                FaultResult::Never => {
-                    self.failures.push(Failure::NeverFired { fault, what: what() })
-                }
-                FaultResult::NodeKeptRunning(node) => {
-                    self.failures.push(Failure::NodeKeptRunning { node, what: what() })
-                }
-            }
+                FaultResult::NodeKeptRunning(node) => Failure::NodeKeptRunning { node, what },
+            });
         }
         self.damaged = nemesis.damaged().await;
+        self.check_counts();
     }
 
-    fn judge_counts(&mut self, reads: u64, writes: u64) {
-        let min_ok = self.scenario.workload.min_ok;
-        if reads + writes < min_ok {
-            self.failures.push(Failure::TooFewOk { ok: reads + writes, min_ok });
+    fn check_counts(&mut self) {
+        let (Counts { reads, writes }, workload) = (self.record.counts(), &self.scenario.workload);
+        if reads + writes < workload.min_ok {
+            self.failures.push(Failure::TooFewOk { ok: reads + writes, min_ok: workload.min_ok });
         }
-        // A script chooses its operations, and need not have both reads and writes.
-        let is_script = !self.scenario.workload.script.is_empty();
-        if reads == 0 && !(is_script && writes > 0) {
+        // A script chooses its operations, and a set needs only the final read.
+        let needs_both = workload.script.is_empty() && workload.kind != WorkloadKind::Set;
+        if reads == 0 && (needs_both || writes == 0) {
             self.failures.push(Failure::NoOkRead);
         }
-        if writes == 0 && !(is_script && reads > 0) {
+        if writes == 0 && (workload.script.is_empty() || reads == 0) {
             self.failures.push(Failure::NoOkWrite);
+        }
+    }
+
+    /// Runs the final checks.
+    pub async fn final_checks(&mut self, ending: &dyn Ending) {
+        self.counts = Some(self.record.counts());
+        let failures = match ending.settle(&self.record).await {
+            Ok(probes) => {
+                let mut failures = self.probe_and_read(probes).await;
+                failures.extend(ending.inspect(&self.record, failures.is_empty()).await);
+                failures
+            }
+            Err(failure) => vec![failure],
+        };
+        // If the scenario does not expect recovery, only the verdict on that guarantee counts.
+        if self.scenario.must_recover() {
+            self.failures.extend(failures);
+        }
+    }
+
+    /// Returns what has not worked in time.
+    async fn probe_and_read(&self, probes: Vec<(u32, String)>) -> Vec<Failure> {
+        let workload = &self.scenario.workload;
+        let (session, within) = (u64::from(workload.clients), workload.recovery_timeout);
+        let give_up_at = self.record.now() + within;
+        self.record.note(None, NodeEventKind::other("healed", []));
+        for (shard, key) in probes.clone() {
+            let within_ns = nanoseconds(within);
+            self.record.note(None, NodeEventKind::Probe { shard, session, key, within_ns });
+        }
+
+        let (mut last, record) =
+            (self.session(session, self.cluster.client(session)), self.record.clone());
+        let (report, reported) = oneshot::channel();
+        let work = Box::pin(async move {
+            let mut failures = Vec::new();
+            for (shard, key) in &probes {
+                while !last.probe(key).await {
+                    if record.now() >= give_up_at {
+                        failures.push(Failure::NotRecovered { shard: u64::from(*shard) });
+                        break;
+                    }
+                    sleep(RETRY_AFTER).await;
+                }
+            }
+            let probed: Vec<String> = probes.into_iter().map(|(_, key)| key).collect();
+            for read in last.final_reads(&probed) {
+                while !last.perform(&read).await {
+                    if record.now() >= give_up_at {
+                        let what =
+                            read.key.map_or("the data".into(), |key| format!("the key {key}"));
+                        failures
+                            .extend(failures.is_empty().then_some(Failure::Unreadable { what }));
+                        break;
+                    }
+                    sleep(RETRY_AFTER).await;
+                }
+            }
+            let _ = report.send(failures); // The receiver is gone only if the run is over.
+        });
+        self.cluster.spawn(session, work).await.await.expect("the last session does not panic");
+        reported.await.expect("the last session reports")
+    }
+
+    /// Ends the run. `exited` are the nodes that have stopped by themselves. The times of
+    /// `messages` count from the start of the cluster.
+    #[must_use]
+    pub fn finish(mut self, exited: BTreeMap<u64, String>, messages: Vec<Message>) -> RunResult {
+        let stopped = exited.into_iter().filter(|(node, _)| !self.damaged.contains(node));
+        let stopped = stopped.map(|(node, why)| Failure::NodeStopped { node, why });
+        let violation = self.record.violation().map(|what| Failure::Invariant { what });
+        self.failures.splice(..0, stopped.chain(violation)); // These explain the other failures.
+
+        let counts = self.counts.unwrap_or_else(|| self.record.counts());
+        let (history, events) = self.record.finish();
+        self.failures.extend(promises::check(&self.scenario, &self.record, &history, &events));
+        RunResult {
+            history,
+            events,
+            messages: self.record.align(messages),
+            ok_reads: counts.reads,
+            ok_writes: counts.writes,
+            failures: self.failures,
+            artifacts: BTreeMap::new(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Directory of a run: `OUT/NAME/FENCING/SEED/`. It has everything needed to check the run again or
+//! Directory of a run: `OUT/NAME/SYSTEM-VARIANT/SEED/`. It has everything needed to check the run again or
 //! to repeat it.
 //!
 //! The directory is written under a temporary name and renamed when it is complete, so readers
@@ -9,13 +9,17 @@ use std::fs;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
+use checker::text::quoted;
+use checker::{ModelName, Options};
 use serde::Serialize;
 
+use crate::check::Check;
 use crate::error::Error;
 use crate::messages;
 use crate::result::RunResult;
 use crate::result::SeedReport;
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, WorkloadKind};
+use crate::system::text;
 
 /// Name of the page in the directory of a run.
 pub const PAGE: &str = "report.html";
@@ -23,8 +27,40 @@ pub const PAGE: &str = "report.html";
 /// Path of a run's directory.
 #[must_use]
 pub fn path(out: &Path, scenario: &Scenario, seed: u64) -> PathBuf {
+    out.join(of_batch(scenario)).join(seed.to_string())
+}
+
+/// Path of the directory that has the runs of all seeds, from the directory of all runs.
+#[must_use]
+pub fn of_batch(scenario: &Scenario) -> PathBuf {
     let name = Path::new(&scenario.id).file_name().unwrap_or("scenario".as_ref());
-    out.join(name).join(scenario.fencing().name()).join(seed.to_string())
+    Path::new(name).join(scenario.label().replace(':', "-"))
+}
+
+/// What the checker is asked about the history of a scenario.
+pub(crate) fn checker_options(scenario: &Scenario) -> Options {
+    let mut options = Options::default();
+    for check in scenario.checks() {
+        match check {
+            Check::Register(guarantee) => options.guarantees.push(guarantee),
+            Check::Isolation(level) => options.consistency = Some(level),
+            Check::Set => {}
+        }
+    }
+    options.model = match scenario.workload.kind {
+        WorkloadKind::Register => None,
+        WorkloadKind::Set => Some(ModelName::Set),
+        WorkloadKind::TxnListAppend => Some(ModelName::ListAppend),
+        WorkloadKind::TxnRwRegister => Some(ModelName::RwRegister),
+    };
+    options
+}
+
+/// The flags of `splitbrain check` that ask for the same.
+fn checker_flags(scenario: &Scenario) -> Vec<String> {
+    let Options { model, consistency, .. } = checker_options(scenario);
+    let level = consistency.map(|level| format!("--consistency={}", level.name()));
+    model.map(|model| format!("--model={model}")).into_iter().chain(level).collect()
 }
 
 /// Writes the directory of a run and replaces an older one. Returns its path.
@@ -35,7 +71,7 @@ pub fn write(
     out: &Path,
     scenario: &Scenario,
     report: &SeedReport,
-    played: &RunResult,
+    result: &RunResult,
     again: &Reproduction,
 ) -> Result<PathBuf, Error> {
     let dir = path(out, scenario, report.seed);
@@ -43,7 +79,7 @@ pub fn write(
     let parent = dir.parent().unwrap_or(out);
     fs::create_dir_all(parent).map_err(unwritable)?;
     let unfinished = parent.join(format!(".{}.{}", report.seed, std::process::id()));
-    let written = fill(&unfinished, scenario, report, played, again)
+    let written = fill(&unfinished, scenario, report, result, again)
         .and_then(|()| replace(&unfinished, &dir));
     if let Err(source) = written {
         let _ = fs::remove_dir_all(&unfinished); // The first error is the one that matters.
@@ -63,9 +99,10 @@ pub fn write_page(out: &Path, scenario: &Scenario, seed: u64) -> Result<PathBuf,
         &dir.join("history.jsonl"),
         None,
         &Default::default(),
-        &Default::default(),
+        &checker_options(scenario),
     )
-    .map_err(|error| Error::NoPage { error })?;
+    .map_err(|error| Error::NoPage { error })?
+    .with_flags(&checker_flags(scenario));
     write_file(&page, &checker::report::page(&run))?;
     Ok(page)
 }
@@ -111,7 +148,7 @@ fn fill(
     dir: &Path,
     scenario: &Scenario,
     report: &SeedReport,
-    played: &RunResult,
+    result: &RunResult,
     again: &Reproduction,
 ) -> io::Result<()> {
     if dir.exists() {
@@ -121,12 +158,14 @@ fn fill(
     let mut itself = scenario.clone();
     itself.seed = Some(report.seed);
     fs::write(dir.join("scenario.toml"), itself.to_toml())?;
-    lines(&dir.join("history.jsonl"), &played.history)?;
-    lines(&dir.join("events.jsonl"), &played.events)?;
-    if !played.messages.is_empty() {
-        lines(&dir.join("messages.jsonl"), &messages::pair(&played.messages))?;
+    lines(&dir.join("history.jsonl"), &result.history)?;
+    lines(&dir.join("events.jsonl"), &result.events)?;
+    if !result.messages.is_empty() {
+        let heartbeat =
+            scenario.description().events.as_ref().and_then(|it| it.heartbeat.as_deref());
+        lines(&dir.join("messages.jsonl"), &messages::pair(&result.messages, heartbeat))?;
     }
-    for (name, bytes) in &played.artifacts {
+    for (name, bytes) in &result.artifacts {
         let path = dir.join(name);
         fs::create_dir_all(path.parent().unwrap_or(dir))?;
         fs::write(path, bytes)?;
@@ -150,7 +189,10 @@ fn lines<T: Serialize>(path: &Path, items: &[T]) -> io::Result<()> {
 struct Judged<'a> {
     scenario: &'a str,
     title: &'a str,
-    fencing: &'static str,
+    system: &'a str,
+    variant: &'static str,
+    /// Whether the failures leave no guarantee shown.
+    inconclusive: bool,
     seed: u64,
     ok_reads: u64,
     ok_writes: u64,
@@ -165,7 +207,7 @@ struct Judged<'a> {
 
 #[derive(Serialize)]
 struct JudgedGuarantee<'a> {
-    guarantee: checker::Guarantee,
+    guarantee: Check,
     expected: &'static str,
     #[serde(flatten)]
     verdict: &'a checker::Verdict,
@@ -173,17 +215,17 @@ struct JudgedGuarantee<'a> {
 
 impl<'a> Judged<'a> {
     fn new(scenario: &'a Scenario, report: &'a SeedReport, again: &Reproduction) -> Self {
-        let fencing = scenario.fencing();
-        let judged =
-            |(guarantee, verdict): &'a (checker::Guarantee, checker::Verdict)| JudgedGuarantee {
-                guarantee: *guarantee,
-                expected: scenario.expect.of(fencing, *guarantee).word(),
-                verdict,
-            };
+        let judged = |(guarantee, verdict): &'a (Check, checker::Verdict)| JudgedGuarantee {
+            guarantee: *guarantee,
+            expected: scenario.expected(*guarantee).word(),
+            verdict,
+        };
         Self {
             scenario: &scenario.id,
             title: &scenario.title,
-            fencing: fencing.name(),
+            system: &scenario.system().name,
+            variant: scenario.variant,
+            inconclusive: *again != Reproduction::Replayed && !report.failures.is_empty(),
             seed: report.seed,
             ok_reads: report.ok_reads,
             ok_writes: report.ok_writes,
@@ -192,7 +234,7 @@ impl<'a> Judged<'a> {
             longest_gap: report.longest_gap.as_ref(),
             replay: again.command(scenario, report.seed),
             shrink: (*again == Reproduction::Replayed)
-                .then(|| simulator_command("shrink", scenario, report.seed)),
+                .then(|| command("shrink", scenario, report.seed)),
         }
     }
 }
@@ -215,19 +257,29 @@ impl Reproduction {
             Self::Replayed => replay_command(scenario, seed),
             Self::Judged(out) => {
                 let history = path(out, scenario, seed).join("history.jsonl");
-                format!("cargo checker check {}", history.display())
+                let words = ["splitbrain check".to_owned(), quoted(&history.to_string_lossy())];
+                [&words[..], &checker_flags(scenario)].concat().join(" ")
             }
         }
     }
 }
 
-/// Returns the command that repeats a run in the simulator and prints its timeline.
+/// Returns the command that repeats a run and prints its timeline.
 #[must_use]
 pub fn replay_command(scenario: &Scenario, seed: u64) -> String {
-    simulator_command("replay", scenario, seed)
+    command("replay", scenario, seed)
 }
 
-fn simulator_command(command: &str, scenario: &Scenario, seed: u64) -> String {
-    let fencing = scenario.fencing().name();
-    format!("cargo sim {command} {} --seed {seed} --fencing {fencing}", scenario.address)
+/// Returns the command of that name for one run.
+#[must_use]
+pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
+    let (system, program) = (scenario.system(), scenario.subject.rules.program());
+    let mut words =
+        vec![format!("{} {name}", program.unwrap_or("splitbrain")), quoted(&scenario.address)];
+    words.extend(program.is_none().then(|| format!("--system {}", quoted(&system.address))));
+    words.push(format!("--seed {seed} --{} {}", system.variant_field(), scenario.variant));
+    words.extend(scenario.subject.workload.map(|kind| format!("--workload {kind}")));
+    let setting = |(name, value)| format!("--set {}", quoted(&format!("{name}={}", text(value))));
+    words.extend(system.settings.iter().map(setting));
+    words.join(" ")
 }

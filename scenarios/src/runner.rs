@@ -12,17 +12,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::thread;
 
-use checker::{Guarantee, History, Limits};
-use kv_core::Fencing;
+use checker::{Analysis, History, Verdict};
 
 use crate::backend::Backend;
+use crate::check::Check;
 use crate::error::Error;
 use crate::result::{Failure, RunResult, SeedReport};
-use crate::run::script;
-use crate::run_dir::{self, Reproduction};
-use crate::scenario::{FaultKind, Scenario};
 
-/// A scenario under one fencing mode, with the seeds to run.
+use crate::run_dir::{self, Reproduction};
+use crate::scenario::{FaultKind, Function, Scenario, WorkloadKind};
+use crate::units::ByteSize;
+
+/// A scenario under one variant, with the seeds to run.
 #[derive(Clone, Debug)]
 pub struct Batch {
     /// The scenario.
@@ -56,7 +57,7 @@ pub fn run_seed(
     thread::scope(|scope| {
         let thread = thread::Builder::new().name(format!("{THREAD_PREFIX}{seed}"));
         let run = thread.spawn_scoped(scope, || {
-            let run = || play_and_judge(backend, scenario, seed);
+            let run = || run_and_check(backend, scenario, seed);
             catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| panicked(seed))
         });
         let run = run.expect("the machine has room for one more thread");
@@ -64,26 +65,40 @@ pub fn run_seed(
     })
 }
 
-fn play_and_judge(
-    backend: &dyn Backend,
-    scenario: &Arc<Scenario>,
-    seed: u64,
-) -> (SeedReport, RunResult) {
-    let played = backend.run(scenario, seed, script(scenario, seed));
-    let mut failures = played.failures.clone();
-    let (verdicts, longest_gap) = match History::from_events(&played.history) {
-        Ok(history) => {
-            let (events, limits) = (&played.events, Limits::default());
-            let verdicts = checker::check_all(&history, events, &Guarantee::ALL, &limits);
-            (verdicts, checker::longest_gap(&history, events))
-        }
-        Err(error) => {
-            failures.push(Failure::BadHistory { why: error.to_string() });
-            (Vec::new(), None)
-        }
+fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (SeedReport, RunResult) {
+    let result = backend.run(scenario, seed);
+    let mut failures = result.failures.clone();
+    let checked = History::from_events(&result.history).map_err(|it| it.to_string());
+    let checked = checked.and_then(|history| {
+        let gap = checker::longest_gap(&history, &result.events);
+        Ok((verdicts(scenario, &history, &result)?, gap))
+    });
+    let (mut verdicts, longest_gap) = checked.unwrap_or_else(|why| {
+        failures.push(Failure::BadHistory { why });
+        (Vec::new(), None)
+    });
+    // A history in which the test did not take place as planned shows no guarantee.
+    if backend.is_real() && !failures.is_empty() {
+        verdicts.retain(|(_, verdict)| verdict.is_violated());
+    }
+    let (ok_reads, ok_writes) = (result.ok_reads, result.ok_writes);
+    (SeedReport { seed, ok_reads, ok_writes, failures, verdicts, longest_gap }, result)
+}
+
+fn verdicts(
+    scenario: &Scenario,
+    history: &History,
+    result: &RunResult,
+) -> Result<Vec<(Check, Verdict)>, String> {
+    let options = run_dir::checker_options(scenario);
+    let verdicts = if scenario.workload.kind == WorkloadKind::Register {
+        let all = checker::check_all(history, &result.events, &options.guarantees, &options.limits);
+        all.into_iter().map(|(_, verdict)| verdict).collect()
+    } else {
+        let analysis = Analysis::new(history, None, &options).map_err(|it| it.to_string())?;
+        Vec::from_iter(analysis.verdicts.into_iter().map(|it| it.checked.verdict))
     };
-    let (ok_reads, ok_writes) = (played.ok_reads, played.ok_writes);
-    (SeedReport { seed, ok_reads, ok_writes, failures, verdicts, longest_gap }, played)
+    Ok(scenario.checks().into_iter().zip(verdicts).collect())
 }
 
 fn panicked(seed: u64) -> (SeedReport, RunResult) {
@@ -139,7 +154,7 @@ pub fn run_all(
     backend: &dyn Backend,
     batches: &[Batch],
     config: &RunnerConfig,
-    done: &(dyn Fn() + Sync),
+    done: &(dyn Fn(&Scenario, &SeedReport) + Sync),
 ) -> Result<Vec<Vec<SeedReport>>, Error> {
     let work: Vec<(usize, u64)> = batches
         .iter()
@@ -148,22 +163,22 @@ pub fn run_all(
         .collect();
     let next = AtomicUsize::new(0);
     let results = Mutex::new(batches.iter().map(|_| Vec::new()).collect::<Vec<Vec<SeedReport>>>());
-    let trouble: Mutex<Option<Error>> = Mutex::new(None);
+    let first_error: Mutex<Option<Error>> = Mutex::new(None);
     let worker = || {
         while let Some((batch, seed)) = work.get(next.fetch_add(1, Ordering::Relaxed)) {
             let scenario = &batches[*batch].scenario.drawn(*seed);
-            let (report, played) = run_seed(backend, scenario, *seed);
+            let (report, result) = run_seed(backend, scenario, *seed);
             let kept = if report.failures.contains(&Failure::Interrupted) {
                 Err(Error::Interrupted)
             } else {
-                keep(config, scenario, &report, &played)
+                keep(config, scenario, &report, &result)
             };
             if let Err(error) = kept {
                 next.store(work.len(), Ordering::Relaxed); // The others stop, too.
-                trouble.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+                first_error.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
                 return;
             }
-            done();
+            done(scenario, &report);
             results.lock().unwrap_or_else(PoisonError::into_inner)[*batch].push(report);
         }
     };
@@ -172,7 +187,7 @@ pub fn run_all(
             scope.spawn(worker);
         }
     });
-    if let Some(error) = trouble.into_inner().unwrap_or_else(PoisonError::into_inner) {
+    if let Some(error) = first_error.into_inner().unwrap_or_else(PoisonError::into_inner) {
         return Err(error);
     }
     let mut results = results.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -186,63 +201,79 @@ fn keep(
     config: &RunnerConfig,
     scenario: &Scenario,
     report: &SeedReport,
-    played: &RunResult,
+    result: &RunResult,
 ) -> Result<(), Error> {
     match &config.out {
         Some(out) if config.keep_all || report.is_worth_keeping() => {
-            run_dir::write(out, scenario, report, played, &config.again).map(drop)
+            run_dir::write(out, scenario, report, result, &config.again).map(drop)
         }
         Some(out) => run_dir::remove(out, scenario, report.seed),
         None => Ok(()),
     }
 }
 
-/// Checks that the backend supports everything that the scenarios need.
+/// Default of the memory that one run may need.
+pub const MEMORY_LIMIT: ByteSize = ByteSize(4 << 30);
+/// Bytes of one operation in the history and in the checker, and of the events that it causes at
+/// one member.
+const OPERATION_BYTES: f64 = 1500.0;
+const EVENT_BYTES: f64 = 1000.0;
+
+/// Checks that the backend supports everything that a scenario needs, within a limit of memory.
+/// Returns the scenario without the random faults that the backend lacks.
 ///
 /// # Errors
 /// Names the first fault or feature that it does not support.
-pub fn check_supported(backend: &dyn Backend, batches: &[Batch]) -> Result<(), Error> {
-    for batch in batches {
-        check_cluster(backend, &batch.scenario)?;
-        let scenario = &batch.scenario;
-        let (backend_name, id) = (backend.name(), &scenario.id);
-        let refused = |kind, reason| Error::Refused {
-            backend: backend_name,
-            kind,
-            scenario: id.clone(),
-            reason,
-        };
-        for kind in scenario.random.iter().flat_map(|_| FaultKind::ALL) {
-            if let Some(reason) = backend.unsupported(kind) {
-                return Err(refused(kind, reason));
-            }
-        }
-        for fault in scenario.faults.iter().map(|scheduled| &scheduled.fault) {
-            let kind = fault.kind();
-            if kind.needs_fencing() && scenario.fencing() == Fencing::None {
-                let scenario = id.clone();
-                return Err(Error::NeedsFencing { kind, scenario });
-            }
-            let unsupported = backend.unsupported(kind);
-            if let Some(reason) = unsupported.or_else(|| backend.unsupported_fault(fault)) {
-                return Err(refused(kind, reason));
-            }
+pub fn fit(
+    backend: &dyn Backend,
+    mut scenario: Scenario,
+    limit: ByteSize,
+) -> Result<Scenario, Error> {
+    let (name, id) = (backend.name(), scenario.id.clone());
+    if let Some(reason) = backend.unsupported_cluster(&scenario) {
+        return Err(Error::RefusedCluster { backend: name, scenario: id, reason });
+    }
+    if let Some(action) = scenario.actions().find(|it| !it.exists_in(scenario.variant)) {
+        let (system, field) = (scenario.system(), scenario.system().variant_field());
+        return Err(Error::NeedsVariant {
+            system: format!("{} with {field} {}", system.name, scenario.variant),
+            action: action.name,
+            flag: format!("--{field} {}", scenario.variants().first().unwrap_or(&"VARIANT")),
+            scenario: id,
+        });
+    }
+    for fault in scenario.faults.iter().map(|scheduled| &scheduled.fault) {
+        let kind = fault.kind();
+        if let Some(reason) = backend.unsupported(kind).or_else(|| backend.unsupported_fault(fault))
+        {
+            return Err(Error::Refused { backend: name, kind, scenario: id, reason });
         }
     }
-    Ok(())
+    if let Some(mut limits) = scenario.random.clone() {
+        let lacks = |kind: &FaultKind| backend.unsupported(*kind).is_some();
+        limits.without = scenario.drawn_kinds(&limits).into_iter().filter(lacks).collect();
+        if scenario.drawn_kinds(&limits).is_empty() {
+            let reason = "it supports none of the faults that the system tolerates".to_owned();
+            return Err(Error::RefusedCluster { backend: name, scenario: id, reason });
+        }
+        scenario.random = Some(limits);
+    }
+    let needed = memory(&scenario).saturating_add(backend.memory(&scenario));
+    if needed > limit.0 {
+        let needed = ByteSize(needed.next_multiple_of(1 << 20));
+        return Err(Error::TooLarge { scenario: id, needed, limit });
+    }
+    Ok(scenario)
 }
 
-/// Checks that the backend can start the scenario's cluster, regardless of the faults.
-///
-/// # Errors
-/// Names the unsupported feature.
-pub fn check_cluster(backend: &dyn Backend, scenario: &Scenario) -> Result<(), Error> {
-    match backend.unsupported_cluster(scenario) {
-        Some(reason) => Err(Error::RefusedCluster {
-            backend: backend.name(),
-            scenario: scenario.id.clone(),
-            reason,
-        }),
-        None => Ok(()),
+/// Estimates the bytes of a run's history and events.
+fn memory(scenario: &Scenario) -> u64 {
+    let workload = &scenario.workload;
+    let operations = workload.operations();
+    let members = scenario.description().events.as_ref().map_or(0, |_| scenario.members());
+    let mut each = OPERATION_BYTES + EVENT_BYTES * f64::from(members);
+    if workload.kind == WorkloadKind::Set && scenario.description().client().has(Function::Add) {
+        each += 3.0 * operations; // Its share of the reads, which return all elements.
     }
+    (operations * each) as u64
 }

@@ -2,54 +2,55 @@
 //! that must hold.
 //!
 //! Scenarios are written as TOML (`suite/*.toml` are examples with comments) and run unchanged on
-//! every backend. A [`Scenario`] value is always valid: all its targets exist, its times are in
-//! order, and its quorums intersect. An error in a file is reported in one line that names the
+//! every backend. A [`Scenario`] value is always valid: all its targets exist, and its times are
+//! in order. An error in a file is reported in one line that names the
 //! file, the line, and the allowed values.
 //!
+//! A file is read for one [`Subject`], which supplies parameters, roles, triggers and actions.
 //! `file.rs` defines the file format with the default of each field. `validate.rs` converts a file
 //! into a scenario. `write.rs` writes a scenario back as a file, so that the directory of a run can
 //! be run again by itself.
 
-mod directed;
 mod error;
 mod expect;
 mod fault;
 mod file;
-mod problem;
 mod random;
 mod schedule;
 mod script;
+mod subject;
 pub mod suite;
 mod target;
 mod validate;
 mod write;
 
-use std::path::Path;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kv::config::{ClusterConfig, Timing};
-use kv::engine::EngineKind;
-use kv_core::{Fencing, SLOT_COUNT, SlotRange, slot_of};
+use checker::{Consistency, Guarantee};
+use clap::ValueEnum;
+use serde::Deserialize;
 
-pub use kv::units::{ByteSize, HumanDuration};
-
-pub use directed::{DirectedStep, MessageKind, MessageMatcher, Numbers, StepKind};
-pub use error::ScenarioError;
-pub use expect::{Expectations, Expected, SEEDS_TO_SHOW_VIOLATION};
-pub use fault::command::{AdminAction, Resharding, UnknownResharding};
-pub use fault::disk::{BitFlipTarget, DiskFault, UnknownDiskFault};
-pub use fault::{Fault, FaultKind, LinkConditions};
-pub use problem::Problem;
-pub use random::Random;
-pub use schedule::{
-    Count, Counted, End, ScheduledFault, Start, Trigger, UnknownTrigger, WriterEvent,
-};
-pub use script::{Function, Step};
-pub use target::{Group, NoSuchTarget, TARGETS, Target, UnknownTarget};
+pub use self::error::ScenarioError;
+pub use self::expect::{Expectations, Expected, SEEDS_TO_SHOW_VIOLATION};
+pub use self::fault::disk::{BitFlipTarget, DiskFault, UnknownDiskFault};
+pub use self::fault::{Action, Fault, FaultKind, LinkConditions};
+pub use self::random::Random;
+pub use self::schedule::{Count, Counted, End, ScheduledFault, Start, Trigger};
+pub use self::script::{Step, level, level_name};
+pub use self::subject::{Rules, Subject};
+pub use self::target::{Group, Target};
+use crate::check::Check;
+pub use crate::system::{Function, Levels};
+use crate::system::{System, Variant};
 
 /// A valid scenario.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scenario {
+    /// What the scenario was read for.
+    pub subject: Subject,
+    /// Name of the system's variant.
+    pub variant: &'static str,
     /// Name in summaries and directories: the file's stem.
     pub id: String,
     /// Name on the command line: the name in the suite, or the path of the file.
@@ -67,9 +68,8 @@ pub struct Scenario {
     pub workload: Workload,
     /// Faults to inject.
     pub faults: Vec<ScheduledFault>,
-    /// Steps of a directed run. If there are any, there are no faults, and the clients do only what
-    /// the steps say.
-    pub steps: Vec<DirectedStep>,
+    /// Text of the sections that only the subject's [`Rules`] read.
+    pub sections: String,
     /// Expected verdicts.
     pub expect: Expectations,
 }
@@ -77,55 +77,42 @@ pub struct Scenario {
 /// Cluster that a scenario starts.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Cluster {
-    /// Shards, N, Q, E and the protocol.
-    pub config: ClusterConfig,
-    /// Storage engine of the nodes.
-    pub engine: EngineKind,
-    /// Sizes of log segments and checkpoints.
-    pub storage: Storage,
     /// Number of nodes. Those that no shard needs are idle.
     pub nodes: u16,
-    /// Session timeout of the coordination service.
-    pub session_timeout: Duration,
-    /// Whether the writer serves `lease` reads under its lease. If not, they are `quorum` reads.
-    pub lease_reads: bool,
-    /// Whether simulated nodes use the transport of production. Real nodes always do.
-    pub grpc_links: bool,
-    /// Whether each start of a node changes the sizes of its segments and checkpoints.
-    pub vary_sizes: bool,
-    /// Whether each start of a node changes its address.
-    pub vary_addresses: bool,
+    /// The parameters that the scenario or `--set` states. The others have their defaults.
+    pub parameters: BTreeMap<String, toml::Value>,
 }
 
-impl Cluster {
-    /// Number of shards if every idle node is used. Only an operator's request adds shards.
-    #[must_use]
-    pub fn shards_max(&self) -> u16 {
-        let shards = self.config.shards;
+/// The operations of a workload, and the checks that fit its history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum WorkloadKind {
+    /// Read, write, delete and compare-and-set a few keys
+    Register,
+    /// Add elements to one set, and read it
+    Set,
+    /// Run transactions that append to lists and read them
+    TxnListAppend,
+    /// Run transactions that write registers and read them
+    TxnRwRegister,
+}
 
-        let members = usize::from(shards) * self.config.replication_factor;
-        let sets = usize::from(self.nodes).saturating_sub(members) / self.config.replication_factor;
-        u16::try_from(sets).map_or(u16::MAX, |sets| shards.saturating_add(sets))
+impl std::fmt::Display for WorkloadKind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.to_possible_value().expect("none is hidden").get_name())
     }
-}
-
-/// Sizes of log segments and checkpoints. The defaults are those of production. A short run never
-/// reaches them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Storage {
-    /// Segment size in bytes at which the next batch starts a new segment.
-    pub segment_bytes: Option<u64>,
-    /// Bytes of log after the last checkpoint at which the next checkpoint begins.
-    pub checkpoint_bytes: Option<u64>,
-    /// Bytes of log kept behind a checkpoint for members that lag.
-    pub log_retain_bytes: Option<u64>,
 }
 
 /// Operations of the clients: random operations in closed loops, or a script.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Workload {
+    /// Kind of the operations.
+    pub kind: WorkloadKind,
     /// Number of sessions.
     pub clients: u32,
+    /// The first sessions only read registers: this many, but never all. Writes wait at a node that
+    /// is cut off, so only such a session keeps asking it.
+    pub readers: u32,
     /// Number of keys.
     pub keys: u32,
     /// Scripted operations in time order. Empty if the operations are random.
@@ -134,7 +121,7 @@ pub struct Workload {
     pub value_bytes: u64,
     /// Relative frequencies of the operations.
     pub mix: Mix,
-    /// Relative frequencies of the read levels.
+    /// Relative frequencies of the read levels. All are 0 if the system has no levels.
     pub levels: Levels,
     /// Time for which the clients send requests.
     pub duration: Duration,
@@ -151,8 +138,20 @@ pub struct Workload {
     pub availability_timeout: Duration,
 }
 
+impl Workload {
+    /// The number of operations if none has to wait.
+    #[must_use]
+    pub fn operations(&self) -> f64 {
+        match self.script.len() {
+            0 => f64::from(self.clients) * self.ops_per_second * self.duration.as_secs_f64(),
+            steps => steps as f64,
+        }
+    }
+}
+
 /// Relative frequencies of the operations. They need not add up to 100.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
 pub struct Mix {
     /// Reads.
     pub get: u32,
@@ -160,24 +159,13 @@ pub struct Mix {
     pub set: u32,
     /// Deletes.
     pub delete: u32,
-}
-
-/// Relative frequencies of the read levels. They need not add up to 100.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Levels {
-    /// Served by the writer under its lease.
-    pub lease: u32,
-    /// Served by the writer after Q members have confirmed it.
-    pub quorum: u32,
-    /// Served by the writer without a check.
-    pub local: u32,
-    /// Served by any member, with the session's token.
-    pub replica: u32,
+    /// Compare-and-sets.
+    pub cas: u32,
 }
 
 /// A key of random operations. Most are short. The others are what clients also use: capitals,
 /// spaces, other alphabets, long names.
-fn key(number: u32) -> String {
+fn odd_key(number: u32) -> String {
     match number % 8 {
         2 => format!("K{number}"),
         4 => format!("k {number}/%2F"),
@@ -187,18 +175,6 @@ fn key(number: u32) -> String {
     }
 }
 
-/// The bytes that a client sends for a key of the history. A history has text only, so this is
-/// where long keys get an end that is not UTF-8. Length and slot stay the same.
-pub(crate) fn key_bytes(name: &str) -> Vec<u8> {
-    let Some(start) = name.strip_suffix("longlong") else {
-        return name.into();
-    };
-    let slot = slot_of(name.as_bytes());
-    let with_end = |end: u32| [start.as_bytes(), b"\0\xff\n\x80", &end.to_le_bytes()].concat();
-    let bytes = (0..=u32::MAX).map(with_end).find(|key| slot_of(key) == slot);
-    bytes.expect("four bytes can give any checksum")
-}
-
 /// The number in a key.
 pub(crate) fn key_number(key: &str) -> u32 {
     let digits = key.split(|letter: char| !letter.is_ascii_digit());
@@ -206,161 +182,126 @@ pub(crate) fn key_number(key: &str) -> u32 {
     numbers.next().unwrap_or(0)
 }
 
-/// Default of `availability_timeout`. It covers this sequence: the session of a failed writer ends,
-/// one election fails, and a client waits for the old writer until its deadline. Half a second is
-/// left for the successful election and for retries.
-pub(crate) fn availability_timeout(session_timeout: Duration, deadline: Duration) -> Duration {
-    session_timeout + Timing::default().election_timeout + deadline + Duration::from_millis(500)
-}
-
-impl Default for Workload {
-    fn default() -> Self {
-        let deadline = Duration::from_secs(2);
-        Self {
-            clients: 8,
-            keys: 16,
-            script: Vec::new(),
-            mix: Mix { get: 50, set: 40, delete: 10 },
-            levels: Levels { lease: 60, quorum: 10, local: 0, replica: 30 },
-            duration: Duration::from_secs(30),
-            value_bytes: 0,
-            ops_per_second: 2.0,
-            deadline,
-            min_ok: 300,
-            recovery_timeout: Duration::from_secs(20),
-            availability_timeout: availability_timeout(Timing::default().session_timeout, deadline),
-        }
-    }
-}
-
 impl Scenario {
-    /// Reads a scenario file.
-    ///
-    /// # Errors
-    /// One line that names the file, the line, the invalid value and the allowed ones.
-    pub fn load(path: &Path) -> Result<Self, ScenarioError> {
-        let text = std::fs::read_to_string(path).map_err(|source| ScenarioError::Unreadable {
-            path: path.to_owned(),
-            source,
-            known: suite::names(),
-        })?;
-        let id = path.file_stem().unwrap_or(path.as_os_str());
-        Self::parse(&id.to_string_lossy(), &path.display().to_string(), &text)
-    }
-
-    /// Reads a scenario from the text of a file. Error messages refer to the file as `file`.
-    ///
-    /// # Errors
-    /// As [`Scenario::load`].
-    pub fn parse(id: &str, file: &str, text: &str) -> Result<Self, ScenarioError> {
-        validate::parse(id, file, text)
-    }
-
     /// Converts the scenario to the text of a file. Reading that text gives an equal scenario.
     #[must_use]
     pub fn to_toml(&self) -> String {
         write::write(self)
     }
 
-    /// The protocols under which the scenario can run. Only the fenced one changes members and
-    /// slots.
+    /// The system under test.
     #[must_use]
-    pub fn protocols(&self) -> &'static [Fencing] {
-        if self.has_operator() { &[Fencing::Epoch] } else { &[Fencing::Epoch, Fencing::None] }
+    pub fn system(&self) -> &'static System {
+        self.subject.system
     }
 
-    /// The protocol that the file names, and any other for which it states expectations.
+    /// The system under the scenario's variant.
     #[must_use]
-    pub fn stated_protocols(&self) -> Vec<Fencing> {
-        let stated = [(Fencing::Epoch, &self.expect.epoch), (Fencing::None, &self.expect.none)];
-        let others =
-            stated.into_iter().filter(|(it, named)| *it != self.fencing() && !named.is_empty());
-        std::iter::once(self.fencing()).chain(others.map(|(fencing, _)| fencing)).collect()
+    pub fn description(&self) -> &'static Variant {
+        self.system().variant(self.variant).expect("a scenario names a variant of its system")
     }
 
-    /// The same scenario with another fencing mode.
+    /// The same scenario under another variant.
+    ///
+    /// # Panics
+    /// If the system has no such variant.
     #[must_use]
-    pub fn under(&self, fencing: Fencing) -> Self {
-        let mut scenario = self.clone();
-        scenario.cluster.config.fencing = fencing;
-        scenario
+    pub fn under(&self, variant: &str) -> Self {
+        let variant = self.system().variant(variant).expect("the variant exists");
+        Self { variant: &variant.name, ..self.clone() }
     }
 
-    /// Fencing mode.
+    /// System and variant, for reports. A program that has one system names only the variant.
     #[must_use]
-    pub fn fencing(&self) -> Fencing {
-        self.cluster.config.fencing
+    pub fn label(&self) -> String {
+        match self.system().variants() {
+            _ if self.subject.rules.program().is_some() => self.variant.to_owned(),
+            [_] => self.system().name.clone(),
+            _ => format!("{}:{}", self.system().name, self.variant),
+        }
     }
 
-    /// Ids of the shards.
-    pub fn shards(&self) -> impl Iterator<Item = u32> + use<> {
-        (0..self.cluster.config.shards).map(u32::from)
+    /// The variants that have all actions of the scenario.
+    #[must_use]
+    pub fn variants(&self) -> Vec<&'static str> {
+        let names = self.system().variants().iter().map(|it| it.name.as_str());
+        names.filter(|name| self.actions().all(|action| action.exists_in(name))).collect()
     }
 
-    /// Shard that owns a key in the initial assignment.
+    /// The variant that the file names, and any other for which it states expectations.
     #[must_use]
-    pub fn shard_of(&self, key: &str) -> u32 {
-        let slot = slot_of(key.as_bytes());
-        let ranges = SlotRange::partition(self.cluster.config.shards).unwrap_or_default();
-        let mut owners = (0..).zip(&ranges);
-        let owner = owners.find(|(_, range)| range.contains(slot));
-        owner.expect("a partition covers every slot").0
+    pub fn stated_variants(&self) -> Vec<&'static str> {
+        let others = self.expect.keys().copied().filter(|name| *name != self.variant);
+        std::iter::once(self.variant).chain(others).collect()
+    }
+
+    /// The faults that are actions of the system.
+    pub fn actions(&self) -> impl Iterator<Item = &Action> {
+        self.faults.iter().filter_map(|scheduled| match &scheduled.fault {
+            Fault::Action(action) => Some(action),
+            _ => None,
+        })
+    }
+
+    /// Value of a parameter of the system, if it has one.
+    #[must_use]
+    pub fn parameter(&self, name: &str) -> Option<&toml::Value> {
+        let default = || self.description().parameters.get(name)?.default_value();
+        self.cluster.parameters.get(name).or_else(default)
+    }
+
+    fn count(&self, parameter: &str) -> u16 {
+        let count = self.parameter(parameter).and_then(toml::Value::as_integer).unwrap_or(1);
+        u16::try_from(count.max(1)).unwrap_or(u16::MAX)
+    }
+
+    /// Number of shards at the start. A system without `sharding` is one shard.
+    #[must_use]
+    pub fn shards(&self) -> u16 {
+        self.description().sharding.as_ref().map_or(1, |it| self.count(it.shards.get_ref()))
+    }
+
+    /// Number of members of a shard at the start.
+    #[must_use]
+    pub fn members(&self) -> u16 {
+        let sharding = self.description().sharding.as_ref();
+        sharding.map_or(self.cluster.nodes, |it| self.count(it.members.get_ref()))
+    }
+
+    /// Number of shards if every idle node is used. Only an action adds shards.
+    #[must_use]
+    pub fn shards_max(&self) -> u16 {
+        self.shards().max(self.cluster.nodes / self.members())
     }
 
     /// Keys that the clients use.
     #[must_use]
     pub fn keys(&self) -> Vec<String> {
-        let script = &self.workload.script;
-        let is_plain = |number: u32| {
-            let key = format!("k{number}");
-            script.iter().any(|step| step.key == key)
+        let has_odd_keys = self.description().client().odd_keys;
+        let key = |number: u32| {
+            let plain = format!("k{number}");
+            let is_plain = !has_odd_keys || self.workload.script.iter().any(|it| it.key == plain);
+            if is_plain { plain } else { odd_key(number) }
         };
-        let numbers = 0..self.workload.keys;
-        let keys =
-            numbers.map(|number| if is_plain(number) { format!("k{number}") } else { key(number) });
-        keys.collect()
+        (0..self.workload.keys).map(key).collect()
     }
 
-    /// Whether an operator takes part, so that members and slots may change.
+    /// The checks of a run, in the order in which they are reported.
     #[must_use]
-    pub fn has_operator(&self) -> bool {
-        self.faults.iter().any(|scheduled| scheduled.fault.kind().needs_fencing())
-    }
-
-    /// One key per shard that no client uses, for the probe writes after the last fault.
-    #[must_use]
-    pub fn probe_keys(&self) -> Vec<String> {
-        let key_of = |shard: u32| {
-            let mut candidates = (0..).map(|number| format!("probe{number}"));
-            let key = candidates.find(|key| self.shard_of(key) == shard);
-            key.expect("some key hashes into every range")
-        };
-        self.shards().map(key_of).collect()
-    }
-}
-
-const _: () = assert!(SLOT_COUNT <= 1024, "a key for every slot is found among few candidates");
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_long_key_is_not_text_and_keeps_its_slot() {
-        let (name, bytes) = (key(7), key_bytes(&key(7)));
-        assert_eq!(slot_of(&bytes), slot_of(name.as_bytes()));
-        assert!(String::from_utf8(bytes).is_err());
-    }
-
-    #[test]
-    fn every_shard_has_a_probe_key_that_no_client_uses() {
-        for shards in [1, 2, 5] {
-            let text = format!("name = \"x\"\n[cluster]\nshards = {shards}\n");
-            let scenario = Scenario::parse("x", "x.toml", &text).unwrap();
-            let probes = scenario.probe_keys();
-            let owners: Vec<u32> = probes.iter().map(|key| scenario.shard_of(key)).collect();
-            assert_eq!(owners, scenario.shards().collect::<Vec<_>>());
-            assert!(scenario.keys().iter().all(|key| !probes.contains(key)));
+    pub fn checks(&self) -> Vec<Check> {
+        let system = self.description();
+        match self.workload.kind {
+            WorkloadKind::Register if system.events.is_some() => {
+                Guarantee::ALL.map(Check::from).into()
+            }
+            WorkloadKind::Register => Check::WITHOUT_EVENTS.map(Check::from).into(),
+            WorkloadKind::Set => vec![Check::Set],
+            WorkloadKind::TxnListAppend | WorkloadKind::TxnRwRegister => {
+                let stated = self.expect.get(self.variant).into_iter().flat_map(|it| it.keys());
+                let promised = system.promises.iter().flatten().map(|it| it.get_ref());
+                let level = stated.chain(promised).find(|it| matches!(it, Check::Isolation(_)));
+                vec![level.copied().unwrap_or(Check::Isolation(Consistency::default()))]
+            }
         }
     }
 }

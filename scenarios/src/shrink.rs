@@ -22,16 +22,12 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_core::Fencing;
-
 use crate::backend::Backend;
 use crate::error::Error;
 use crate::result::SeedReport;
 use crate::result::{Failure, RunResult};
 use crate::runner::run_seed;
-use crate::scenario::{Expected, Scenario};
-
-use self::symptom::verdict;
+use crate::scenario::{Expected, Scenario, WorkloadKind};
 
 pub use ddmin::minimise;
 pub use shrunk::{Shrunk, Size};
@@ -87,12 +83,13 @@ pub fn shrink(
         return Err(Error::NothingToShrink {
             address: scenario.address.clone(),
             seed,
-            fencing: scenario.fencing().name(),
+            variant: format!("{} {}", scenario.system().variant_field(), scenario.variant),
+            program: scenario.subject.rules.program().unwrap_or("splitbrain"),
             guarantee: wanted.unwrap_or_else(|| "anything".to_owned()),
         });
     };
     let mut best = scenario.clone();
-    best.expect = symptom.expected(scenario.fencing());
+    best.expect = symptom.expected(scenario.variant);
     best.workload.min_ok = 0; // Fewer operations are the goal.
     let mut shrinker = Shrinker {
         backend,
@@ -135,11 +132,13 @@ impl Shrinker<'_> {
             let pinned = candidates::pinned(&self.best, &self.last.1, unit);
             self.attempt(&pinned)
         });
-        let is_scripted = UNITS.into_iter().any(|unit| {
-            let scripted = candidates::scripted(&self.best, &self.last.1, unit);
-            // A run that panicked has no recorded operations.
-            !scripted.workload.script.is_empty() && self.attempt(&scripted)
-        });
+        let has_scripts = self.best.workload.kind == WorkloadKind::Register;
+        let is_scripted = has_scripts
+            && UNITS.into_iter().any(|unit| {
+                let scripted = candidates::scripted(&self.best, &self.last.1, unit);
+                // A run that panicked has no recorded operations.
+                !scripted.workload.script.is_empty() && self.attempt(&scripted)
+            });
         if !is_scripted {
             self.reduce_numbers();
         }
@@ -168,9 +167,10 @@ impl Shrinker<'_> {
 
     fn attempt_with(&mut self, candidate: &Scenario, seeds: u64) -> bool {
         let (id, address) = (&candidate.id, &candidate.address);
-        let Ok(candidate) = Scenario::parse(id, address, &candidate.to_toml()) else {
+        let Ok(candidate) = candidate.subject.parse(id, address, &candidate.to_toml()) else {
             return false;
         };
+        let candidate = Scenario { id: id.clone(), ..candidate };
         if candidate == self.best {
             return false;
         }
@@ -228,7 +228,7 @@ impl Shrinker<'_> {
 
     fn drop_steps(&mut self) {
         let verdict = match &self.symptom {
-            Symptom::Violated(guarantee) => verdict(&self.last.0, *guarantee),
+            Symptom::Violated(guarantee) => self.last.0.verdict(*guarantee),
             Symptom::Unknown(_) | Symptom::Failed(_) => None,
         };
         let about = verdict.and_then(|verdict| candidates::about_the_evidence(&self.best, verdict));
@@ -245,9 +245,9 @@ impl Shrinker<'_> {
 
     /// Removes shards, idle nodes, clients and keys.
     fn simplify(&mut self) {
-        let shards = self.best.cluster.config.shards;
+        let shards = self.best.shards();
         for shard in (0..shards).filter(|_| shards > 1) {
-            let candidate = candidates::only_shard(&self.best, shard);
+            let candidate = candidates::only_shard(&self.best, &self.last.1, shard);
             if self.attempt(&candidate) {
                 break;
             }
@@ -303,17 +303,18 @@ impl Shrinker<'_> {
 
     fn finish(self, from: &Scenario, from_seed: u64, before: Size) -> Shrunk {
         let after = self.size();
-        let fencing = from.fencing();
+
         let why = self.symptom.why(&self.last.0);
         let why = why.expect("only what shows the symptom is taken over");
         let mut scenario = self.best;
         scenario.seed = Some(self.seed);
-        let expected = match fencing {
-            Fencing::Epoch => &mut scenario.expect.epoch,
-            Fencing::None => &mut scenario.expect.none,
-        };
         for (guarantee, _) in self.last.0.verdicts.iter().filter(|(_, it)| !it.holds()) {
-            expected.entry(*guarantee).or_insert(Expected::Any);
+            scenario
+                .expect
+                .entry(from.variant)
+                .or_default()
+                .entry(*guarantee)
+                .or_insert(Expected::Any);
         }
         Shrunk {
             scenario,
@@ -324,7 +325,12 @@ impl Shrinker<'_> {
             after,
             runs: self.runs,
             is_finished: !self.is_stopped,
-            origin: format!("{}, seed {from_seed}, fencing {}", from.address, fencing.name()),
+            origin: format!(
+                "{}, seed {from_seed}, {} {}",
+                from.address,
+                from.system().variant_field(),
+                from.variant
+            ),
         }
     }
 }

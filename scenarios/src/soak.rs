@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! DIR/version.json                                version of the program that wrote the directory; others refuse it
-//! DIR/found/NAME-FENCING-SEED-COMMIT/finding.json the failure
+//! DIR/found/NAME-VARIANT-SEED-COMMIT/finding.json the failure
 //!                                   /scenario.toml the scenario with its seed
 //!                                   /shrunk.toml   a small scenario with the same failure (the first few of each type)
 //! ```
@@ -45,7 +45,7 @@ const SHRINK_RUNS_MAX: u64 = 1000;
 /// Scenarios, seeds and limits of a soak.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Scenarios, each with its protocol.
+    /// Scenarios, each with its variant.
     pub scenarios: Vec<Arc<Scenario>>,
     /// First seed. The others count up from it.
     pub start: u64,
@@ -204,10 +204,10 @@ impl Soak<'_> {
         let (slice, slices) = self.plan.slice;
         let place = earlier.wrapping_mul(slices).wrapping_add(slice);
         let seed = self.plan.start.wrapping_add(place);
-        let (report, played) = run_seed(self.backend, scenario, seed);
+        let (report, result) = run_seed(self.backend, scenario, seed);
         let behaviours = {
             let behaviour = &mut locked(&self.schedule).behaviour;
-            behaviour.add(index, &played.events);
+            behaviour.add(index, &result.events);
             behaviour.count()
         };
         let symptom = worth_keeping(self.plan.keep, scenario, &report);
@@ -240,7 +240,7 @@ impl Soak<'_> {
         let finished = shrunk.as_ref().filter(|shrunk| shrunk.is_finished);
         let finding = Finding {
             scenario: scenario.id.clone(),
-            fencing: scenario.fencing().name().to_owned(),
+            variant: scenario.variant.to_owned(),
             seed,
             commit: self.plan.commit.clone(),
             what: symptom.name(),
@@ -282,8 +282,7 @@ impl Soak<'_> {
 /// Reason to keep a run, if there is one: a violated guarantee, else a failure of the run, else a
 /// guarantee that could not be checked.
 fn worth_keeping(keep: Keep, scenario: &Scenario, report: &SeedReport) -> Option<Symptom> {
-    let must_hold =
-        |guarantee| scenario.expect.of(scenario.fencing(), guarantee) == Expected::Holds;
+    let must_hold = |guarantee| scenario.expected(guarantee) == Expected::Holds;
     let first = |counts: &dyn Fn(&Verdict, bool) -> bool| {
         let found = report
             .verdicts

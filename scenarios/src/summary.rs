@@ -1,25 +1,29 @@
-//! Summary of many runs: for each scenario and fencing mode, every guarantee compared with the
+//! Summary of many runs: for each scenario and variant, every guarantee compared with the
 //! expected result.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
+use std::path::PathBuf;
 
-use checker::{Gap, Guarantee, Verdict};
-use serde::Serialize;
+use checker::{Gap, Verdict};
+use serde::{Deserialize, Serialize};
 
+use crate::check::Check;
 use crate::result::{Failure, SeedReport};
-use crate::run_dir::Reproduction;
+use crate::run_dir::{self, Reproduction};
 use crate::runner::Batch;
 use crate::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION};
 
 /// Comparison with the expected results, from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     /// Everything is as the scenario expects.
     AsExpected,
     /// The verdict on a guarantee that must hold is unknown.
     Unknown,
+    /// A cluster did not start, or its client or a probe does not work.
+    Broken,
     /// A guarantee that must hold was violated, one that must be violated held, or a run failed.
     NotAsExpected,
 }
@@ -31,6 +35,7 @@ impl Outcome {
         match self {
             Self::AsExpected => "as expected",
             Self::Unknown => "UNKNOWN",
+            Self::Broken => "NOT TESTED",
             Self::NotAsExpected => "NOT AS EXPECTED",
         }
     }
@@ -41,6 +46,7 @@ impl Outcome {
         match self {
             Self::AsExpected => 0,
             Self::NotAsExpected => 1,
+            Self::Broken => 2,
             Self::Unknown => 3,
         }
     }
@@ -55,13 +61,24 @@ pub struct Summary {
     pub batches: Vec<BatchSummary>,
 }
 
-/// Summary of one scenario under one fencing mode.
+/// Summary of one scenario under one variant.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct BatchSummary {
     /// The scenario.
     pub scenario: String,
-    /// Fencing mode.
-    pub fencing: &'static str,
+    /// The system.
+    pub system: String,
+    /// Its variant.
+    pub variant: &'static str,
+    /// Both, as reports name them.
+    #[serde(skip)]
+    pub label: String,
+    /// Directory of the runs, from that of all runs.
+    #[serde(skip)]
+    pub dir: PathBuf,
+    /// Whether the runs can be repeated.
+    #[serde(skip)]
+    pub repeats: bool,
     /// Number of seeds that ran.
     pub seeds: usize,
     /// Minimum of the acknowledged operations of a seed.
@@ -98,7 +115,7 @@ pub struct LongestGap {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Tally {
     /// Guarantee.
-    pub guarantee: Guarantee,
+    pub guarantee: Check,
     /// Expected result.
     pub expected: &'static str,
     /// Number of seeds in which the guarantee holds.
@@ -113,6 +130,8 @@ pub struct Tally {
     pub first_unknown: Option<u64>,
     /// Seed of a run with a page in which the guarantee is violated.
     pub page: Option<u64>,
+    /// The sentence of the first violation, or else of the first unknown verdict.
+    pub why: Option<String>,
     /// Comparison with the expected result.
     pub outcome: Outcome,
 }
@@ -157,10 +176,9 @@ impl Summary {
 
 impl BatchSummary {
     fn new(batch: &Batch, reports: &[SeedReport], again: &Reproduction) -> Self {
-        let (scenario, fencing) = (&batch.scenario, batch.scenario.fencing());
-        let tally =
-            |guarantee| Tally::new(guarantee, scenario.expect.of(fencing, guarantee), reports);
-        let mut guarantees: Vec<Tally> = Guarantee::ALL.into_iter().map(tally).collect();
+        let (scenario, repeats) = (&batch.scenario, *again == Reproduction::Replayed);
+        let tally = |check| Tally::new(check, scenario.expected(check), reports);
+        let mut guarantees: Vec<Tally> = scenario.checks().into_iter().map(tally).collect();
         let failed: Vec<FailedSeed> = reports
             .iter()
             .filter(|report| !report.failures.is_empty())
@@ -169,8 +187,12 @@ impl BatchSummary {
                 why: report.failures.iter().map(ToString::to_string).collect(),
             })
             .collect();
-        let of_failed =
-            if failed.is_empty() { Outcome::AsExpected } else { Outcome::NotAsExpected };
+        let of_failure = |failure: &Failure| match failure {
+            Failure::NotReady { .. } | Failure::Broken { .. } if !repeats => Outcome::Broken,
+            _ => Outcome::NotAsExpected,
+        };
+        let failures = reports.iter().flat_map(|report| &report.failures);
+        let of_failed = failures.map(of_failure).max().unwrap_or(Outcome::AsExpected);
         let outcome = guarantees.iter().map(|tally| tally.outcome).fold(of_failed, Ord::max);
         let gaps = reports.iter().filter_map(|report| {
             let (seed, gap) = (report.seed, report.longest_gap.clone()?);
@@ -183,7 +205,12 @@ impl BatchSummary {
                 },
             );
         let first = first_of_interest(&guarantees, &failed);
-        let pages = representatives(reports, first);
+        let mut pages = representatives(reports, first);
+        if !repeats {
+            // Such a run is too expensive to be left without a page.
+            let others = reports.iter().map(|it| it.seed).filter(|seed| !pages.contains(seed));
+            pages.extend(others.collect::<Vec<_>>());
+        }
         for tally in &mut guarantees {
             let is_violated =
                 |report: &SeedReport| violations(report).any(|it| it == tally.guarantee);
@@ -196,7 +223,11 @@ impl BatchSummary {
         let oks = reports.iter().map(SeedReport::ok);
         Self {
             scenario: scenario.id.clone(),
-            fencing: fencing.name(),
+            system: scenario.system().name.clone(),
+            variant: scenario.variant,
+            label: scenario.label(),
+            dir: run_dir::of_batch(scenario),
+            repeats,
             seeds: reports.len(),
             ok_min: oks.clone().min().unwrap_or(0),
             ok_mean: oks.sum::<u64>() as f64 / reports.len().max(1) as f64,
@@ -210,30 +241,57 @@ impl BatchSummary {
     }
 
     fn write(&self, text: &mut String) -> std::fmt::Result {
-        let Self { scenario, fencing, seeds, ok_min, ok_mean, outcome, longest_gap, .. } = self;
+        let Self { scenario, label, seeds, ok_min, ok_mean, outcome, longest_gap, .. } = self;
         let outcome = outcome.text();
-        let gap = longest_gap.as_ref().map_or(0, |longest| longest.gap.waited_ns);
-        let gap = gap as f64 / 1e9;
-        writeln!(
-            text,
-            "{scenario:<30} {fencing:<6} {seeds:>5} seeds  ok min {ok_min:>4} mean {ok_mean:>6.1}  gap max {gap:>5.2} s  {outcome}"
-        )?;
-        for tally in self.guarantees.iter().filter(|tally| tally.is_worth_a_line()) {
+        if self.repeats {
+            let gap = longest_gap.as_ref().map_or(0, |longest| longest.gap.waited_ns) as f64 / 1e9;
+            writeln!(
+                text,
+                "{scenario:<30} {label:<6} {seeds:>5} seeds  ok min {ok_min:>4} mean {ok_mean:>6.1}  gap max {gap:>5.2} s  {outcome}"
+            )?;
+        } else {
+            let runs = checker::text::counted(*seeds, "run");
+            writeln!(
+                text,
+                "{scenario} on {label}: {outcome} ({runs}, at least {ok_min} operations ok)"
+            )?;
+            let hold =
+                self.guarantees.iter().filter(|it| it.holds == *seeds).map(|it| it.guarantee);
+            match hold.collect::<Vec<_>>() {
+                hold if hold.is_empty() => {}
+                hold if hold.len() > NAMED_MAX => {
+                    writeln!(text, "    holds: {} guarantees", hold.len())?
+                }
+                hold => writeln!(text, "    holds: {}", crate::problem::listed(hold))?,
+            }
+        }
+        for tally in self.guarantees.iter().filter(|it| it.is_worth_a_line()) {
             tally.write(text, self.seeds)?;
+            if let Some(why) = tally.why.as_ref().filter(|_| !self.repeats) {
+                writeln!(text, "        {}", checker::text::printable(why))?;
+            }
         }
         for failed in self.failed.iter().take(FAILED_SHOWN_MAX) {
-            writeln!(text, "    seed {} failed: {}", failed.seed, failed.why.join("; "))?;
+            writeln!(
+                text,
+                "    seed {} failed: {}",
+                failed.seed,
+                failed.why.join("; ").replace('\n', "\n        ")
+            )?;
         }
         if self.failed.len() > FAILED_SHOWN_MAX {
             writeln!(text, "    and {} more seeds failed", self.failed.len() - FAILED_SHOWN_MAX)?;
         }
         match &self.replay {
-            Some(replay) => writeln!(text, "    replay: {replay}"),
-            None => Ok(()),
+            Some(replay) if self.repeats => writeln!(text, "    replay: {replay}"),
+            Some(check) if self.failed.is_empty() => writeln!(text, "    evidence: {check}"),
+            _ => Ok(()),
         }
     }
 }
 
+/// Maximum number of guarantees that hold and are listed by name.
+const NAMED_MAX: usize = 5;
 /// Maximum number of failed seeds that are listed for a batch.
 const FAILED_SHOWN_MAX: usize = 3;
 
@@ -249,7 +307,7 @@ fn first_of_interest(guarantees: &[Tally], failed: &[FailedSeed]) -> Option<u64>
 }
 
 /// Guarantees that are violated in a run.
-fn violations(report: &SeedReport) -> impl Iterator<Item = Guarantee> {
+fn violations(report: &SeedReport) -> impl Iterator<Item = Check> {
     let violated = report.verdicts.iter().filter(|(_, verdict)| verdict.is_violated());
     violated.map(|(guarantee, _)| *guarantee)
 }
@@ -281,12 +339,11 @@ fn representatives(reports: &[SeedReport], first: Option<u64>) -> Vec<u64> {
 }
 
 impl Tally {
-    fn new(guarantee: Guarantee, expected: Expected, reports: &[SeedReport]) -> Self {
+    fn new(guarantee: Check, expected: Expected, reports: &[SeedReport]) -> Self {
         let (mut holds, mut violated, mut unknown) = (0, 0, 0);
         let (mut first_violated, mut first_unknown) = (None, None);
         for report in reports {
-            let verdict = report.verdicts.iter().find(|(judged, _)| *judged == guarantee);
-            match verdict.map(|(_, verdict)| verdict) {
+            match report.verdict(guarantee) {
                 Some(Verdict::Holds) => holds += 1,
                 Some(Verdict::Violated(_)) => {
                     violated += 1;
@@ -299,6 +356,14 @@ impl Tally {
                 None => {} // The run failed, which its report lists.
             }
         }
+        let why = match first_violated
+            .or(first_unknown)
+            .and_then(|seed| reports.iter().find(|it| it.seed == seed)?.verdict(guarantee))
+        {
+            Some(Verdict::Violated(evidence)) => Some(evidence.why.clone()),
+            Some(Verdict::Unknown(reason)) => Some(reason.to_string()),
+            _ => None,
+        };
         let outcome = match expected {
             Expected::Holds if violated > 0 => Outcome::NotAsExpected,
             Expected::Holds if unknown > 0 => Outcome::Unknown,
@@ -316,6 +381,7 @@ impl Tally {
             first_violated,
             first_unknown,
             page: None,
+            why,
             outcome,
         }
     }
@@ -323,7 +389,8 @@ impl Tally {
     /// Whether the guarantee gets a line in the summary. It needs none if it simply holds, as
     /// expected.
     fn is_worth_a_line(&self) -> bool {
-        self.violated + self.unknown > 0 || self.expected == Expected::Violated.word()
+        self.violated + self.unknown > 0
+            || (self.holds > 0 && self.expected == Expected::Violated.word())
     }
 
     fn write(&self, text: &mut String, seeds: usize) -> std::fmt::Result {
@@ -342,11 +409,14 @@ impl Tally {
 
 #[cfg(test)]
 mod tests {
+    use checker::Guarantee;
+
     use super::*;
 
     fn report(seed: u64, violated: &[Guarantee]) -> SeedReport {
         let evidence = checker::Evidence::default();
-        let verdict = |guarantee: &Guarantee| (*guarantee, Verdict::Violated(evidence.clone()));
+        let verdict =
+            |guarantee: &Guarantee| ((*guarantee).into(), Verdict::Violated(evidence.clone()));
         SeedReport {
             seed,
             ok_reads: 1,

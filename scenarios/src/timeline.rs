@@ -5,6 +5,7 @@
 //! Every event that proves a violation is included and marked.
 
 mod around;
+mod colour;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -17,17 +18,19 @@ use checker::{
 use crate::result::RunResult;
 use crate::result::SeedReport;
 use crate::run_dir::replay_command;
-use crate::scenario::{HumanDuration, Scenario};
+use crate::scenario::Scenario;
+use crate::units::HumanDuration;
 
-pub use around::Around;
+pub use self::around::Around;
+pub use self::colour::for_people;
 
 /// Maximum events of a timeline around the verdict. With the head and the verdict it fits a screen.
 const BRIEF_EVENTS_MAX: usize = 36;
 
 /// Renders the timeline of a run.
 #[must_use]
-pub fn render(scenario: &Scenario, report: &SeedReport, played: &RunResult) -> String {
-    render_kept(scenario, report, played, None, false)
+pub fn render(scenario: &Scenario, report: &SeedReport, result: &RunResult) -> String {
+    render_kept(scenario, report, result, None, false)
 }
 
 /// Renders the events around a focus. Returns `None` if the run does not contain the focus.
@@ -36,25 +39,21 @@ pub fn render_around(
     around: &Around,
     scenario: &Scenario,
     report: &SeedReport,
-    played: &RunResult,
+    result: &RunResult,
 ) -> Option<String> {
     let evidence = evidence(report);
-    let mut kept = around::cut(around, scenario, played, &evidence)?;
+    let mut kept = around::cut(around, result, &evidence)?;
     let is_brief = *around == Around::Verdict;
     if is_brief {
         kept = around::nearest(&kept, &evidence, BRIEF_EVENTS_MAX);
     }
-    Some(render_kept(scenario, report, played, Some(kept), is_brief))
+    Some(render_kept(scenario, report, result, Some(kept), is_brief))
 }
 
 /// Renders the loss of an acknowledged write in a few lines: the last fault before it, its
 /// acknowledgement, the next writers, and the final log. Returns `None` if no write was lost.
 #[must_use]
-pub fn render_lost_write(
-    scenario: &Scenario,
-    report: &SeedReport,
-    played: &RunResult,
-) -> Option<String> {
+pub fn render_lost_write(report: &SeedReport, result: &RunResult) -> Option<String> {
     let lost = report.verdicts.iter().find_map(|(guarantee, verdict)| {
         let Verdict::Violated(evidence) = verdict else {
             return None;
@@ -66,16 +65,16 @@ pub fn render_lost_write(
         Witness::Node(_) => None,
     })?;
     let written = completion.index?;
-    let shard = scenario.shard_of(invoke.key.as_ref()?);
+    let shard = completion.shard.unwrap_or(0);
     let begins = |event: &&NodeEvent| match &event.kind {
         NodeEventKind::Other { kind, fields } => {
             kind == "fault" && fields.get("phase").is_some_and(|phase| phase == "begin")
         }
         _ => false,
     };
-    let mut faults = played.events.iter().filter(begins);
+    let mut faults = result.events.iter().filter(begins);
     let fault = faults.rfind(|event| event.index < written);
-    let writers = played.events.iter().filter(|event| {
+    let writers = result.events.iter().filter(|event| {
         let is_promoted = matches!(event.kind.node_event(), Some(Transition::Promoted { .. }));
         is_promoted && event.kind.shard() == Some(shard)
     });
@@ -90,20 +89,20 @@ pub fn render_lost_write(
     kept.extend([written]);
     kept.extend(end);
     let mut timeline = TimelineWriter::new(evidence(report), Some(kept), true);
-    timeline.body(played).expect("a string takes everything");
+    timeline.body(result).expect("a string takes everything");
     Some(format!("{}So {}.\n", timeline.text, lost.why))
 }
 
 fn render_kept(
     scenario: &Scenario,
     report: &SeedReport,
-    played: &RunResult,
+    result: &RunResult,
     kept: Option<BTreeSet<u64>>,
     is_brief: bool,
 ) -> String {
     let mut timeline = TimelineWriter::new(evidence(report), kept, is_brief);
     timeline.head(scenario, report).expect("a string takes everything");
-    timeline.body(played).expect("a string takes everything");
+    timeline.body(result).expect("a string takes everything");
     timeline.verdict(scenario, report).expect("a string takes everything");
     timeline.text
 }
@@ -164,17 +163,16 @@ impl TimelineWriter {
     }
 
     fn head(&mut self, scenario: &Scenario, report: &SeedReport) -> std::fmt::Result {
-        let (config, workload) = (&scenario.cluster.config, &scenario.workload);
+        let workload = &scenario.workload;
         let text = &mut self.text;
         writeln!(text, "{}: {}", scenario.id, scenario.title)?;
         writeln!(
             text,
-            "seed {}, fencing {}. {} shards of {} nodes; a write is acknowledged when {} have it. {} clients, {} keys, {}.",
+            "seed {}, {} {}. {}. {} clients, {} keys, {}.",
             report.seed,
-            scenario.fencing().name(),
-            config.shards,
-            config.replication_factor,
-            config.write_quorum,
+            scenario.system().variant_field(),
+            scenario.variant,
+            scenario.subject.rules.describe(scenario),
             workload.clients,
             workload.keys,
             HumanDuration(workload.duration),
@@ -185,9 +183,9 @@ impl TimelineWriter {
         )
     }
 
-    fn body(&mut self, played: &RunResult) -> std::fmt::Result {
-        let mut history = played.history.iter().peekable();
-        let mut events = played.events.iter().peekable();
+    fn body(&mut self, result: &RunResult) -> std::fmt::Result {
+        let mut history = result.history.iter().peekable();
+        let mut events = result.events.iter().peekable();
         loop {
             let asked = history.peek().map_or(u64::MAX, |event| event.index.unwrap_or(0));
             match events.peek() {
@@ -225,12 +223,13 @@ impl TimelineWriter {
     }
 
     fn client(&mut self, event: &Event) -> std::fmt::Result {
-        let key = event.key.as_deref().unwrap_or("the register");
+        let key = event.key.as_deref().unwrap_or("the data");
         let session = event.session.unwrap_or(event.process);
         let operation = match &*event.f {
             "read" => format!("get {key}{}", event.level.map_or("", level)),
             "write" => format!("set {key} = {}", event.value),
-            other => format!("{other} {key}"),
+            "delete" => format!("delete {key}"),
+            other => format!("{other} {}", event.value),
         };
         let what = match event.kind {
             EventKind::Invoke => format!("invokes: {operation}"),
@@ -314,7 +313,7 @@ impl TimelineWriter {
             writeln!(text, "THE RUN FAILED: {failure}")?;
         }
         for (guarantee, verdict) in &report.verdicts {
-            let expected = scenario.expect.of(scenario.fencing(), *guarantee);
+            let expected = scenario.expected(*guarantee);
             match verdict {
                 Verdict::Holds => writeln!(text, "{guarantee:<25} holds")?,
                 Verdict::Unknown(reason) => writeln!(text, "{guarantee:<25} UNKNOWN: {reason}")?,

@@ -4,35 +4,69 @@
 //! Every value is written only once in a run, so a read shows which write it saw. After an
 //! indeterminate outcome the session continues as a new process, since the old operation may still
 //! take effect at any time.
+//!
+//! Each kind of workload has a file in `workload/`.
 
-use std::collections::BTreeMap;
+mod register;
+mod set;
+mod transactions;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use checker::{EventKind, Level, Version};
+use checker::{EventKind, Level};
 use rand::Rng as _;
 use rand::rngs::StdRng;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use crate::backend::{Client, Completion, Invocation};
+use self::register::Register;
+use crate::cluster::{Client, Completion, Invocation};
 use crate::record::{ClientId, RunRecorder};
-use crate::scenario::Function;
-use crate::scenario::{Levels, Scenario};
+use crate::scenario::{Function, Scenario, WorkloadKind};
 use crate::seed::stream;
 
-/// Time after its deadline within which a client must return. A client that takes longer has a bug.
-const GRACE: Duration = Duration::from_secs(10);
+/// Source of the operations of one session.
+trait Generator: Send {
+    /// Draws an operation.
+    fn next(&mut self, rng: &mut StdRng) -> Invocation;
 
-/// Session of one client with the store.
+    /// Learns from the result of an operation.
+    fn observe(&mut self, _invocation: &Invocation, _completion: &Completion) {}
+
+    /// A write that shows whether the system works. A register uses the key.
+    fn probe(&mut self, key: &str) -> Invocation;
+
+    /// The reads that show what is left in the end, with that of each probed key.
+    fn final_reads(&mut self, probed: &[String]) -> Vec<Invocation>;
+
+    /// The operation of a script.
+    fn scripted(&mut self, _function: Function, _key: &str, _level: Option<Level>) -> Invocation {
+        unreachable!("only registers have scripts")
+    }
+}
+
+/// An operation that shows whether a new cluster is ready. It leaves no trace in what the workload
+/// reads.
+#[must_use]
+pub fn readiness(scenario: &Scenario) -> Invocation {
+    let client = scenario.description().client();
+    if client.has(Function::Write) {
+        Invocation::new(Function::Write, Some("ready"), 0)
+    } else if client.has(Function::Add) {
+        Invocation::new(Function::Read, None, ())
+    } else {
+        transactions::reads(0..1)
+    }
+}
+
+/// Session of one client with the system.
 pub struct Session {
     scenario: Arc<Scenario>,
     record: Arc<RunRecorder>,
     client: Box<dyn Client>,
+    generator: Box<dyn Generator>,
     rng: StdRng,
     who: ClientId,
-    keys: Vec<String>,
-    /// Newest version of each shard's log that this session has seen applied.
-    tokens: BTreeMap<u32, Version>,
 }
 
 impl Session {
@@ -45,22 +79,31 @@ impl Session {
         client: Box<dyn Client>,
         seed: u64,
     ) -> Self {
-        Self {
-            keys: scenario.keys(),
-            scenario,
-            record,
-            client,
-            rng: stream(seed, "session", session),
-            who: ClientId { session, process: session },
-            tokens: BTreeMap::new(),
-        }
+        let mut client: Box<dyn Client> = Box::new(Punctual(client, scenario.workload.deadline));
+        let generator: Box<dyn Generator> = match scenario.workload.kind {
+            WorkloadKind::Register => {
+                Box::new(Register::new(scenario.clone(), record.clone(), session))
+            }
+            WorkloadKind::Set => {
+                let has_sets = scenario.description().client().has(Function::Add);
+                if !has_sets {
+                    client = Box::new(set::InRegisters::new(client, &scenario, record.clone()));
+                }
+                Box::new(set::Set { record: record.clone(), reads: has_sets })
+            }
+            WorkloadKind::TxnListAppend | WorkloadKind::TxnRwRegister => {
+                Box::new(transactions::Transactions::new(&scenario.workload, record.clone()))
+            }
+        };
+        let (rng, who) = (stream(seed, "session", session), ClientId { session, process: session });
+        Self { scenario, record, client, generator, rng, who }
     }
 
     /// Performs operations until the workload is over: those of the script if there is one,
     /// otherwise random ones.
     pub async fn work(self) {
         if self.scenario.workload.script.is_empty() {
-            self.improvise().await;
+            self.draw_operations().await;
         } else {
             self.follow_script().await;
         }
@@ -75,13 +118,12 @@ impl Session {
             if self.record.now() >= end {
                 return;
             }
-            let invocation = self.invocation(step.function, step.key.clone(), step.level);
-            self.perform(invocation).await;
+            self.do_one(step.function, &step.key, step.level).await;
         }
         sleep(end.saturating_sub(self.record.now())).await;
     }
 
-    async fn improvise(mut self) {
+    async fn draw_operations(mut self) {
         let end = self.scenario.workload.duration;
         loop {
             let think = self.think_time();
@@ -89,8 +131,8 @@ impl Session {
             if self.record.now() >= end {
                 return;
             }
-            let invocation = self.draw();
-            self.perform(invocation).await;
+            let invocation = self.generator.next(&mut self.rng);
+            self.perform(&invocation).await;
         }
     }
 
@@ -101,110 +143,52 @@ impl Session {
         Duration::from_secs_f64(self.rng.random_range(0.0..=2.0 * mean))
     }
 
-    fn draw(&mut self) -> Invocation {
-        let mix = self.scenario.workload.mix;
-        let function = *pick(
-            &mut self.rng,
-            &[
-                (mix.get, Function::Read),
-                (mix.set, Function::Write),
-                (mix.delete, Function::Delete),
-            ],
-        );
-        let key = self.keys[self.rng.random_range(0..self.keys.len())].clone();
-        let level = (function == Function::Read).then(|| {
-            let Levels { lease, quorum, local, replica } = self.scenario.workload.levels;
-            let levels = [
-                (lease, Level::Lease),
-                (quorum, Level::Quorum),
-                (local, Level::Local),
-                (replica, Level::Replica),
-            ];
-            *pick(&mut self.rng, &levels)
-        });
-        self.invocation(function, key, level)
+    /// Performs a single operation on a register.
+    pub async fn do_one(&mut self, function: Function, key: &str, level: Option<Level>) {
+        let invocation = self.generator.scripted(function, key, level);
+        self.perform(&invocation).await;
     }
 
-    fn invocation(&mut self, function: Function, key: String, level: Option<Level>) -> Invocation {
-        let token = (level == Some(Level::Replica))
-            .then(|| self.tokens.get(&self.scenario.shard_of(&key)).copied());
-        Invocation {
-            function,
-            value: (function == Function::Write).then(|| self.record.next_value()),
-            level,
-            token: token.flatten(),
-            key,
-        }
+    /// Writes a new value. Returns whether that was `ok`.
+    pub(crate) async fn probe(&mut self, key: &str) -> bool {
+        let invocation = self.generator.probe(key);
+        self.perform(&invocation).await
     }
 
-    /// Performs a single operation.
-    pub async fn do_one(
-        &mut self,
-        function: Function,
-        key: &str,
-        level: Option<Level>,
-    ) -> Completion {
-        let invocation = self.invocation(function, key.to_owned(), level);
-        self.perform(invocation).await
+    /// The reads that end a run.
+    pub(crate) fn final_reads(&mut self, probed: &[String]) -> Vec<Invocation> {
+        self.generator.final_reads(probed)
     }
 
-    /// Writes a new value.
-    pub async fn write(&mut self, key: &str) -> Completion {
-        let invocation = self.invocation(Function::Write, key.to_owned(), None);
-        self.perform(invocation).await
-    }
-
-    /// Reads from the writer, with the level `lease`.
-    pub async fn read(&mut self, key: &str) -> Completion {
-        let invocation = self.invocation(Function::Read, key.to_owned(), Some(Level::Lease));
-        self.perform(invocation).await
-    }
-
-    async fn perform(&mut self, invocation: Invocation) -> Completion {
-        let deadline = self.scenario.workload.deadline;
-        self.record.invoke(self.who, &invocation);
-        let completion = timeout(deadline + GRACE, self.client.perform(&invocation)).await;
-        let completion = completion.expect("a client answers at its deadline at the latest");
-        self.record.complete(self.who, &invocation, completion.clone());
-        if completion.kind == EventKind::Info {
+    /// Performs and records an operation. Returns whether it was `ok`.
+    pub(crate) async fn perform(&mut self, invocation: &Invocation) -> bool {
+        self.client.prepare().await;
+        self.record.invoke(self.who, invocation);
+        let completion = self.client.invoke(invocation).await;
+        self.generator.observe(invocation, &completion);
+        let outcome = completion.kind;
+        self.record.complete(self.who, invocation, completion);
+        if outcome == EventKind::Info {
             self.who.process += u64::from(self.scenario.workload.clients) + 1;
         }
-        if let Some(token) = completion.token.or(completion.version) {
-            let owner = || self.scenario.shard_of(&invocation.key);
-            let shard = completion.shard.unwrap_or_else(owner);
-            let known = self.tokens.entry(shard).or_insert(token);
-            *known = token.max(*known);
-        }
-        completion
+        outcome == EventKind::Ok
     }
 }
 
-/// Draws a choice with the probability of its share.
-fn pick<'a, T>(rng: &mut StdRng, shares: &'a [(u32, T)]) -> &'a T {
-    let total: u32 = shares.iter().map(|(share, _)| share).sum();
-    let mut left = rng.random_range(0..total);
-    for (share, choice) in shares {
-        if left < *share {
-            return choice;
-        }
-        left -= share;
+/// Time after its deadline within which a client must return. A client that takes longer has a bug.
+const GRACE: Duration = Duration::from_secs(10);
+
+/// A client that panics instead of missing its deadline.
+struct Punctual(Box<dyn Client>, Duration);
+
+#[async_trait::async_trait]
+impl Client for Punctual {
+    async fn prepare(&mut self) {
+        self.0.prepare().await;
     }
-    unreachable!("the shares add up to their total")
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn shares_are_kept_and_nothing_without_a_share_is_drawn() {
-        let mut rng = stream(7, "test", 0);
-        let mut drawn: BTreeMap<char, u32> = BTreeMap::new();
-        for _ in 0..10_000 {
-            let choice = *pick(&mut rng, &[(60, 'a'), (0, 'b'), (40, 'c')]);
-            *drawn.entry(choice).or_default() += 1;
-        }
-        assert_eq!(drawn.get(&'b'), None);
-        assert!((5_700..6_300).contains(&drawn[&'a']), "{drawn:?}");
+    async fn invoke(&mut self, invocation: &Invocation) -> Completion {
+        let completion = tokio::time::timeout(self.1 + GRACE, self.0.invoke(invocation)).await;
+        completion.expect("a client answers at its deadline at the latest")
     }
 }

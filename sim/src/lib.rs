@@ -13,9 +13,14 @@
 //! `recorder.rs` orders the events of all nodes. `checks.rs` has the white-box checks.
 //! `watchdog.rs` detects a run that never ends.
 //!
+//! `system.rs` describes the store to the test bed, and `backend.rs` makes all this a backend of
+//! it. `overview.rs` has what only `cargo sim` prints.
+//!
 //! The modules that need the simulator's runtime exist only under `--cfg madsim`, which `cargo sim`
 //! sets.
 
+#[cfg(madsim)]
+pub mod backend;
 pub mod checks;
 pub mod clock;
 #[cfg(madsim)]
@@ -25,7 +30,10 @@ pub mod coordination;
 pub mod disk;
 #[cfg(madsim)]
 pub mod network;
+#[cfg(madsim)]
+pub mod overview;
 pub mod recorder;
+pub mod system;
 pub mod tail;
 pub mod watchdog;
 

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use checker::NodeEventKind;
+use checker::node_events::Transition;
 use kv_audit::Incarnation;
 use kv_core::{
     Configuration, Epoch, Event, NodeId, RecordedEvent, RecordedMessage, ShardEvent, ShardId,
@@ -154,4 +156,30 @@ impl Recorder {
 
 fn nanoseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// An event of our store as the checker reads it from a file.
+///
+/// # Panics
+/// If the checker does not read what the store writes. A test keeps the two in step.
+#[must_use]
+pub fn kind_of(recorded: kv_core::ShardEvent) -> NodeEventKind {
+    let version = |it: kv_core::Version| (it.epoch.0, it.offset.0).into();
+    // The events of each entry are too many for the way through JSON.
+    let event = match recorded.event {
+        kv_core::Event::Synced(it) => Transition::Synced(version(it)),
+        kv_core::Event::Committed { version: it, chain } => {
+            Transition::Committed { version: version(it), chain }
+        }
+        kv_core::Event::Acknowledged { version: it, members } => {
+            let members = members.into_iter().map(|member| member.0).collect();
+            Transition::Acknowledged { version: version(it), members }
+        }
+        _ => {
+            let json = serde_json::to_value(recorded).and_then(serde_json::from_value);
+            return json.expect("the checker reads the events of the store");
+        }
+    };
+    let shard = recorded.shard.and_then(|shard| shard.0.try_into().ok());
+    NodeEventKind::Node(checker::node_events::ShardEvent { shard, event })
 }

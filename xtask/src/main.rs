@@ -143,7 +143,7 @@ fn run_with_bug(name: &str, program: Program, arguments: &[String]) -> anyhow::R
         bail!("there is no bug `{name}`; `cargo xtask bug` lists them");
     }
     let package = match program {
-        Program::Sim => "scenarios",
+        Program::Sim => "sim",
         Program::Model => "model",
     };
     let (programs, stale) = score::plant_all(&root())?;
@@ -184,7 +184,7 @@ fn bench_compare(options: &[String]) -> anyhow::Result<()> {
 /// not wait for each other.
 fn lint() -> anyhow::Result<()> {
     let mut simulated = simulated(&root(), "clippy", &["--all-targets"]);
-    for package in ["sim", "scenarios"] {
+    for package in ["sim", "splitbrain"] {
         simulated.args(["-p", package]);
     }
     simulated.args(["--", "-Dwarnings"]);

@@ -33,8 +33,7 @@ pub(crate) const SIMULATED: [&str; 4] =
     ["--profile", "sim", "--config", "target.'cfg(all())'.rustflags=['--cfg','madsim']"];
 
 /// Packages of a copy with planted bugs.
-pub(crate) const PACKAGES: [&str; 5] =
-    ["kv-core", "splitbrain-checker", "model", "sim", "scenarios"];
+pub(crate) const PACKAGES: [&str; 4] = ["kv-core", "splitbrain-checker", "model", "sim"];
 
 /// Programs of a source tree, built when they are needed.
 #[derive(Clone)]
@@ -55,8 +54,8 @@ pub(crate) struct Programs {
 #[derive(Clone, Debug)]
 pub(crate) struct Executable {
     pub(crate) package: String,
-    /// `bin`, `unit` for the unit tests of a library or a program, or the name of an integration
-    /// test.
+    /// `bin`, `example`, `unit` for the unit tests of a library or a program, or the name of an
+    /// integration test.
     pub(crate) target: String,
     pub(crate) path: PathBuf,
     /// Directory of the package.
@@ -132,7 +131,7 @@ impl Programs {
         Self { variant: Some(variant.to_owned()), ..self.clone() }
     }
 
-    /// Builds a program: `bin` for the program of a package, otherwise an integration test.
+    /// Builds a program of a package: its `bin`, its `example`, or an integration test.
     ///
     /// # Errors
     /// Contains the errors of the compiler.
@@ -151,8 +150,9 @@ impl Programs {
     fn build_target(&self, package: &str, target: &str) -> anyhow::Result<Vec<Value>> {
         let mut arguments = match target {
             // With `--examples`, the dependencies have the same features as for the copy's tests.
-            "bin" if self.has_bugs => vec!["build", "--bins", "--examples"],
+            "bin" | "example" if self.has_bugs => vec!["build", "--bins", "--examples"],
             "bin" => vec!["build"],
+            "example" => vec!["build", "--examples"],
             test => vec!["test", "--no-run", "--test", test],
         };
         if self.is_student {
@@ -227,7 +227,7 @@ pub(crate) fn executables(messages: &[Value]) -> Vec<Executable> {
             match (message["target"]["kind"][0].as_str()?, message["profile"]["test"] == true) {
                 ("test", _) => message["target"]["name"].as_str()?,
                 (_, true) => "unit",
-                ("bin", false) => "bin",
+                (kind @ ("bin" | "example"), false) => kind,
                 _ => return None,
             };
         let manifest = Path::new(message["manifest_path"].as_str()?);

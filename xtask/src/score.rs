@@ -40,7 +40,7 @@ pub(crate) fn plant_all(root: &Path) -> anyhow::Result<(Programs, BTreeMap<Strin
     loop {
         let copy = planted::plant(root, "bugs", &variants)?;
         let programs = Programs::planted(root, &copy);
-        let Err(error) = programs.build("scenarios", "bin") else { return Ok((programs, stale)) };
+        let Err(error) = programs.build("sim", "bin") else { return Ok((programs, stale)) };
         let places = error.downcast_ref().into_iter().flat_map(CompileErrors::places);
         let broken = places.filter_map(|(file, byte)| {
             let name =
@@ -52,7 +52,7 @@ pub(crate) fn plant_all(root: &Path) -> anyhow::Result<(Programs, BTreeMap<Strin
             return Err(error);
         }
         // If the product itself does not compile, no bug is to blame.
-        Programs::simulated(root).cargo(&["check"], &["scenarios", "model"])?;
+        Programs::simulated(root).cargo(&["check"], &["sim", "model"])?;
         variants.retain(|name, _| !broken.contains_key(name));
         stale.extend(broken);
     }
@@ -140,8 +140,7 @@ fn find(
 
 /// The names of the scenarios of the suite.
 fn suite(programs: &Programs) -> anyhow::Result<Vec<String>> {
-    let listed =
-        programs.run(("scenarios", "bin"), &["list", "--json"], &[], Duration::from_secs(60))?;
+    let listed = programs.run(("sim", "bin"), &["list", "--json"], &[], Duration::from_secs(60))?;
     let listed: Vec<Value> = serde_json::from_str(&listed.text).context("cargo sim list --json")?;
     Ok(listed.iter().filter_map(|scenario| Some(scenario["name"].as_str()?.to_owned())).collect())
 }

@@ -83,7 +83,7 @@ fn run(
     let mut arguments = vec!["run", "--seeds", &seeds, "--fencing", fencing, "--json"];
     arguments.extend(["--out", "target/lab/runs"]);
     arguments.extend(scenarios.iter().filter_map(|scenario| scenario.to_str()));
-    programs.run(("scenarios", "bin"), &arguments, &[], RUNS_TIMEOUT)
+    programs.run(("sim", "bin"), &arguments, &[], RUNS_TIMEOUT)
 }
 
 fn refusal(scenarios: &[&Path]) -> String {

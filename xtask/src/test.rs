@@ -26,11 +26,6 @@ use crate::{lab, score, tidy};
 /// Packages whose integration tests run in the simulated build only.
 const SIMULATED_ONLY: [&str; 2] = ["model", "sim"];
 
-/// Three scenarios of the suite, each run once with real processes and once with containers. They
-/// run in parallel, since they mostly wait.
-const REAL_SCENARIOS: [&str; 3] =
-    ["writer-isolated", "pause-past-lease", "writer-cut-from-coordination"];
-
 /// Runs the tests, and prints their numbers in the last line. A failure does not stop the others.
 pub(crate) fn run(is_long: bool) -> ExitCode {
     let run = Run { is_long, tally: Mutex::default() };
@@ -79,35 +74,12 @@ impl Run {
             self.step("examples in the documentation", || {
                 captured(&mut test(&["--doc"])).map(drop)
             });
-            self.real_backends()?;
-        }
-        Ok(())
-    }
-
-    /// Runs the programs that cargo has built for the tests.
-    fn real_backends(&self) -> anyhow::Result<()> {
-        let run = |backend: &str| {
-            let mut command = Command::new(root().join("target/debug/scenarios"));
-            command.arg("run").args(REAL_SCENARIOS).args(["--backend", backend, "--jobs", "3"]);
-            captured(&mut command).map(drop)
-        };
-        let name = "scenarios with real processes";
-        if self.has("ZooKeeper", name)? {
-            self.step(name, || run("local"));
-        }
-        let name = "scenarios with containers";
-        if self.has("Docker", name)? {
-            self.step(name, || {
-                let mut images = Command::new(root().join("docker/offline-images.sh"));
-                captured(images.arg("--binary").arg(root().join("target/debug/kv")))?;
-                run("docker")
-            });
         }
         Ok(())
     }
 
     fn simulated(&self) -> anyhow::Result<()> {
-        let test = simulated(&root(), "test", &["--no-run", "-p", "scenarios", "--test", "it"]);
+        let test = simulated(&root(), "test", &["--no-run", "-p", "sim", "--test", "it"]);
         for program in timed("build, simulated", || build(with_low_priority(&test)))? {
             self.test(&program, true);
         }
@@ -122,7 +94,7 @@ impl Run {
         test.args(PACKAGES.iter().flat_map(|package| ["-p", package]));
         let mut tests = timed("build, simulated", || build(with_low_priority(&test)))?;
         // The normal build runs those of the other packages. Only the labs need them here.
-        tests.retain(|it| it.package == "scenarios" || SIMULATED_ONLY.contains(&&*it.package));
+        tests.retain(|it| SIMULATED_ONLY.contains(&&*it.package));
         let programs = Programs::planted(&root, &copy);
         let run_tests = || {
             tests.iter().for_each(|program| self.test(program, true));

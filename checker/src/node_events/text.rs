@@ -7,6 +7,16 @@ use serde_json::Value;
 use super::NodeEventKind;
 
 impl NodeEventKind {
+    /// Whether [`Self::name`] is this one. The frequent events are compared without their text.
+    pub fn is_called(&self, name: &str) -> bool {
+        match self.node_event() {
+            Some(super::Transition::Synced(_)) => name == "synced",
+            Some(super::Transition::Committed { .. }) => name == "committed",
+            Some(super::Transition::Acknowledged { .. }) => name == "acknowledged",
+            _ => self.name() == name,
+        }
+    }
+
     /// The kind, as written in the field `event`.
     pub fn name(&self) -> String {
         let fields = serde_json::to_value(self).unwrap_or_default();

@@ -16,12 +16,12 @@ use super::{
     faults::faults,
     findings::{Finding, findings, replaced_writers},
     nodes::{NodeLane, lanes},
-    run::{Order, Run, quoted},
+    run::{Order, Run},
 };
 use crate::{
     Guarantee, Verdict,
     history::{Access, EventKind},
-    text::{counted, printable},
+    text::{counted, printable, quoted},
 };
 
 const STYLE: &str = include_str!("page/style.css");
@@ -121,11 +121,9 @@ fn summary(run: &Run) -> String {
         |outcome| run.operations.iter().filter(|operation| operation.outcome() == outcome).count();
     let mut parts = Vec::new();
     parts.extend(run.about.seed.map(|seed| format!("seed {seed}")));
-    parts.extend(run.about.fencing.as_deref().map(|fencing| match fencing {
-        "none" => "unfenced protocol".to_owned(),
-        "epoch" => "fenced protocol".to_owned(),
-        other => format!("fencing {other}"),
-    }));
+    parts.extend(run.about.system.clone());
+    let variant = run.about.variant.as_ref().filter(|it| *it != "default");
+    parts.extend(variant.map(|it| format!("variant {it}")));
     if let Some(analysis) = run.analysis.as_ref().filter(|_| run.about.scenario.is_none()) {
         let inferred = if analysis.model_inferred { ", inferred from the operations" } else { "" };
         parts.push(format!("model {}{inferred}", analysis.model));
@@ -378,10 +376,10 @@ fn order_section(run: &Run, order: &Order) -> Markup {
 fn commands(run: &Run, is_wrong: bool) -> Markup {
     let path =
         printable(&format!("{}{}", quoted(&run.history.source.file), run.flags)).into_owned();
-    let check = format!("cargo checker check {path}");
+    let check = format!("splitbrain check {path}");
     // A run of real processes can only be checked again.
     let replay = run.about.replay.clone();
-    let replay = replay.filter(|replay| !replay.starts_with("cargo checker check "));
+    let replay = replay.filter(|replay| !replay.starts_with("splitbrain check "));
     let commands = [
         ("Replay the run, event by event", replay),
         (
@@ -391,7 +389,7 @@ fn commands(run: &Run, is_wrong: bool) -> Markup {
         ("Check the history again", Some(check)),
         (
             "Open the run in Perfetto",
-            Some(format!("cargo checker report {path} --format chrome-trace -o trace.json")),
+            Some(format!("splitbrain report {path} --format chrome-trace -o trace.json")),
         ),
     ];
     html! {

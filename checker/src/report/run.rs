@@ -11,6 +11,7 @@ use crate::{
     history::{Access, Event, EventKind, History, Position, Reading},
     linearizable::{Kv, Linearizable, Mutex, Registers},
     node_events::{self, NodeEvent},
+    text::quoted,
     value::Value,
     verdict::Verdict,
 };
@@ -72,7 +73,10 @@ pub(super) struct Order {
 pub(super) struct About {
     pub(super) scenario: Option<String>,
     pub(super) title: Option<String>,
-    pub(super) fencing: Option<String>,
+    pub(super) system: Option<String>,
+    pub(super) variant: Option<String>,
+    /// Whether the run has failed in such a way that it shows no guarantee to hold.
+    pub(super) inconclusive: bool,
     pub(super) seed: Option<u64>,
     pub(super) failures: Vec<String>,
     pub(super) replay: Option<String>,
@@ -102,6 +106,11 @@ impl Run {
             Self::parse(&*read(path)?, &path.display().to_string(), events, reading, options)?;
         let verdict = fs::read(path.with_file_name("verdict.json")).unwrap_or_default();
         run.about = serde_json::from_slice(&verdict).unwrap_or_default();
+        if let Some(analysis) = run.analysis.as_mut().filter(|_| run.about.inconclusive) {
+            for named in analysis.verdicts.iter_mut().filter(|it| it.checked.verdict.holds()) {
+                named.checked.verdict = Verdict::unknown("the run has failed");
+            }
+        }
         run.messages =
             fs::read(path.with_file_name("messages.jsonl")).ok().map(|it| valid_lines(&it));
         run.scenario = fs::read_to_string(path.with_file_name("scenario.toml")).ok();
@@ -234,15 +243,6 @@ impl Recorded {
             (Access::Other, _) if self.invoke.value.is_null() => String::new(),
             _ => text(&self.invoke.value),
         }
-    }
-}
-
-/// A word for a shell.
-pub(super) fn quoted(word: &str) -> String {
-    if word.chars().all(|c| c.is_alphanumeric() || "-_./=:,+".contains(c)) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
     }
 }
 

@@ -1,12 +1,8 @@
-//! Tests of the checker, its command line and its page.
+//! Tests of the checker and its page.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod browser;
 mod brute_force;
-mod cli;
-mod corpora;
-mod documentation;
-mod formats;
 mod garbage;
 mod known;
 mod report;

@@ -56,7 +56,7 @@ fn page_names_the_replaced_writer_the_stale_read_and_the_operation_without_a_pla
         assert!(page.contains(expected), "{expected}");
     }
     assert_eq!(outcomes(&page), serde_json::json!([0, 2, 0, 1, 0]));
-    assert_eq!(page.matches("cargo checker check").count(), 1);
+    assert_eq!(page.matches("splitbrain check").count(), 1);
     let diagram = diagram_alone(&run).expect("there are messages");
     assert_eq!(diagram.matches("Seal").count(), 2, "sent at the same time");
     assert!(

@@ -2,15 +2,14 @@
 //! Splitbrain's; and a client of its leader.
 
 use std::path::Path;
-use std::process::Command;
-use std::time::Instant;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use bytes::Bytes;
+use splitbrain::servers::Servers;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::NODES;
 use crate::load::Store;
-use crate::processes::{POLL_INTERVAL, Process, free_ports};
 
 /// Messages and services generated from `proto/etcd.proto`.
 #[allow(
@@ -28,69 +27,29 @@ mod proto {
 use proto::kv_client::KvClient;
 use proto::maintenance_client::MaintenanceClient;
 
-const MEMBERS: usize = 3;
-
 /// Three running members.
-#[derive(Debug)]
 pub(crate) struct Etcd {
     /// The processes.
-    pub(crate) members: Vec<Process>,
+    pub(crate) members: Servers,
     leader: String,
     /// Version of etcd, as the leader reports it.
     pub(crate) version: String,
 }
 
 impl Etcd {
-    /// Starts three members, and waits until all of them know the leader.
+    /// Starts three members, and finds their leader.
     pub(crate) async fn start(dir: &Path) -> anyhow::Result<Self> {
-        let ports = free_ports(2 * MEMBERS)?;
-        let (client_ports, peer_ports) = ports.split_at(MEMBERS);
-        let peer = |index: usize| format!("http://127.0.0.1:{}", peer_ports[index]);
-        let client = |index: usize| format!("http://127.0.0.1:{}", client_ports[index]);
-        let cluster: Vec<_> =
-            (0..MEMBERS).map(|index| format!("m{index}={}", peer(index))).collect();
-        let cluster = cluster.join(",");
-        let mut members = Vec::new();
-        for index in 0..MEMBERS {
-            let name = format!("m{index}");
-            let mut command = Command::new("etcd");
-            command.args(["--name", &name, "--data-dir"]);
-            command.arg(dir.join(&name));
-            command.args(["--listen-client-urls", &client(index)]);
-            command.args(["--advertise-client-urls", &client(index)]);
-            command.args(["--listen-peer-urls", &peer(index)]);
-            command.args(["--initial-advertise-peer-urls", &peer(index)]);
-            command.args(["--initial-cluster", &cluster, "--log-level", "error"]);
-            let log = dir.join(format!("{name}.log"));
-            let member = Process::start("etcd", command, &log);
-            members.push(member.context("is it installed? `apt-get install etcd-server`")?);
+        let members = Servers::start("etcd", &[("nodes", &NODES.to_string())], Some(dir));
+        let members = members.map_err(anyhow::Error::msg)?;
+        for node in 1..=NODES {
+            let address = format!("http://{}:2379", members.ip(node));
+            if let Some(status) = status(&address).await
+                && status.header.is_some_and(|header| header.member_id == status.leader)
+            {
+                return Ok(Self { members, leader: address, version: status.version });
+            }
         }
-        let began = Instant::now();
-        loop {
-            for member in &mut members {
-                member.check(began)?;
-            }
-            let mut statuses = Vec::new();
-            for index in 0..MEMBERS {
-                statuses.extend(status(&client(index)).await);
-            }
-            let knows = |status: &proto::StatusResponse| status.leader != 0;
-            if statuses.len() == MEMBERS && statuses.iter().all(knows) {
-                let leads = |status: &proto::StatusResponse| {
-                    let member = status.header.as_ref().map(|header| header.member_id);
-                    member == Some(status.leader)
-                };
-                let Some(index) = statuses.iter().position(leads) else {
-                    bail!("the members of etcd do not agree on who leads");
-                };
-                return Ok(Self {
-                    members,
-                    leader: client(index),
-                    version: statuses.swap_remove(index).version,
-                });
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        bail!("no member of etcd is the leader")
     }
 
     /// Clients that share `connections` connections to the leader.

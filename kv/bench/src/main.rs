@@ -4,19 +4,23 @@
 mod etcd;
 mod load;
 mod machine;
-mod processes;
-mod splitbrain;
+
+mod store;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use clap::Parser;
 use hdrhistogram::Histogram;
+use splitbrain::servers::Servers;
 
 use etcd::Etcd;
 use load::Load;
-use processes::Process;
-use splitbrain::SplitbrainCluster;
+use store::SplitbrainCluster;
+
+/// Number of servers of each store.
+const NODES: u64 = 3;
 
 /// The same allocator as in Splitbrain's own program.
 #[global_allocator]
@@ -57,10 +61,10 @@ async fn main() -> anyhow::Result<()> {
 impl Compare {
     async fn run(self) -> anyhow::Result<()> {
         std::fs::create_dir_all(&self.dir)?;
-        let dir = tempfile::tempdir_in(&self.dir)?;
-        let splitbrain = SplitbrainCluster::start(&self.kv, dir.path()).await?;
-        let etcd = Etcd::start(dir.path()).await?;
-        println!("{}", machine::describe(dir.path())?);
+
+        let splitbrain = SplitbrainCluster::start(&self.kv, &self.dir)?;
+        let etcd = Etcd::start(&self.dir).await?;
+        println!("{}", machine::describe(&etcd.members.data(1))?);
         println!(
             "three processes each: kv serve (N = 3, Q = 2), etcd {}; {} bytes a value, {} rounds of {} s in turn, {} connection(s)\n",
             etcd.version, self.value_bytes, self.rounds, self.seconds, self.connections
@@ -88,7 +92,7 @@ impl Compare {
     async fn measure<S: load::Store>(
         &self,
         clients: Vec<S>,
-        servers: &[Process],
+        servers: &Servers,
     ) -> anyhow::Result<Measured> {
         let duration = Duration::from_secs_f64(self.seconds);
         let before = cpu_time(servers)?;
@@ -105,8 +109,20 @@ struct Measured {
     cpu_micros: f64,
 }
 
-fn cpu_time(servers: &[Process]) -> anyhow::Result<Duration> {
-    servers.iter().map(Process::cpu_time).sum()
+/// Processor time that the nodes have used so far. The kernel counts it in hundredths of a second.
+fn cpu_time(servers: &Servers) -> anyhow::Result<Duration> {
+    let mut ticks = 0;
+    for node in 1..=NODES {
+        let id = servers.process_id(node).context("a server has ended")?;
+        let stat = std::fs::read_to_string(format!("/proc/{id}/stat"))?;
+        // The name, in brackets, may hold anything; user and system time are the 12th and 13th
+        // field after it.
+        let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
+        for field in fields.split_whitespace().skip(11).take(2) {
+            ticks += field.parse::<u64>()?;
+        }
+    }
+    Ok(Duration::from_millis(10 * ticks))
 }
 
 /// Results of all rounds of one store.

@@ -46,7 +46,7 @@ fn main() {
     let tick = Duration::from_millis(options.tick_ms);
     let timeout = &options.session_timeout;
     println!("session timeout {timeout}, tick {tick:?}, 3 nodes, N = 3, Q = 2, 4 clients");
-    let zookeeper = support::zookeeper::Server::start_in(tempfile::tempdir().unwrap(), tick);
+    let zookeeper = support::zookeeper::Server::start_in(None, tick);
     let mut cluster = support::zookeeper_cluster::Cluster::start(zookeeper, timeout, 1);
     let mut times = Vec::new();
     for kill in 1..=options.kills {

@@ -28,6 +28,7 @@ mod process;
 mod repl;
 mod requests;
 mod serve;
+mod testbed;
 mod wal;
 mod watch;
 
@@ -70,6 +71,7 @@ enum Command {
     Repair(data::Repair),
     Admin(admin::Admin),
     Certs(certs::Certs),
+    Testbed(testbed::Testbed),
 }
 
 /// Runs a command to its end.
@@ -91,6 +93,7 @@ pub(crate) async fn run(arguments: Arguments) -> ExitCode {
         Command::Repair(repair) => repair.run().await,
         Command::Admin(admin) => admin.run().await,
         Command::Certs(certs) => certs.run(),
+        Command::Testbed(testbed) => testbed.run().await,
     };
     ended
         .unwrap_or_else(|error| {
@@ -108,6 +111,8 @@ enum Exit {
     Failed,
     Usage,
     Unknown,
+    /// The command is not possible now.
+    TryAgain,
 }
 
 impl From<Exit> for ExitCode {
@@ -117,6 +122,7 @@ impl From<Exit> for ExitCode {
             Exit::Failed => Self::FAILURE,
             Exit::Usage => Self::from(2),
             Exit::Unknown => Self::from(3),
+            Exit::TryAgain => Self::from(75),
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::wire::{command_to_proto, proto};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reason that the state which a command asks for was not observed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error)]
 pub enum AdminError {
     /// The command is not possible, or not allowed. Nothing has changed.
     #[error("{0}")]

@@ -1,144 +1,284 @@
-//! Common parts of the backends that run real processes.
+//! The backends that run a system file with real processes.
 //!
 //! ```text
-//!   nodes ──► events.jsonl of each node ──┐
-//!   clients, nemesis ──► stamps ──────────┼──► one order: the machine's monotonic clock
-//!   ZooKeeper ──► lock holders ───────────┘
+//!   nodes ──► events of each node ────┐
+//!   observers ──► their events ───────┼──► one order: the machine's monotonic clock
+//!   clients, nemesis ──► stamps ──────┘
 //! ```
 //!
-//! All processes run on one machine and read its monotonic clock. Its nanoseconds are the total
-//! order of a run, by which the files of the nodes are merged. A run of real processes cannot be
-//! repeated, so everything that was observed is kept.
+//! A run of real processes cannot be repeated, so everything that was observed is kept.
 //!
 //! | file | content |
 //! |---|---|
-//! | `real/clock.rs` | the total order |
-//! | `real/events.rs` | reader for the event files of the nodes |
-//! | `real/registry.rs` | observed state of ZooKeeper |
-//! | `real/observer.rs` | observer that combines these three |
-//! | `real/cluster.rs` | a running test cluster, and the interface that controls its processes |
-//! | `real/reason.rs` | reasons for a cut link |
-//! | `real/settings.rs` | the `kv.toml` of a node |
-//! | `real/fault_log.rs` | actual start and end of each fault |
-//! | `real/sandbox.rs` | the sandbox: directory of a running cluster, and its removal |
-//! | `real/stop.rs`, `real/zookeeper.rs` | Ctrl-C; health check of ZooKeeper |
+//! | `sandbox.rs`, `layout.rs` | the directory of a cluster; its addresses, files and placeholders |
+//! | `machines.rs` | the interface that starts, signals and connects nodes |
+//! | `processes.rs`, `process.rs`, `disk.rs` | machines as processes, and their data directories |
+//! | `namespaces.rs`, `router.rs` | a network for these, without root |
+//! | `docker.rs` | machines as containers |
+//! | `cluster.rs`, `phases.rs` | faults and roles; start, actions and end of a run |
+//! | `probe.rs`, `events.rs`, `clock.rs`, `fault_log.rs` | what is observed, and in which order |
 
-use std::sync::Arc;
+mod clock;
+mod cluster;
+pub(crate) mod disk;
+mod docker;
+mod events;
+mod fault_log;
+pub(crate) mod layout;
+pub(crate) mod machines;
+#[cfg(target_os = "linux")]
+pub mod namespaces;
+pub(crate) mod phases;
+pub(crate) mod probe;
+pub(crate) mod process;
+pub(crate) mod processes;
+#[cfg(target_os = "linux")]
+pub mod router;
+pub(crate) mod sandbox;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use clap::ValueEnum;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use tokio::runtime::{Builder, Runtime};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use self::cluster::{ClusterControl, RealCluster};
-use self::observer::NodeAddresses;
-use super::error::BackendError;
-use super::{RunFn, TestCluster as _};
+use self::cluster::RealCluster;
+pub(crate) use self::docker::Docker;
+use self::layout::{Layout, NODES_MAX};
+use self::machines::Machines;
+use self::processes::Processes;
+use self::sandbox::Sandbox;
+use super::Backend;
+use crate::cluster::Cluster as _;
 use crate::result::{Failure, RunResult};
+use crate::run::Run;
+use crate::scenario::{DiskFault, Fault, FaultKind, Scenario};
 
-pub mod clock;
-pub mod cluster;
-pub mod events;
-pub mod fault_log;
-pub mod observer;
-pub mod reason;
-pub mod registry;
-pub mod sandbox;
-pub mod settings;
-pub mod stop;
-pub mod zookeeper;
+/// Where the processes of a system run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum RealBackend {
+    /// Processes, each node in a network namespace of its own
+    Local,
+    /// Processes on loopback addresses, without faults of the network
+    Plain,
+    /// Containers of a compose file
+    Docker,
+}
 
-/// Number of threads that the clients, the proxies and the nemesis of one run share.
+/// Number of threads that the clients and the nemesis of one run share.
 const THREADS: usize = 2;
+/// Poll interval for Ctrl-C.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-fn runtime() -> Runtime {
-    let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
-    runtime.expect("the machine has room for two more threads")
+/// Set by Ctrl-C, SIGTERM and the end of the terminal, from its first use on.
+static INTERRUPTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| {
+    let flag = Arc::new(AtomicBool::new(false));
+    for signal in [SIGINT, SIGTERM, SIGHUP] {
+        // Without a handler, the signal ends the program, and its processes end with it.
+        let _ = signal_hook::flag::register(signal, flag.clone());
+    }
+    flag
+});
+
+async fn interrupted() {
+    while !INTERRUPTED.load(Ordering::Relaxed) {
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
-/// Starts a test cluster, runs a function on it, and removes everything again, also after Ctrl-C or
-/// SIGTERM.
-pub(super) fn run<H: ClusterControl>(
-    script: RunFn,
-    start: impl AsyncFnOnce() -> Result<RealCluster<H>, BackendError>,
-) -> RunResult {
-    let runtime = runtime();
-    let mut played = runtime.block_on(async {
-        let play = async {
-            match start().await {
-                Ok(cluster) => script(Arc::new(cluster)).await,
-                Err(error) => RunResult::failed(Failure::NotReady { why: error.to_string() }),
-            }
-        };
-        tokio::select! {
-            biased;
-            () = stop::requested() => RunResult::failed(Failure::Interrupted),
-            played = play => played,
+impl Backend for RealBackend {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Local => "local",
+            Self::Plain => "plain",
+            Self::Docker => "docker",
         }
-    });
-    drop(runtime); // This drops the last tasks, and with them the test cluster and its processes.
-    number_from_one(&mut played);
-    played
+    }
+
+    fn is_real(&self) -> bool {
+        true
+    }
+
+    fn unsupported(&self, kind: FaultKind) -> Option<String> {
+        let why = match (kind, self) {
+            (FaultKind::PowerLoss, _) => {
+                "data that a killed process wrote stays with the operating system; use `kill`"
+            }
+            (FaultKind::Clock, _) => "all processes of a machine have one clock",
+            (FaultKind::Suspend, _) => {
+                "all processes of a machine have one clock, which cannot stop; use `pause`"
+            }
+            (FaultKind::Clone, _) => {
+                "a node has its address and its data to itself; use `disk` with `old-copy`"
+            }
+            (FaultKind::SlowDisk, _) => "all processes of a machine have one disk",
+            (FaultKind::Partition | FaultKind::Network, Self::Plain) => {
+                "all nodes share the loopback device; use the backend local"
+            }
+            (FaultKind::Network, Self::Docker) => {
+                "no router stands between the containers; use the backend local"
+            }
+            (FaultKind::Disk, Self::Docker) => {
+                "the compose file decides where containers keep their data; use the backend local"
+            }
+            (FaultKind::Partition, Self::Docker) => return docker::cannot_cut(),
+            _ => return None,
+        };
+        Some(why.to_owned())
+    }
+
+    fn unsupported_fault(&self, fault: &Fault) -> Option<String> {
+        match fault {
+            Fault::Disk { fault: DiskFault::Full, .. } if *self == Self::Plain => Some(
+                "`full` mounts a small file system in a namespace; use the backend local".into(),
+            ),
+            Fault::Disk { fault, .. } if *fault != DiskFault::Full && !fault.replaces_data() => {
+                Some(format!(
+                    "a real disk cannot be made to fail with `{}`; use `full`, `replaced` or `old-copy`",
+                    fault.name()
+                ))
+            }
+            Fault::Action(action) if action.rule.run.is_none() => {
+                Some("the action has no command; add `run` to it".to_owned())
+            }
+            Fault::Action(action) if action.rule.isolates.is_some() => {
+                self.unsupported(FaultKind::Partition)
+            }
+            _ => None,
+        }
+    }
+
+    fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {
+        let system = scenario.description();
+        let lacks_run = system.services.entries().any(|(_, it)| it.run.is_none());
+        Some(if scenario.cluster.nodes > NODES_MAX {
+            format!("it has more than {NODES_MAX} nodes")
+        } else if *self == Self::Docker && system.docker.is_none() {
+            "the system file has no [docker]; add it, or use the backend local".to_owned()
+        } else if *self != Self::Docker && (system.process.is_empty() || lacks_run) {
+            "the system file starts only containers; use the backend docker".to_owned()
+        } else {
+            return None;
+        })
+    }
+
+    fn memory(&self, scenario: &Scenario) -> u64 {
+        let may_fill = scenario.random.is_some() && scenario.description().tolerates("disk-full");
+        let disks = if may_fill || disk::is_filled(scenario) { disk::size(scenario) } else { 0 };
+        disks.saturating_mul(scenario.cluster.nodes.into())
+    }
+
+    fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
+        let (cluster, runtime) = match self.create(scenario, seed) {
+            Ok(created) => created,
+            Err(why) => return RunResult::failed(Failure::NotReady { why }),
+        };
+        let mut result = runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = interrupted() => RunResult::failed(Failure::Interrupted),
+                result = run(&cluster, seed) => result,
+            }
+        });
+        drop(runtime); // This drops the last tasks, so that the cluster can be removed.
+        result.artifacts = cluster.artifacts();
+        number_from_one(&mut result);
+        result
+    }
 }
 
-/// Time within which all nodes of a cluster must answer.
-const ANSWERS_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+impl RealBackend {
+    /// Creates a cluster whose processes do not run yet. With `local`, the calling thread and the
+    /// threads of the runtime are in the network of the clients afterwards.
+    fn create(self, scenario: &Scenario, seed: u64) -> Result<(Arc<RealCluster>, Runtime), String> {
+        LazyLock::force(&INTERRUPTED);
+        let (sandbox, scenario) = (Sandbox::claim(None)?, Arc::new(scenario.clone()));
+        let subnet = match self {
+            Self::Local => [10, 77, 0],
+            Self::Plain => sandbox.loopback(),
+            Self::Docker => [10, 77, sandbox.number()],
+        };
+        let layout = Arc::new(Layout::create(scenario, sandbox, subnet, seed)?);
+        let machines: Arc<dyn Machines> = match self {
+            Self::Local => Arc::new(Processes::in_namespaces(layout.clone(), seed)?),
+            Self::Plain => Arc::new(Processes::on_loopback(layout.clone())?),
+            Self::Docker => Arc::new(docker::Containers::create(layout.clone())?),
+        };
+        let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
+        let runtime = runtime.map_err(|error| format!("cannot start threads: {error}"))?;
+        Ok((Arc::new(RealCluster::new(layout, machines)), runtime))
+    }
 
-/// Starts a cluster, passes its addresses to `tell` once every node answers, and keeps it running
-/// until Ctrl-C or SIGTERM.
-pub(super) fn keep<H: ClusterControl>(
-    tell: &dyn Fn(&[String]),
-    start: impl AsyncFnOnce() -> Result<RealCluster<H>, BackendError>,
-) -> Result<(), BackendError> {
-    let runtime = runtime();
-    runtime.block_on(async {
-        let play = async {
-            let cluster = start().await?;
-            let nodes = cluster.observer().addresses();
-            let serve = async {
-                loop {
-                    let statuses = cluster.statuses().await;
-                    let members = statuses.values().filter(|status| status.shard.is_some());
-                    if members.count() == nodes.len() {
-                        return;
-                    }
-                    sleep(POLL_INTERVAL).await;
-                }
-            };
-            if timeout(ANSWERS_TIMEOUT, serve).await.is_err() {
-                let failures = cluster.failures().await;
-                let failed = failures.iter().map(|(node, why)| format!("n{node}: {why}"));
-                let why = failed.collect::<Vec<_>>().join("; ");
-                let what = "the cluster".to_owned();
-                return Err(BackendError::NotUp { what, why });
-            }
-            let mut lines = vec![format!("the cluster runs in {}", cluster.dir().display())];
-            for (node, NodeAddresses { front, http, .. }) in nodes {
-                lines.push(format!("n{node:<3} gRPC {front:<18} HTTP http://{http}"));
-            }
-            if let Some(NodeAddresses { front, .. }) = nodes.values().next() {
-                lines.push(format!("try `cargo kv set greeting hello --node {front}`"));
-            }
-            tell(&lines);
+    /// Starts the scenario's cluster, calls `is_up` once it is ready, and keeps it running until
+    /// Ctrl-C or SIGTERM.
+    pub(crate) fn keep(
+        self,
+        scenario: &Scenario,
+        is_up: impl FnOnce(&Layout) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let (cluster, runtime) = self.create(scenario, 0)?;
+        let keep = async {
+            cluster.start().await?;
+            is_up(cluster.layout())?;
             std::future::pending().await
         };
-        tokio::select! {
-            biased;
-            () = stop::requested() => Ok(()),
-            ended = play => ended,
+        runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = interrupted() => Ok(()),
+                ended = keep => ended,
+            }
+        })
+    }
+}
+
+async fn run(cluster: &Arc<RealCluster>, seed: u64) -> RunResult {
+    if let Err(why) = cluster.start().await {
+        return RunResult {
+            events: cluster.drain(),
+            ..RunResult::failed(Failure::NotReady { why })
+        };
+    }
+    let mut run = Run::begin(cluster.layout().scenario().clone(), cluster.clone(), seed);
+    let phases = async {
+        run.workload(cluster.clone()).await;
+        run.final_checks(&**cluster).await;
+    };
+    // A process that does not work ends the run at once. All else would follow from it.
+    let broken = tokio::select! {
+        biased;
+        failure = cluster.broken() => Some(failure),
+        () = phases => None,
+    };
+    let exited = match broken {
+        Some(failure) => {
+            run.failures = vec![failure];
+            Default::default()
         }
-    })
+        None => cluster.exited().await,
+    };
+    cluster.explain(&mut run.failures);
+    run.finish(exited, cluster.messages())
 }
 
 /// Replaces the indexes by numbers from 1. Nanoseconds make long numbers, and only their order
 /// counts.
-fn number_from_one(played: &mut RunResult) {
-    let operations = played.history.iter_mut().filter_map(|event| Some((0, event.index.as_mut()?)));
+fn number_from_one(result: &mut RunResult) {
+    let operations = result.history.iter_mut().filter_map(|event| Some((0, event.index.as_mut()?)));
     let events =
-        played.events.iter_mut().map(|event| (event.node.unwrap_or_default(), &mut event.index));
+        result.events.iter_mut().map(|event| (event.node.unwrap_or_default(), &mut event.index));
     let mut places: Vec<(u64, &mut u64)> = operations.chain(events).collect();
     places.sort_by_key(|(node, index)| (**index, *node));
     for (place, (_, index)) in (1..).zip(places) {
         *index = place;
     }
+    result.events.sort_by_key(|event| event.index);
+}
+
+/// Locks a mutex. Poisoning is ignored: the panic that poisoned it has failed the run already.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -1,20 +1,22 @@
-//! `cargo sim shrink`: reduces a failing run to a small scenario file.
+//! `shrink`: reduces a failing run to a small scenario file.
 
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use checker::Guarantee;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::{FencingFlag, backend, print, protocols, runs_dir};
+use super::replay::MemoryLimit;
+use super::selection::Selection;
+use super::{Simulator, print, runs_dir};
 use crate::backend::Backend;
+use crate::check::Check;
 use crate::error::Error;
 use crate::run_dir::write_file;
-use crate::runner::{Batch, check_supported, run_seed};
-use crate::scenario::{SEEDS_TO_SHOW_VIOLATION, Scenario, suite};
+use crate::runner::{fit, run_seed};
+use crate::scenario::{SEEDS_TO_SHOW_VIOLATION, Scenario};
 use crate::shrink::{Options, Symptom, shrink};
 
 /// Flags of `shrink`.
@@ -27,34 +29,41 @@ pub(super) struct ShrinkFlags {
     /// fails]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Use this protocol [default: the first that fails of those that `run` uses]
-    #[arg(long)]
-    fencing: Option<FencingFlag>,
     /// Keep this guarantee violated, such as `linearizable`
     ///
     /// Default: a violated guarantee, preferably one that the scenario expects to be violated. If
     /// there is none, a panic or another failure of the run. If there is none either, a guarantee
     /// that could not be checked.
     #[arg(long, value_name = "GUARANTEE")]
-    guarantee: Option<Guarantee>,
-    /// Write this file [default: `runs/shrunk/NAME-FENCING-SEED-GUARANTEE.toml` in the repository]
+    guarantee: Option<Check>,
+    /// Write this file [default: `runs/shrunk/NAME-VARIANT-SEED-GUARANTEE.toml`]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     /// Stop after N runs
     #[arg(long, value_name = "N", default_value_t = 2000, value_parser = clap::value_parser!(u64).range(1..))]
     runs: u64,
+    #[command(flatten)]
+    selection: Selection,
+    #[command(flatten)]
+    limit: MemoryLimit,
 }
 
 /// Shrinks a run, writes the file, and prints it.
-pub(super) fn run(flags: &ShrinkFlags) -> Result<ExitCode, Error> {
-    let scenario = suite::find(&flags.scenario)?;
-    let backend = backend::simulated()?;
-    let (scenario, seed) = failing_run(&*backend, &scenario, flags)?;
+pub(super) fn run(
+    simulator: &'static dyn Simulator,
+    flags: &ShrinkFlags,
+) -> Result<ExitCode, Error> {
+    let (selected, backend) = (flags.selection.simulated(simulator)?, simulator.backend());
+    let scenario = selected.subject.find(&flags.scenario)?;
+    let variants = selected.variants_of(&scenario).into_iter();
+    let variants =
+        variants.map(|it| fit(backend, scenario.under(it), flags.limit.bytes).map(Arc::new));
+    let (scenario, seed) = failing_run(backend, &variants.collect::<Result<Vec<_>, _>>()?, flags);
     let bar = ProgressBar::new_spinner(); // On stderr, and only if it is a terminal.
     let style = ProgressStyle::with_template("{elapsed_precise} {spinner} {msg}");
     bar.set_style(style.expect("the template is right"));
     let options = Options { symptom: flags.guarantee.map(Symptom::Violated), runs_max: flags.runs };
-    let shrunk = shrink(&*backend, &scenario, seed, options, &|progress| {
+    let shrunk = shrink(backend, &scenario, seed, options, &|progress| {
         bar.set_message(format!("{} runs: {}", progress.runs, progress.size));
         bar.tick();
         ControlFlow::Continue(())
@@ -77,25 +86,17 @@ pub(super) fn run(flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Chooses the protocol and the seed that the flags and the file leave open: those of the first run
+/// Chooses the variant and the seed that the flags and the file leave open: those of the first run
 /// that fails. If none does, shrinking any of them reports that.
 fn failing_run(
     backend: &dyn Backend,
-    scenario: &Scenario,
+    variants: &[Arc<Scenario>],
     flags: &ShrinkFlags,
-) -> Result<(Arc<Scenario>, u64), Error> {
-    let seeds: Vec<u64> = match flags.seed.or(scenario.seed) {
+) -> (Arc<Scenario>, u64) {
+    let seeds: Vec<u64> = match flags.seed.or(variants[0].seed) {
         Some(seed) => vec![seed],
         None => (1..=SEEDS_TO_SHOW_VIOLATION as u64).collect(),
     };
-    let fencings = match flags.fencing {
-        Some(fencing) => vec![fencing.into()],
-        None => protocols(scenario, backend),
-    };
-    let batch =
-        |fencing| Batch { scenario: Arc::new(scenario.under(fencing)), seeds: seeds.clone() };
-    let batches: Vec<Batch> = fencings.into_iter().map(batch).collect();
-    check_supported(backend, &batches)?;
     let fails = |(scenario, seed): &(Arc<Scenario>, u64)| {
         let (report, _) = run_seed(backend, scenario, *seed);
         match flags.guarantee {
@@ -105,18 +106,16 @@ fn failing_run(
             None => Symptom::of(scenario, &report).is_some(),
         }
     };
-    let mut runs =
-        seeds.iter().flat_map(|seed| batches.iter().map(|it| (it.scenario.clone(), *seed)));
-    Ok(runs.find(fails).unwrap_or((batches[batches.len() - 1].scenario.clone(), seeds[0])))
+    let mut runs = seeds.iter().flat_map(|seed| variants.iter().map(|it| (it.clone(), *seed)));
+    runs.find(fails).unwrap_or((variants[variants.len() - 1].clone(), seeds[0]))
 }
 
 fn default_path(scenario: &Scenario, seed: u64, symptom: &Symptom) -> PathBuf {
-    let fencing = scenario.fencing().name();
     let what = match symptom {
         Symptom::Violated(guarantee) => guarantee.name().to_owned(),
         Symptom::Unknown(guarantee) => format!("{guarantee}-unknown"),
         Symptom::Failed(_) => "failed".to_owned(),
     };
-    let name = format!("{}-{fencing}-{seed}-{what}.toml", scenario.id);
+    let name = format!("{}-{}-{seed}-{what}.toml", scenario.id, scenario.variant);
     runs_dir().join("shrunk").join(name)
 }

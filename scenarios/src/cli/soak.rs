@@ -1,4 +1,4 @@
-//! `cargo sim soak` and `cargo sim merge`.
+//! `soak` and `merge`.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::path::{Path, PathBuf};
@@ -11,15 +11,17 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{FormattedDuration, ProgressBar, ProgressStyle};
-use kv_core::Fencing;
+
 use serde_json::json;
 
-use super::{FencingFlag, backend, print, runs_dir, stop};
+use super::replay::MemoryLimit;
+use super::selection::Selection;
+use super::{Simulator, print, runs_dir, stop};
 use crate::error::Error;
-use crate::runner::{Batch, check_supported};
-use crate::scenario::suite;
-use crate::scenario::{HumanDuration, Scenario};
+use crate::runner::fit;
+use crate::scenario::suite::Suite;
 use crate::soak::{self, Keep, Plan, Tally};
+use crate::units::HumanDuration;
 
 /// Flags of `soak`.
 #[derive(Debug, Args)]
@@ -43,22 +45,23 @@ pub(super) struct SoakFlags {
     /// Start with this seed [default: a random one]
     #[arg(long, value_name = "N")]
     start: Option<u64>,
-    /// Use this protocol
-    #[arg(long, default_value = "epoch")]
-    fencing: FencingFlag,
     /// Keep runs with an `unexpected` verdict, or all runs in which a guarantee is `violated`
     #[arg(long, value_name = "unexpected|violated", default_value = "unexpected")]
     keep: Keep,
     /// Run up to N seeds at the same time [default: one per core]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
-    /// Keep failures in this directory [default: `runs/soak` in the repository]
+    /// Keep failures in this directory [default: `runs/soak`]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Record this commit in findings [default: HEAD of the repository in which the program was
     /// built]
     #[arg(long, value_name = "ID")]
     commit: Option<String>,
+    #[command(flatten)]
+    selection: Selection,
+    #[command(flatten)]
+    limit: MemoryLimit,
 }
 
 /// Flags of `merge`.
@@ -99,22 +102,21 @@ impl FromStr for Slice {
 }
 
 /// Runs a soak and prints its findings.
-pub(super) fn run(flags: &SoakFlags) -> Result<ExitCode, Error> {
-    let fencing = Fencing::from(flags.fencing);
-    let named = flags.scenarios.iter().map(|name| suite::find(name));
-    let scenarios: Vec<Scenario> =
-        if flags.scenarios.is_empty() { suite::all()? } else { named.collect::<Result<_, _>>()? };
-    // A scenario that was named is refused below, with the reason.
-    let can_run = |scenario: &&Scenario| {
-        !flags.scenarios.is_empty() || scenario.protocols().contains(&fencing)
-    };
-    let scenarios = scenarios.iter().filter(can_run);
-    let scenarios = scenarios.map(|scenario| scenario.under(fencing).into());
-    let scenarios: Vec<Arc<Scenario>> = scenarios.collect();
-    let backend = backend::simulated()?;
-    let batch = |scenario: &Arc<Scenario>| Batch { scenario: scenario.clone(), seeds: Vec::new() };
-    let batches: Vec<Batch> = scenarios.iter().map(batch).collect();
-    check_supported(&*backend, &batches)?;
+pub(super) fn run(simulator: &'static dyn Simulator, flags: &SoakFlags) -> Result<ExitCode, Error> {
+    let (selected, backend) = (flags.selection.simulated(simulator)?, simulator.backend());
+    let is_suite = flags.scenarios.is_empty();
+    let suite = Suite::Kv.names().filter(|_| is_suite).map(str::to_owned);
+    let mut scenarios = Vec::new();
+    for name in flags.scenarios.iter().cloned().chain(suite) {
+        let mut scenario = selected.find_one(&name)?;
+        if selected.variants.is_empty() {
+            scenario = scenario.under(&selected.subject.system.base().name);
+        }
+        // A scenario that was named is refused, with the reason.
+        if !is_suite || scenario.variants().contains(&scenario.variant) {
+            scenarios.push(Arc::new(fit(backend, scenario, flags.limit.bytes)?));
+        }
+    }
     // Far from the small seeds that are usually tried, and short enough to type.
     let start = flags.start.unwrap_or_else(|| fresh() >> 24);
     let cores = available_parallelism().map_or(1, std::num::NonZero::get);
@@ -137,7 +139,7 @@ pub(super) fn run(flags: &SoakFlags) -> Result<ExitCode, Error> {
     bar.set_style(style.expect("the template is right"));
     let is_over = || flags.length.is_some_and(|length| bar.elapsed() >= length.0);
     let stop = || asked.load(Ordering::Relaxed) || is_over();
-    let tally = soak::soak(&*backend, &plan, &stop, &|tally| {
+    let tally = soak::soak(backend, &plan, &stop, &|tally| {
         bar.set_message(format!(
             "{} runs, {} found, {} pairs of events seen",
             tally.runs, tally.found, tally.behaviours

@@ -1,33 +1,36 @@
-//! `up` and `down`: start a cluster of real processes or containers for interactive use, and remove
-//! it.
+//! `up`, `exec` and `down`: a cluster of real processes or containers for interactive use.
 //!
-//! `up` starts a keeper: another process of this program, which owns the cluster and runs its
-//! proxies until it is stdout to end. The keeper prints the addresses of the cluster to stdout,
-//! then the line [`READY`], and nothing after that.
+//! `up` starts a keeper: another process of this program, which owns the cluster until it is told
+//! to end. The keeper prints the addresses of the cluster, then the line [`READY`], and nothing
+//! after that. A file in its sandbox tells `exec` and `down` where it is.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _};
 use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::path::Path;
+use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use kv_core::Fencing;
-use rustix::process::Signal;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde::{Deserialize, Serialize};
+use signal_hook::consts::{SIGINT, SIGTERM};
 
-use super::backend::{BackendFlag, BackendFlags};
-use super::{FencingFlag, print, sites_dir};
-use crate::backend::docker::Docker;
-use crate::backend::error::BackendError;
-use crate::backend::real::sandbox::{Found, Known, Purpose};
-use crate::backend::real::stop;
+use super::print;
+use super::run::{enter, real_backend};
+use super::selection::Selection;
+use crate::backend::Backend as _;
+use crate::backend::real::Docker;
+use crate::backend::real::layout::Layout;
+use crate::backend::real::sandbox::{Found, Sandbox, unusable};
 use crate::error::Error;
-use crate::runner::check_cluster;
-use crate::scenario::Scenario;
-use crate::scenario::suite;
+use crate::problem::listed;
 
 /// Line that the keeper prints when the cluster is ready.
 const READY: &str = "ready";
-/// Timeout for an owner to remove its cluster.
+/// Name of the keeper's file.
+const KEEPER: &str = "keeper.json";
+/// Timeout for a keeper to remove its cluster.
 const ENDS_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -35,161 +38,178 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug, Args)]
 pub(super) struct UpFlags {
     /// Scenario whose cluster to start, by name or file; its faults are not injected
-    #[arg(value_name = "NAME|FILE", default_value = "calm")]
+    #[arg(value_name = "NAME|FILE", default_value = "no-faults")]
     scenario: String,
-    /// Use this protocol [default: the one in the file]
-    #[arg(long)]
-    fencing: Option<FencingFlag>,
+    /// Start this system: a shipped one by name, or a system file by path
+    #[arg(short, long, value_name = "NAME|FILE")]
+    system: Option<String>,
+    /// Run on this backend: local, plain or docker [default: local]
+    #[arg(long, value_name = "BACKEND")]
+    backend: Option<String>,
     #[command(flatten)]
-    backend: BackendFlags,
+    selection: Selection,
 }
 
-impl UpFlags {
-    fn scenario(&self) -> Result<Scenario, Error> {
-        let scenario = suite::find(&self.scenario)?;
-        let fencing = self.fencing.map_or(scenario.fencing(), Fencing::from);
-        Ok(scenario.under(fencing))
+/// Flags of `exec`.
+#[derive(Clone, Debug, Args)]
+pub(super) struct ExecFlags {
+    /// Enter the cluster of this number [default: the only one]
+    #[arg(long, value_name = "NUMBER")]
+    cluster: Option<u8>,
+    /// The command and its arguments [default: your shell]
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    command: Vec<String>,
+}
+
+/// Content of the keeper's file.
+#[derive(Serialize, Deserialize)]
+struct Keeper {
+    process: u32,
+    /// Whether the cluster has a network of its own.
+    has_namespace: bool,
+}
+
+impl Keeper {
+    fn of(dir: &Path) -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(dir.join(KEEPER)).ok()?).ok()
     }
+}
+
+fn terminate(process: u32) {
+    let _ = kill(Pid::from_raw(process.cast_signed()), Signal::SIGTERM); // It may have ended.
 }
 
 /// Starts a keeper and waits until its cluster is ready. Ctrl-C meanwhile removes the cluster.
-pub(super) fn up(flags: &UpFlags) -> Result<ExitCode, Error> {
-    let backend = flags.backend.selected()?;
-    check_cluster(&*backend, &flags.scenario()?)?;
-    backend.prepare()?;
-    let program = std::env::current_exe().map_err(not_started)?;
-    let mut command = Command::new(program);
+pub(super) fn up(_flags: &UpFlags) -> Result<ExitCode, Error> {
+    let not_started =
+        |error| Error::Backend(format!("cannot start the keeper of the cluster: {error}"));
+    let mut signals =
+        signal_hook::iterator::Signals::new([SIGINT, SIGTERM]).map_err(Error::NoSignals)?;
+    let mut command = Command::new(std::env::current_exe().map_err(not_started)?);
     command.arg("keep").args(std::env::args_os().skip(2));
-    command.stdin(Stdio::null()).stdout(Stdio::piped());
-    // The keeper outlives this program, and a later Ctrl-C at the terminal must not reach it.
-    let mut keeper = command.process_group(0).spawn().map_err(not_started)?;
-    let stdout = keeper.stdout.take().expect("it was asked for");
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(not_started)?;
-    let is_up = runtime.block_on(async {
-        let lines = tokio::task::spawn_blocking(move || {
-            let lines = BufReader::new(stdout).lines().map_while(Result::ok);
-            for line in lines {
-                if line == READY {
-                    return true;
-                } else {
-                    print(&format!("{line}\n"))
-                }
-            }
-            false
-        });
-        tokio::select! {
-            biased;
-            () = stop::requested() => None,
-            is_up = lines => is_up.ok(),
+    // The keeper outlives this program. It must not hold its pipes, or get a later Ctrl-C.
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
+    let mut keeper = command.spawn().map_err(not_started)?;
+    let process = keeper.id();
+    std::thread::spawn(move || signals.forever().for_each(|_| terminate(process)));
+    for line in
+        BufReader::new(keeper.stdout.take().expect("it is a pipe")).lines().map_while(Result::ok)
+    {
+        if line == READY {
+            return Ok(ExitCode::SUCCESS);
         }
-    });
-    match is_up {
-        Some(true) => Ok(ExitCode::SUCCESS),
-        // The keeper has printed the reason to stderr.
-        Some(false) => Ok(ExitCode::from(code_of(&mut keeper))),
-        None => {
-            let keeper_process = i32::try_from(keeper.id()).ok().and_then(Known::find);
-            if let Some(process) = keeper_process {
-                process.signal(Signal::TERM);
-            }
-            let _ = keeper.wait();
-            runtime.shutdown_background();
-            Err(Error::Interrupted)
-        }
+        print(&format!("{line}\n"));
     }
+    let mut why = String::new();
+    let _ = keeper.stderr.take().expect("it is a pipe").read_to_string(&mut why);
+    let _ = keeper.wait();
+    let why = why.trim_end().strip_prefix("error: ").map(str::to_owned);
+    Err(why.map_or(Error::Interrupted, Error::Backend))
 }
 
-fn code_of(keeper: &mut Child) -> u8 {
-    let status = keeper.wait().ok().and_then(|status| status.code());
-    let code = status.and_then(|code| u8::try_from(code).ok());
-    code.unwrap_or(super::USAGE)
-}
-
-fn not_started(source: std::io::Error) -> BackendError {
-    BackendError::NotStarted { program: "the keeper of the cluster".to_owned(), source }
-}
-
-/// The keeper: starts the cluster, prints its addresses, and removes it when the process is stdout
-/// to end.
+/// The keeper: starts the cluster, prints its addresses, and removes it at SIGTERM.
 pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
-    let backend = flags.backend.selected()?;
-    let scenario = flags.scenario()?;
-    backend.keep(&scenario, &|lines| {
-        let mut text = lines.join("\n");
-        let fencing = scenario.fencing().name();
-        let config = &scenario.cluster.config;
-        let (shards, n, q) = (config.shards, config.replication_factor, config.write_quorum);
-        text.push_str(&format!(
-            "\n{shards} shards, N = {n}, Q = {q}, fencing {fencing}; remove it with `cargo scenarios down`\n{READY}\n"
-        ));
-        let mut out = std::io::stdout().lock();
-        // The program that started the keeper may have exited. Then there is no reader.
-        let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
-    })?;
+    let systems = flags.selection.systems(None, flags.system.as_slice())?;
+    let backend = real_backend(flags.backend.as_deref(), &systems)?;
+    let mut scenario = systems[0].find_one(&flags.scenario)?;
+    (scenario.faults, scenario.random) = (Vec::new(), None);
+    let scenario = crate::runner::fit(&backend, scenario, crate::runner::MEMORY_LIMIT)?;
+    if let Some(code) = enter(&backend)? {
+        return Ok(code);
+    }
+    let is_up = |layout: &Layout| {
+        #[cfg(target_os = "linux")]
+        let process = crate::backend::real::namespaces::outer_id();
+        #[cfg(not(target_os = "linux"))]
+        let process = std::process::id();
+        let (sandbox, has_namespace) = (layout.sandbox(), backend.name() == "local");
+        let (file, keeper) = (sandbox.dir().join(KEEPER), Keeper { process, has_namespace });
+        std::fs::write(&file, serde_json::json!(keeper).to_string()).map_err(unusable(&file))?;
+        let mut text = format!("cluster {} of {} is ready\n", sandbox.number(), scenario.label());
+        for host in layout.hosts() {
+            text += &format!(
+                "{:<14} {:<16} {}\n",
+                host.to_string(),
+                layout.ip(host),
+                layout.dir(host).display()
+            );
+        }
+        if has_namespace {
+            text += "Its network is its own: `splitbrain exec COMMAND` runs a command there, `splitbrain exec` a shell.\n";
+        }
+        print(&format!("{text}`splitbrain down` removes it.\n{READY}\n"));
+        Ok(())
+    };
+    backend
+        .keep(&scenario, is_up)
+        .map_err(|why| Error::Backend(format!("the cluster did not start: {why}")))?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Flags of `down`.
-#[derive(Clone, Debug, Args)]
-pub(super) struct DownFlags {
-    /// Remove only clusters of this backend
-    #[arg(long, value_name = "BACKEND")]
-    backend: Option<BackendFlag>,
+/// The clusters of `up`, by their numbers.
+fn keepers() -> Result<Vec<(u8, Keeper)>, Error> {
+    let keeper = |(number, found)| match found {
+        Found::Owned(dir) => Some((number, Keeper::of(&dir)?)),
+        Found::Removed(_) => None,
+    };
+    Ok(Sandbox::all().map_err(Error::Backend)?.into_iter().filter_map(keeper).collect())
 }
 
-/// Removes every cluster that `up` has left running, and the remains of earlier runs. Active runs
-/// are not affected.
-pub(super) fn down(flags: &DownFlags) -> Result<ExitCode, Error> {
-    let concerns = |backend: &str| match flags.backend {
-        None => true,
-        Some(BackendFlag::Local) => backend == "local",
-        Some(BackendFlag::Docker) => backend == "docker",
-        Some(BackendFlag::Sim) => false,
+/// Replaces this program by a command in the network of a cluster.
+pub(super) fn exec(flags: &ExecFlags) -> Result<ExitCode, Error> {
+    let mut keepers = keepers()?;
+    keepers.retain(|(number, _)| flags.cluster.is_none_or(|wanted| wanted == *number));
+    let [(_, _keeper)] = &keepers[..] else {
+        return Err(Error::Usage(match listed(keepers.iter().map(|(number, _)| number)) {
+            _ if keepers.is_empty() => {
+                "there is no such cluster; start one with `splitbrain up`".to_owned()
+            }
+            numbers => format!("several clusters are up; name one of {numbers} with --cluster"),
+        }));
     };
-    let mut said = String::new();
-    let mut kept = Vec::new();
-    for site in Found::all(&sites_dir()) {
-        let dir = site.dir().display();
-        if site.is_owned() && site.purpose() == Some(Purpose::Run) {
-            said.push_str(&format!("{dir} belongs to an active run: kept\n"));
-            kept.extend(site.project().map(str::to_owned));
-        } else if concerns(&site.backend()) {
-            if let Some(owner) = site.owner() {
-                end(owner);
-            }
-            if let Some(project) = site.project() {
-                Docker::find()?.remove(project)?;
-            }
-            site.remove()?;
-            said.push_str(&format!("removed {dir}\n"));
-        }
+    #[cfg(target_os = "linux")]
+    if _keeper.has_namespace {
+        let joined = crate::backend::real::namespaces::join(_keeper.process);
+        joined.map_err(|error| {
+            Error::Backend(format!("cannot enter the network of the cluster: {error}"))
+        })?;
     }
-    // Containers whose directory is gone are found by their label.
-    if concerns("docker")
-        && let Ok(docker) = Docker::find()
-    {
-        for project in docker.projects()?.iter().filter(|it| !kept.contains(it)) {
-            docker.remove(project)?;
-            said.push_str(&format!("removed the containers of {project}\n"));
-        }
+    let shell = [std::env::var("SHELL").unwrap_or_else(|_| "sh".to_owned())];
+    let words = if flags.command.is_empty() { &shell[..] } else { &flags.command };
+    let error = Command::new(&words[0]).args(&words[1..]).exec();
+    Err(Error::Usage(format!("cannot run {}: {error}", words[0])))
+}
+
+/// Removes every cluster that `up` has left running, and the remains of runs that were killed.
+/// Active runs are not affected.
+#[expect(clippy::disallowed_methods, reason = "it waits for real processes")]
+pub(super) fn down() -> Result<ExitCode, Error> {
+    let mut said = String::new();
+    for (number, found) in Sandbox::all().map_err(Error::Backend)? {
+        said += &match found {
+            Found::Owned(dir) if let Some(keeper) = Keeper::of(&dir) => {
+                terminate(keeper.process);
+                let began = Instant::now();
+                while keepers()?.iter().any(|(other, _)| *other == number) {
+                    if began.elapsed() > ENDS_TIMEOUT {
+                        let process = keeper.process;
+                        return Err(Error::Backend(format!(
+                            "cluster {number} does not end; run `kill -KILL {process}`"
+                        )));
+                    }
+                    std::thread::sleep(POLL_INTERVAL);
+                }
+                format!("removed cluster {number}\n")
+            }
+            Found::Owned(dir) => format!("{} belongs to an active run: kept\n", dir.display()),
+            Found::Removed(dir) => {
+                Docker::find()
+                    .map_or(Ok(()), |docker| docker.remove(number))
+                    .map_err(Error::Backend)?;
+                format!("removed {}\n", dir.display())
+            }
+        };
     }
     print(if said.is_empty() { "there is nothing to remove\n" } else { &said });
     Ok(ExitCode::SUCCESS)
-}
-
-/// Asks a process to exit, and kills it after a timeout.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "it waits for a real process, and nothing else goes on meanwhile"
-)]
-fn end(process: &Known) {
-    process.signal(Signal::TERM);
-    let began = Instant::now();
-    while process.lives() {
-        if began.elapsed() > ENDS_TIMEOUT {
-            return process.kill();
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
 }

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! A disk fault that never hits counts as never fired. After a failed sync, or a write that found
-//! no space, the node must stop by itself, and the nemesis does not stop it: this is part of the
-//! test. The node is not started again before the end of the fault. If a disk is already full when
+//! no space, the node may stop by itself. With `stops_on_error` in the system file it must: the
+//! nemesis does not stop it. The node is not started again before the end of the fault. If a disk is already full when
 //! another fault fills it, its node stays down until both faults are over.
 
 use std::collections::BTreeSet;
@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use checker::NodeEventKind;
 use futures::future::join_all;
-use kv_core::Fencing;
+
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::{ActiveFaults, FaultResult, Nemesis, POLL_INTERVAL};
-use crate::backend::Endpoint;
+use crate::cluster::Endpoint;
 use crate::scenario::{BitFlipTarget, DiskFault, End, Fault, ScheduledFault};
 use crate::seed::stream;
 
@@ -67,14 +67,14 @@ impl Nemesis {
         let scheduled = &self.scenario.faults[index];
         let disks = nodes.into_iter().map(|node| Disk { index, node, fault });
         let disks: Vec<Disk> = disks.collect();
-        let start_timeout = self.start_timeout(scheduled);
+        let start_timeout = self.start_timeout(index);
         let timeout = match scheduled.end {
             End::Until(_) => start_timeout.min(self.time_until(scheduled.end)),
             End::For(_) | End::WithTheWorkload => start_timeout,
         };
         let results = join_all(disks.iter().map(|disk| self.break_disk(*disk, timeout))).await;
         let mut unexpected = results.iter().find(|result| **result != FaultResult::Fired).cloned();
-        if unexpected == Some(FaultResult::Never) && self.may_miss(scheduled, fault) {
+        if unexpected == Some(FaultResult::Never) && self.may_miss(scheduled) {
             unexpected = None;
         }
         let disks = disks.into_iter().zip(results);
@@ -89,17 +89,10 @@ impl Nemesis {
         unexpected.unwrap_or(FaultResult::Fired)
     }
 
-    /// Whether a disk may stay intact. The unfenced protocol has no checkpoints and no snapshots,
-    /// because no entry is certain enough for them.
-    fn may_miss(&self, scheduled: &ScheduledFault, fault: DiskFault) -> bool {
-        let is_of_checkpoints = matches!(
-            fault,
-            DiskFault::PowerLossInCheckpoint
-                | DiskFault::PowerLossInSnapshot
-                | DiskFault::BitFlip(BitFlipTarget::Engine)
-        );
-        scheduled.start_by.is_some()
-            || is_of_checkpoints && self.scenario.fencing() == Fencing::None
+    /// Whether a disk may stay intact.
+    fn may_miss(&self, scheduled: &ScheduledFault) -> bool {
+        let rules = self.scenario.subject.rules;
+        scheduled.start_by.is_some() || rules.may_miss(&self.scenario, &scheduled.fault)
     }
 
     /// Waits until the disk has failed, and ensures that the node is down then.
@@ -128,7 +121,9 @@ impl Nemesis {
             DiskFault::LostWrites | DiskFault::LowSpace => return result, // The node keeps running.
             DiskFault::FailedFsync | DiskFault::Full => {
                 self.active.lock().await.faults.push((index, down));
-                if timeout(STOPS_TIMEOUT, self.stops(node)).await.is_err() {
+                if self.scenario.description().disk.stops_on_error
+                    && timeout(STOPS_TIMEOUT, self.stops(node)).await.is_err()
+                {
                     result = FaultResult::NodeKeptRunning(node);
                 }
             }
@@ -155,7 +150,7 @@ impl Nemesis {
     /// another fault killed it.
     async fn stops(&self, node: u64) -> bool {
         loop {
-            if self.cluster.failures().await.contains_key(&node) {
+            if self.cluster.exited().await.contains_key(&node) {
                 return true;
             }
             let active = self.active.lock().await;
@@ -215,7 +210,7 @@ impl Nemesis {
         let stopped = timeout(STOPS_TIMEOUT, self.stops(node)).await;
         if stopped == Ok(true) {
             // The node refuses to start, and stays down.
-            let why = self.cluster.failures().await.remove(&node);
+            let why = self.cluster.exited().await.remove(&node);
             self.note_disk("refusal", disk, &why.unwrap_or_default());
             return None;
         }

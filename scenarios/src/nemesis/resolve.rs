@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::targets::ResolvedTargets;
-use crate::backend::Endpoint;
+use crate::cluster::Endpoint;
 use crate::scenario::{Fault, Group};
 
 /// One direction of a link.
@@ -52,9 +52,9 @@ pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Vec<Fault<End
     cuts.collect()
 }
 
-/// Endpoints of the named group without those in `but`. If no group is named: every node and the
-/// coordination service, but not the clients. As in Jepsen, a partition separates the nodes of the
-/// store, and clients reach every node. A scenario that cuts off clients names `clients`.
+/// Endpoints of the named group without those in `but`. If no group is named: every node and
+/// service, but not the clients. As in Jepsen, a partition separates the nodes of the
+/// system, and clients reach every node. A scenario that cuts off clients names `clients`.
 fn others(
     named: Option<&Group>,
     targets: &ResolvedTargets,
@@ -62,7 +62,7 @@ fn others(
 ) -> BTreeSet<Endpoint> {
     let endpoints: BTreeSet<Endpoint> = match named {
         Some(group) => targets.endpoints(group),
-        None => targets.nodes.iter().copied().chain([Endpoint::Coordination]).collect(),
+        None => targets.nodes.iter().chain(&targets.services).copied().collect(),
     };
     endpoints.difference(but).copied().collect()
 }
@@ -119,21 +119,15 @@ fn ring(nodes: &BTreeSet<Endpoint>, targets: &ResolvedTargets) -> Vec<Link> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nemesis::targets::tests::targets;
-    use crate::scenario::Scenario;
+    use crate::nemesis::targets::tests::{scenario, targets};
 
     /// Cuts in a cluster of two shards: n1 to n3 with the writer n1, and n4 to n6 with the writer
     /// n4.
     fn cuts(partition: &str) -> Vec<String> {
         let text = format!("name = \"x\"\n[[fault]]\nat = \"1s\"\npartition = {{ {partition} }}\n");
-        let scenario = Scenario::parse("x", "x.toml", &text).unwrap();
-        let name = |endpoint| match endpoint {
-            Endpoint::Node(id) => format!("n{id}"),
-            Endpoint::Coordination => "coordination".to_owned(),
-            Endpoint::Clients => "clients".to_owned(),
-        };
+        let scenario = scenario(&text);
         let cut = |fault| match fault {
-            Fault::OneWay { from, to: Some(to) } => format!("{}>{}", name(from), name(to)),
+            Fault::OneWay { from, to: Some(to) } => format!("{from}>{to}"),
             other => panic!("{other:?} is no cut"),
         };
         let mut cuts: Vec<String> =

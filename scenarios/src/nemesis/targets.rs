@@ -6,7 +6,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
-use crate::backend::{Endpoint, Roles, TestCluster};
+use crate::cluster::{Endpoint, Roles, Shard};
 use crate::scenario::{Fault, Group, Scenario, Target};
 use crate::seed::stream;
 
@@ -18,6 +18,8 @@ pub(super) struct ResolvedTargets {
     pub(super) members: BTreeMap<u16, Vec<Endpoint>>,
     /// All nodes, in an order drawn from the seed.
     pub(super) nodes: Vec<Endpoint>,
+    /// All services.
+    pub(super) services: Vec<Endpoint>,
 }
 
 impl ResolvedTargets {
@@ -26,40 +28,25 @@ impl ResolvedTargets {
     pub(super) fn find(
         fault: &Fault,
         scenario: &Scenario,
-        cluster: &dyn TestCluster,
-        seed: u64,
-        fault_index: usize,
-    ) -> Option<Self> {
-        // A shard may not exist yet.
-        let shards = (0..scenario.cluster.shards_max())
-            .filter_map(|shard| Some((shard, cluster.shard(u32::from(shard))?)));
-        let shards = shards.collect();
-        let node_count = scenario.cluster.nodes;
-        Self::among(fault, &shards, node_count, seed, fault_index)
-    }
-
-    fn among(
-        fault: &Fault,
-        shards: &BTreeMap<u16, Roles>,
-        node_count: u16,
+        roles: &Roles,
         seed: u64,
         fault_index: usize,
     ) -> Option<Self> {
         let mut rng = stream(seed, "roles", fault_index as u64);
         let mut targets = Self {
-            nodes: (1..=u64::from(node_count)).map(Endpoint::Node).collect(),
+            nodes: (1..=u64::from(scenario.cluster.nodes)).map(Endpoint::Node).collect(),
+            services: scenario.description().services.names().map(Endpoint::Service).collect(),
             ..Self::default()
         };
-        for (shard, roles) in shards {
+        for (shard, Shard { members, .. }) in &roles.shards {
             // The order is drawn from the seed: the first half and one more are the majority.
-            let mut members: Vec<Endpoint> =
-                roles.members.iter().copied().map(Endpoint::Node).collect();
+            let mut members: Vec<Endpoint> = members.iter().copied().map(Endpoint::Node).collect();
             members.shuffle(&mut rng);
             targets.members.insert(*shard, members);
         }
         for target in fault.targets().into_iter().flat_map(|group| group.0) {
             if !targets.endpoints.contains_key(&target) {
-                let endpoints = targets.resolve(target, shards, &mut rng)?;
+                let endpoints = targets.resolve(target, roles, &mut rng)?;
                 targets.endpoints.insert(target, endpoints);
             }
         }
@@ -70,7 +57,7 @@ impl ResolvedTargets {
     fn resolve(
         &self,
         target: Target,
-        shards: &BTreeMap<u16, Roles>,
+        roles: &Roles,
         rng: &mut StdRng,
     ) -> Option<BTreeSet<Endpoint>> {
         let node = |id| BTreeSet::from([Endpoint::Node(id)]);
@@ -79,15 +66,18 @@ impl ResolvedTargets {
             let members = self.members.get(&shard)?;
             Some(members.split_at(members.len() / 2 + 1))
         };
-        Some(match target {
-            Target::Writer(shard) => node(shards.get(&shard)?.writer?),
+        Some(match target.in_full() {
+            Target::Short(_) => unreachable!("it stands for another target"),
+            Target::Writer(shard) => node(roles.shards.get(&shard)?.leader?),
             Target::Replica(shard, index) => {
-                let Roles { writer, members, .. } = shards.get(&shard)?;
-                let writer = (*writer)?;
+                let Shard { leader, members } = roles.shards.get(&shard)?;
+                let writer = (*leader)?;
                 let mut replicas = members.iter().filter(|member| **member != writer);
                 node(*replicas.nth(usize::from(index))?)
             }
-            Target::Elector(shard) => node(shards.get(&shard)?.elector?),
+            Target::Role(..) => {
+                roles.named.get(&target)?.iter().copied().map(Endpoint::Node).collect()
+            }
             Target::Shard(shard) => all(self.members.get(&shard)?),
             Target::Majority(shard) => all(halves(shard)?.0),
             Target::Minority(shard) => all(halves(shard)?.1),
@@ -103,7 +93,7 @@ impl ResolvedTargets {
                 idle.get(..usize::from(count))?.iter().copied().collect()
             }
             Target::All => all(&self.nodes),
-            Target::Coordination => [Endpoint::Coordination].into(),
+            Target::Service(name) => [Endpoint::Service(name)].into(),
             Target::Clients => [Endpoint::Clients].into(),
         })
     }
@@ -127,24 +117,27 @@ impl ResolvedTargets {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use crate::scenario::Subject;
+    use crate::system::System;
+
+    pub(in crate::nemesis) fn scenario(text: &str) -> Scenario {
+        Subject::new(System::find("kv").unwrap().leak()).parse("x", "x.toml", text).unwrap()
+    }
 
     /// Resolved targets of a scenario's first fault. The writer of n1 to n3 is n1, and the writer
     /// of n4 to n6 is n4.
     pub(in crate::nemesis) fn targets(scenario: &Scenario) -> ResolvedTargets {
-        let roles = |shard: u64| Roles {
-            writer: Some(3 * shard + 1),
-            members: (1..=3).map(|index| 3 * shard + index).collect(),
-            elector: (shard == 1).then_some(5),
-        };
-        let shards = BTreeMap::from([(0, roles(0)), (1, roles(1))]);
-        ResolvedTargets::among(&scenario.faults[0].fault, &shards, 6, 7, 0).unwrap()
+        let shard =
+            |first: u64| Shard { leader: Some(first), members: (first..first + 3).collect() };
+        let roles = Roles { shards: [(0, shard(1)), (1, shard(4))].into(), ..Roles::default() };
+        ResolvedTargets::find(&scenario.faults[0].fault, scenario, &roles, 7, 0).unwrap()
     }
 
     #[test]
     fn roles_are_found_in_the_order_of_ids_and_chances_repeat_themselves() {
         let text = "name = \"x\"\n[[fault]]\nat = \"1s\"\n\
                     kill = [\"replica(1, 1)\", \"any\", \"any(0)\", \"majority(1)\", \"minority(1)\"]\n";
-        let scenario = Scenario::parse("x", "x.toml", text).unwrap();
+        let scenario = scenario(text);
         let found = targets(&scenario);
         assert_eq!(found, targets(&scenario));
         let nodes = |target| found.endpoints(&Group(vec![target]));
@@ -158,9 +151,9 @@ pub(super) mod tests {
     #[test]
     fn targets_are_not_resolved_while_a_role_is_vacant() {
         let text = "name = \"x\"\n[[fault]]\nat = \"1s\"\nkill = \"writer(0)\"\n";
-        let scenario = Scenario::parse("x", "x.toml", text).unwrap();
-        let roles = Roles { writer: None, members: (1..=3).collect(), elector: None };
-        let shards = BTreeMap::from([(0, roles)]);
-        assert_eq!(ResolvedTargets::among(&scenario.faults[0].fault, &shards, 6, 7, 0), None);
+        let scenario = scenario(text);
+        let shards = [(0, Shard { leader: None, members: (1..=3).collect() })].into();
+        let roles = Roles { shards, ..Roles::default() };
+        assert_eq!(ResolvedTargets::find(&scenario.faults[0].fault, &scenario, &roles, 7, 0), None);
     }
 }

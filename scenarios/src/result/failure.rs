@@ -33,6 +33,20 @@ pub enum Failure {
         /// Description of the fault.
         what: String,
     },
+    /// A fault was due, but no node had the role that it targets.
+    NoTarget {
+        /// Number of the fault in the scenario, from 1.
+        fault: usize,
+        /// Description of the fault.
+        what: String,
+        /// What is known about its targets.
+        why: String,
+    },
+    /// A client, a probe or a service does not work.
+    Broken {
+        /// The process, what it did, and the end of its log.
+        what: String,
+    },
     /// A fault could not be injected or healed.
     FaultFailed {
         /// The fault, and the error.
@@ -40,7 +54,7 @@ pub enum Failure {
     },
     /// A step of a directed run was not possible: the run took another course.
     StepMissed {
-        /// Number of the step, from 1. It is 0 if directed mode could not begin.
+        /// Number of the step, from 1.
         step: usize,
         /// Description of the step.
         what: String,
@@ -82,7 +96,7 @@ pub enum Failure {
         /// Description of the disk fault.
         what: String,
     },
-    /// The cluster was quiet for some seconds, and still has not finished what it began.
+    /// The cluster has not come to rest after the last fault.
     Unfinished {
         /// Description of the unfinished work.
         what: String,
@@ -113,6 +127,8 @@ impl Failure {
             | Self::NoOkRead
             | Self::NoOkWrite
             | Self::NeverFired { .. }
+            | Self::NoTarget { .. }
+            | Self::Broken { .. }
             | Self::FaultFailed { .. }
             | Self::StepMissed { .. } => true,
             Self::Interrupted
@@ -140,7 +156,8 @@ impl Failure {
             Self::TooFewOk { .. } => "too few ok",
             Self::NoOkRead => "no ok read",
             Self::NoOkWrite => "no ok write",
-            Self::NeverFired { .. } => "a fault never fired",
+            Self::NeverFired { .. } | Self::NoTarget { .. } => "a fault never fired",
+            Self::Broken { .. } => "a process does not work",
             Self::FaultFailed { .. } => "a fault failed",
             Self::StepMissed { .. } => "a step was missed",
             Self::NotRecovered { .. } => "not recovered",
@@ -178,6 +195,9 @@ impl fmt::Display for Failure {
             Self::NeverFired { fault, what } => {
                 write!(f, "vacuous: fault {fault} never fired ({what})")
             }
+            Self::NoTarget { fault, what, why } => {
+                write!(f, "vacuous: fault {fault} never fired ({what}): {why}")
+            }
             Self::FaultFailed { why } => {
                 write!(f, "a fault could not be injected or healed: {why}")
             }
@@ -191,14 +211,15 @@ impl fmt::Display for Failure {
                 )
             }
             Self::Unreadable { what } => write!(f, "{what} cannot be read after the last fault"),
-            Self::Operator { what } | Self::BrokenPromise { what } => f.write_str(what),
+            Self::Operator { what }
+            | Self::BrokenPromise { what }
+            | Self::Broken { what }
+            | Self::Unfinished { what } => f.write_str(what),
             Self::NodeStopped { node, why } => write!(f, "n{node} stopped by itself: {why}"),
             Self::NodeKeptRunning { node, what } => {
                 write!(f, "n{node} kept running after its disk had failed ({what})")
             }
-            Self::Unfinished { what } => {
-                write!(f, "some seconds after the last operation, {what}")
-            }
+
             Self::Invariant { what } => write!(f, "an invariant of the protocol is broken: {what}"),
             Self::Panicked { message } => write!(f, "panicked: {message}"),
             Self::BadHistory { why } => write!(f, "the history contradicts itself: {why}"),

@@ -1,21 +1,16 @@
-//! What the documentation promises to work during a fault does work then.
+//! What a system promises to work during a fault does work then.
 //!
 //! The guarantee `availability` covers writes while enough members are healthy. These promises go
-//! beyond it, and hold while the fault is the only one:
-//!
-//! | fault | what still works | page |
-//! |---|---|---|
-//! | the coordination service is down | everything | `docs/coordination.md` |
-//! | a disk is low on space | reads and deletes | `docs/storage.md` |
-//! | a disk is slow | reads | `docs/operating.md` |
+//! beyond it, and hold while the fault is the only one. A system file has one: everything works
+//! while an `optional` service is down.
 
 use std::collections::BTreeMap;
 
-use checker::{Event, EventKind, Level, NodeEvent, NodeEventKind};
-use kv_core::Fencing;
+use checker::{Event, EventKind, Guarantee, Level, NodeEvent, NodeEventKind};
 
+use crate::record::RunRecorder;
 use crate::result::Failure;
-use crate::scenario::{DiskFault, Fault, Scenario, Target};
+use crate::scenario::Scenario;
 
 /// Time in which the cluster recovers from an earlier fault, in nanoseconds.
 const RECOVERY_NS: u64 = 10_000_000_000;
@@ -25,13 +20,16 @@ const FAILED_MIN: usize = 8;
 /// Returns the first broken promise.
 pub(super) fn check(
     scenario: &Scenario,
+    record: &RunRecorder,
     history: &[Event],
     events: &[NodeEvent],
 ) -> Option<Failure> {
-    if scenario.fencing() != Fencing::Epoch || scenario.has_operator() {
+    let is_promising = scenario.description().events.is_none()
+        || scenario.description().is_promised(Guarantee::Availability.into());
+    if !is_promising || scenario.faults.iter().any(|it| it.fault.is_command()) {
         return None;
     }
-    let periods = periods(events);
+    let (periods, rules) = (periods(events), scenario.subject.rules);
     periods.iter().find_map(|(index, &(begin, end))| {
         let overlaps = |(from, to): &(u64, u64)| *from < end && to + RECOVERY_NS > begin;
         if periods.iter().any(|(other, period)| other != index && overlaps(period)) {
@@ -42,8 +40,12 @@ pub(super) fn check(
         let is_during = |event: &&Event| (begin.midpoint(end)..end).contains(&event.time);
         let completions = history.iter().filter(|event| event.kind != EventKind::Invoke);
         let mut outcomes: BTreeMap<(u32, String), Vec<EventKind>> = BTreeMap::new();
-        for event in completions.filter(is_during).filter(|event| is_promised(fault, event)) {
-            let shard = scenario.shard_of(event.key.as_deref()?);
+        for event in completions
+            .filter(is_during)
+            .filter(|it| &*it.f != "cas")
+            .filter(|it| rules.is_promised(scenario, fault, it))
+        {
+            let shard = event.key.as_deref().and_then(|key| record.shard_of(key)).unwrap_or(0);
             let level = event.level.map(|level: Level| format!(" at level {level:?}"));
             let kind = format!("{:?}{}", event.f, level.unwrap_or_default()).to_lowercase();
             outcomes.entry((shard, kind)).or_default().push(event.kind);
@@ -54,17 +56,6 @@ pub(super) fn check(
         let what = format!("no {kind} of shard {shard} was ok while {fault}");
         Some(Failure::BrokenPromise { what })
     })
-}
-
-fn is_promised(fault: &Fault, event: &Event) -> bool {
-    match fault {
-        Fault::Kill(group) => group.0 == [Target::Coordination],
-        Fault::Disk { node, fault: DiskFault::LowSpace } => {
-            &*event.f != "write" && matches!(node.0[..], [one] if one.is_single())
-        }
-        Fault::SlowDisk { .. } => matches!(event.level, Some(Level::Lease | Level::Quorum)),
-        _ => false,
-    }
 }
 
 /// The begin and the end of each fault that has fired, by its number.

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use super::Problem;
+use crate::problem::LineError;
 
 /// Error that prevents the use of a scenario.
 #[derive(Debug, thiserror::Error)]
@@ -19,15 +19,8 @@ pub enum ScenarioError {
         known: String,
     },
     /// A line of a scenario file is invalid.
-    #[error("{file}:{line}: {problem}")]
-    Line {
-        /// The file.
-        file: String,
-        /// Line number, from 1.
-        line: usize,
-        /// Problem in that line.
-        problem: Problem,
-    },
+    #[error(transparent)]
+    Line(#[from] LineError),
     /// No scenario has this name.
     #[error(
         "there is no scenario \"{name}\"; the suite has {known}, and a file is named by its path"

@@ -1,10 +1,12 @@
-//! Expected verdict of each guarantee, by fencing mode.
+//! Expected verdict of each guarantee, by variant.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use checker::Guarantee;
-use kv_core::Fencing;
+use checker::{Consistency, Guarantee};
+
+use super::Scenario;
+use crate::check::Check;
 
 /// Expected verdict of a guarantee over all seeds of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,46 +45,30 @@ impl fmt::Display for Expected {
     }
 }
 
-/// Expectations that a scenario states, by fencing mode.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Expectations {
-    /// Under `fencing = "epoch"`.
-    pub epoch: BTreeMap<Guarantee, Expected>,
-    /// Under `fencing = "none"`.
-    pub none: BTreeMap<Guarantee, Expected>,
-}
+/// Expectations that a scenario states, by the name of the variant. No table is empty.
+pub type Expectations = BTreeMap<&'static str, BTreeMap<Check, Expected>>;
 
-impl Expectations {
-    /// Expected verdict of a guarantee, stated or not.
-    ///
-    /// Without a statement, a guarantee must hold under `epoch` and may be violated under `none`.
-    /// One exception also holds under `none`: a session reads its own writes as long as the writer
-    /// stays the same.
+impl Scenario {
+    /// Expected verdict of a check. Unless the scenario states one, it must hold if the system
+    /// promises it.
     #[must_use]
-    pub fn of(&self, fencing: Fencing, guarantee: Guarantee) -> Expected {
-        let (named, unnamed) = match (fencing, guarantee) {
-            (Fencing::Epoch, _) => (&self.epoch, Expected::Holds),
-            (Fencing::None, Guarantee::ReadYourWritesStable) => (&self.none, Expected::Holds),
-            (Fencing::None, _) => (&self.none, Expected::Any),
+    pub fn expected(&self, check: impl Into<Check>) -> Expected {
+        let check = check.into();
+        // A system that promises this of its registers promises the other one, too.
+        let implied_by = match check {
+            Check::Set => Guarantee::NoLostWrite.into(),
+            Check::Isolation(Consistency::StrictSerializable) => Guarantee::Linearizable.into(),
+            _ => check,
         };
-        named.get(&guarantee).copied().unwrap_or(unnamed)
+        let is_promised =
+            [check, implied_by].into_iter().any(|it| self.description().is_promised(it));
+        let stated = self.expect.get(self.variant).and_then(|stated| stated.get(&check)).copied();
+        stated.unwrap_or(if is_promised { Expected::Holds } else { Expected::Any })
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_is_not_named_holds_under_epoch_and_may_break_under_none() {
-        let mut expectations = Expectations::default();
-        for guarantee in Guarantee::ALL {
-            assert_eq!(expectations.of(Fencing::Epoch, guarantee), Expected::Holds);
-        }
-        let none = |guarantee| expectations.of(Fencing::None, guarantee);
-        assert_eq!(none(Guarantee::NoLostWrite), Expected::Any);
-        assert_eq!(none(Guarantee::ReadYourWritesStable), Expected::Holds);
-        expectations.none.insert(Guarantee::NoLostWrite, Expected::Violated);
-        assert_eq!(expectations.of(Fencing::None, Guarantee::NoLostWrite), Expected::Violated);
+    /// Whether a run fails if the cluster does not serve again after the last fault.
+    #[must_use]
+    pub fn must_recover(&self) -> bool {
+        self.description().events.is_none() || self.expected(Guarantee::Recovery) == Expected::Holds
     }
 }

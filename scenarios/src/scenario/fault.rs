@@ -3,18 +3,17 @@
 //! A scenario names roles, so its faults have the type `Fault<Group>`. When a fault starts, the
 //! nemesis resolves it to faults of single endpoints, which the backend injects.
 
-pub(super) mod command;
 pub(super) mod disk;
 pub(super) mod file;
 
 use std::fmt;
 use std::time::Duration;
 
-use self::command::{AdminAction, Resharding};
 use self::disk::DiskFault;
-
-use super::HumanDuration;
-use super::target::Group;
+use super::Scenario;
+use super::target::{Group, Target};
+use crate::system::{ActionRule, text};
+use crate::units::HumanDuration;
 
 /// Fault to inject. `T` is its target: roles in a scenario, a single endpoint in a running cluster.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,7 +22,7 @@ pub enum Fault<T = Group> {
     Isolate {
         /// Group to isolate.
         group: T,
-        /// Other side of the cut. Default: every other node and the coordination service. Clients
+        /// Other side of the cut. Default: every other node and service. Clients
         /// are cut off only if they are named.
         from: Option<T>,
     },
@@ -33,7 +32,7 @@ pub enum Fault<T = Group> {
     OneWay {
         /// The senders.
         from: T,
-        /// The receivers. Default: every other node and the coordination service.
+        /// The receivers. Default: every other node and service.
         to: Option<T>,
     },
     /// Divides the other members of each shard into two halves. Only the bridge still reaches both.
@@ -59,8 +58,7 @@ pub enum Fault<T = Group> {
     Kill(T),
     /// Kills the process and starts it again at once.
     Restart(T),
-    /// Asks the process to stop, as SIGTERM does. A writer hands its role over first. The process
-    /// starts again at the end.
+    /// Asks the process to stop, as SIGTERM does. The process starts again at the end.
     Stop(T),
     /// Pauses the process, as SIGSTOP does, and resumes it at the end.
     Pause(T),
@@ -70,29 +68,6 @@ pub enum Fault<T = Group> {
     /// Starts a copy of the machine, with its disk, beside the original. Both have the same id. The
     /// copy is killed at the end.
     Clone(T),
-    /// Expires the session with the coordination service at once.
-    SessionLoss(T),
-    /// An operator replaces the member by an idle node (R18).
-    ReplaceMember(T),
-    /// An operator drains the node: an idle one takes its place, and it gets no other role.
-    Drain(T),
-    /// An operator moves slots, or adds or removes a shard.
-    Reshard(Resharding),
-    /// An operator removes the member from its shard.
-    RemoveMember(T),
-    /// An operator runs another command.
-    Admin(AdminAction),
-    /// The nodes lose their disks at once, and start on empty ones at the end. If their shard
-    /// cannot elect a writer then, an operator accepts the loss.
-    LostDisks(T),
-    /// The coordination service loses its data. At the end, an operator restores the records as the
-    /// runbook says.
-    LostRecords {
-        /// The age of the backup with which the service returns. Without one, it returns empty.
-        backup: Option<Duration>,
-        /// Whether it returns before the operator has stopped the nodes. They must notice.
-        while_running: bool,
-    },
     /// Moves the clock forward and changes its rate.
     Clock {
         /// Nodes whose clocks change.
@@ -103,8 +78,6 @@ pub enum Fault<T = Group> {
         /// at the end.
         drift_ppm: i64,
     },
-    /// Delays every reply of the coordination service by up to this time.
-    SlowCoordination(Duration),
     /// Adds a delay to every sync of the disk.
     SlowDisk {
         /// Nodes whose disks are slow.
@@ -119,6 +92,51 @@ pub enum Fault<T = Group> {
         /// Type of the disk fault.
         fault: DiskFault,
     },
+    /// A fault that the system defines.
+    Action(Action<T>),
+}
+
+/// An action of the system, with its value in the scenario.
+#[derive(Clone)]
+pub struct Action<T = Group> {
+    /// Its name in the system file.
+    pub name: &'static str,
+    /// Its definition under the default variant.
+    pub rule: &'static ActionRule,
+    /// The target, if it takes one.
+    pub target: Option<T>,
+    /// The argument, if it takes one.
+    pub argument: Option<toml::Value>,
+}
+
+impl<T> Action<T> {
+    /// Whether a variant has the action.
+    #[must_use]
+    pub fn exists_in(&self, variant: &str) -> bool {
+        self.rule.variants.as_ref().is_none_or(|all| all.iter().any(|it| it.get_ref() == variant))
+    }
+}
+
+impl<T: PartialEq> PartialEq for Action<T> {
+    fn eq(&self, other: &Self) -> bool {
+        (self.name, &self.target, &self.argument) == (other.name, &other.target, &other.argument)
+    }
+}
+
+impl<T: fmt::Debug> fmt::Debug for Action<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple(self.name).field(&self.target).field(&self.argument).finish()
+    }
+}
+
+impl<T: fmt::Display> fmt::Display for Action<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let value = self.target.as_ref().map(T::to_string).or(self.argument.as_ref().map(text));
+        match &self.rule.title {
+            Some(title) => f.write_str(&title.render(|_| value.clone())),
+            None => write!(f, "{}: {}", self.name, value.unwrap_or_default()),
+        }
+    }
 }
 
 /// Link conditions for single messages. Probabilities are from 0 to 1.
@@ -155,35 +173,19 @@ pub enum FaultKind {
     Suspend,
     /// Runs a copy of a node.
     Clone,
-    /// Expires a session.
-    SessionLoss,
-    /// Replaces a member of a shard.
-    ReplaceMember,
-    /// Drains a node.
-    Drain,
-    /// Moves slots between shards.
-    Reshard,
-    /// Removes a member of a shard.
-    RemoveMember,
-    /// Runs another command of an operator.
-    Admin,
-    /// Loses disks for good.
-    LostDisks,
-    /// Loses the data of the coordination service.
-    LostRecords,
     /// Changes a clock.
     Clock,
-    /// Delays the replies of the coordination service.
-    SlowCoordination,
     /// Delays the syncs of a disk.
     SlowDisk,
     /// Makes a disk fail.
     Disk,
+    /// The system's action of this name.
+    Action(&'static str),
 }
 
 impl FaultKind {
-    /// All types, in the order in which messages list them.
-    pub const ALL: [Self; 21] = [
+    /// The types that every system has, in the order in which messages list them.
+    pub const COMMON: [Self; 12] = [
         Self::Partition,
         Self::Network,
         Self::PowerLoss,
@@ -193,16 +195,7 @@ impl FaultKind {
         Self::Pause,
         Self::Suspend,
         Self::Clone,
-        Self::SessionLoss,
-        Self::ReplaceMember,
-        Self::Drain,
-        Self::Reshard,
-        Self::RemoveMember,
-        Self::Admin,
-        Self::LostDisks,
-        Self::LostRecords,
         Self::Clock,
-        Self::SlowCoordination,
         Self::SlowDisk,
         Self::Disk,
     ];
@@ -220,38 +213,12 @@ impl FaultKind {
             Self::Pause => "pause",
             Self::Suspend => "suspend",
             Self::Clone => "clone",
-            Self::SessionLoss => "session_loss",
-            Self::ReplaceMember => "replace_member",
-            Self::Drain => "drain",
-            Self::Reshard => "reshard",
-            Self::RemoveMember => "remove_member",
-            Self::Admin => "admin",
-            Self::LostDisks => "lost_disks",
-            Self::LostRecords => "lost_records",
+            Self::Action(name) => name,
             Self::Clock => "clock",
-            Self::SlowCoordination => "slow_coordination",
+
             Self::SlowDisk => "slow_disk",
             Self::Disk => "disk",
         }
-    }
-
-    /// Whether the fault is over at once and therefore has no end.
-    #[must_use]
-    pub fn is_instantaneous(self) -> bool {
-        matches!(self, Self::Restart | Self::SessionLoss) || self.is_command()
-    }
-
-    /// Whether the fault is a command of an operator.
-    #[must_use]
-    pub fn is_command(self) -> bool {
-        use FaultKind::{Admin, Drain, RemoveMember, ReplaceMember, Reshard};
-        matches!(self, ReplaceMember | Drain | Reshard | RemoveMember | Admin)
-    }
-
-    /// Whether the fault needs an operator, and so the fenced protocol.
-    #[must_use]
-    pub fn needs_fencing(self) -> bool {
-        self.is_command() || matches!(self, Self::LostDisks | Self::LostRecords)
     }
 }
 
@@ -279,29 +246,33 @@ impl<T> Fault<T> {
             Self::Pause(_) => FaultKind::Pause,
             Self::Suspend(_) => FaultKind::Suspend,
             Self::Clone(_) => FaultKind::Clone,
-            Self::SessionLoss(_) => FaultKind::SessionLoss,
-            Self::ReplaceMember(_) => FaultKind::ReplaceMember,
-            Self::Drain(_) => FaultKind::Drain,
-            Self::Reshard(_) => FaultKind::Reshard,
-            Self::RemoveMember(_) => FaultKind::RemoveMember,
-            Self::Admin(_) => FaultKind::Admin,
-            Self::LostDisks(_) => FaultKind::LostDisks,
-            Self::LostRecords { .. } => FaultKind::LostRecords,
+            Self::Action(action) => FaultKind::Action(action.name),
             Self::Clock { .. } => FaultKind::Clock,
-            Self::SlowCoordination(_) => FaultKind::SlowCoordination,
+
             Self::SlowDisk { .. } => FaultKind::SlowDisk,
             Self::Disk { .. } => FaultKind::Disk,
         }
     }
 
-    /// Time from the start of the fault until it affects its nodes: the age of a copy or a backup.
+    /// Name in a system's `tolerates`: that of its type, or such as `disk-full`.
     #[must_use]
-    pub fn delay(&self) -> Duration {
+    pub fn name(&self) -> String {
         match self {
-            Self::Disk { fault, .. } => fault.age().unwrap_or_default(),
-            Self::LostRecords { backup, .. } => backup.unwrap_or_default(),
-            _ => Duration::ZERO,
+            Self::Disk { fault, .. } => format!("disk-{}", fault.name()),
+            _ => self.kind().to_string(),
         }
+    }
+
+    /// Whether the fault ends by itself, so that a scenario gives it no end.
+    #[must_use]
+    pub fn is_instantaneous(&self) -> bool {
+        matches!(self, Self::Restart(_)) || matches!(self, Self::Action(it) if !it.rule.has_end())
+    }
+
+    /// Whether the fault is a command, as of an operator.
+    #[must_use]
+    pub fn is_command(&self) -> bool {
+        matches!(self, Self::Action(action) if action.rule.is_command())
     }
 
     /// Returns the same fault with other targets.
@@ -325,20 +296,13 @@ impl<T> Fault<T> {
             Self::Pause(target) => Fault::Pause(change(target)),
             Self::Suspend(target) => Fault::Suspend(change(target)),
             Self::Clone(target) => Fault::Clone(change(target)),
-            Self::SessionLoss(target) => Fault::SessionLoss(change(target)),
-            Self::ReplaceMember(target) => Fault::ReplaceMember(change(target)),
-            Self::Drain(target) => Fault::Drain(change(target)),
-            Self::Reshard(resharding) => Fault::Reshard(resharding),
-            Self::RemoveMember(target) => Fault::RemoveMember(change(target)),
-            Self::Admin(action) => Fault::Admin(action),
-            Self::LostDisks(target) => Fault::LostDisks(change(target)),
-            Self::LostRecords { backup, while_running } => {
-                Fault::LostRecords { backup, while_running }
+            Self::Action(Action { name, rule, target, argument }) => {
+                Fault::Action(Action { name, rule, target: target.map(change), argument })
             }
             Self::Clock { node, offset, drift_ppm } => {
                 Fault::Clock { node: change(node), offset, drift_ppm }
             }
-            Self::SlowCoordination(delay) => Fault::SlowCoordination(delay),
+
             Self::SlowDisk { node, delay } => Fault::SlowDisk { node: change(node), delay },
             Self::Disk { node, fault } => Fault::Disk { node: change(node), fault },
         }
@@ -355,23 +319,44 @@ impl<T: Clone> Fault<T> {
     }
 }
 
+impl Fault {
+    /// Whether the fault kills a service without which the system must work.
+    #[must_use]
+    pub fn kills_optional_service(&self, scenario: &Scenario) -> bool {
+        let is_optional =
+            |name| scenario.description().services.get(name).is_some_and(|it| it.optional);
+        matches!(self, Self::Kill(group) if matches!(group.0[..], [Target::Service(it)] if is_optional(it)))
+    }
+
+    /// Describes the fault, and names the services that a partition affects by default.
+    #[must_use]
+    pub fn describe(&self, scenario: &Scenario) -> String {
+        let services = scenario.description().services.names();
+        let others: Vec<&str> = [OTHERS].into_iter().chain(services).collect();
+        self.to_string().replace(OTHERS, &others.join(" and "))
+    }
+}
+
+/// The other side of a partition, unless it is named.
+const OTHERS: &str = "the other nodes";
+
 impl<T: fmt::Display> fmt::Display for Fault<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let or = |target: &Option<T>, default: &str| match target {
             Some(target) => target.to_string(),
             None => default.to_owned(),
         };
-        let others = "the other nodes and coordination";
+
         match self {
             Self::Isolate { group, from } => {
-                write!(f, "{group} is cut off from {}", or(from, others))
+                write!(f, "{group} is cut off from {}", or(from, OTHERS))
             }
             Self::Split(groups) => {
                 let groups: Vec<String> = groups.iter().map(|group| format!("[{group}]")).collect();
                 write!(f, "the network splits into {}", groups.join(" and "))
             }
             Self::OneWay { from, to } => {
-                write!(f, "messages from {from} to {} are lost", or(to, others))
+                write!(f, "messages from {from} to {} are lost", or(to, OTHERS))
             }
             Self::Bridge(group) => {
                 write!(f, "the network splits into two halves, and only {group} reaches both")
@@ -390,31 +375,10 @@ impl<T: fmt::Display> fmt::Display for Fault<T> {
             Self::Pause(target) => write!(f, "{target} is paused"),
             Self::Suspend(target) => write!(f, "{target} is suspended, and its clock stops"),
             Self::Clone(target) => write!(f, "a copy of {target}, with its disk, runs beside it"),
-            Self::ReplaceMember(target) => {
-                write!(f, "an operator replaces {target} by an idle node")
-            }
-            Self::Drain(target) => write!(f, "an operator drains {target}"),
-            Self::Reshard(resharding) => write!(f, "resharding: {resharding}"),
-            Self::RemoveMember(target) => write!(f, "an operator removes {target} from its shard"),
-            Self::Admin(action) => write!(f, "an operator's command: {action}"),
-            Self::LostDisks(target) => write!(f, "the disks of {target} are lost for good"),
-            Self::LostRecords { backup, while_running } => {
-                match backup.map(HumanDuration) {
-                    Some(age) => write!(f, "coordination returns with a backup that is {age} old")?,
-                    None => f.write_str("coordination loses its data")?,
-                }
-                f.write_str(if *while_running { " while the nodes run" } else { "" })
-            }
-            Self::SessionLoss(target) => {
-                write!(f, "{target} loses the session with the coordination service")
-            }
+            Self::Action(action) => action.fmt(f),
             Self::Clock { node, offset, drift_ppm } => {
                 let offset = HumanDuration(*offset);
                 write!(f, "the clock of {node} jumps by {offset} and drifts by {drift_ppm} ppm")
-            }
-            Self::SlowCoordination(delay) => {
-                let delay = HumanDuration(*delay);
-                write!(f, "coordination replies up to {delay} late")
             }
             Self::SlowDisk { node, delay } => {
                 let delay = HumanDuration(*delay);

@@ -1,553 +1,166 @@
-//! `random = { faults = 8, quiet_period = "6s" }`: each seed draws its own scenario.
+//! `random = { faults = 8, quiet_period = "6s" }`: each seed draws its own faults, from those that
+//! the system tolerates.
 //!
 //! Swarm testing (Groce, Zhang, Eide, Chen, Regehr, "Swarm testing", ISSTA 2012): each seed first
 //! selects a random subset of the fault types, and then draws faults from that subset only. A run
-//! with few types tests each of them more deeply. Another run shows what one type would hide. The
-//! sizes of the cluster and the workload are drawn as well. The result is an ordinary scenario,
-//! which can be kept, replayed and shrunk.
-//!
-//! Evenly distributed times rarely hit the few milliseconds in which a timeout ends. So in half of
-//! the seeds, most faults start about one timeout after the start or the end of an earlier fault,
-//! and last for about one timeout.
-//!
-//! Some seeds have idle nodes and an operator (`random/operator.rs`). A fault that leads the
-//! cluster onto a rare path, such as a repair or a migration, is often followed by another one
-//! right there.
-//!
-//! Some seeds begin with a copy of a machine. A fault of the original then lets the copy take its
-//! place, and the other faults follow.
+//! with few types tests each of them more deeply. The result is an ordinary scenario.
 
-mod operator;
-
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv::config::{ClusterConfig, Timing};
-use kv_core::Fencing;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
 use super::{
-    AdminAction, Count, Counted, DiskFault, End, Fault, FaultKind, Group, Levels, LinkConditions,
-    Mix, Scenario, ScheduledFault, Start, Target, Trigger, WriterEvent,
+    Action, DiskFault, End, Fault, FaultKind, Group, LinkConditions, Scenario, ScheduledFault,
+    Start, Target,
 };
 use crate::seed::stream;
+use crate::system::Takes;
 
 /// Limits for the drawn faults.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Random {
     /// Maximum number of faults.
     pub faults: u32,
     /// Time without faults at the end of the workload.
     pub quiet_period: Duration,
+    /// The types that the backend does not support.
+    pub without: Vec<FaultKind>,
 }
 
-/// Pairs of N and Q. The usual pair is more likely.
-const SHAPES: [(usize, usize); 9] =
-    [(1, 1), (2, 2), (3, 1), (3, 2), (3, 2), (3, 2), (3, 3), (4, 3), (5, 3)];
-/// Maximum number of nodes of a drawn cluster.
-const NODES_MAX: usize = 8;
-/// Maximum drift of a drawn clock. It is within the bound that leases allow for, so every guarantee
-/// must hold.
-const DRIFT_PPM_MAX: i64 = 9_000;
-/// Disk faults to draw. The store survives each of them on any node. `lost-writes` is missing
-/// because no store survives it, and `bit-flip` because a shard survives it only if most of its
-/// disks are intact. Replaced disks have a limit of their own.
-const DISK_FAULTS: [DiskFault; 3] = [DiskFault::FailedFsync, DiskFault::Full, DiskFault::TornTail];
-/// Age of a drawn copy of a disk. A younger one may lack writes that were synced after the last
-/// lease write, which no node can detect.
-const COPY_AGE_MS: RangeInclusive<u64> = 3_500..=5_000;
-/// Faults that may keep a node from its lease writes. Copies of disks are drawn without them.
-const WITHOUT_LEASE_WRITES: [FaultKind; 6] = [
-    FaultKind::Partition,
-    FaultKind::Kill,
-    FaultKind::Pause,
-    FaultKind::Suspend,
-    FaultKind::SessionLoss,
-    FaultKind::SlowCoordination,
-];
-/// One seed in this many has a copy of a machine, if its shards survive the loss of a disk.
-const CLONES_ONE_IN: u32 = 6;
-/// Time for which a copy runs after the fault of its original. A process that waits three session
-/// timeouts for its id stops.
-const CLONE_STAYS_MS: RangeInclusive<u64> = 2_000..=7_500;
-/// Share of the fenced seeds that have an operator.
-const OPERATOR_SHARE: f64 = 0.4;
-/// Share of the slow disks and links whose delay is near a timeout.
-const VERY_SLOW_SHARE: f64 = 0.5;
-/// Maximum number of operations for which a fault waits.
-const OK_COUNT_MAX: u64 = 300;
-/// Earliest start of a fault. Half of it is the minimum duration.
+/// Earliest start and minimum duration of a fault, in milliseconds.
 const SECOND_MS: u64 = 1_000;
-/// Maximum duration of a fault.
-const LASTS_MS_MAX: u64 = 9_000;
-/// Maximum distance of a time from the end of a timeout. An election takes about as long.
-const NEAR_MS: u64 = 200;
+/// Maximum duration of a fault, in milliseconds.
+const LASTS_MS_MAX: u64 = 6_000;
 
 impl Scenario {
     /// The scenario that a seed draws from this one, or this one if it draws nothing.
     #[must_use]
     pub fn drawn(self: &Arc<Self>, seed: u64) -> Arc<Self> {
-        let Some(random) = self.random else {
-            return self.clone();
-        };
-        let mut rng = stream(seed, "scenario", 0);
-        let mut drawn = Self::clone(self);
-        drawn.random = None;
-        let (n, q) = *SHAPES.choose(&mut rng).expect("there are shapes");
-        let shards_max = u16::try_from((NODES_MAX / n).clamp(1, 3)).expect("three at most");
-        let has_operator = stream(seed, "operator", 0).random_bool(OPERATOR_SHARE)
-            && self.fencing() == Fencing::Epoch;
-        let shards = rng.random_range(1..=shards_max);
-        let fencing = self.fencing();
-        drawn.cluster.config =
-            ClusterConfig::new(shards, n, q, None, fencing).expect("every shape is valid");
-        drawn.cluster.nodes = shards * u16::try_from(n).expect("five at most");
-        if has_operator {
-            let idle = *[1, 2, n, n + 1].choose(&mut rng).expect("there are some");
-            drawn.cluster.nodes += u16::try_from(idle).expect("six at most");
-        }
-        drawn.draw_workload(&mut rng);
-        drawn.cluster.grpc_links |= rng.random_ratio(1, 8);
-        drawn.cluster.vary_sizes |= rng.random_bool(0.5);
-        let timing = Timing::default();
-        let timeouts = [
-            timing.commit_timeout,
-            timing.election_timeout,
-            timing.quorum_timeout,
-            self.cluster.session_timeout,
-        ];
-        let mut draw = Draw {
-            near_share: if rng.random_bool(0.5) { 0.75 } else { 0.0 },
-            timeouts_ms: timeouts.map(millis),
-            changes_ms: Vec::new(),
-            latest_ms: millis(self.workload.duration.saturating_sub(random.quiet_period)),
-            shards,
-            n: u16::try_from(n).expect("five at most"),
-            nodes: drawn.cluster.nodes,
-            replacements_left: q - 1,
-            copies_disks: false,
-            calm_until_ms: None,
-            has_operator,
-            rng: &mut rng,
-        };
-        let count = draw.rng.random_range(1..=random.faults) as usize;
-        let all = Vec::from_iter(drawn_kinds());
-        let mut kinds = all.clone();
-        kinds.retain(|_| draw.rng.random_bool(0.4));
-        if kinds.is_empty() {
-            kinds.push(*all.choose(draw.rng).expect("there are kinds"));
-        }
-        draw.copies_disks = !WITHOUT_LEASE_WRITES.iter().any(|kind| kinds.contains(kind));
-        let has_clone = count >= 2 && stream(seed, "clone", 0).random_ratio(1, CLONES_ONE_IN);
-        let (first, rest) = match (has_operator, has_clone) {
-            (true, _) => draw.operations(count),
-            (false, true) => {
-                let first = draw.takeover();
-                let rest = count - first.len();
-                (first, rest)
-            }
-            (false, false) => (Vec::new(), count),
-        };
-        let mut first = first.into_iter();
-        for _ in 0..first.len() + rest {
-            let fault = first.next().unwrap_or_else(|| draw.scheduled(&kinds, &drawn.faults));
-            if !drawn.faults.contains(&fault) {
-                drawn.faults.push(fault); // A duplicate has no effect.
-            }
-        }
-        // Leases are safe only while the clocks run.
-        let suspends = |fault: &ScheduledFault| fault.fault.kind() == FaultKind::Suspend;
-        drawn.cluster.lease_reads = !drawn.faults.iter().any(suspends);
-        Arc::new(drawn)
+        let Some(limits) = &self.random else { return self.clone() };
+        let plain = Self { random: None, ..Self::clone(self) };
+        Arc::new(self.subject.rules.draw(plain, limits, seed))
     }
 
-    fn draw_workload(&mut self, rng: &mut StdRng) {
-        let workload = &mut self.workload;
-        workload.clients = rng.random_range(4..=10);
-        workload.keys = *[1, 2, 5, 16, 40].choose(rng).expect("there are some");
-        workload.ops_per_second = f64::from(rng.random_range(20..=40_u32)) / 10.0;
-        workload.mix = Mix {
-            get: rng.random_range(20..=70),
-            set: rng.random_range(20..=70),
-            delete: rng.random_range(0..=20),
+    /// The types of faults that `random` may draw for a system file. A replaced disk is not among
+    /// them, since two of them may lose data in any system. Neither are the commands of operators.
+    #[must_use]
+    pub fn drawn_kinds(&self, limits: &Random) -> Vec<FaultKind> {
+        let system = self.description();
+        let actions = system.actions.entries();
+        let actions = actions.filter(|(_, it)| it.takes != Takes::Argument && !it.is_command());
+        let kinds = FaultKind::COMMON.into_iter().chain(actions.map(|it| FaultKind::Action(it.0)));
+        let is_possible = |kind: &FaultKind| match kind {
+            FaultKind::Disk => system.tolerates("disk-full"),
+            FaultKind::Partition | FaultKind::Network if self.cluster.nodes < 2 => false,
+            _ => system.tolerates(kind.name()),
         };
-        workload.levels = Levels {
-            lease: rng.random_range(1..=60),
-            quorum: rng.random_range(0..=40),
-            local: 0,
-            replica: rng.random_range(0..=40),
-        };
+        kinds.filter(is_possible).filter(|kind| !limits.without.contains(kind)).collect()
     }
 }
 
-/// The types of faults that are drawn at any time. For the others, see [`Draw::takeover`] and
-/// [`Draw::operations`].
-fn drawn_kinds() -> impl Iterator<Item = FaultKind> {
-    FaultKind::ALL.into_iter().filter(|kind| !kind.needs_fencing() && *kind != FaultKind::Clone)
-}
-
-/// The events that show that a fault has led the cluster onto a rare path.
-fn rare_events(fault: &Fault) -> &'static [WriterEvent] {
-    use WriterEvent as Event;
-    match fault {
-        Fault::Reshard(_) | Fault::Admin(AdminAction::Automate) => {
-            &[Event::SlotsImporting, Event::SlotsFrozen, Event::SlotsImported, Event::SlotsAdopted]
-        }
-        Fault::Disk { fault: DiskFault::Replaced | DiskFault::OldCopy(_), .. }
-        | Fault::LostDisks(_) => &[Event::RepairStarted, Event::SnapshotInstalled],
-        Fault::SlowDisk { .. } => &[Event::Released],
-        fault if fault.kind().is_command() => &[Event::MembersChanged, Event::SnapshotInstalled],
-        _ => &[],
-    }
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Draws single faults.
-struct Draw<'a> {
-    /// Share of the times that are near the end of a timeout.
-    near_share: f64,
-    timeouts_ms: [u64; 4],
-    /// Times at which the faults so far start or end.
-    changes_ms: Vec<u64>,
-    /// Time by which all faults have ended.
-    latest_ms: u64,
-    shards: u16,
-    n: u16,
-    nodes: u16,
-    /// Number of disks that may still be replaced. If Q disks are replaced, a write may be lost on
-    /// every member that had it.
-    replacements_left: usize,
-    /// Whether a disk may be replaced by an older copy.
-    copies_disks: bool,
-    /// Time before which no further fault may start.
-    calm_until_ms: Option<u64>,
-    has_operator: bool,
-    rng: &'a mut StdRng,
-}
-
-impl Draw<'_> {
-    /// A copy of a machine, and a fault that ends the session of the original. No fault starts
-    /// between the two, so a lease write shows that the copy is old. Returns no faults if the
-    /// cluster or the duration does not allow them.
-    fn takeover(&mut self) -> Vec<ScheduledFault> {
-        let copied_at = self.rng.random_range(SECOND_MS..=3 * SECOND_MS);
-        let fails_at = copied_at + self.rng.random_range(COPY_AGE_MS);
-        if self.replacements_left == 0 || fails_at + LASTS_MS_MAX > self.latest_ms {
-            return Vec::new();
-        }
-        self.replacements_left -= 1;
-        self.copies_disks = false;
-        self.calm_until_ms = Some(fails_at);
-        let node = Group(vec![Target::Node(self.rng.random_range(1..=self.nodes))]);
-        let clone = Fault::Clone(node.clone());
-        let failure = match self.rng.random_range(0..5) {
-            0 => Fault::Kill(node),
-            1 => Fault::PowerLoss(node),
-            2 => Fault::Stop(node),
-            3 => Fault::Pause(node),
-            _ => Fault::Isolate { group: node, from: Some(Group(vec![Target::Coordination])) },
+pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenario {
+    let rng = &mut stream(seed, "scenario", 0);
+    let all = scenario.drawn_kinds(limits);
+    let mut kinds = all.clone();
+    kinds.retain(|_| rng.random_bool(0.4));
+    kinds.extend(all.choose(rng).filter(|_| kinds.is_empty()));
+    let latest = scenario.workload.duration - limits.quiet_period;
+    let latest_ms = u64::try_from(latest.as_millis()).expect("a workload lasts an hour at most");
+    for number in 0..rng.random_range(1..=limits.faults) {
+        let Some(kind) = kinds.choose(rng) else { break };
+        let fault = fault(&scenario, *kind, rng);
+        // The first fault comes first, and so it finds its targets. A later one may not.
+        let at_ms = match number {
+            0 => SECOND_MS,
+            _ => rng.random_range(2 * SECOND_MS..latest_ms - 2 * SECOND_MS),
         };
-        let removed_at = fails_at + self.rng.random_range(CLONE_STAYS_MS);
-        let healed_at = fails_at + self.rng.random_range(SECOND_MS..=LASTS_MS_MAX);
-        self.changes_ms.extend([fails_at, removed_at, healed_at]);
-        let during = |fault, from, until| ScheduledFault {
-            start: Start::At(Duration::from_millis(from)),
-            start_by: None,
+        let lasts_ms =
+            rng.random_range(SECOND_MS..=LASTS_MS_MAX).min(latest_ms - at_ms - SECOND_MS);
+        let (at, lasts) = (Duration::from_millis(at_ms), Duration::from_millis(lasts_ms));
+        let fault = ScheduledFault {
+            start: Start::At(at),
+            start_by: (number > 0).then_some(latest - lasts),
+            end: if fault.is_instantaneous() { End::WithTheWorkload } else { End::For(lasts) },
             fault,
-            end: End::Until(Duration::from_millis(until)),
         };
-        vec![during(clone, copied_at, removed_at), during(failure, fails_at, healed_at)]
+        if !scenario.faults.contains(&fault) {
+            scenario.faults.push(fault);
+        }
     }
+    scenario
+}
 
-    fn scheduled(&mut self, kinds: &[FaultKind], earlier: &[ScheduledFault]) -> ScheduledFault {
-        let kind = *kinds.choose(self.rng).expect("some kind is on");
-        let fault = self.fault(kind);
-        let delay = millis(fault.delay());
-        let at = self.calm_until_ms.unwrap_or(SECOND_MS)..self.latest_ms - SECOND_MS - delay;
-        let near = self.near_change().filter(|near| at.contains(near));
-        let at = near.unwrap_or_else(|| self.rng.random_range(at));
-        let lasts = if self.rng.random_bool(self.near_share) {
-            self.near_timeout()
-        } else {
-            self.rng.random_range(SECOND_MS / 2..=LASTS_MS_MAX)
-        };
-        let start = match self.calm_until_ms {
-            Some(_) => Start::At(Duration::from_millis(at)),
-            None => self.start(at, earlier),
-        };
-        let may_be_vacant = |target: Target| match target {
-            Target::Elector(_) => true,
-            Target::Writer(_) | Target::Replica(..) => self.has_operator,
-            _ => false,
-        };
-        let mut targets = fault.targets().into_iter().flat_map(|group| group.0);
-        // A disk fault waits for the next use of the disk, which may come too late.
-        let is_sure = matches!(start, Start::At(_))
-            && !targets.any(may_be_vacant)
-            && !matches!(fault, Fault::Disk { .. });
-        let (start_by, end) = match (kind.is_instantaneous(), is_sure) {
-            (true, true) => (None, End::WithTheWorkload),
-            (true, false) => (Some(self.latest_ms), End::WithTheWorkload),
-            (false, true) => {
-                let end = (at + lasts).min(self.latest_ms);
-                (None, End::Until(Duration::from_millis(end)))
+fn fault(scenario: &Scenario, kind: FaultKind, rng: &mut StdRng) -> Fault {
+    let (one, some) = (target(scenario, true, rng), target(scenario, false, rng));
+    let mut share = |percent_max: u32| f64::from(rng.random_range(0..=percent_max)) / 100.0;
+    match kind {
+        FaultKind::Network => {
+            let (loss, duplicate, reorder) = (share(10), share(20), share(20));
+            let delay = Duration::from_millis(rng.random_range(1..=100));
+            let conditions = LinkConditions { loss, duplicate, reorder, delay };
+            Fault::Network { conditions, from: None, to: None }
+        }
+        FaultKind::Partition => match rng.random_range(0..6) {
+            0 => Fault::OneWay { from: one, to: None },
+            1 => Fault::OneWay { from: Target::All.into(), to: Some(one) },
+            2 if scenario.members() > 2 => Fault::Bridge(one),
+            3 if scenario.cluster.nodes > 3 => Fault::Ring(Target::All.into()),
+            4 if scenario.members() > 2 => {
+                Fault::Isolate { group: Target::Short("minority").into(), from: None }
             }
-            (false, false) => {
-                let lasts = lasts.min(self.latest_ms - at - delay - 1);
-                let end = End::For(Duration::from_millis(lasts));
-                (Some(self.latest_ms - lasts), end)
-            }
-        };
-        if let Start::At(_) = start {
-            self.changes_ms.push(at);
-        }
-        if let End::Until(end) = end {
-            self.changes_ms.push(millis(end));
-        }
-        ScheduledFault { start, start_by: start_by.map(Duration::from_millis), fault, end }
-    }
-
-    /// A time at which the cluster reacts to the start or the end of an earlier fault: at once, or
-    /// after a timeout.
-    fn near_change(&mut self) -> Option<u64> {
-        let change = *self.changes_ms.choose(self.rng)?;
-        let after = if self.rng.random_ratio(1, 3) {
-            self.rng.random_range(1..=NEAR_MS)
-        } else {
-            self.near_timeout()
-        };
-        let is_near = self.rng.random_bool(self.near_share);
-        is_near.then_some(change + after)
-    }
-
-    fn near_timeout(&mut self) -> u64 {
-        let timeout = *self.timeouts_ms.choose(self.rng).expect("there are some");
-        self.rng.random_range(timeout - NEAR_MS..=timeout + NEAR_MS)
-    }
-
-    /// Usually this time, sometimes an event, which may never occur.
-    fn start(&mut self, at_ms: u64, earlier: &[ScheduledFault]) -> Start {
-        let shard = self.shard();
-        let rare: Vec<_> = earlier.iter().flat_map(|it| rare_events(&it.fault)).collect();
-        if let Some(&&turn) = rare.choose(self.rng).filter(|_| self.rng.random_bool(0.4)) {
-            return Start::When(Trigger { shard, turn });
-        }
-        match self.rng.random_range(0..10) {
-            0 | 1 if self.n > 1 => {
-                use WriterEvent::{Demoted, Elected, ElectionStarted, Released, RolledBack};
-                let turns = [Elected, Demoted, Released, RolledBack, ElectionStarted];
-                let turn = *turns.choose(self.rng).expect("there are turns");
-                Start::When(Trigger { shard, turn })
-            }
-            2 => {
-                let (what, _) = *Counted::ALL.choose(self.rng).expect("there are some");
-                let count = self.rng.random_range(1..=OK_COUNT_MAX);
-                Start::After(Count { count, what })
-            }
-            _ => Start::At(Duration::from_millis(at_ms)),
+            _ => Fault::Isolate { group: one, from: None },
+        },
+        FaultKind::Kill => Fault::Kill(some),
+        FaultKind::Restart => Fault::Restart(some),
+        FaultKind::Stop => Fault::Stop(some),
+        FaultKind::Pause => Fault::Pause(some),
+        FaultKind::Disk => Fault::Disk { node: one, fault: DiskFault::Full },
+        _ => {
+            let found = scenario.system().base().actions.find(kind.name());
+            let (name, rule) = found.expect("no system tolerates another type");
+            Fault::Action(Action { name, rule, target: Some(one), argument: None })
         }
     }
+}
 
-    fn fault(&mut self, kind: FaultKind) -> Fault {
-        match kind {
-            FaultKind::Partition => self.partition(),
-            FaultKind::Network => Fault::Network {
-                conditions: LinkConditions {
-                    loss: self.chance(30),
-                    duplicate: self.chance(20),
-                    reorder: self.chance(40),
-                    delay: self.delay(1..=150),
-                },
-                from: self.rng.random_bool(0.5).then(|| self.group()),
-                to: self.rng.random_bool(0.5).then(|| Group(vec![Target::All])),
-            },
-            FaultKind::PowerLoss => Fault::PowerLoss(self.group()),
-            FaultKind::Kill => Fault::Kill(self.process()),
-            FaultKind::Restart => Fault::Restart(self.group()),
-            FaultKind::Stop => Fault::Stop(self.group()),
-            FaultKind::Pause => Fault::Pause(self.process()),
-            FaultKind::Suspend => Fault::Suspend(self.group()),
-            FaultKind::SessionLoss => Fault::SessionLoss(self.group()),
-
-            FaultKind::Clock => Fault::Clock {
-                node: self.group(),
-                offset: Duration::from_millis(self.rng.random_range(1..=10_000)),
-                drift_ppm: self.rng.random_range(-DRIFT_PPM_MAX..=DRIFT_PPM_MAX),
-            },
-            FaultKind::SlowCoordination => Fault::SlowCoordination(self.delay(10..=2_000)),
-            FaultKind::SlowDisk => {
-                Fault::SlowDisk { node: self.group(), delay: self.delay(5..=300) }
-            }
-            FaultKind::Disk if self.replacements_left > 0 && self.rng.random_bool(0.5) => {
-                self.replacements_left -= 1;
-                let age = self.rng.random_range(COPY_AGE_MS);
-                Fault::Disk {
-                    node: self.one_node(),
-                    fault: if self.copies_disks && self.rng.random_bool(0.5) {
-                        DiskFault::OldCopy(Duration::from_millis(age))
-                    } else {
-                        DiskFault::Replaced
-                    },
-                }
-            }
-            FaultKind::Disk => Fault::Disk {
-                node: self.group(),
-                fault: *DISK_FAULTS.choose(self.rng).expect("there are some"),
-            },
-            _ => unreachable!("it is not drawn at any time"),
-        }
-    }
-
-    fn partition(&mut self) -> Fault {
-        let shard = self.shard();
-        let group = self.group();
-        match self.rng.random_range(0..8) {
-            5 if self.n > 3 => Fault::Ring(Group(vec![Target::Shard(shard)])),
-            5 | 6 if self.nodes > 3 => Fault::Ring(Group(vec![Target::All])),
-            7 => Fault::Isolate {
-                group,
-                from: Some(Group(vec![Target::Shard(shard), Target::Clients])),
-            },
-            0 => Fault::Isolate { group, from: None },
-            1 => Fault::Isolate { group, from: Some(Group(vec![Target::Coordination])) },
-            2 if self.n >= 3 => Fault::Split(vec![
-                Group(vec![Target::Majority(shard)]),
-                Group(vec![Target::Minority(shard), Target::Coordination]),
-            ]),
-            2 | 3 => {
-                let everyone = Group(match self.rng.random_range(0..3) {
-                    0 => vec![Target::Coordination],
-                    1 => vec![Target::All, Target::Coordination],
-                    _ => vec![Target::All],
-                });
-                let (from, to) =
-                    if self.rng.random_bool(0.5) { (group, everyone) } else { (everyone, group) };
-                Fault::OneWay { from, to: Some(to) }
-            }
-            _ => Fault::Bridge(group),
-        }
-    }
-
-    /// A delay of a disk or a link: a usual one, or one near a timeout or near half of it, since a
-    /// round trip has two.
-    fn delay(&mut self, usual_ms: RangeInclusive<u64>) -> Duration {
-        Duration::from_millis(if self.rng.random_bool(VERY_SLOW_SHARE) {
-            self.near_timeout() / self.rng.random_range(1..=2)
-        } else {
-            self.rng.random_range(usual_ms)
-        })
-    }
-
-    /// A probability between 0 and this percentage.
-    fn chance(&mut self, percent_max: u32) -> f64 {
-        f64::from(self.rng.random_range(0..=percent_max)) / 100.0
-    }
-
-    fn shard(&mut self) -> u16 {
-        self.rng.random_range(0..self.shards)
-    }
-
-    /// Usually nodes, sometimes the coordination service.
-    fn process(&mut self) -> Group {
-        if self.rng.random_bool(0.15) { Group(vec![Target::Coordination]) } else { self.group() }
-    }
-
-    /// Usually one target, sometimes two.
-    fn group(&mut self) -> Group {
-        let mut targets = vec![self.target()];
-        if self.rng.random_bool(0.1) {
-            let second = self.target();
-            targets.retain(|target| *target != second);
-            targets.push(second);
-        }
-        Group(targets)
-    }
-
-    fn one_node(&mut self) -> Group {
-        loop {
-            let target = self.target();
-            if target.is_single() {
-                return Group(vec![target]);
-            }
-        }
-    }
-
-    fn target(&mut self) -> Target {
-        let shard = self.shard();
-        match self.rng.random_range(0..12) {
-            0..=3 => Target::Writer(shard),
-            4 | 5 if self.n > 1 => Target::Replica(shard, self.rng.random_range(0..self.n - 1)),
-            6 => Target::Shard(shard),
-            7 => Target::Majority(shard),
-            8 => Target::Node(self.rng.random_range(1..=self.nodes)),
-            9 if self.n > 1 => Target::Elector(shard),
-            10 if self.n > 2 => Target::Minority(shard),
-            11 => Target::Any,
-            _ => Target::AnyOf(shard),
-        }
-    }
+fn target(scenario: &Scenario, is_single: bool, rng: &mut StdRng) -> Group {
+    let has_leader = scenario.description().has_leader();
+    Group::from(match rng.random_range(0..8) {
+        0..=2 if has_leader => Target::Short("leader"),
+        3 if has_leader && scenario.members() > 1 => Target::Short("follower"),
+        4 if !is_single => Target::Short("majority"),
+        5 if !is_single => Target::All,
+        _ => Target::Any,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::*;
+    use crate::scenario::Subject;
+    use crate::system::{SHIPPED, System};
 
     #[test]
-    fn what_is_drawn_is_a_valid_scenario_and_the_same_for_the_same_seed() {
-        let text = "name = \"x\"\nrandom = { faults = 8, quiet_period = \"6s\" }\n";
-        let scenario = Arc::new(Scenario::parse("x", "x.toml", text).unwrap());
-        let mut kinds = BTreeSet::new();
-        let mut words = String::new();
-        for seed in 0..1000 {
-            let drawn = scenario.drawn(seed);
-            assert_eq!(drawn, scenario.drawn(seed));
-            assert_eq!(drawn, drawn.drawn(seed + 1), "nothing is left to chance");
-            let again = Scenario::parse("x", "x.toml", &drawn.to_toml()).unwrap();
-            assert_eq!(again, *drawn, "{}", drawn.to_toml());
-            words += &drawn.to_toml();
-            for fault in &drawn.faults {
-                kinds.insert(fault.fault.kind());
-                let over = match (fault.end, fault.start_by) {
-                    (End::Until(end), None) => end,
-                    (End::For(lasting), Some(start_by)) => start_by + lasting,
-                    (End::WithTheWorkload, start_by) if fault.fault.kind().is_instantaneous() => {
-                        start_by.unwrap_or_default()
-                    }
-                    other => panic!("{other:?}"),
-                };
-                assert!(over <= Duration::from_secs(24), "{fault:?}");
+    fn drawn_scenarios_are_valid_and_have_every_tolerated_kind() {
+        for (name, _) in SHIPPED {
+            let subject = Subject::new(System::find(name).unwrap().leak());
+            let scenario = std::sync::Arc::new(subject.find("random").unwrap());
+            let mut kinds = BTreeSet::new();
+            for seed in 0..200 {
+                let drawn = scenario.drawn(seed);
+                let again = subject.parse("random", "random", &drawn.to_toml()).unwrap();
+                assert_eq!(again, *drawn);
+                for fault in drawn.faults.iter().map(|it| &it.fault) {
+                    assert!(drawn.description().tolerates(&fault.name()), "{name}: {fault}");
+                    kinds.insert(fault.kind());
+                }
             }
-        }
-        assert_eq!(kinds, FaultKind::ALL.into());
-        for word in [
-            "when = ",
-            "after = ",
-            "elector(",
-            "ring = ",
-            "minority(",
-            "\"any\"",
-            "failed-fsync",
-            "\"full\"",
-            "torn-tail",
-            "\"replaced\"",
-            "old-copy",
-            "lease_reads = false",
-            "withdraw",
-            "backup",
-            "while_running = true",
-            "repair(",
-            "grpc_links = true",
-            "vary_sizes = true",
-        ] {
-            assert!(words.contains(word), "{word} is never drawn");
+            let all = scenario.drawn_kinds(scenario.random.as_ref().unwrap());
+            assert_eq!(kinds, all.into_iter().collect());
         }
     }
 }

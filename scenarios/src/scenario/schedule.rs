@@ -7,6 +7,8 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::fault::Fault;
+use crate::problem::{Problem, listed};
+use crate::system::{System, TriggerRule};
 
 /// One `[[fault]]` of a scenario.
 #[derive(Clone, Debug, PartialEq)]
@@ -45,60 +47,53 @@ pub enum End {
     WithTheWorkload,
 }
 
-/// Event inside the cluster: `writer(0) elected`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+/// Event inside the cluster, as the system defines it: `writer(0) elected`.
+#[derive(Clone, Copy, Debug)]
 pub struct Trigger {
-    /// Shard of the writer or the election.
-    pub shard: u16,
-    /// Type of the event.
-    pub turn: WriterEvent,
+    /// Its name in the system file, in which `SHARD` stands for the shard.
+    pub name: &'static str,
+    /// Its definition.
+    pub rule: &'static TriggerRule,
+    /// The shard, if the name has one.
+    pub shard: Option<u16>,
 }
 
-/// Event of a writer or an election.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WriterEvent {
-    /// A node became the writer of a new epoch.
-    Elected,
-    /// A writer noticed that it has lost the role.
-    Demoted,
-    /// A writer stepped down by itself (R17).
-    Released,
-    /// A writer rolled back entries (R9).
-    RolledBack,
-    /// A node holds the election lock of the shard.
-    ElectionStarted,
-    /// A writer began to copy slots that another shard owns.
-    SlotsImporting,
-    /// A writer stopped to serve slots, so that another shard can take them.
-    SlotsFrozen,
-    /// A writer has all data of slots that another shard has frozen.
-    SlotsImported,
-    /// A writer serves slots that it got from another shard.
-    SlotsAdopted,
-    /// A writer has published other voters or another write quorum.
-    MembersChanged,
-    /// A member has found that its disk lacks data.
-    RepairStarted,
-    /// A member has installed a snapshot.
-    SnapshotInstalled,
+/// Word in the name of a trigger that stands for the number of a shard.
+const SHARD: &str = "SHARD";
+
+impl Trigger {
+    /// Finds the trigger of a system that a text names.
+    ///
+    /// # Errors
+    /// If the system has none. The message lists its triggers.
+    pub fn parse(system: &'static System, text: &str) -> Result<Self, Problem> {
+        let triggers = &system.base().triggers;
+        let matching = |(name, rule): (&'static str, _)| {
+            let Some((before, after)) = name.split_once(SHARD) else {
+                return (name == text.trim()).then_some(Self { name, rule, shard: None });
+            };
+            let shard = text.trim().strip_prefix(before)?.strip_suffix(after)?.trim();
+            Some(Self { name, rule, shard: Some(shard.parse().ok()?) })
+        };
+        triggers.entries().find_map(matching).ok_or_else(|| {
+            let allowed = listed(triggers.names().map(|name| format!("\"{name}\"")));
+            Problem::Invalid(format!("unknown trigger \"{text}\"; allowed: {allowed}"))
+        })
+    }
 }
 
-impl WriterEvent {
-    pub(super) const ALL: [(Self, &'static str, &'static str); 12] = [
-        (Self::Elected, "writer", "elected"),
-        (Self::Demoted, "writer", "demoted"),
-        (Self::Released, "writer", "released"),
-        (Self::RolledBack, "writer", "rolled back"),
-        (Self::ElectionStarted, "election", "started"),
-        (Self::SlotsImporting, "slots", "importing"),
-        (Self::SlotsFrozen, "slots", "frozen"),
-        (Self::SlotsImported, "slots", "imported"),
-        (Self::SlotsAdopted, "slots", "adopted"),
-        (Self::MembersChanged, "members", "changed"),
-        (Self::RepairStarted, "repair", "started"),
-        (Self::SnapshotInstalled, "snapshot", "installed"),
-    ];
+impl PartialEq for Trigger {
+    fn eq(&self, other: &Self) -> bool {
+        (self.name, self.shard) == (other.name, other.shard)
+    }
+}
+
+impl Eq for Trigger {}
+
+impl fmt::Display for Trigger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name.replace(SHARD, &self.shard.unwrap_or_default().to_string()))
+    }
 }
 
 /// Number of completed operations: `100 ok writes`.
@@ -123,65 +118,15 @@ pub enum Counted {
 }
 
 impl Counted {
-    pub(super) const ALL: [(Self, &'static str); 3] =
+    /// All values with their names in a file.
+    pub const ALL: [(Self, &'static str); 3] =
         [(Self::Writes, "writes"), (Self::Reads, "reads"), (Self::Operations, "operations")];
 }
 
-/// Error: the text is not a valid start condition.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum UnknownTrigger {
-    /// Invalid value of `when`.
-    #[error(
-        "unknown trigger \"{0}\"; allowed: \"writer(SHARD) elected\", \"writer(SHARD) demoted\", \
-         \"writer(SHARD) released\", \"writer(SHARD) rolled back\", \"election(SHARD) started\", \
-         \"slots(SHARD) importing\", \"slots(SHARD) frozen\", \"slots(SHARD) imported\", \"slots(SHARD) adopted\", \
-         \"members(SHARD) changed\", \"repair(SHARD) started\", \"snapshot(SHARD) installed\""
-    )]
-    When(String),
-    /// Invalid value of `after`.
-    #[error(
-        "unknown count \"{0}\"; allowed: \"N ok writes\", \"N ok reads\", \"N ok operations\", such as \"100 ok writes\""
-    )]
-    After(String),
-}
-
-impl FromStr for Trigger {
-    type Err = UnknownTrigger;
-
-    fn from_str(text: &str) -> Result<Self, UnknownTrigger> {
-        let parse = || {
-            let (whose, rest) = text.trim().split_once('(')?;
-            let (shard, turn) = rest.split_once(')')?;
-            let named = (whose.trim(), turn.trim());
-            let (turn, ..) =
-                WriterEvent::ALL.into_iter().find(|(_, whose, name)| (*whose, *name) == named)?;
-            let shard = shard.trim().parse().ok()?;
-            Some(Self { shard, turn })
-        };
-        parse().ok_or_else(|| UnknownTrigger::When(text.to_owned()))
-    }
-}
-
-impl TryFrom<String> for Trigger {
-    type Error = UnknownTrigger;
-
-    fn try_from(text: String) -> Result<Self, UnknownTrigger> {
-        text.parse()
-    }
-}
-
-impl fmt::Display for Trigger {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let named = WriterEvent::ALL.iter().find(|(turn, ..)| *turn == self.turn);
-        let (_, whose, name) = named.expect("every turn has a name");
-        write!(f, "{whose}({}) {name}", self.shard)
-    }
-}
-
 impl FromStr for Count {
-    type Err = UnknownTrigger;
+    type Err = String;
 
-    fn from_str(text: &str) -> Result<Self, UnknownTrigger> {
+    fn from_str(text: &str) -> Result<Self, String> {
         let parse = || {
             let words: Vec<&str> = text.split_whitespace().collect();
             let [count, "ok", what] = words.as_slice() else {
@@ -191,14 +136,18 @@ impl FromStr for Count {
             let count = count.parse().ok().filter(|count| *count > 0)?;
             Some(Self { count, what })
         };
-        parse().ok_or_else(|| UnknownTrigger::After(text.to_owned()))
+        parse().ok_or_else(|| {
+            format!(
+                "unknown count \"{text}\"; allowed: \"N ok writes\", \"N ok reads\", \"N ok operations\", such as \"100 ok writes\""
+            )
+        })
     }
 }
 
 impl TryFrom<String> for Count {
-    type Error = UnknownTrigger;
+    type Error = String;
 
-    fn try_from(text: String) -> Result<Self, UnknownTrigger> {
+    fn try_from(text: String) -> Result<Self, String> {
         text.parse()
     }
 }
@@ -215,6 +164,10 @@ impl fmt::Display for Count {
 mod tests {
     use super::*;
 
+    fn trigger(text: &str) -> Result<Trigger, Problem> {
+        Trigger::parse(System::find("kv").unwrap().leak(), text)
+    }
+
     #[test]
     fn triggers_are_read_as_they_are_written() {
         for text in [
@@ -225,7 +178,7 @@ mod tests {
             "election(1) started",
             "slots(0) frozen",
         ] {
-            assert_eq!(text.parse::<Trigger>().unwrap().to_string(), text);
+            assert_eq!(trigger(text).unwrap().to_string(), text);
         }
         for text in ["100 ok writes", "1 ok reads", "7 ok operations"] {
             assert_eq!(text.parse::<Count>().unwrap().to_string(), text);
@@ -242,7 +195,7 @@ mod tests {
             "replica(0, 1) elected",
             "writer(x) elected",
         ] {
-            assert!(text.parse::<Trigger>().is_err(), "{text}");
+            assert!(trigger(text).is_err(), "{text}");
         }
         for text in ["ok writes", "0 ok writes", "ten ok writes", "100 writes", "100 ok tries"] {
             assert!(text.parse::<Count>().is_err(), "{text}");

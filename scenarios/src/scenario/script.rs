@@ -10,33 +10,8 @@ use std::time::Duration;
 
 use checker::Level;
 
-use super::HumanDuration;
-
-/// Kind of an operation on a key.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Function {
-    /// Returns the value of the key.
-    Read,
-    /// Sets the value of the key.
-    Write,
-    /// Removes the key.
-    Delete,
-}
-
-impl Function {
-    /// Every kind.
-    pub const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Delete];
-
-    /// Name of the operation in a history.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Read => "read",
-            Self::Write => "write",
-            Self::Delete => "delete",
-        }
-    }
-}
+use crate::system::Function;
+use crate::units::HumanDuration;
 
 /// One operation of a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,13 +37,15 @@ const LEVELS: [(Level, &str); 4] = [
 ];
 
 /// Finds a level by its name in a file.
-pub(super) fn level(name: &str) -> Option<Level> {
+#[must_use]
+pub fn level(name: &str) -> Option<Level> {
     let found = LEVELS.into_iter().find(|(_, known)| *known == name);
     found.map(|(level, _)| level)
 }
 
 /// Name of a level in a file.
-pub(super) fn name(level: Level) -> &'static str {
+#[must_use]
+pub fn level_name(level: Level) -> &'static str {
     let found = LEVELS.into_iter().find(|(known, _)| *known == level);
     found.map_or("lease", |(_, name)| name)
 }
@@ -80,7 +57,7 @@ impl Step {
         let verb = match self.function {
             Function::Read => "get",
             Function::Write => "set",
-            Function::Delete => "delete",
+            other => other.name(),
         };
         format!("{verb} {}", self.key)
     }

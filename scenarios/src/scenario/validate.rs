@@ -1,125 +1,77 @@
 //! Converts a parsed file to a valid scenario, or reports its first error and the line.
 
-mod directed;
 mod exercise;
+mod expect;
 mod faults;
 mod script;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
 
-use checker::Guarantee;
-use kv::config::{ClusterConfig, ConfigError};
-use kv::engine::EngineKind;
-use kv_core::{Fencing, QuorumError};
 use toml::Spanned;
+use toml::de::DeTable;
 
-use self::faults::Rules;
-use super::expect::Expected;
-use super::fault::file::FaultFields;
 use super::{
-    ByteSize, Cluster, Counted, Expectations, Levels, Mix, Problem, Random, Scenario,
-    ScenarioError, ScheduledFault, Storage, Workload, file,
+    Cluster, Counted, Function, Levels, Mix, Random, Scenario, Subject, Workload, WorkloadKind,
+    file,
 };
+use crate::problem::{LineError, Located, Problem, deserialize, of_toml, out_of_range};
+use crate::system::{Client, Named, text};
+use crate::units::{ByteSize, HumanDuration};
 
-type Span = Range<usize>;
+/// Maximum size of a value.
+const VALUE_BYTES_MAX: ByteSize = ByteSize(1 << 20);
+/// Default of `min_ok`, unless the clients cannot do that much.
+const MIN_OK: u64 = 300;
 
-/// Result whose error has a position in the text.
-type Located<T> = Result<T, (Span, Problem)>;
-
-pub(super) fn parse(id: &str, file: &str, text: &str) -> Result<Scenario, ScenarioError> {
-    let parsed = toml::from_str::<file::File>(text).map_err(|error| {
-        let message = in_one_line(error.message());
-        (error.span().unwrap_or(0..0), Problem::Toml { message })
-    });
-    let valid = parsed.and_then(|written| scenario(id, file, written));
-    valid.map_err(|(span, problem)| ScenarioError::Line {
-        file: file.to_owned(),
-        line: line_of(text, span.start),
-        problem,
-    })
+pub(super) fn parse(
+    subject: Subject,
+    id: &str,
+    file: &str,
+    text: &str,
+) -> Result<Scenario, LineError> {
+    scenario(subject, id, file, text).map_err(|error| LineError::new(file, text, error))
 }
 
-fn line_of(text: &str, byte: usize) -> usize {
-    let before = text.as_bytes().iter().take(byte);
-    before.filter(|byte| **byte == b'\n').count() + 1
-}
-
-/// Converts a message of the parser to one line that lists the allowed values as all other messages
-/// do.
-fn in_one_line(message: &str) -> String {
-    let message = message.trim().replace('\n', "; ");
-    if message.starts_with("unknown field") || message.starts_with("unknown variant") {
-        let message = message.replacen(", expected one of ", "; allowed: ", 1);
-        return message.replacen(", expected ", "; allowed: ", 1);
-    }
-    message
-}
-
-fn scenario(id: &str, address: &str, written: file::File) -> Located<Scenario> {
+fn scenario(subject: Subject, id: &str, address: &str, text: &str) -> Located<Scenario> {
+    let mut document = DeTable::parse(text).map_err(of_toml)?;
+    let sections = subject.rules.sections().iter();
+    let has_sections = sections.filter_map(|name| document.get_mut().remove(*name)).count() > 0;
+    let expect = document.get_ref().get("expect").cloned();
+    let actions = faults::take_actions(subject.system, document.get_mut());
+    let written: file::File =
+        deserialize(document).map_err(|error| faults::with_actions(subject.system, error))?;
     if written.name.get_ref().trim().is_empty() || written.name.get_ref().contains('\n') {
-        let allowed = "one line that says what happens";
-        return Err(out_of_range(&written.name, "name", allowed));
+        return Err(out_of_range(&written.name, "name", "one line that says what happens"));
     }
-    let cluster = cluster(written.cluster)?;
-    let operations = written.step.iter().map(|step| step.get_ref());
-    let operations = operations.filter(|step| step.write.is_some() || step.read.is_some());
-    let operations = (!written.step.is_empty()).then_some(operations.count());
-    let workload = workload(written.workload, operations, cluster.session_timeout)?;
-    let has_faults = !written.fault.is_empty();
-    let random = written.random.map(|random| self::random(random, has_faults, &workload));
-    let random = random.transpose()?;
 
-    let rules = Rules { cluster: &cluster, workload: &workload };
-    let faults = self::faults(&rules, written.fault)?;
-    directed::check_alone(&written.step, &cluster, &workload, &faults, random)?;
-    let steps = directed::steps(&cluster, written.step)?;
-    let file::Expect { unsaid, epoch, none } = written.expect;
-    let expect = Expectations {
-        epoch: expected([unsaid, epoch], &workload)?,
-        none: expected([none, file::Named::new()], &workload)?,
-    };
-    Ok(Scenario {
-        id: id.to_owned(),
+    let mut scenario = Scenario {
+        subject,
+        variant: &subject.system.base().name,
+        id: subject.workload.map_or_else(|| id.to_owned(), |kind| format!("{id}.{kind}")),
         address: address.to_owned(),
         title: written.name.into_inner(),
         seed: written.seed,
-        random,
-        faults,
-        steps,
-        cluster,
-        workload,
-        expect,
-    })
-}
-
-/// Validates the faults and refuses duplicates. Faults may overlap. An effect that two of them have
-/// lasts until both have ended.
-fn faults(rules: &Rules, written: Vec<Spanned<FaultFields>>) -> Located<Vec<ScheduledFault>> {
-    let mut faults: Vec<ScheduledFault> = Vec::new();
-    for written in written {
-        let span = written.span();
-        let fault = rules.fault(written)?;
-        if let Some(twin) = faults.iter().position(|other| *other == fault) {
-            let why =
-                format!("is the same as fault {}, and adds nothing to it; remove one", twin + 1);
-            let field = "this fault";
-            return Err((span, Problem::Contradiction { field, why }));
-        }
-        faults.push(fault);
+        random: None,
+        cluster: Cluster { nodes: 0, parameters: BTreeMap::new() },
+        workload: Workload::default_of(subject.system.base().client()),
+        faults: Vec::new(),
+        sections: String::new(),
+        expect: BTreeMap::new(),
+    };
+    cluster(&mut scenario, written.cluster)?;
+    scenario.workload = workload(&scenario, written.workload, has_sections)?;
+    let has_faults = !written.fault.is_empty();
+    let random = written.random.map(|it| random(it, has_faults, &scenario.workload));
+    scenario.random = random.transpose()?;
+    scenario.faults = faults::all(&scenario, written.fault, actions)?;
+    if has_sections {
+        subject.rules.read_sections(text, &mut scenario)?;
     }
-    Ok(faults)
-}
-
-fn out_of_range<T: std::fmt::Debug>(
-    given: &Spanned<T>,
-    field: &'static str,
-    allowed: impl Into<String>,
-) -> (Span, Problem) {
-    let problem =
-        Problem::Range { field, given: format!("{:?}", given.get_ref()), allowed: allowed.into() };
-    (given.span(), problem)
+    if let Some(expect) = expect {
+        scenario.expect = expect::all(&scenario, &expect)?;
+    }
+    Ok(scenario)
 }
 
 /// Returns the value of an optional field, or its default. Fails if the value is out of range.
@@ -143,7 +95,7 @@ where
 }
 
 fn length_in_range(
-    given: Option<Spanned<super::HumanDuration>>,
+    given: Option<Spanned<HumanDuration>>,
     field: &'static str,
     (least, most): (Duration, Duration),
     default: Duration,
@@ -155,122 +107,152 @@ fn length_in_range(
     if (least..=most).contains(&length.0) {
         return Ok(length.0);
     }
-    let problem = Problem::Range {
-        field,
-        given: length.to_string(),
-        allowed: format!("{} to {}", super::HumanDuration(least), super::HumanDuration(most)),
-    };
-    Err((given.span(), problem))
+    let allowed = format!("{} to {}", HumanDuration(least), HumanDuration(most));
+    Err((given.span(), Problem::range(field, length, allowed)))
 }
 
-/// Returns an optional size. Fails if it is out of range.
-fn size_in_range(
-    given: Option<Spanned<ByteSize>>,
-    field: &'static str,
-    (least, most): (ByteSize, ByteSize),
-) -> Located<Option<u64>> {
-    let Some(given) = given else { return Ok(None) };
-    let size = *given.get_ref();
-    if (least..=most).contains(&size) {
-        return Ok(Some(size.0));
-    }
-    let problem =
-        Problem::Range { field, given: size.to_string(), allowed: format!("{least} to {most}") };
-    Err((given.span(), problem))
-}
-
-fn cluster(written: Option<Spanned<file::Cluster>>) -> Located<Cluster> {
+fn cluster(
+    scenario: &mut Scenario,
+    written: Option<Spanned<Named<Spanned<toml::Value>>>>,
+) -> Located<()> {
+    let system = scenario.system();
     let table_at = written.as_ref().map_or(0..0, Spanned::span);
     let written = written.map(Spanned::into_inner).unwrap_or_default();
-    let span_of = |span: Option<Span>| span.unwrap_or(table_at.clone());
-    let shards = written.shards.as_ref().map_or(2, |shards| *shards.get_ref());
-    let n = written.replication_factor.as_ref().map_or(3, |n| *n.get_ref());
-    let q = written.write_quorum.as_ref().map_or(ClusterConfig::majority(n), |q| *q.get_ref());
-    let e = written.election_quorum.as_ref().map(|e| *e.get_ref());
-    let fencing = written.fencing.map_or(Fencing::Epoch, Fencing::from);
-    let config = ClusterConfig::new(shards, n, q, e, fencing).map_err(|error| {
-        let span = match error {
-            ConfigError::Shards(_) => written.shards.as_ref().map(Spanned::span),
-            ConfigError::Quorum(QuorumError::ReplicationFactor(_)) => {
-                written.replication_factor.as_ref().map(Spanned::span)
-            }
-            ConfigError::Quorum(QuorumError::WriteQuorum { .. }) => {
-                written.write_quorum.as_ref().map(Spanned::span)
-            }
-            ConfigError::Quorum(QuorumError::ElectionQuorum { .. }) => {
-                written.election_quorum.as_ref().map(Spanned::span)
-            }
-        };
-        (span_of(span), Problem::Cluster(error))
-    })?;
-    let engine = match written.engine {
-        Some(name) => {
-            let kind = name.get_ref().parse::<EngineKind>();
-            kind.map_err(|unknown| (name.span(), unknown.into()))?
+    let span_of = |name: &str| written.get(name).map_or(table_at.clone(), Spanned::span);
+    for (name, value) in written.iter() {
+        let (name, span, value) = (name.get_ref().as_str(), name.span(), value.get_ref());
+        if name == "variant" || name == system.variant_field() {
+            let variant = system.variant(&text(value));
+            scenario.variant =
+                &variant.map_err(|it| (span, Problem::Invalid(it.to_string())))?.name;
+            continue;
         }
-        None => EngineKind::Memory,
+        match system.base().parameters.get(name) {
+            Some(parameter) => parameter.check(name, value).map_err(|it| (span, it))?,
+            None if name == "nodes" => {}
+            None => return Err((span, system.no_parameter(name))),
+        }
+        scenario.cluster.parameters.insert(name.to_owned(), value.clone());
+    }
+    scenario.cluster.parameters.extend(system.settings.clone());
+
+    let base = system.base();
+    let least =
+        base.sharding.as_ref().map(|_| scenario.shards().saturating_mul(scenario.members()));
+    let default = least.max(base.nodes.as_ref().map(|it| *it.get_ref())).unwrap_or(3);
+    let allowed = least.unwrap_or(1)..=default.max(1000);
+    scenario.cluster.nodes = match scenario.cluster.parameters.remove("nodes") {
+        None => default,
+        Some(given) => {
+            let nodes = given.as_integer().and_then(|it| u16::try_from(it).ok());
+            nodes.filter(|nodes| allowed.contains(nodes)).ok_or_else(|| {
+                let allowed = format!("{} to {}", allowed.start(), allowed.end());
+                (span_of("nodes"), Problem::range("nodes", given, allowed))
+            })?
+        }
     };
-    let (none, kib, gib) = (ByteSize(0), ByteSize(1 << 10), ByteSize(1 << 30));
-    let storage = Storage {
-        segment_bytes: size_in_range(written.segment_bytes, "segment_bytes", (kib, gib))?,
-        checkpoint_bytes: size_in_range(written.checkpoint_bytes, "checkpoint_bytes", (kib, gib))?,
-        log_retain_bytes: size_in_range(written.log_retain_bytes, "log_retain_bytes", (none, gib))?,
-    };
-    let least = u16::try_from(usize::from(shards) * n).unwrap_or(u16::MAX);
-    let (second, minute) = (Duration::from_secs(1), Duration::from_secs(60));
-    Ok(Cluster {
-        config,
-        engine,
-        storage,
-        nodes: in_range(written.nodes, "nodes", least..=least.max(1000), least)?,
-        session_timeout: length_in_range(
-            written.session_timeout,
-            "session_timeout",
-            (second, minute),
-            4 * second,
-        )?,
-        lease_reads: written.lease_reads.unwrap_or(true),
-        grpc_links: written.grpc_links.unwrap_or(false),
-        vary_sizes: written.vary_sizes.unwrap_or(false),
-        vary_addresses: written.vary_addresses.unwrap_or(false),
-    })
+    scenario.subject.rules.check_cluster(scenario).map_err(|(field, it)| (span_of(field), it))
 }
 
-impl From<file::Fencing> for Fencing {
-    fn from(fencing: file::Fencing) -> Self {
-        match fencing {
-            file::Fencing::Epoch => Self::Epoch,
-            file::Fencing::None => Self::None,
+impl WorkloadKind {
+    /// The requests that a client needs for it. A set can be kept in registers.
+    fn lacks(self, client: &Client) -> Option<&'static str> {
+        let has = |write| client.has(Function::Read) && client.has(write);
+        match self {
+            Self::Register => (!has(Function::Write)).then_some("read and write"),
+            Self::Set => (!has(Function::Add) && !has(Function::Write)).then_some("read and add"),
+            Self::TxnListAppend | Self::TxnRwRegister => {
+                (!client.has(Function::Txn)).then_some("txn")
+            }
         }
     }
 }
 
-/// Validates the workload. `operations` is the number of operations in the steps of a directed run,
-/// which needs one client for each.
+impl Workload {
+    /// The workload of a scenario that says nothing about it.
+    #[must_use]
+    pub fn default_of(client: &Client) -> Self {
+        let kinds = [WorkloadKind::Register, WorkloadKind::Set, WorkloadKind::TxnListAppend];
+        let share = |function, share| if client.has(function) { share } else { 0 };
+        let (delete, cas) = (share(Function::Delete, 10), share(Function::Cas, 20));
+        Self {
+            kind: kinds.into_iter().find(|kind| kind.lacks(client).is_none()).unwrap_or(kinds[0]),
+            clients: 8,
+            readers: 0,
+            keys: 16,
+            script: Vec::new(),
+            value_bytes: 0,
+            mix: Mix { get: 50, set: 40, delete, cas },
+            levels: client.levels.unwrap_or_default(),
+            duration: Duration::from_secs(30),
+            ops_per_second: 2.0,
+            deadline: Duration::from_secs(2),
+            min_ok: 0,
+            recovery_timeout: Duration::from_secs(20),
+            availability_timeout: Duration::ZERO,
+        }
+    }
+}
+
+/// Default of `availability_timeout`. It covers this sequence: the failure of a leader is noticed,
+/// one election fails, a client waits for the old leader until its deadline, and tries again.
+fn availability_timeout(scenario: &Scenario, deadline: Duration) -> Duration {
+    let detection = scenario.description().failure_detection.as_ref();
+    let detection = detection.map(|it| it.render(|name| scenario.parameter(name).map(text)));
+    let detection = detection.and_then(|it| it.parse::<HumanDuration>().ok());
+    detection.map_or(Duration::from_secs(4), |it| it.0) + deadline + Duration::from_secs(2)
+}
+
+/// Validates the workload. With `has_sections`, these say what the clients do.
 fn workload(
+    scenario: &Scenario,
     written: Option<Spanned<file::Workload>>,
-    operations: Option<usize>,
-    session_timeout: Duration,
+    has_sections: bool,
 ) -> Located<Workload> {
     let table_at = written.as_ref().map_or(0..0, Spanned::span);
-    let written = written.map(Spanned::into_inner).unwrap_or_default();
+    let mut written = written.map(Spanned::into_inner).unwrap_or_default();
     script::check_alone(&written)?;
-    let default = Workload::default();
+    let (default, client) = (&scenario.workload, scenario.description().client());
+    let stated = written.kind.as_ref().map(|it| *it.get_ref());
+    let kind = scenario.subject.workload.or(stated).unwrap_or(default.kind);
+    let kind_at = written.kind.as_ref().map_or(table_at.clone(), Spanned::span);
+    if let Some(requests) = kind.lacks(client) {
+        let name = &scenario.system().name;
+        let why = format!(
+            "{kind} needs {requests}, which the client of {name} does not list in `operations`"
+        );
+        return Err((kind_at, Problem::contradiction("the workload", why)));
+    }
+    if kind != WorkloadKind::Register {
+        if scenario.subject.workload.is_some() {
+            (written.mix, written.levels) = (None, None);
+        }
+        if written.mix.is_some() || written.levels.is_some() || written.script.is_some() {
+            let why = format!("{kind} has no mix, levels or script; remove them");
+            return Err((kind_at, Problem::contradiction("the workload", why)));
+        }
+    }
+    if let Some(size) = written.value_bytes.as_ref()
+        && !(ByteSize(1)..=VALUE_BYTES_MAX).contains(size.get_ref())
+    {
+        let allowed = format!("1B to {VALUE_BYTES_MAX}");
+        return Err((size.span(), Problem::range("value_bytes", size.get_ref(), allowed)));
+    }
+
     let (second, hour) = (Duration::from_secs(1), Duration::from_secs(3600));
     let ms = Duration::from_millis(1);
-    let is_random = written.script.is_none() && operations.is_none();
-    let clients_default = operations
-        .map_or(default.clients, |operations| u32::try_from(operations).unwrap_or(1).max(1));
+    let is_random = written.script.is_none() && !has_sections;
     let deadline =
         length_in_range(written.deadline, "deadline", (ms, 60 * second), default.deadline)?;
-    let value_sizes = (ByteSize(1), ByteSize(kv_core::limits::VALUE_BYTES_MAX as u64));
     let mut workload = Workload {
+        kind,
         script: Vec::new(),
-        clients: in_range(written.clients, "clients", 1..=1000, clients_default)?,
+        clients: in_range(written.clients, "clients", 1..=1000, default.clients)?,
+        readers: in_range(written.readers, "readers", 0..=999, default.readers)?,
         keys: in_range(written.keys, "keys", 1..=10_000, default.keys)?,
-        value_bytes: size_in_range(written.value_bytes, "value_bytes", value_sizes)?.unwrap_or(0),
-        mix: mix(written.mix, default.mix)?,
-        levels: levels(written.levels, default.levels)?,
+        value_bytes: written.value_bytes.map_or(0, |size| size.get_ref().0),
+        mix: written.mix.map_or(Ok(default.mix), |written| mix(&written, client))?,
+        levels: written.levels.map_or(Ok(default.levels), |written| levels(&written, client))?,
         duration: length_in_range(written.duration, "duration", (second, hour), default.duration)?,
         ops_per_second: in_range(
             written.ops_per_second,
@@ -290,32 +272,19 @@ fn workload(
             written.availability_timeout,
             "availability_timeout",
             (second, hour),
-            super::availability_timeout(session_timeout, deadline),
+            availability_timeout(scenario, deadline),
         )?,
     };
-    workload.script = script::steps(written.script, &workload)?;
-    if operations.is_some_and(|operations| operations > workload.clients as usize) {
-        let allowed = "at least one for each operation that the steps ask for";
-        let problem = Problem::Range {
-            field: "clients",
-            given: workload.clients.to_string(),
-            allowed: allowed.to_owned(),
-        };
-        return Err((table_at, problem));
-    }
+    workload.script = script::steps(written.script, &workload, client)?;
     let most = exercise::operations_max(&workload, Counted::Operations);
     if written.min_ok.is_none() && is_random {
         let each = workload.ops_per_second * workload.duration.as_secs_f64();
         let expected = (f64::from(workload.clients) * each) as u64;
-        workload.min_ok = default.min_ok.min(expected * 5 / 8);
+        workload.min_ok = MIN_OK.min(expected * 5 / 8);
     }
-    let min_ok = workload.min_ok;
-    if min_ok > most {
-        let problem = Problem::Range {
-            field: "min_ok",
-            given: min_ok.to_string(),
-            allowed: format!("0 to {most}, which is more than the clients ever do"),
-        };
+    if workload.min_ok > most {
+        let allowed = format!("0 to {most}, which is more than the clients ever do");
+        let problem = Problem::range("min_ok", workload.min_ok, allowed);
         return Err((written.min_ok.map_or(table_at, |it| it.span()), problem));
     }
     Ok(workload)
@@ -335,90 +304,46 @@ fn random(
     if has_faults || !workload.script.is_empty() {
         let why =
             "draws the faults and the operations; remove random, or every [[fault]] and the script";
-        return refuse(Problem::Contradiction { field: "random", why: why.to_owned() });
+        return refuse(Problem::contradiction("random", why));
     }
     if !(1..=100).contains(&faults) {
-        return refuse(Problem::Range {
-            field: "faults",
-            given: faults.to_string(),
-            allowed: "1 to 100".to_owned(),
-        });
+        return refuse(Problem::range("faults", faults, "1 to 100"));
     }
     let most = workload.duration.saturating_sub(ROOM_FOR_FAULTS);
-    if quiet_period.0 > most {
-        let (given, most) = (quiet_period.to_string(), super::HumanDuration(most));
-        return refuse(Problem::Range {
-            field: "quiet_period",
-            given,
-            allowed: format!("at most {most}, so that there is time for faults"),
-        });
+    if quiet_period.0 > most || workload.duration < ROOM_FOR_FAULTS {
+        let allowed = format!("at most {}, so that there is time for faults", HumanDuration(most));
+        return refuse(Problem::range("quiet_period", quiet_period, allowed));
     }
-    Ok(Random { faults, quiet_period: quiet_period.0 })
+    Ok(Random { faults, quiet_period: quiet_period.0, without: Vec::new() })
 }
 
-fn mix(written: Option<Spanned<file::Mix>>, default: Mix) -> Located<Mix> {
-    let Some(written) = written else {
-        return Ok(default);
-    };
-    let file::Mix { get, set, delete } = *written.get_ref();
-    if get == 0 || set == 0 || get.max(set).max(delete) > 1000 {
-        let problem = Problem::Range {
-            field: "mix",
-            given: format!("get {get}, set {set}, delete {delete}"),
-            allowed: "get and set of 1 to 1000, delete of 0 to 1000 (a run without reads or writes shows nothing)".to_owned(),
-        };
-        return Err((written.span(), problem));
+fn mix(written: &Spanned<Mix>, client: &Client) -> Located<Mix> {
+    let Mix { get, set, delete, cas } = *written.get_ref();
+    if get == 0 || set == 0 || get.max(set).max(delete).max(cas) > 1000 {
+        let given = format!("get {get}, set {set}, delete {delete}, cas {cas}");
+        let allowed = "get and set of 1 to 1000, delete and cas of 0 to 1000 (a run without reads or writes shows nothing)";
+        return Err((written.span(), Problem::range("mix", given, allowed)));
     }
-    Ok(Mix { get, set, delete })
-}
-
-fn levels(written: Option<Spanned<file::Levels>>, default: Levels) -> Located<Levels> {
-    let Some(written) = written else {
-        return Ok(default);
-    };
-    let file::Levels { lease, quorum, local, replica } = *written.get_ref();
-    let most = lease.max(quorum).max(local).max(replica);
-    if most == 0 || most > 1000 {
-        let problem = Problem::Range {
-            field: "levels",
-            given: format!("lease {lease}, quorum {quorum}, local {local}, replica {replica}"),
-            allowed: "shares of 0 to 1000, not all 0".to_owned(),
-        };
-        return Err((written.span(), problem));
-    }
-    Ok(Levels { lease, quorum, local, replica })
-}
-
-/// Validates the expected verdicts under one fencing mode. Each guarantee may occur once, and the
-/// workload must be able to test it.
-fn expected(
-    tables: [file::Named; 2],
-    workload: &Workload,
-) -> Located<BTreeMap<Guarantee, Expected>> {
-    let mut all = BTreeMap::new();
-    for (name, word) in tables.into_iter().flatten() {
-        let guarantee: Guarantee =
-            name.get_ref().parse().map_err(|error| (name.span(), Problem::Guarantee(error)))?;
-        let found = Expected::ALL.into_iter().find(|(_, allowed)| allowed == word.get_ref());
-        let Some((expected, _)) = found else {
-            let problem = Problem::Expectation {
-                guarantee: guarantee.name().to_owned(),
-                given: word.get_ref().clone(),
-            };
-            return Err((word.span(), problem));
-        };
-        let refuse = |why: &str| {
-            let (field, why) = (guarantee.name(), why.to_owned());
-            Err((name.span(), Problem::Contradiction { field, why }))
-        };
-        if let Some(why) = exercise::says_nothing_about(workload, guarantee)
-            && expected != Expected::Any
-        {
-            return refuse(why);
-        }
-        if all.insert(guarantee, expected).is_some() {
-            return refuse("is named twice; remove one");
+    for (share, function) in [(delete, Function::Delete), (cas, Function::Cas)] {
+        if share > 0 && !client.has(function) {
+            let why =
+                format!("has {}, which the system's client has not; remove it", function.name());
+            return Err((written.span(), Problem::contradiction("mix", why)));
         }
     }
-    Ok(all)
+    Ok(*written.get_ref())
+}
+
+fn levels(written: &Spanned<Levels>, client: &Client) -> Located<Levels> {
+    if client.levels.is_none() {
+        let why = "do not apply: the system's client has no read levels; remove them";
+        return Err((written.span(), Problem::contradiction("levels", why)));
+    }
+    let Levels { lease, quorum, local, replica } = *written.get_ref();
+    if !(1..=1000).contains(&lease.max(quorum).max(local).max(replica)) {
+        let given = format!("lease {lease}, quorum {quorum}, local {local}, replica {replica}");
+        let problem = Problem::range("levels", given, "shares of 0 to 1000, not all 0");
+        return Err((written.span(), problem));
+    }
+    Ok(*written.get_ref())
 }

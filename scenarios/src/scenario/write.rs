@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use super::expect::Expected;
-use super::{ByteSize, End, HumanDuration, Random, Scenario, ScheduledFault, Start, Workload};
+use super::{End, Levels, Random, Scenario, ScheduledFault, Start, Workload, WorkloadKind};
+use crate::units::{ByteSize, HumanDuration};
 
 pub(super) fn write(scenario: &Scenario) -> String {
     let mut text = String::new();
@@ -11,9 +11,7 @@ pub(super) fn write(scenario: &Scenario) -> String {
     for fault in &scenario.faults {
         self::fault(&mut text, fault).expect("a string takes everything");
     }
-    for step in &scenario.steps {
-        write!(text, "\n[[step]]\n{step}").expect("a string takes everything");
-    }
+    text += &scenario.sections;
     expectations(&mut text, scenario).expect("a string takes everything");
     text
 }
@@ -27,49 +25,30 @@ fn head(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
     if let Some(seed) = scenario.seed {
         writeln!(text, "seed = {seed}")?;
     }
-    if let Some(Random { faults, quiet_period }) = scenario.random {
+    if let Some(Random { faults, quiet_period, .. }) = scenario.random {
         let quiet_period = HumanDuration(quiet_period);
         writeln!(text, "random = {{ faults = {faults}, quiet_period = \"{quiet_period}\" }}")?;
     }
-    let (cluster, config) = (&scenario.cluster, &scenario.cluster.config);
-    writeln!(text, "\n[cluster]\nshards = {}", config.shards)?;
-    writeln!(text, "replication_factor = {}", config.replication_factor)?;
-    writeln!(text, "write_quorum = {}", config.write_quorum)?;
-    writeln!(text, "election_quorum = {}", config.election_quorum)?;
-    writeln!(text, "fencing = \"{}\"", config.fencing.name())?;
-    writeln!(text, "engine = \"{}\"", cluster.engine)?;
-    for (field, bytes) in [
-        ("segment_bytes", cluster.storage.segment_bytes),
-        ("checkpoint_bytes", cluster.storage.checkpoint_bytes),
-        ("log_retain_bytes", cluster.storage.log_retain_bytes),
-    ] {
-        if let Some(bytes) = bytes {
-            writeln!(text, "{field} = \"{}\"", ByteSize(bytes))?;
+    let (field, variant) = (scenario.system().variant_field(), scenario.variant);
+    writeln!(text, "\n[cluster]\n{field} = \"{variant}\"\nnodes = {}", scenario.cluster.nodes)?;
+    for name in scenario.description().parameters.names() {
+        if let Some(value) = scenario.cluster.parameters.get(name) {
+            writeln!(text, "{name} = {value}")?;
         }
-    }
-    writeln!(text, "nodes = {}", cluster.nodes)?;
-    writeln!(text, "session_timeout = \"{}\"", HumanDuration(cluster.session_timeout))?;
-    if !cluster.lease_reads {
-        writeln!(text, "lease_reads = false")?;
-    }
-    if cluster.grpc_links {
-        writeln!(text, "grpc_links = true")?;
-    }
-    if cluster.vary_sizes {
-        writeln!(text, "vary_sizes = true")?;
-    }
-    if cluster.vary_addresses {
-        writeln!(text, "vary_addresses = true")?;
     }
     workload(text, &scenario.workload)
 }
 
 fn workload(text: &mut String, workload: &Workload) -> std::fmt::Result {
-    writeln!(text, "\n[workload]\nclients = {}\nkeys = {}", workload.clients, workload.keys)?;
+    writeln!(text, "\n[workload]\nkind = \"{}\"", workload.kind)?;
+    writeln!(text, "clients = {}\nkeys = {}", workload.clients, workload.keys)?;
     operations(text, workload)?;
     writeln!(text, "duration = \"{}\"", HumanDuration(workload.duration))?;
     writeln!(text, "deadline = \"{}\"", HumanDuration(workload.deadline))?;
     writeln!(text, "min_ok = {}", workload.min_ok)?;
+    if workload.readers > 0 {
+        writeln!(text, "readers = {}", workload.readers)?;
+    }
     if workload.value_bytes > 0 {
         writeln!(text, "value_bytes = \"{}\"", ByteSize(workload.value_bytes))?;
     }
@@ -86,13 +65,18 @@ fn operations(text: &mut String, workload: &Workload) -> std::fmt::Result {
         }
         return writeln!(text, "]");
     }
-    let (mix, levels) = (workload.mix, workload.levels);
-    writeln!(text, "mix = {{ get = {}, set = {}, delete = {} }}", mix.get, mix.set, mix.delete)?;
-    writeln!(
-        text,
-        "levels = {{ lease = {}, quorum = {}, local = {}, replica = {} }}",
-        levels.lease, levels.quorum, levels.local, levels.replica
-    )?;
+    if workload.kind == WorkloadKind::Register {
+        let super::Mix { get, set, delete, cas } = workload.mix;
+        let cas = if cas > 0 { format!(", cas = {cas}") } else { String::new() };
+        writeln!(text, "mix = {{ get = {get}, set = {set}, delete = {delete}{cas} }}")?;
+        let Levels { lease, quorum, local, replica } = workload.levels;
+        if workload.levels != Levels::default() {
+            writeln!(
+                text,
+                "levels = {{ lease = {lease}, quorum = {quorum}, local = {local}, replica = {replica} }}"
+            )?;
+        }
+    }
     writeln!(text, "ops_per_second = {:?}", workload.ops_per_second)
 }
 
@@ -116,15 +100,14 @@ fn fault(text: &mut String, fault: &ScheduledFault) -> std::fmt::Result {
 }
 
 fn expectations(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
-    for (table, named) in
-        [("expect", &scenario.expect.epoch), ("expect.none", &scenario.expect.none)]
-    {
-        if !named.is_empty() {
-            writeln!(text, "\n[{table}]")?;
+    for (variant, stated) in &scenario.expect {
+        if *variant == scenario.system().base().name {
+            writeln!(text, "\n[expect]")?;
+        } else {
+            writeln!(text, "\n[expect.{variant}]")?;
         }
-        for (guarantee, expected) in named {
-            let expected: &Expected = expected;
-            writeln!(text, "{guarantee} = \"{expected}\"")?;
+        for (check, expected) in stated {
+            writeln!(text, "{check} = \"{expected}\"")?;
         }
     }
     Ok(())

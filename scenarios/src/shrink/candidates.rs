@@ -10,9 +10,7 @@ use checker::{EventKind, NodeEvent, NodeEventKind, Verdict, Witness};
 use serde_json::Value;
 
 use crate::result::RunResult;
-use crate::scenario::{
-    End, Function, Scenario, ScheduledFault, Start, Step, Target, Workload, key_number,
-};
+use crate::scenario::{End, Function, Scenario, ScheduledFault, Start, Step, Workload, key_number};
 
 /// Time that is kept before the first fault or operation.
 const MARGIN: Duration = Duration::from_millis(500);
@@ -25,19 +23,21 @@ fn nearest(time: Duration, unit: Duration) -> Duration {
 }
 
 /// Converts the operations of a run to a script, with times rounded to a unit.
-pub(super) fn scripted(scenario: &Scenario, played: &RunResult, unit: Duration) -> Scenario {
+pub(super) fn scripted(scenario: &Scenario, result: &RunResult, unit: Duration) -> Scenario {
     let clients = u64::from(scenario.workload.clients);
-    let asked = played.history.iter().filter_map(|event| {
+    let asked = result.history.iter().filter_map(|event| {
         let session = event.session.filter(|session| *session < clients)?;
         (event.kind == EventKind::Invoke).then_some(Step {
             at: nearest(Duration::from_nanos(event.time), unit),
             client: u32::try_from(session).ok()?,
-            function: Function::ALL.into_iter().find(|it| *it.name() == *event.f)?,
+            function: [Function::Read, Function::Write, Function::Delete]
+                .into_iter()
+                .find(|it| *it.name() == *event.f)?,
             key: event.key.clone()?,
             level: event.level,
         })
     });
-    let default = Workload::default();
+    let default = Workload::default_of(scenario.description().client());
     let workload = Workload {
         script: asked.collect(),
         mix: default.mix,
@@ -50,9 +50,9 @@ pub(super) fn scripted(scenario: &Scenario, played: &RunResult, unit: Duration) 
 }
 
 /// Lets every fault start at the time at which it fired in a run, in place of its start condition.
-pub(super) fn pinned(scenario: &Scenario, played: &RunResult, unit: Duration) -> Scenario {
+pub(super) fn pinned(scenario: &Scenario, result: &RunResult, unit: Duration) -> Scenario {
     let mut smaller = scenario.clone();
-    for event in &played.events {
+    for event in &result.events {
         if let Some(fault) = begun(event).and_then(|index| smaller.faults.get_mut(index)) {
             fault.start = Start::At(nearest(Duration::from_nanos(event.time), unit));
             fault.start_by = None;
@@ -106,25 +106,23 @@ pub(super) fn about_the_evidence(scenario: &Scenario, verdict: &Verdict) -> Opti
 }
 
 /// Keeps a single shard and the faults that affect it.
-pub(super) fn only_shard(scenario: &Scenario, shard: u16) -> Scenario {
+pub(super) fn only_shard(scenario: &Scenario, result: &RunResult, shard: u16) -> Scenario {
     let mut smaller = scenario.clone();
-    let config = &mut smaller.cluster.config;
-    config.shards = 1;
-    smaller.cluster.nodes = u16::try_from(config.replication_factor).unwrap_or(u16::MAX);
-    let owner = |step: &Step| scenario.shard_of(&step.key) == u32::from(shard);
+    let sharding = scenario.description().sharding.iter();
+    smaller.cluster.parameters.extend(sharding.map(|it| (it.shards.get_ref().clone(), 1.into())));
+    smaller.cluster.nodes = scenario.members();
+    let owner = |step: &Step| result.shard_of(&step.key).is_none_or(|it| it == u32::from(shard));
     smaller.workload.script.retain(owner);
     smaller.faults.retain_mut(|fault| {
-        if let Start::When(trigger) = &mut fault.start {
-            if trigger.shard != shard {
-                return false;
-            }
-            trigger.shard = 0;
-        }
         let mut is_kept = true;
+        let mut renumber = |of: Option<&mut u16>| {
+            is_kept &= of.is_none_or(|of| std::mem::take(of) == shard);
+        };
+        if let Start::When(trigger) = &mut fault.start {
+            renumber(trigger.shard.as_mut());
+        }
         fault.fault = fault.fault.clone().map(|mut group| {
-            for target in &mut group.0 {
-                is_kept &= renumber(target, shard);
-            }
+            group.0.iter_mut().for_each(|target| renumber(target.shard_mut()));
             group
         });
         is_kept
@@ -132,34 +130,10 @@ pub(super) fn only_shard(scenario: &Scenario, shard: u16) -> Scenario {
     smaller
 }
 
-fn renumber(target: &mut Target, kept: u16) -> bool {
-    match target {
-        Target::Writer(shard)
-        | Target::Replica(shard, _)
-        | Target::Elector(shard)
-        | Target::Shard(shard)
-        | Target::Majority(shard)
-        | Target::Minority(shard)
-        | Target::AnyOf(shard) => {
-            let is_kept = *shard == kept;
-            *shard = 0;
-            is_kept
-        }
-        Target::Any
-        | Target::Node(_)
-        | Target::Idle(_)
-        | Target::All
-        | Target::Coordination
-        | Target::Clients => true,
-    }
-}
-
 /// Removes idle nodes.
 pub(super) fn without_idle(scenario: &Scenario) -> Scenario {
-    let config = &scenario.cluster.config;
-    let needed = usize::from(config.shards) * config.replication_factor;
     let mut smaller = scenario.clone();
-    smaller.cluster.nodes = u16::try_from(needed).unwrap_or(u16::MAX);
+    smaller.cluster.nodes = scenario.shards().saturating_mul(scenario.members());
     smaller
 }
 

@@ -1,6 +1,7 @@
 //! Result of shrinking: a small scenario, as a file that states its origin.
 
 use super::Symptom;
+use crate::run_dir::command;
 use crate::scenario::Scenario;
 
 /// Size of a scenario.
@@ -44,11 +45,10 @@ impl Shrunk {
     #[must_use]
     pub fn file(&self, address: &str) -> String {
         let (before, after) = (self.before, self.after);
-        let run =
-            format!("{address} --seed {} --fencing {}", self.seed, self.scenario.fencing().name());
+        let scenario = Scenario { address: address.to_owned(), ..self.scenario.clone() };
+        let [run, replay] = ["run", "replay"].map(|name| command(name, &scenario, self.seed));
         format!(
-            "# Shrunk from {}: from {before}\n# to {after}. It still {}:\n# {}.\n#\n# cargo sim run {run}\n\
-             # cargo sim replay {run}\n{}",
+            "# Shrunk from {}: from {before}\n# to {after}. It still {}:\n# {}.\n#\n# {run}\n# {replay}\n{}",
             self.origin,
             self.symptom,
             self.why.replace('\n', " ").trim_end_matches('.'),

@@ -1,11 +1,10 @@
 //! Symptom of a failing run, which must stay while the run is shrunk.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use checker::{Guarantee, Verdict};
-use kv_core::Fencing;
 
+use crate::check::Check;
 use crate::result::Failure;
 use crate::result::SeedReport;
 use crate::scenario::{Expectations, Expected, Scenario};
@@ -14,9 +13,9 @@ use crate::scenario::{Expectations, Expected, Scenario};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Symptom {
     /// A guarantee is violated.
-    Violated(Guarantee),
+    Violated(Check),
     /// A guarantee cannot be checked.
-    Unknown(Guarantee),
+    Unknown(Check),
     /// The run itself fails. A smaller run must have a failure of the same name.
     Failed(Failure),
 }
@@ -26,12 +25,10 @@ impl Symptom {
     /// scenario expects to be violated. If there is none, a failure of the run. If there is none
     /// either, a guarantee that cannot be checked.
     pub(crate) fn of(scenario: &Scenario, report: &SeedReport) -> Option<Self> {
-        let expected = |guarantee: &Guarantee| {
-            scenario.expect.of(scenario.fencing(), *guarantee) == Expected::Violated
-        };
+        let expected = |guarantee: &Check| scenario.expected(*guarantee) == Expected::Violated;
         let violated =
-            |guarantee: &Guarantee| verdict(report, *guarantee).is_some_and(Verdict::is_violated);
-        let mut all: Vec<Guarantee> = Guarantee::ALL.into_iter().filter(violated).collect();
+            |guarantee: &Check| report.verdict(*guarantee).is_some_and(Verdict::is_violated);
+        let mut all: Vec<Check> = scenario.checks().into_iter().filter(violated).collect();
         // Linearizability comes first: clients see its violation. Other violations may show only in
         // logs.
         all.sort_by_key(|guarantee| (!expected(guarantee), *guarantee != Guarantee::Linearizable));
@@ -40,8 +37,8 @@ impl Symptom {
             failures.find(Self::can_shrink)
         };
         let unknown =
-            |guarantee: &Guarantee| verdict(report, *guarantee).is_some_and(Verdict::is_unknown);
-        let unknown = || Guarantee::ALL.into_iter().find(unknown).map(Self::Unknown);
+            |guarantee: &Check| report.verdict(*guarantee).is_some_and(Verdict::is_unknown);
+        let unknown = || scenario.checks().into_iter().find(unknown).map(Self::Unknown);
         let violated = all.first().copied().map(Self::Violated);
         violated.or_else(failed).or_else(unknown)
     }
@@ -59,11 +56,11 @@ impl Symptom {
     #[must_use]
     pub fn why(&self, report: &SeedReport) -> Option<String> {
         match self {
-            Self::Violated(guarantee) => match verdict(report, *guarantee)? {
+            Self::Violated(guarantee) => match report.verdict(*guarantee)? {
                 Verdict::Violated(evidence) => Some(evidence.why.clone()),
                 Verdict::Unknown(_) | Verdict::Holds => None,
             },
-            Self::Unknown(guarantee) => match verdict(report, *guarantee)? {
+            Self::Unknown(guarantee) => match report.verdict(*guarantee)? {
                 Verdict::Unknown(reason) => Some(reason.to_string()),
                 Verdict::Violated(_) | Verdict::Holds => None,
             },
@@ -85,29 +82,18 @@ impl Symptom {
     }
 
     /// Expectations of a scenario that must show the symptom.
-    pub(super) fn expected(&self, fencing: Fencing) -> Expectations {
+    pub(super) fn expected(&self, variant: &'static str) -> Expectations {
         let named = match self {
             Self::Violated(guarantee) => Some((*guarantee, Expected::Violated)),
             Self::Unknown(guarantee) => Some((*guarantee, Expected::Holds)),
             // A run without recovery fails only if its scenario expects recovery.
             Self::Failed(Failure::NotRecovered { .. }) => {
-                Some((Guarantee::Recovery, Expected::Holds))
+                Some((Guarantee::Recovery.into(), Expected::Holds))
             }
             Self::Failed(_) => None,
         };
-        let named: BTreeMap<Guarantee, Expected> = named.into_iter().collect();
-        let mut expectations = Expectations::default();
-        match fencing {
-            Fencing::Epoch => expectations.epoch = named,
-            Fencing::None => expectations.none = named,
-        }
-        expectations
+        named.map(|named| (variant, [named].into())).into_iter().collect()
     }
-}
-
-pub(super) fn verdict(report: &SeedReport, guarantee: Guarantee) -> Option<&Verdict> {
-    let found = report.verdicts.iter().find(|(judged, _)| *judged == guarantee);
-    found.map(|(_, verdict)| verdict)
 }
 
 /// Formats the symptom as the end of "it still …".

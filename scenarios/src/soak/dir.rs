@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Error, SoakDirError};
 
 /// Version of the directory's layout. It changes with every change of a file in it.
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
 /// Number of letters of the commit in the name of a finding's directory.
 const COMMIT_LETTERS: usize = 12;
 
@@ -35,8 +35,8 @@ impl Version {
 pub struct Finding {
     /// The scenario.
     pub scenario: String,
-    /// The protocol.
-    pub fencing: String,
+    /// The variant of the system.
+    pub variant: String,
     /// The seed.
     pub seed: u64,
     /// The commit of the program.
@@ -54,10 +54,10 @@ impl Finding {
     /// Name of the finding's directory. It is unique for each run.
     #[must_use]
     pub fn dir_name(&self) -> String {
-        let Self { scenario, fencing, seed, commit, .. } = self;
+        let Self { scenario, variant, seed, commit, .. } = self;
         let commit: String = commit.chars().take(COMMIT_LETTERS).collect();
         // A finding may come from another machine, and its name must not lead out of the directory.
-        format!("{scenario}-{fencing}-{seed}-{commit}").replace(['/', '\\'], "_")
+        format!("{scenario}-{variant}-{seed}-{commit}").replace(['/', '\\'], "_")
     }
 }
 

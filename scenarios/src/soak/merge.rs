@@ -1,7 +1,7 @@
 //! Merges the findings of several machines into one list and, if requested, into one directory.
-//! Failures with the same scenario, protocol, guarantee and form have the same type.
+//! Failures with the same scenario, variant, guarantee and form have the same type.
 //!
-//! A run is identified by scenario, protocol, seed and commit. It counts once, even if several
+//! A run is identified by scenario, variant, seed and commit. It counts once, even if several
 //! directories have it. A merged directory holds every run of its sources and can be merged again.
 
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ pub fn merge(dirs: &[PathBuf]) -> Result<Vec<Kind>, SoakDirError> {
     for (finding, dir) in runs(dirs)? {
         let key = (
             finding.scenario.clone(),
-            finding.fencing.clone(),
+            finding.variant.clone(),
             finding.what.clone(),
             finding.form.clone(),
         );
@@ -57,7 +57,7 @@ fn runs(dirs: &[PathBuf]) -> Result<Vec<(Finding, PathBuf)>, SoakDirError> {
         for (finding, path) in findings(dir)? {
             let run = (
                 finding.scenario.clone(),
-                finding.fencing.clone(),
+                finding.variant.clone(),
                 finding.seed,
                 finding.commit.clone(),
             );
@@ -122,13 +122,13 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
 pub fn table(kinds: &[Kind]) -> String {
     let mut text = format!(
         "{:>6}  {:<28} {:<7} {:<26} {:<20} directory\n",
-        "count", "scenario", "fencing", "what", "seed"
+        "count", "scenario", "variant", "what", "seed"
     );
     for kind in kinds {
-        let Finding { scenario, fencing, what, seed, form, .. } = &kind.example;
+        let Finding { scenario, variant, what, seed, form, .. } = &kind.example;
         let (count, dir) = (kind.count, kind.dir.display());
         let line =
-            writeln!(text, "{count:>6}  {scenario:<28} {fencing:<7} {what:<26} {seed:<20} {dir}");
+            writeln!(text, "{count:>6}  {scenario:<28} {variant:<7} {what:<26} {seed:<20} {dir}");
         line.expect("a string takes everything");
         if let Some(form) = form {
             let line = writeln!(text, "        {form}");

@@ -11,7 +11,7 @@ use checker::node_events::Transition;
 use checker::{NodeEvent, NodeEventKind};
 
 use crate::result::RunResult;
-use crate::scenario::{HumanDuration, Scenario};
+use crate::units::HumanDuration;
 
 /// Time in nanoseconds before and after the focus in which operations are included.
 const WINDOW_NS: u64 = 2_000_000_000;
@@ -59,23 +59,23 @@ impl std::fmt::Display for Around {
 /// Returns the indexes of the events to include, or `None` if the run does not contain the focus.
 pub(super) fn cut(
     around: &Around,
-    scenario: &Scenario,
-    played: &RunResult,
+
+    result: &RunResult,
     evidence: &BTreeSet<u64>,
 ) -> Option<BTreeSet<u64>> {
-    let focus = focus(around, played, evidence);
+    let focus = focus(around, result, evidence);
     let is_in_focus = |index: Option<u64>| index.is_some_and(|index| focus.contains(&index));
-    let asked = played.history.iter().filter(|event| is_in_focus(event.index));
-    let of_nodes = played.events.iter().filter(|event| is_in_focus(Some(event.index)));
+    let asked = result.history.iter().filter(|event| is_in_focus(event.index));
+    let of_nodes = result.events.iter().filter(|event| is_in_focus(Some(event.index)));
     let times = asked.clone().map(|event| event.time);
     let times: BTreeSet<u64> = times.chain(of_nodes.clone().map(|event| event.time)).collect();
     let (first, last) = (*times.first()?, *times.last()?);
     let keys: BTreeSet<&String> = asked.filter_map(|event| event.key.as_ref()).collect();
-    let shards = keys.iter().map(|key| scenario.shard_of(key));
+    let shards = keys.iter().filter_map(|key| result.shard_of(key));
     let shards: BTreeSet<u32> =
         shards.chain(of_nodes.filter_map(|event| event.kind.shard())).collect();
     let window = first.saturating_sub(WINDOW_NS)..=last.saturating_add(WINDOW_NS);
-    let operations = played.history.iter().filter(|event| {
+    let operations = result.history.iter().filter(|event| {
         let is_ours = event.key.as_ref().is_some_and(|key| keys.contains(key));
         is_ours && window.contains(&event.time)
     });
@@ -83,7 +83,7 @@ pub(super) fn cut(
         let close = time.saturating_sub(CLOSE_NS)..=time.saturating_add(CLOSE_NS);
         times.range(close).next().is_some()
     };
-    let turns = played.events.iter().filter(|event| {
+    let turns = result.events.iter().filter(|event| {
         let shard = event.kind.shard();
         let is_ours = shard.is_none_or(|shard| shards.is_empty() || shards.contains(&shard));
         is_ours && (is_turn(event) || is_close(event.time))
@@ -112,10 +112,10 @@ pub(super) fn nearest(
     by_distance.into_iter().take(events_max).collect()
 }
 
-fn focus(around: &Around, played: &RunResult, evidence: &BTreeSet<u64>) -> BTreeSet<u64> {
-    let asked = played.history.iter();
+fn focus(around: &Around, result: &RunResult, evidence: &BTreeSet<u64>) -> BTreeSet<u64> {
+    let asked = result.history.iter();
     let placed = asked.clone().filter_map(|event| Some((event.time, event.index?)));
-    let placed = placed.chain(played.events.iter().map(|event| (event.time, event.index)));
+    let placed = placed.chain(result.events.iter().map(|event| (event.time, event.index)));
     match around {
         Around::Verdict => evidence.clone(),
         Around::Index(index) => {

@@ -1,28 +1,19 @@
-//! Tests of scenario files, the runner and the command line. Some need the simulator, and some the
-//! real backends.
+//! Tests of the test bed: the runner on a fake backend, system files, real servers, and the
+//! commands for histories. The format of scenarios is tested with the simulator, in `sim/tests`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![cfg(not(madsim))]
 
-#[cfg(not(madsim))]
 mod backends;
-mod command_line;
-mod contradictions;
-#[cfg(madsim)]
-mod counterexamples;
-#[cfg(madsim)]
-mod disk_faults;
-mod format;
-mod hostile_text;
-#[cfg(madsim)]
-mod members;
-mod node_events;
-#[cfg(madsim)]
-mod regressions;
-#[cfg(madsim)]
-mod resharding;
-#[cfg(not(madsim))]
+mod histories;
+mod own_system;
+mod program;
 mod runner;
-mod shrink;
-#[cfg(madsim)]
-mod slow;
-#[cfg(madsim)]
-mod suite;
+mod systems;
+
+use splitbrain::scenario::Subject;
+use splitbrain::system::System;
+
+/// A shipped system.
+fn subject(name: &str) -> Subject {
+    Subject::new(System::find(name).unwrap().leak())
+}

@@ -15,18 +15,21 @@ use std::sync::Arc;
 
 use checker::{EventKind, Guarantee, NodeEvent, NodeEventKind};
 use fake::{FakeBackend, Flaw};
-use kv_core::Fencing;
-use scenarios::result::SeedReport;
-use scenarios::result::{Failure, RunResult};
-use scenarios::run_dir::Reproduction;
-use scenarios::runner::{Batch, RunnerConfig, check_supported, run_all, run_seed};
-use scenarios::scenario::Scenario;
-use scenarios::scenario::suite;
-use scenarios::summary::{Outcome, Summary};
+
+use splitbrain::check::Check;
+use splitbrain::result::SeedReport;
+use splitbrain::result::{Failure, RunResult};
+use splitbrain::run_dir::Reproduction;
+use splitbrain::runner::{Batch, MEMORY_LIMIT, RunnerConfig, fit, run_all, run_seed};
+use splitbrain::scenario::Scenario;
+
+use splitbrain::summary::{Outcome, Summary};
+
+use crate::subject;
 
 fn scenario(faults: &str) -> Arc<Scenario> {
     let text = format!("name = \"a test\"\n{faults}");
-    Arc::new(Scenario::parse("test", "test.toml", &text).unwrap())
+    Arc::new(subject("kv").parse("test", "test.toml", &text).unwrap())
 }
 
 fn run(flaw: Flaw, faults: &str) -> (SeedReport, RunResult) {
@@ -38,7 +41,7 @@ fn summary(flaw: Flaw, scenario: &Arc<Scenario>, seeds: u64) -> Summary {
     let options =
         RunnerConfig { jobs: 2, out: None, keep_all: false, again: Reproduction::Replayed };
     let batches = [batch];
-    let reports = run_all(&FakeBackend(flaw), &batches, &options, &|| {}).unwrap();
+    let reports = run_all(&FakeBackend(flaw), &batches, &options, &|_, _| {}).unwrap();
     Summary::new(&batches, &reports, &Reproduction::Replayed)
 }
 
@@ -66,7 +69,7 @@ fn a_right_backend_passes_simple_scenarios() {
         "lossy-network",
         "pause-past-lease",
     ] {
-        let scenario = suite::find(name).unwrap();
+        let scenario = subject("kv").find(name).unwrap();
         let (report, played) =
             run_seed(&FakeBackend(Flaw::Nothing), &Arc::new(scenario.clone()), 3);
         assert_eq!(report.failures, [], "{}", scenario.id);
@@ -83,13 +86,13 @@ fn a_right_backend_passes_simple_scenarios() {
 #[test]
 fn a_backend_that_loses_writes_is_found_out() {
     let (report, _) = run(Flaw::LosesWrites, "");
-    let violated: Vec<Guarantee> = report
+    let violated: Vec<Check> = report
         .verdicts
         .iter()
         .filter(|(_, verdict)| verdict.is_violated())
         .map(|(guarantee, _)| *guarantee)
         .collect();
-    assert!(violated.contains(&Guarantee::Linearizable), "{violated:?}");
+    assert!(violated.contains(&Guarantee::Linearizable.into()), "{violated:?}");
     let summary = summary(Flaw::LosesWrites, &scenario(""), 4);
     assert_eq!(summary.outcome, Outcome::NotAsExpected);
     let text = summary.text();
@@ -97,7 +100,7 @@ fn a_backend_that_loses_writes_is_found_out() {
         text.contains("linearizable              violated in 4 of 4 (expected: holds)"),
         "{text}"
     );
-    assert!(text.contains("replay: cargo sim replay test.toml --seed 1 --fencing epoch"), "{text}");
+    assert!(text.contains("replay: splitbrain replay test.toml --seed 1"), "{text}");
 }
 
 #[test]
@@ -222,8 +225,8 @@ fn after_an_unknown_outcome_a_session_goes_on_as_another_process() {
 #[test]
 fn a_fault_that_the_backend_lacks_is_refused_before_the_start() {
     let bent = scenario("[[fault]]\nat = \"1s\"\nclock = { node = \"any\", offset = \"1s\" }\n");
-    let batch = Batch { scenario: bent, seeds: vec![1] };
-    let refused = check_supported(&FakeBackend(Flaw::Nothing), &[batch]).unwrap_err();
+
+    let refused = fit(&FakeBackend(Flaw::Nothing), (*bent).clone(), MEMORY_LIMIT).unwrap_err();
     assert_eq!(
         refused.to_string(),
         "the backend \"fake\" does not support the fault clock of test: it has no clocks"
@@ -253,7 +256,7 @@ fn the_same_seeds_give_the_same_bytes_however_many_run_at_once() {
         let out = tempfile::tempdir().unwrap();
         let lossy = scenario("[[fault]]\nat = \"5s\"\npause = \"writer(0)\"\nuntil = \"12s\"\n");
         let batches = [
-            Batch { scenario: Arc::new(lossy.under(Fencing::None)), seeds: (1..=6).collect() },
+            Batch { scenario: Arc::new(lossy.under("none")), seeds: (1..=6).collect() },
             Batch { scenario: lossy, seeds: (4..=9).collect() },
         ];
         let options = RunnerConfig {
@@ -262,20 +265,21 @@ fn the_same_seeds_give_the_same_bytes_however_many_run_at_once() {
             keep_all: false,
             again: Reproduction::Replayed,
         };
-        let reports = run_all(&FakeBackend(Flaw::LosesWrites), &batches, &options, &|| {}).unwrap();
+        let reports =
+            run_all(&FakeBackend(Flaw::LosesWrites), &batches, &options, &|_, _| {}).unwrap();
         (Summary::new(&batches, &reports, &Reproduction::Replayed).text(), files(out.path()))
     };
     let (text, files) = outcome(1);
     assert_eq!((text, files.clone()), outcome(4));
     let of_one: Vec<&String> =
-        files.keys().filter(|name| name.starts_with("test/none/3/")).collect();
+        files.keys().filter(|name| name.starts_with("test/kv-none/3/")).collect();
     assert_eq!(
         of_one,
         [
-            "test/none/3/events.jsonl",
-            "test/none/3/history.jsonl",
-            "test/none/3/scenario.toml",
-            "test/none/3/verdict.json"
+            "test/kv-none/3/events.jsonl",
+            "test/kv-none/3/history.jsonl",
+            "test/kv-none/3/scenario.toml",
+            "test/kv-none/3/verdict.json"
         ]
     );
     assert!(files.keys().all(|name| !name.contains("/.")), "nothing unfinished stays behind");
@@ -284,17 +288,17 @@ fn the_same_seeds_give_the_same_bytes_however_many_run_at_once() {
 #[test]
 fn the_dir_of_a_run_runs_again_by_itself() {
     let out = tempfile::tempdir().unwrap();
-    let batches = [Batch { scenario: Arc::new(scenario("").under(Fencing::None)), seeds: vec![5] }];
+    let batches = [Batch { scenario: Arc::new(scenario("").under("none")), seeds: vec![5] }];
     let options = RunnerConfig {
         jobs: 1,
         out: Some(out.path().to_owned()),
         keep_all: false,
         again: Reproduction::Replayed,
     };
-    let reports = run_all(&FakeBackend(Flaw::LosesWrites), &batches, &options, &|| {}).unwrap();
-    let dir = out.path().join("test/none/5");
-    let again = Scenario::load(&dir.join("scenario.toml")).unwrap();
-    assert_eq!((again.seed, again.fencing()), (Some(5), Fencing::None));
+    let reports = run_all(&FakeBackend(Flaw::LosesWrites), &batches, &options, &|_, _| {}).unwrap();
+    let dir = out.path().join("test/kv-none/5");
+    let again = subject("kv").load(&dir.join("scenario.toml")).unwrap();
+    assert_eq!((again.seed, again.variant), (Some(5), "none"));
     let (report, played) = run_seed(&FakeBackend(Flaw::LosesWrites), &Arc::new(again), 5);
     assert_eq!(report, reports[0][0]);
     let history = checker::History::read(&dir.join("history.jsonl")).unwrap();
@@ -304,6 +308,6 @@ fn the_dir_of_a_run_runs_again_by_itself() {
     let events = checker::node_events::read(&dir.join("events.jsonl")).unwrap();
     assert_eq!(events.len(), played.events.len());
     // The directory's finding is outdated: a correct backend has nothing to keep for that seed.
-    run_all(&FakeBackend(Flaw::Nothing), &batches, &options, &|| {}).unwrap();
+    run_all(&FakeBackend(Flaw::Nothing), &batches, &options, &|_, _| {}).unwrap();
     assert!(!dir.exists());
 }

@@ -227,9 +227,13 @@ impl Solution<'_> {
         for name in of_guarantee {
             let expected = name.split('.').nth(1).unwrap_or_default();
             let path = format!("checker/testdata/{name}");
-            let arguments = ["check", &path, "--guarantee", guarantee];
-            let ended =
-                self.programs.run(("splitbrain-checker", "bin"), &arguments, &[], TEST_TIMEOUT)?;
+            let arguments = [guarantee, &path];
+            let ended = self.programs.run(
+                ("splitbrain-checker", "example"),
+                &arguments,
+                &[],
+                TEST_TIMEOUT,
+            )?;
             let verdict = match ended.code {
                 Some(0) => "holds",
                 Some(1) => "violated",
@@ -244,7 +248,7 @@ impl Solution<'_> {
             if !is_right {
                 failure.get_or_insert_with(|| Failure {
                     summary: format!(
-                        "{name}: {verdict}\ncargo checker check {path} --guarantee {guarantee}"
+                        "{name}: {verdict}\ncargo splitbrain check {path} --guarantee {guarantee}"
                     ),
                     run: fs::read_to_string(directory.join(name)).ok(),
                     ..Failure::default()

@@ -15,7 +15,7 @@ struct Tool {
     packages: Option<&'static str>,
 }
 
-const TOOLS: [Tool; 8] = [
+const TOOLS: [Tool; 10] = [
     Tool { name: "Chromium", probe: "test -x /usr/bin/chromium", packages: Some("chromium") },
     Tool { name: "Docker", probe: "docker info", packages: None },
     Tool {
@@ -32,6 +32,15 @@ const TOOLS: [Tool; 8] = [
     Tool {
         name: "grpcio-reflection",
         probe: "python3 -c 'import grpc_reflection'",
+        packages: None,
+    },
+    Tool { name: "Python", probe: "python3 -c 'import sqlite3'", packages: Some("python3") },
+    Tool {
+        // Servers of each system, in networks that an ordinary user may create.
+        name: "servers",
+        probe: "test -f /usr/share/java/zookeeper.jar && command -v java && command -v etcd && \
+                command -v etcdctl && command -v redis-server && test -x /usr/sbin/nats-server && \
+                python3 -c 'import nats' && unshare -Urn true && stat -c %a /dev/net/tun | grep 6$",
         packages: None,
     },
     Tool { name: "promtool", probe: "command -v promtool", packages: Some("prometheus") },

@@ -79,7 +79,7 @@ pub(crate) fn read(dir: &Path) -> Run {
     fs::write(&history, files.history).expect("a file");
     fs::write(dir.join("events.jsonl"), files.events).expect("a file");
     fs::write(dir.join("messages.jsonl"), files.messages).expect("a file");
-    let verdict = json!({"replay": "cargo checker check /elsewhere/history.jsonl"});
+    let verdict = json!({"replay": "splitbrain check /elsewhere/history.jsonl"});
     fs::write(dir.join("verdict.json"), verdict.to_string()).expect("a file");
     Run::read(&history, None, &Reading::default(), &Options::default()).expect("a readable history")
 }

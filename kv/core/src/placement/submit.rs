@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::command::refuse;
 use super::spread::{self, Owners};
@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Reply to a command that is possible.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accepted {
     /// The number of its request.
     pub request: u64,

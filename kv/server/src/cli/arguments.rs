@@ -14,7 +14,7 @@ use kv::wire::{WireError, check_key, check_value};
 use kv_core::NodeId;
 use kv_server::net::is_address;
 use kv_server::security::{ClientFiles, client_access};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::usage;
 
@@ -91,7 +91,7 @@ impl Target {
 }
 
 /// Consistency level of a read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Level {
     /// Served by the writer without a check: may be stale during a failover

@@ -48,7 +48,7 @@ Examples:
   kv load --clients 256 --mix set=100 --duration 30s
   kv load --rate 2000 --level quorum               2000 operations a second, whether the cluster keeps up or not
   kv load --keys 100 --history history.jsonl       record a history ...
-  cargo checker check history.jsonl                ... and check it
+  cargo splitbrain check history.jsonl                ... and check it
 
 With --rate, a latency counts from the time at which the operation was due. So a slow reply also adds to
 the latencies of the operations that waited for it. Only operations with the outcome `ok` count.

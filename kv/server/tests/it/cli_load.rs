@@ -1,15 +1,15 @@
 //! `kv load` against real clusters: its report, its history, and its errors.
 
-use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use checker::{Event, EventKind, Guarantee, History, Limits, Verdict};
 use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 use serde_json::Value;
 
 use crate::support::ports;
+use crate::support::served::{Served, kv};
 
 /// Guarantees that can be checked with the clients' history alone.
 const SEEN: [Guarantee; 7] = [
@@ -22,22 +22,11 @@ const SEEN: [Guarantee; 7] = [
     Guarantee::Linearizable,
 ];
 
-fn kv() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_kv"))
-}
-
 /// Cluster in its own process, with one shard of three nodes. It is stopped at the end of the test,
 /// also after a panic.
 struct Cluster {
-    process: Child,
+    _process: Served,
     node: String,
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        let _ = self.process.kill(); // It may have stopped already.
-        let _ = self.process.wait();
-    }
 }
 
 impl Cluster {
@@ -46,15 +35,10 @@ impl Cluster {
         let mut command = kv();
         command.args(["cluster", "--shards", "1", "--base-port"]);
         command.arg(base_port.to_string()).arg("--data").arg(dir);
-        let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
-        let stdout = BufReader::new(process.stdout.take().unwrap());
-        let cluster = Self { process, node: format!("127.0.0.1:{base_port}") };
-        let mut lines = stdout.lines();
-        let said = lines.next().unwrap().unwrap();
+        let process = Served::run(&mut command);
+        let said = process.says();
         assert!(said.contains("the cluster is up"), "{said}");
-        // Reads the remaining output. Otherwise a write to the closed pipe would end the process.
-        std::thread::spawn(move || lines.count());
-        cluster
+        Self { _process: process, node: format!("127.0.0.1:{base_port}") }
     }
 
     fn load(&self, arguments: &[&str]) -> Command {

@@ -1,9 +1,9 @@
 //! The command line against a real node in its own process, and against a mock that leaves every
 //! write indeterminate.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::Write as _;
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::sync::Arc;
 
 use kv::handle::{DriverRequest, NodeHandle};
@@ -14,31 +14,19 @@ use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
 
 use crate::support::ports::free_address;
+use crate::support::served::{Served, kv};
 
-fn kv() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_kv"))
-}
-
-/// Process of `kv serve`. It is killed at the end of the test, also after a panic.
-struct Served {
-    process: Child,
+/// A node at a free address.
+struct Node {
+    process: Served,
     address: String,
 }
 
-impl Served {
+impl Node {
     /// Starts a node, and waits until it reports that it serves.
     fn start(data: &Path, flags: &[&str]) -> Self {
         let address = free_address();
-        let mut command = kv();
-        command.arg("serve").arg("--data").arg(data);
-        command.args(["--listen", &address]).args(flags);
-        let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
-        let mut line = String::new();
-        let mut stdout = BufReader::new(process.stdout.take().unwrap());
-        stdout.read_line(&mut line).unwrap();
-        assert!(line.contains(&address), "{line}");
-        std::thread::spawn(move || std::io::copy(&mut stdout, &mut std::io::sink()));
-        Self { process, address }
+        Self { process: Served::spawn(data, &address, flags).wait(), address }
     }
 
     /// Runs a command with a deadline that is long enough for a node that has just started, or that
@@ -47,13 +35,6 @@ impl Served {
         let mut command = kv();
         command.args(arguments).args(["--node", &self.address]);
         command.args(["--timeout", "20s"]).output().unwrap()
-    }
-}
-
-impl Drop for Served {
-    fn drop(&mut self) {
-        let _ = self.process.kill(); // It may have stopped already.
-        let _ = self.process.wait();
     }
 }
 
@@ -68,7 +49,7 @@ fn line(output: &Output) -> Value {
 #[test]
 fn what_was_set_is_read_until_it_is_deleted() {
     let data = tempfile::tempdir().unwrap();
-    let node = Served::start(data.path(), &[]);
+    let node = Node::start(data.path(), &[]);
     let set = node.ask(&["set", "greeting", "hello"]);
     assert_eq!(set.status.code(), Some(0), "{}", text(&set.stderr));
     assert!(text(&set.stdout).starts_with("ok: version "));
@@ -92,7 +73,7 @@ fn what_was_set_is_read_until_it_is_deleted() {
 #[test]
 fn the_node_tells_where_a_key_lives_and_how_it_is() {
     let data = tempfile::tempdir().unwrap();
-    let node = Served::start(data.path(), &["--node-id", "7"]);
+    let node = Node::start(data.path(), &["--node-id", "7"]);
     assert_eq!(node.ask(&["set", "a", "1"]).status.code(), Some(0));
     let slot = line(&node.ask(&["slot", "123456789", "--json"]));
     assert_eq!((&slot["slot"], &slot["writer"]), (&json!(294), &json!(7)));
@@ -108,7 +89,7 @@ fn the_node_tells_where_a_key_lives_and_how_it_is() {
 #[test]
 fn a_value_from_a_file_is_checked_and_need_not_be_text() {
     let data = tempfile::tempdir().unwrap();
-    let node = Served::start(data.path(), &[]);
+    let node = Node::start(data.path(), &[]);
     let file = data.path().join("value");
     let path = file.to_str().unwrap();
     std::fs::write(&file, [0xff, 0, b'a']).unwrap();
@@ -130,22 +111,22 @@ fn a_value_from_a_file_is_checked_and_need_not_be_text() {
 #[test]
 fn a_node_is_killed_only_where_that_is_allowed() {
     let data = tempfile::tempdir().unwrap();
-    let mut node = Served::start(data.path(), &[]);
+    let mut node = Node::start(data.path(), &[]);
     let refused = node.ask(&["kill"]);
     assert_eq!(refused.status.code(), Some(1));
     assert!(text(&refused.stderr).contains("--allow-kill"));
-    assert!(node.process.try_wait().unwrap().is_none(), "it stopped all the same");
+    assert!(node.process.runs(), "it stopped all the same");
 
     let data = tempfile::tempdir().unwrap();
-    let mut node = Served::start(data.path(), &["--allow-kill"]);
+    let node = Node::start(data.path(), &["--allow-kill"]);
     assert_eq!(node.ask(&["kill"]).status.code(), Some(0));
-    assert_eq!(node.process.wait().unwrap().code(), Some(0));
+    assert_eq!(node.process.stops().0, Some(0));
 }
 
 #[test]
 fn a_dir_or_a_port_that_is_taken_is_named() {
     let data = tempfile::tempdir().unwrap();
-    let node = Served::start(data.path(), &[]);
+    let node = Node::start(data.path(), &[]);
     let serve = |data: &Path, listen: &str| {
         let mut command = kv();
         command.arg("serve").arg("--data").arg(data);
@@ -163,10 +144,10 @@ fn a_dir_or_a_port_that_is_taken_is_named() {
 #[test]
 fn a_node_that_starts_again_has_its_data() {
     let data = tempfile::tempdir().unwrap();
-    let node = Served::start(data.path(), &[]);
+    let node = Node::start(data.path(), &[]);
     assert_eq!(node.ask(&["set", "kept", "yes"]).status.code(), Some(0));
     drop(node);
-    let node = Served::start(data.path(), &[]);
+    let node = Node::start(data.path(), &[]);
     let get = node.ask(&["get", "kept"]);
     assert_eq!(text(&get.stdout), "yes", "{}", text(&get.stderr));
 }
@@ -174,7 +155,7 @@ fn a_node_that_starts_again_has_its_data() {
 #[test]
 fn the_repl_takes_lines_from_a_pipe() {
     let data = tempfile::tempdir().unwrap();
-    let node = Served::start(data.path(), &[]);
+    let node = Node::start(data.path(), &[]);
     assert_eq!(node.ask(&["set", "ready", "yes"]).status.code(), Some(0));
     let mut repl = kv();
     repl.args(["repl", "--node", &node.address]).env("XDG_STATE_HOME", data.path());

@@ -1,5 +1,6 @@
 //! Replicas of real nodes on real disks are added, removed and replaced while clients write (R18).
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::support::shard::Shard;
@@ -15,7 +16,9 @@ fn node(index: usize) -> NodeId {
 
 /// Runs a command until it is done. Returns the shard.
 async fn change(operator: &mut Client, command: Command) -> ShardOverview {
-    let request = operator.submit(&command, rand::random(), false).await.unwrap().request;
+    static TOKENS: AtomicU64 = AtomicU64::new(1);
+    let token = TOKENS.fetch_add(1, Ordering::Relaxed);
+    let request = operator.submit(&command, token, false).await.unwrap().request;
     let done = operator.wait_for(request, &command, Duration::from_secs(60), |_| {}).await;
     done.unwrap().shards.remove(0)
 }

@@ -65,11 +65,12 @@ async fn gone(session: &dyn Session, path: &str) {
 }
 
 fn expire_at(server: &Server) -> conformance::Expire {
-    let port = server.port();
+    let address = server.address();
     Arc::new(move |session: SessionId| {
+        let address = address.clone();
         Box::pin(async move {
             let ending =
-                tokio::task::spawn_blocking(move || zookeeper::end_session(port, session.0));
+                tokio::task::spawn_blocking(move || zookeeper::end_session(&address, session.0));
             ending.await.unwrap();
         })
     })

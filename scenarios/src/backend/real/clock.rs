@@ -3,40 +3,47 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use kv::events::clock::monotonic;
+use nix::time::{ClockId, clock_gettime};
+
+use crate::units::nanoseconds;
+
+fn monotonic() -> u64 {
+    nanoseconds(clock_gettime(ClockId::CLOCK_MONOTONIC).expect("every Unix has this clock").into())
+}
 
 /// Clock of a run.
 #[derive(Debug)]
-pub struct RunClock {
+pub(super) struct RunClock {
     start: u64,
     last: Mutex<u64>,
 }
 
 impl RunClock {
     /// Starts the clock of a run.
-    #[must_use]
-    pub fn start() -> Self {
+    pub(super) fn start() -> Self {
         let start = monotonic();
         Self { start, last: Mutex::new(start) }
     }
 
+    /// The start of the run on the machine's clock, in nanoseconds.
+    pub(super) fn origin(&self) -> u64 {
+        self.start
+    }
+
     /// The time since the run began.
-    #[must_use]
-    pub fn now(&self) -> Duration {
+    pub(super) fn now(&self) -> Duration {
         Duration::from_nanos(self.since_start(monotonic()))
     }
 
     /// Returns an index in the total order that is unique in this process.
-    #[must_use]
-    pub fn stamp(&self) -> u64 {
+    pub(super) fn stamp(&self) -> u64 {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         *last = monotonic().max(*last + 1);
         *last
     }
 
     /// Converts a time of the machine's clock to nanoseconds since the run began.
-    #[must_use]
-    pub fn since_start(&self, moment: u64) -> u64 {
+    pub(super) fn since_start(&self, moment: u64) -> u64 {
         moment.saturating_sub(self.start)
     }
 }

@@ -5,12 +5,31 @@ use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::PathBuf;
 
 use checker::NodeEvent;
-use serde_json::Value;
+use serde_json::{Map, Value};
+
+/// Reads an event. `stamp` gives the index and the time of one that has none.
+pub(super) fn parse(
+    mut fields: Map<String, Value>,
+    node: Option<u64>,
+    stamp: u64,
+) -> Result<NodeEvent, String> {
+    let index = fields.entry("index").or_insert(stamp.into()).clone();
+    fields.entry("time").or_insert(index);
+    fields.entry("node").or_insert(node.into());
+    serde_json::from_value(fields.into()).map_err(|error| error.to_string())
+}
+
+/// The lines of a text that are JSON objects.
+pub(super) fn objects(text: &[u8]) -> impl Iterator<Item = Map<String, Value>> {
+    text.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok())
+}
 
 /// Event file of one node, up to the position that was read.
 #[derive(Debug)]
-pub struct EventTail {
+pub(super) struct EventTail {
     path: PathBuf,
+    /// The node that writes the file.
+    node: Option<u64>,
     read: u64,
     /// Line that is not complete yet.
     rest: Vec<u8>,
@@ -18,38 +37,32 @@ pub struct EventTail {
 
 impl EventTail {
     /// Creates a reader for the file at that path, which need not exist yet.
-    #[must_use]
-    pub fn new(path: PathBuf) -> Self {
-        Self { path, read: 0, rest: Vec::new() }
+    pub(super) fn new(path: PathBuf, node: Option<u64>) -> Self {
+        Self { path, node, read: 0, rest: Vec::new() }
     }
 
     /// Returns the events that were written since the last call. Skips lines that are not JSON,
     /// such as one that was cut off when a machine stopped.
     ///
-    /// # Panics
-    /// If a line is JSON, but not an event that the checker reads. The node's program is then of
-    /// another version.
-    pub fn new_events(&mut self) -> Vec<NodeEvent> {
+    /// # Errors
+    /// If a line is JSON, but not an event that the checker reads.
+    pub(super) fn new_events(&mut self, stamp: impl Fn() -> u64) -> Result<Vec<NodeEvent>, String> {
         let grown = self.read_on();
         if grown.is_none() {
-            return Vec::new(); // The file does not exist yet.
+            return Ok(Vec::new()); // The file does not exist yet.
         }
         let Some(end) = self.rest.iter().rposition(|byte| *byte == b'\n') else {
-            return Vec::new();
+            return Ok(Vec::new());
         };
         let rest = self.rest.split_off(end + 1);
         let lines = std::mem::replace(&mut self.rest, rest);
-        let lines = lines.split(|byte| *byte == b'\n');
-        lines
-            .filter_map(|line| serde_json::from_slice(line).ok())
-            .map(|line: Value| match serde_json::from_value(line) {
-                Ok(event) => event,
-                Err(why) => panic!(
-                    "invalid event in {}: {why}; build the node's program or image again",
-                    self.path.display()
-                ),
-            })
-            .collect()
+        let events = objects(&lines).map(|fields| parse(fields, self.node, stamp()));
+        events.collect::<Result<_, _>>().map_err(|why| {
+            format!(
+                "invalid event in {}: {why}; checker/FORMAT.md has the format",
+                self.path.display()
+            )
+        })
     }
 
     fn read_on(&mut self) -> Option<()> {
@@ -71,8 +84,8 @@ mod tests {
     fn events_are_read_once_and_only_when_their_line_is_whole() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("events.jsonl");
-        let mut tail = EventTail::new(path.clone());
-        assert!(tail.new_events().is_empty(), "no file yet");
+        let mut tail = EventTail::new(path.clone(), None);
+        assert!(tail.new_events(|| 0).unwrap().is_empty(), "no file yet");
         let mut file = File::create(&path).unwrap();
         let event = |index: u64| format!("{{\"index\":{index},\"node\":1,\"event\":\"started\"}}");
         let half = event(3);
@@ -80,19 +93,19 @@ mod tests {
         let indices = |events: Vec<NodeEvent>| -> Vec<u64> {
             events.iter().map(|event| event.index).collect()
         };
-        assert_eq!(indices(tail.new_events()), [1, 2]);
+        assert_eq!(indices(tail.new_events(|| 0).unwrap()), [1, 2]);
         writeln!(file, "{}", &half[9..]).unwrap();
-        assert_eq!(indices(tail.new_events()), [3]);
-        assert!(tail.new_events().is_empty());
+        assert_eq!(indices(tail.new_events(|| 0).unwrap()), [3]);
+        assert!(tail.new_events(|| 0).unwrap().is_empty());
     }
 
     #[test]
-    #[should_panic(expected = "the event \"lost\" is now called \"data_lost\"")]
     fn event_of_an_older_node_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("events.jsonl");
         let event = r#"{"index":1,"node":1,"event":"lost","shard":0,"after":2}"#;
         std::fs::write(&path, format!("{event}\n")).unwrap();
-        EventTail::new(path).new_events();
+        let error = EventTail::new(path, None).new_events(|| 0).unwrap_err();
+        assert!(error.contains("the event \"lost\" is now called \"data_lost\""), "{error}");
     }
 }

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use crate::units::nanoseconds;
+
 /// Faults of a run, in the order in which they ended.
 #[derive(Debug, Default)]
-pub struct FaultLog(Mutex<Noted>);
+pub(super) struct FaultLog(Mutex<Noted>);
 
 #[derive(Debug, Default)]
 struct Noted {
@@ -18,8 +20,13 @@ struct Noted {
 impl FaultLog {
     /// Records an action with its start and end since the beginning of the run, and its error if it
     /// failed.
-    pub fn note(&self, action: String, began: Duration, ended: Duration, error: Option<String>) {
-        let nanoseconds = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+    pub(super) fn note(
+        &self,
+        action: String,
+        began: Duration,
+        ended: Duration,
+        error: Option<String>,
+    ) {
         let mut line = json!({
             "began": nanoseconds(began),
             "ended": nanoseconds(ended),
@@ -35,14 +42,12 @@ impl FaultLog {
     }
 
     /// Failed actions, with their errors.
-    #[must_use]
-    pub fn failed(&self) -> Vec<String> {
+    pub(super) fn failed(&self) -> Vec<String> {
         self.noted().failed.clone()
     }
 
     /// Takes all records, as one JSON object a line.
-    #[must_use]
-    pub fn take(&self) -> String {
+    pub(super) fn take(&self) -> String {
         std::mem::take(&mut self.noted().lines)
     }
 

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use crate::scenario::HumanDuration;
+use crate::units::HumanDuration;
 
 /// Default age of an `old-copy`.
 const COPY_AGE: Duration = Duration::from_secs(2);

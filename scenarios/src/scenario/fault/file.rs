@@ -4,21 +4,37 @@
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::command::{AdminAction, Resharding};
 use super::disk::{BitFlipTarget, DiskFault};
 
 use super::{Fault, LinkConditions};
-use crate::scenario::schedule::{Count, Trigger};
-use crate::scenario::{Group, HumanDuration};
+use crate::scenario::schedule::Count;
+use crate::units::HumanDuration;
 
-/// `[[fault]]`: one start, one type, at most one end.
+/// The targets of a group, as they are written.
+#[derive(Clone, Deserialize)]
+#[serde(untagged, expecting = "expected a target such as \"leader\", or a list of them")]
+pub(crate) enum Names {
+    One(String),
+    More(Vec<String>),
+}
+
+impl Names {
+    pub(crate) fn all(&self) -> &[String] {
+        match self {
+            Self::One(name) => std::slice::from_ref(name),
+            Self::More(names) => names,
+        }
+    }
+}
+
+/// `[[fault]]`: one start, one type, at most one end. The system's actions are taken out before.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FaultFields {
     /// Start: at this time.
     pub(crate) at: Option<Spanned<HumanDuration>>,
     /// Start: at this event in the cluster.
-    pub(crate) when: Option<Spanned<Trigger>>,
+    pub(crate) when: Option<Spanned<String>>,
     /// Start: when the clients have completed this number of operations.
     pub(crate) after: Option<Spanned<Count>>,
     /// Latest start. Without it, a fault that never fires fails the run.
@@ -30,34 +46,17 @@ pub(crate) struct FaultFields {
     pub(crate) lasting: Option<Spanned<HumanDuration>>,
     pub(crate) partition: Option<Spanned<Partition>>,
     pub(crate) network: Option<Spanned<Network>>,
-    pub(crate) power_loss: Option<Spanned<Group>>,
-    pub(crate) kill: Option<Spanned<Group>>,
-    pub(crate) restart: Option<Spanned<Group>>,
-    pub(crate) stop: Option<Spanned<Group>>,
-    pub(crate) pause: Option<Spanned<Group>>,
-    pub(crate) suspend: Option<Spanned<Group>>,
-    pub(crate) clone: Option<Spanned<Group>>,
-    pub(crate) session_loss: Option<Spanned<Group>>,
-    pub(crate) replace_member: Option<Spanned<Group>>,
-    pub(crate) drain: Option<Spanned<Group>>,
-    pub(crate) reshard: Option<Spanned<Resharding>>,
-    pub(crate) remove_member: Option<Spanned<Group>>,
-    pub(crate) admin: Option<Spanned<AdminAction>>,
-    pub(crate) lost_disks: Option<Spanned<Group>>,
-    pub(crate) lost_records: Option<Spanned<LostRecords>>,
+    pub(crate) power_loss: Option<Spanned<Names>>,
+    pub(crate) kill: Option<Spanned<Names>>,
+    pub(crate) restart: Option<Spanned<Names>>,
+    pub(crate) stop: Option<Spanned<Names>>,
+    pub(crate) pause: Option<Spanned<Names>>,
+    pub(crate) suspend: Option<Spanned<Names>>,
+    pub(crate) clone: Option<Spanned<Names>>,
     pub(crate) clock: Option<Spanned<Clock>>,
-    pub(crate) slow_coordination: Option<Spanned<HumanDuration>>,
+
     pub(crate) slow_disk: Option<Spanned<SlowDisk>>,
     pub(crate) disk: Option<Spanned<Disk>>,
-}
-
-/// `lost_records = {…}`: by default the service returns empty, after the nodes were stopped.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct LostRecords {
-    pub(crate) backup: Option<HumanDuration>,
-    #[serde(default)]
-    pub(crate) while_running: bool,
 }
 
 /// `partition = {…}`: `isolate` (with or without `from`), or `split`, or `one_way`, or `bridge`, or
@@ -65,19 +64,19 @@ pub(crate) struct LostRecords {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Partition {
-    pub(crate) isolate: Option<Group>,
-    pub(crate) from: Option<Group>,
-    pub(crate) split: Option<Vec<Group>>,
+    pub(crate) isolate: Option<Names>,
+    pub(crate) from: Option<Names>,
+    pub(crate) split: Option<Vec<Names>>,
     pub(crate) one_way: Option<OneWay>,
-    pub(crate) bridge: Option<Group>,
-    pub(crate) ring: Option<Group>,
+    pub(crate) bridge: Option<Names>,
+    pub(crate) ring: Option<Names>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct OneWay {
-    pub(crate) from: Group,
-    pub(crate) to: Option<Group>,
+    pub(crate) from: Names,
+    pub(crate) to: Option<Names>,
 }
 
 /// `network = {…}`: at least one link condition. Applies between all nodes, unless `from` or `to`
@@ -93,14 +92,14 @@ pub(crate) struct Network {
     pub(crate) reorder: f64,
     #[serde(default)]
     pub(crate) delay: HumanDuration,
-    pub(crate) from: Option<Group>,
-    pub(crate) to: Option<Group>,
+    pub(crate) from: Option<Names>,
+    pub(crate) to: Option<Names>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Clock {
-    pub(crate) node: Group,
+    pub(crate) node: Names,
     #[serde(default)]
     pub(crate) offset: HumanDuration,
     #[serde(default)]
@@ -110,7 +109,7 @@ pub(crate) struct Clock {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SlowDisk {
-    pub(crate) node: Group,
+    pub(crate) node: Names,
     pub(crate) delay: HumanDuration,
 }
 
@@ -119,7 +118,7 @@ pub(crate) struct SlowDisk {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Disk {
-    pub(crate) node: Group,
+    pub(crate) node: Names,
     pub(crate) fault: DiskFault,
     #[serde(rename = "where")]
     pub(crate) part: Option<Spanned<BitFlipTarget>>,
@@ -157,23 +156,14 @@ impl Fault {
             | Fault::Stop(group)
             | Fault::Pause(group)
             | Fault::Suspend(group)
-            | Fault::Clone(group)
-            | Fault::SessionLoss(group)
-            | Fault::ReplaceMember(group)
-            | Fault::RemoveMember(group)
-            | Fault::LostDisks(group)
-            | Fault::Drain(group) => group,
-            Fault::Admin(action) => format!("\"{action}\""),
-            Fault::LostRecords { backup, while_running } => {
-                let backup = backup.map(|age| format!("\"{}\"", HumanDuration(age)));
-                format!("{{ while_running = {while_running}{} }}", optional("backup", backup))
+            | Fault::Clone(group) => group,
+            Fault::Action(action) => {
+                action.target.or(action.argument.map(|it| it.to_string())).unwrap_or_default()
             }
-            Fault::Reshard(resharding) => format!("\"{resharding}\""),
             Fault::Clock { node, offset, drift_ppm } => {
                 let offset = HumanDuration(offset);
                 format!("{{ node = {node}, offset = \"{offset}\", drift_ppm = {drift_ppm} }}")
             }
-            Fault::SlowCoordination(delay) => format!("\"{}\"", HumanDuration(delay)),
             Fault::SlowDisk { node, delay } => {
                 let delay = HumanDuration(delay);
                 format!("{{ node = {node}, delay = \"{delay}\" }}")

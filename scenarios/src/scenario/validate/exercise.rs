@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 
 use checker::Guarantee;
 
-use crate::scenario::script::Function;
-use crate::scenario::{Count, Counted, Levels, Step, Workload};
+use crate::scenario::{Count, Counted, Function, Levels, Step, Workload};
 
 /// Upper bound on the acknowledged operations of a type.
 ///
@@ -81,7 +80,9 @@ pub(super) fn says_nothing_about(
 
 /// Random operations always include reads and writes, since a mix needs both get and set.
 fn by_shares(levels: Levels, guarantee: Guarantee) -> bool {
-    guarantee != Guarantee::Linearizable || levels.lease + levels.quorum > 0
+    guarantee != Guarantee::Linearizable
+        || levels.lease + levels.quorum > 0
+        || levels == Levels::default()
 }
 
 fn by_steps(script: &[Step], guarantee: Guarantee) -> bool {

@@ -2,22 +2,82 @@
 
 use std::time::Duration;
 
-use kv_core::Fencing;
+use serde::Deserialize as _;
 use toml::Spanned;
+use toml::de::{DeTable, DeValue, ValueDeserializer};
 
-use super::{Located, Span, exercise};
-use crate::scenario::fault::file::{self, FaultFields};
-
+use super::exercise;
+use crate::problem::{Located, Problem, Span, listed, of_toml};
+use crate::scenario::fault::file::{self, FaultFields, Names};
 use crate::scenario::{
-    AdminAction, BitFlipTarget, Cluster, DiskFault, End, Fault, FaultKind, Group, HumanDuration,
-    LinkConditions, NoSuchTarget, Problem, Resharding, ScheduledFault, Start, Target, Workload,
-    WriterEvent,
+    Action, DiskFault, End, Fault, FaultKind, Group, LinkConditions, Scenario, ScheduledFault,
+    Start, Target, Trigger, Workload, target,
 };
+use crate::system::{System, Takes};
+use crate::units::HumanDuration;
+
+/// The actions of one `[[fault]]`, with their values.
+pub(super) type Actions<'a> = Vec<(&'static str, Spanned<DeValue<'a>>)>;
+
+/// Removes the actions of a system from the faults of a file. Returns those of each fault.
+pub(super) fn take_actions<'a>(
+    system: &'static System,
+    file: &mut DeTable<'a>,
+) -> Vec<Actions<'a>> {
+    let Some(DeValue::Array(faults)) = file.get_mut("fault").map(Spanned::get_mut) else {
+        return Vec::new();
+    };
+    let take = |fault: &mut Spanned<DeValue<'a>>| {
+        let DeValue::Table(fields) = fault.get_mut() else { return Vec::new() };
+        system
+            .base()
+            .actions
+            .names()
+            .filter_map(|name| Some((name, fields.remove(name)?)))
+            .collect()
+    };
+    faults.iter_mut().map(take).collect()
+}
+
+/// Adds the actions of a system to an error that lists the fields of a fault.
+pub(super) fn with_actions(
+    system: &System,
+    (span, mut problem): (Span, Problem),
+) -> (Span, Problem) {
+    if let Problem::Invalid(message) = &mut problem
+        && message.contains("allowed: `at`, `when`")
+    {
+        message.extend(system.base().actions.names().map(|name| format!(", `{name}`")));
+    }
+    (span, problem)
+}
+
+/// Validates the faults and refuses duplicates. Faults may overlap. An effect that two of them have
+/// lasts until both have ended.
+pub(super) fn all(
+    scenario: &Scenario,
+    written: Vec<Spanned<FaultFields>>,
+    actions: Vec<Actions<'_>>,
+) -> Located<Vec<ScheduledFault>> {
+    let context = Context { scenario, workload: &scenario.workload };
+    let mut faults: Vec<ScheduledFault> = Vec::new();
+    for (written, actions) in written.into_iter().zip(actions) {
+        let span = written.span();
+        let fault = context.fault(written, actions)?;
+        if let Some(twin) = faults.iter().position(|other| *other == fault) {
+            let why =
+                format!("is the same as fault {}, and adds nothing to it; remove one", twin + 1);
+            return Err((span, Problem::contradiction("this fault", why)));
+        }
+        faults.push(fault);
+    }
+    Ok(faults)
+}
 
 /// Cluster and workload against which a fault is checked.
-pub(super) struct Rules<'a> {
-    pub(super) cluster: &'a Cluster,
-    pub(super) workload: &'a Workload,
+struct Context<'a> {
+    scenario: &'a Scenario,
+    workload: &'a Workload,
 }
 
 const STARTS: &str = "at, when, after";
@@ -25,48 +85,66 @@ const STARTS: &str = "at, when, after";
 const RING_NODES_MIN: usize = 4;
 const PARTITIONS: &str = "isolate (with or without from), split, one_way, bridge, ring";
 
-impl Rules<'_> {
-    pub(super) fn fault(&self, written: Spanned<FaultFields>) -> Located<ScheduledFault> {
+impl Context<'_> {
+    fn fault(
+        &self,
+        written: Spanned<FaultFields>,
+        actions: Actions<'_>,
+    ) -> Located<ScheduledFault> {
         let span = written.span();
         let mut written = written.into_inner();
-        let (fault, fault_at) = self.kind(&mut written, &span)?;
-        for target in fault.targets().iter().flat_map(|group| &group.0) {
-            let config = &self.cluster.config;
-            let shards = self.cluster.shards_max();
-            let exists = target.check(shards, config.replication_factor, self.cluster.nodes);
-            exists.map_err(|problem| (fault_at.clone(), problem.into()))?;
-        }
+        let (fault, fault_at) = self.kind(&mut written, actions, &span)?;
+        let fault = self.with_targets(fault).map_err(|problem| (fault_at.clone(), problem))?;
         let start = self.start(&written, span)?;
         let start_by = start_by(&written, &start)?;
-        let end = self.end(&written, &start, fault.kind())?;
+        let end = self.end(&written, &start, &fault)?;
         let fault = ScheduledFault { start, start_by, fault, end };
-        match self.is_over_before_it_hits(&fault) {
-            Some(problem) => Err((fault_at, problem)),
-            None => Ok(fault),
-        }
+        let checked = match fault.fault {
+            Fault::Disk { fault: DiskFault::OldCopy(age), .. } => {
+                fault.check_age("age", age, self.workload)
+            }
+            _ => Ok(()),
+        };
+        let checked =
+            checked.and_then(|()| self.scenario.subject.rules.check_fault(self.scenario, &fault));
+        checked.map(|()| fault).map_err(|problem| (fault_at, problem))
     }
 
-    /// Refuses an `old-copy` whose copy reaches its age only after the fault must have ended.
-    fn is_over_before_it_hits(&self, fault: &ScheduledFault) -> Option<Problem> {
-        let from = match fault.start {
-            Start::At(at) => at,
-            Start::When(_) | Start::After(_) => Duration::ZERO,
+    /// Reads the targets of a fault, and checks that they exist and that it affects them.
+    fn with_targets(&self, fault: Fault<Names>) -> Result<Fault, Problem> {
+        let system = self.scenario.system();
+        let group = |names: Names| {
+            let targets = names.all().iter().map(|name| Target::parse(system, name));
+            targets.collect::<Result<_, _>>().map(Group)
         };
-        let duration = self.workload.duration;
-        let over = match fault.end {
-            End::Until(end) => end,
-            End::For(lasting) => duration.saturating_sub(lasting),
-            End::WithTheWorkload => duration,
-        };
-        let delay = fault.fault.delay();
-        (!delay.is_zero() && from + delay >= over).then(|| Problem::Contradiction {
-            field: if fault.fault.kind() == FaultKind::Disk { "age" } else { "backup" },
-            why: format!(
-                "({}) is too long: the copy is that old only at {} or later, when the node has to be up again",
-                HumanDuration(delay),
-                HumanDuration(over)
-            ),
-        })
+        let fault = fault.map(group);
+        if let Some(problem) = fault.targets().into_iter().find_map(Result::err) {
+            return Err(problem);
+        }
+        let fault = fault.map(|group| group.expect("no target is invalid"));
+        check_targets(&fault, system).map_err(Problem::Invalid)?;
+        let has_no_effect = has_no_effect(&fault)
+            .or_else(|| self.is_ring_too_small(&fault))
+            .or_else(|| self.cannot_act(&fault));
+        if let Some((field, why)) = has_no_effect {
+            return Err(Problem::contradiction(field, why));
+        }
+        let mut targets = fault.targets().into_iter().flat_map(|group| group.0);
+        targets.try_for_each(|target| target.check(self.scenario))?;
+        Ok(fault)
+    }
+
+    /// Reads a trigger. Its shard must exist, and its role must be possible as a target.
+    fn trigger(&self, text: &str) -> Result<Trigger, Problem> {
+        let trigger = Trigger::parse(self.scenario.system(), text)?;
+        Target::Writer(trigger.shard.unwrap_or(0)).check(self.scenario)?;
+        if let Some(role) = &trigger.rule.role {
+            let fault = Fault::Kill(Target::Role(role, trigger.shard).into());
+            let (start, end) = (Start::When(trigger), End::WithTheWorkload);
+            let fault = ScheduledFault { start, start_by: None, fault, end };
+            self.scenario.subject.rules.check_fault(self.scenario, &fault)?;
+        }
+        Ok(trigger)
     }
 
     fn start(&self, written: &FaultFields, span: Span) -> Located<Start> {
@@ -82,19 +160,9 @@ impl Rules<'_> {
                 ))
             }
             (Some(at), None, None) => Ok(Start::At(at.get_ref().0)),
-            (None, Some(when), None) if when.get_ref().shard >= self.cluster.shards_max() => {
-                let target = Target::Writer(when.get_ref().shard);
-                let shards = self.cluster.shards_max();
-                Err((when.span(), NoSuchTarget::Shard { target, shards }.into()))
+            (None, Some(when), None) => {
+                self.trigger(when.get_ref()).map(Start::When).map_err(|it| (when.span(), it))
             }
-            (None, Some(when), None)
-                if when.get_ref().turn == WriterEvent::ElectionStarted
-                    && self.cluster.config.replication_factor < 2 =>
-            {
-                let target = Target::Elector(when.get_ref().shard);
-                Err((when.span(), NoSuchTarget::NoElection { target }.into()))
-            }
-            (None, Some(when), None) => Ok(Start::When(*when.get_ref())),
             (None, None, Some(after)) => {
                 match exercise::never_reached(self.workload, *after.get_ref()) {
                     Some(why) => {
@@ -107,22 +175,23 @@ impl Rules<'_> {
             (at, when, after) => {
                 let given =
                     [("at", at.is_some()), ("when", when.is_some()), ("after", after.is_some())];
-                Err((span, exactly_one("a fault", &given, STARTS)))
+                Err((span, Problem::exactly_one("a fault", &given, STARTS)))
             }
         }
     }
 
-    fn end(&self, written: &FaultFields, start: &Start, kind: FaultKind) -> Located<End> {
+    fn end(&self, written: &FaultFields, start: &Start, fault: &Fault) -> Located<End> {
+        let kind = fault.kind();
         if let Some((field, span)) = written
             .until
             .as_ref()
             .map(|until| ("until", until.span()))
             .or(written.lasting.as_ref().map(|lasting| ("for", lasting.span())))
-            && kind.is_instantaneous()
-            && !(kind.is_command() && field == "for")
+            && fault.is_instantaneous()
+            && !(fault.is_command() && field == "for")
         {
             let why = format!("is not allowed for {kind}, which is over at once; remove it");
-            return Err((span, Problem::Contradiction { field, why }));
+            return Err((span, Problem::contradiction(field, why)));
         }
         match (&written.until, &written.lasting) {
             (None, None) => Ok(End::WithTheWorkload),
@@ -184,9 +253,14 @@ impl Rules<'_> {
     }
 
     /// Reads the type of the fault with its targets. Returns its position, too.
-    fn kind(&self, written: &mut FaultFields, span: &Span) -> Located<(Fault, Span)> {
-        let mut found: Vec<(Fault, Span)> = Vec::new();
-        let mut simple = |group: Option<Spanned<Group>>, fault: fn(Group) -> Fault| {
+    fn kind(
+        &self,
+        written: &mut FaultFields,
+        actions: Actions<'_>,
+        span: &Span,
+    ) -> Located<(Fault<Names>, Span)> {
+        let mut found: Vec<(Fault<Names>, Span)> = Vec::new();
+        let mut simple = |group: Option<Spanned<Names>>, fault: fn(Names) -> Fault<Names>| {
             found.extend(group.map(|group| {
                 let span = group.span();
                 (fault(group.into_inner()), span)
@@ -199,144 +273,58 @@ impl Rules<'_> {
         simple(written.pause.take(), Fault::Pause);
         simple(written.suspend.take(), Fault::Suspend);
         simple(written.clone.take(), Fault::Clone);
-        simple(written.session_loss.take(), Fault::SessionLoss);
-        simple(written.replace_member.take(), Fault::ReplaceMember);
-        simple(written.drain.take(), Fault::Drain);
-        simple(written.remove_member.take(), Fault::RemoveMember);
-        simple(written.lost_disks.take(), Fault::LostDisks);
-        found.extend(written.admin.take().map(|it| (Fault::Admin(*it.get_ref()), it.span())));
-        found.extend(written.lost_records.take().map(|written| {
-            let file::LostRecords { backup, while_running } = *written.get_ref();
-            (Fault::LostRecords { backup: backup.map(|age| age.0), while_running }, written.span())
-        }));
-        found.extend(written.reshard.take().map(|resharding| {
-            let span = resharding.span();
-            (Fault::Reshard(resharding.into_inner()), span)
-        }));
         let others = [
             written.partition.take().map(partition),
             written.network.take().map(network),
             written.clock.take().map(clock),
-            written.slow_coordination.take().map(slow_coordination),
             written.slow_disk.take().map(slow_disk),
-            written.disk.take().map(|disk| self.disk(disk)),
+            written.disk.take().map(disk),
         ];
-        for other in others.into_iter().flatten() {
+        let actions = actions.into_iter().map(|(name, value)| self.action(name, value));
+        for other in others.into_iter().flatten().chain(actions) {
             found.push(other?);
         }
         if found.len() != 1 {
+            let actions = self.scenario.system().base().actions.names().map(FaultKind::Action);
             let is_given = |kind| found.iter().any(|(fault, _)| fault.kind() == kind);
-            let given = FaultKind::ALL.map(|kind| (kind.name(), is_given(kind)));
-            let allowed = FaultKind::ALL.map(FaultKind::name).join(", ");
-            return Err((span.clone(), exactly_one("a fault", &given, &allowed)));
+            let kinds = FaultKind::COMMON.into_iter().chain(actions);
+            let given: Vec<_> = kinds.map(|kind| (kind.name(), is_given(kind))).collect();
+            let allowed = listed(given.iter().map(|(name, _)| name));
+            return Err((span.clone(), Problem::exactly_one("a fault", &given, &allowed)));
         }
-        let (fault, span) = found.remove(0);
-        check_targets(&fault).map_err(|problem| (span.clone(), problem.into()))?;
-        let has_no_effect = has_no_effect(&fault)
-            .or_else(|| self.is_ring_too_small(&fault))
-            .or_else(|| self.cannot_replace(&fault));
-        match has_no_effect {
-            Some((field, why)) => Err((span, Problem::Contradiction { field, why })),
-            None => Ok((fault, span)),
-        }
+        Ok(found.remove(0))
     }
 
-    fn disk(&self, written: Spanned<file::Disk>) -> Located<(Fault, Span)> {
-        let span = written.span();
-        let file::Disk { node, fault, part, age } = written.into_inner();
-        let name = fault.name();
-        let only = |kind: &str| format!("is only for {kind}, and this is {name}; remove it");
-        if let Some(age) = age.as_ref().filter(|_| fault.age().is_none()) {
-            return Err(contradiction(age, "age", only("old-copy")));
+    fn action(
+        &self,
+        name: &'static str,
+        value: Spanned<DeValue<'_>>,
+    ) -> Located<(Fault<Names>, Span)> {
+        let rule = self.scenario.system().base().actions.get(name).expect("it was found there");
+        let (span, value) = (value.span(), ValueDeserializer::from(value));
+        let mut action = Action { name, rule, target: None, argument: None };
+        let located = |error| (span.clone(), of_toml(error).1);
+        if rule.takes == Takes::Argument {
+            action.argument = Some(toml::Value::deserialize(value).map_err(located)?);
+        } else {
+            action.target = Some(Names::deserialize(value).map_err(located)?);
         }
-        if let Some(part) = part.as_ref().filter(|_| fault.part().is_none()) {
-            return Err(contradiction(part, "where", only("bit-flip")));
-        }
-        let fault = match (fault, part, age) {
-            (DiskFault::BitFlip(_), Some(part), _) => DiskFault::BitFlip(part.into_inner()),
-            (DiskFault::BitFlip(_), None, _) => {
-                let why = "needs where; allowed: sealed, tail, engine".to_owned();
-                return Err((span, Problem::Contradiction { field: name, why }));
-            }
-            (_, _, Some(age)) if age.get_ref().0.is_zero() => {
-                return Err(contradiction(&age, "age", "is zero".to_owned()));
-            }
-            (_, _, Some(age)) => DiskFault::OldCopy(age.into_inner().0),
-            (fault, _, None) => fault,
-        };
-        let storage = &self.cluster.storage;
-        let lacks = match fault {
-            DiskFault::BitFlip(BitFlipTarget::Sealed) if storage.segment_bytes.is_none() => {
-                Some(("segment_bytes", "no file of the log is ever full in a run, and none sealed"))
-            }
-            DiskFault::PowerLossInCheckpoint
-            | DiskFault::PowerLossInSnapshot
-            | DiskFault::BitFlip(BitFlipTarget::Engine)
-                if storage.checkpoint_bytes.is_none() =>
-            {
-                Some(("checkpoint_bytes", "no run reaches a checkpoint"))
-            }
-            _ => None,
-        };
-        if let Some((size, without)) = lacks {
-            let why = format!("needs {size} in [cluster], such as \"8KiB\": without it {without}");
-            return Err((span, Problem::Contradiction { field: name, why }));
-        }
-        Ok((Fault::Disk { node, fault }, span))
+        Ok((Fault::Action(action), span))
     }
 
-    /// Returns the field and the reason if no member can be replaced.
-    fn cannot_replace(&self, fault: &Fault) -> Option<(&'static str, String)> {
-        let kind = fault.kind();
-        if kind.needs_fencing() && self.cluster.config.fencing == Fencing::None {
-            return Some((kind.name(), "needs fencing = \"epoch\"".to_owned()));
-        }
-        let (Fault::ReplaceMember(group) | Fault::Drain(group)) = fault else {
-            return self.cannot_reshard(fault);
-        };
-        let config = &self.cluster.config;
-        let members = usize::from(config.shards) * config.replication_factor;
-        let why = if usize::from(self.cluster.nodes) <= members {
-            format!("needs an idle node: set nodes in [cluster] to more than {members}")
-        } else if group.0.len() != 1 || !group.0[0].is_single() {
+    /// Returns the field and the reason if an action is not possible like this.
+    fn cannot_act(&self, fault: &Fault) -> Option<(&'static str, String)> {
+        let Fault::Action(action) = fault else { return None };
+        let is_one = |group: &Group| matches!(group.0[..], [one] if one.is_single());
+        let why = if !action.exists_in(self.scenario.variant) {
+            let variants = action.rule.variants.iter().flatten().map(|it| format!("\"{it}\""));
+            format!("needs {} = {}", self.scenario.system().variant_field(), listed(variants))
+        } else if action.rule.takes == Takes::Node && !action.target.as_ref().is_some_and(is_one) {
             "takes one member at a time; name one".to_owned()
         } else {
             return None;
         };
-        Some((kind.name(), why))
-    }
-
-    /// Returns the field and the reason if slots cannot move like this.
-    fn cannot_reshard(&self, fault: &Fault) -> Option<(&'static str, String)> {
-        let shards_max = self.cluster.shards_max();
-        let no_shard =
-            |shard| format!("names shard {shard}, and there are never more than {shards_max}");
-        let resharding = match *fault {
-            Fault::Reshard(resharding) => resharding,
-            Fault::Admin(AdminAction::AddReplica(shard) | AdminAction::SetQuorum { shard, .. }) => {
-                return (shard >= shards_max).then(|| ("admin", no_shard(shard)));
-            }
-            Fault::RemoveMember(ref group) if group.0.len() != 1 || !group.0[0].is_single() => {
-                return Some(("remove_member", "takes one member at a time; name one".to_owned()));
-            }
-            _ => return None,
-        };
-        let config = &self.cluster.config;
-        let members = usize::from(config.shards) * config.replication_factor;
-        let spare = usize::from(self.cluster.nodes) - members;
-        let why = match resharding {
-            Resharding::AddShards if spare < config.replication_factor => format!(
-                "needs the nodes of a whole shard: set nodes in [cluster] to at least {}",
-                members + config.replication_factor
-            ),
-            Resharding::Remove(shard) | Resharding::Move { to: shard, .. }
-                if shard >= shards_max =>
-            {
-                no_shard(shard)
-            }
-            _ => return None,
-        };
-        Some(("reshard", why))
+        Some((action.name, why))
     }
 
     /// Returns the field and the reason if a ring cuts no link.
@@ -344,13 +332,13 @@ impl Rules<'_> {
         let Fault::Ring(group) = fault else {
             return None;
         };
-        let n = self.cluster.config.replication_factor;
-        let count = |target: &Target| match target {
-            Target::All => usize::from(self.cluster.nodes),
+        let n = usize::from(self.scenario.members());
+        let count = |target: &Target| match target.in_full() {
+            Target::All => usize::from(self.scenario.cluster.nodes),
             Target::Shard(_) => n,
             Target::Majority(_) => n / 2 + 1,
             Target::Minority(_) => n - (n / 2 + 1),
-            Target::Coordination | Target::Clients => 0,
+            Target::Service(_) | Target::Clients => 0,
             _ => 1,
         };
         let nodes: usize = group.0.iter().map(count).sum();
@@ -361,22 +349,58 @@ impl Rules<'_> {
     }
 }
 
+impl ScheduledFault {
+    /// Checks that a copy which is made at the start of the fault reaches an age before the fault
+    /// must have ended.
+    ///
+    /// # Errors
+    /// A contradiction of `field`.
+    pub fn check_age(
+        &self,
+        field: &str,
+        age: Duration,
+        workload: &Workload,
+    ) -> Result<(), Problem> {
+        let from = match self.start {
+            Start::At(at) => at,
+            Start::When(_) | Start::After(_) => Duration::ZERO,
+        };
+        let over = match self.end {
+            End::Until(end) => end,
+            End::For(lasting) => workload.duration.saturating_sub(lasting),
+            End::WithTheWorkload => workload.duration,
+        };
+        if from + age < over {
+            return Ok(());
+        }
+        let (age, over) = (HumanDuration(age), HumanDuration(over));
+        let why = format!(
+            "({age}) is too long: the copy is that old only at {over} or later, when the node has to be up again"
+        );
+        Err(Problem::contradiction(field, why))
+    }
+}
+
 /// Refuses empty groups and targets that the fault cannot have. A ring consists of nodes; other
-/// partitions take every target. `kill` and `pause` take nodes and the coordination service. All
-/// other faults take nodes only.
-fn check_targets(fault: &Fault) -> Result<(), NoSuchTarget> {
+/// partitions take every target. `kill` and `pause` take nodes and services. All other faults
+/// take nodes only.
+fn check_targets(fault: &Fault, system: &'static System) -> Result<(), String> {
     let is_process = matches!(fault, Fault::Kill(_) | Fault::Pause(_));
     let is_any = fault.kind() == FaultKind::Partition && !matches!(fault, Fault::Ring(_));
     for group in fault.targets() {
         if group.0.is_empty() {
-            return Err(NoSuchTarget::Empty);
+            return Err(format!("no target is named; allowed: {}", target::allowed(system)));
         }
         for target in group.0 {
             match target {
                 _ if is_any || target.is_node() => {}
-                Target::Coordination if is_process => {}
-                _ if is_process => return Err(NoSuchTarget::NotAServer { target }),
-                _ => return Err(NoSuchTarget::NotANode { target }),
+                Target::Service(_) if is_process => {}
+                _ => {
+                    let services = system.base().services.names().filter(|_| is_process);
+                    let hit =
+                        ["nodes"].into_iter().chain(services).collect::<Vec<_>>().join(" and ");
+                    return Err(format!("{target} is no node, and this fault hits {hit} only"));
+                }
             }
         }
     }
@@ -432,28 +456,18 @@ fn start_by(written: &FaultFields, start: &Start) -> Located<Option<Duration>> {
 }
 
 fn contradiction<T>(at: &Spanned<T>, field: &'static str, why: String) -> (Span, Problem) {
-    (at.span(), Problem::Contradiction { field, why })
+    (at.span(), Problem::contradiction(field, why))
 }
 
-fn exactly_one(what: &'static str, given: &[(&str, bool)], allowed: &str) -> Problem {
-    let given: Vec<&str> =
-        given.iter().filter(|(_, there)| *there).map(|(name, _)| *name).collect();
-    Problem::ExactlyOne {
-        what,
-        given: if given.is_empty() { "none".to_owned() } else { given.join(", ") },
-        allowed: allowed.to_owned(),
-    }
-}
-
-fn partition(written: Spanned<file::Partition>) -> Located<(Fault, Span)> {
+fn partition(written: Spanned<file::Partition>) -> Located<(Fault<Names>, Span)> {
     let span = written.span();
     let file::Partition { isolate, from, split, one_way, bridge, ring } = written.into_inner();
     let fault = match (isolate, from, split, one_way, bridge, ring) {
         (Some(group), from, None, None, None, None) => Fault::Isolate { group, from },
         (None, None, Some(groups), None, None, None) if groups.len() < 2 => {
-            let why = "needs at least two groups, such as [[\"writer(0)\"], [\"replica(0, 0)\", \"clients\"]]";
-            let (field, why) = ("split", why.to_owned());
-            return Err((span, Problem::Contradiction { field, why }));
+            let why =
+                "needs at least two groups, such as [[\"leader\"], [\"follower\", \"clients\"]]";
+            return Err((span, Problem::contradiction("split", why)));
         }
         (None, None, Some(groups), None, None, None) => Fault::Split(groups),
         (None, None, None, Some(file::OneWay { from, to }), None, None) => {
@@ -470,13 +484,13 @@ fn partition(written: Spanned<file::Partition>) -> Located<(Fault, Span)> {
                 ("bridge", bridge.is_some()),
                 ("ring", ring.is_some()),
             ];
-            return Err((span, exactly_one("partition", &given, PARTITIONS)));
+            return Err((span, Problem::exactly_one("partition", &given, PARTITIONS)));
         }
     };
     Ok((fault, span))
 }
 
-fn network(written: Spanned<file::Network>) -> Located<(Fault, Span)> {
+fn network(written: Spanned<file::Network>) -> Located<(Fault<Names>, Span)> {
     let span = written.span();
     let written = written.into_inner();
     let conditions = LinkConditions {
@@ -491,55 +505,48 @@ fn network(written: Spanned<file::Network>) -> Located<(Fault, Span)> {
         ("reorder", conditions.reorder),
     ] {
         if !(0.0..=1.0).contains(&rate) {
-            let problem = Problem::Range {
-                field,
-                given: format!("{rate:?}"),
-                allowed: "probabilities from 0.0 to 1.0".to_owned(),
-            };
+            let problem =
+                Problem::range(field, format!("{rate:?}"), "probabilities from 0.0 to 1.0");
             return Err((span, problem));
         }
     }
     if conditions == LinkConditions::default() {
         let why = "changes nothing; give at least one of loss, duplicate, reorder, delay";
-        let (field, why) = ("network", why.to_owned());
-        return Err((span, Problem::Contradiction { field, why }));
+        return Err((span, Problem::contradiction("network", why)));
     }
     let (from, to) = (written.from, written.to);
     let fault = Fault::Network { conditions, from, to };
     Ok((fault, span))
 }
 
-fn clock(written: Spanned<file::Clock>) -> Located<(Fault, Span)> {
+fn clock(written: Spanned<file::Clock>) -> Located<(Fault<Names>, Span)> {
     let span = written.span();
     let file::Clock { node, offset, drift_ppm } = written.into_inner();
     if !(-900_000..=1_000_000).contains(&drift_ppm) {
-        let problem = Problem::Range {
-            field: "drift_ppm",
-            given: drift_ppm.to_string(),
-            allowed: "-900000 (a tenth of the speed) to 1000000 (twice the speed)".to_owned(),
-        };
+        let problem = Problem::range(
+            "drift_ppm",
+            drift_ppm,
+            "-900000 (a tenth of the speed) to 1000000 (twice the speed)",
+        );
         return Err((span, problem));
     }
     let offset = offset.0;
     if offset.is_zero() && drift_ppm == 0 {
         let why = "changes nothing; give at least one of offset, drift_ppm".to_owned();
         let field = "clock";
-        return Err((span, Problem::Contradiction { field, why }));
+        return Err((span, Problem::contradiction(field, why)));
     }
     let fault = Fault::Clock { node, offset, drift_ppm };
     Ok((fault, span))
 }
 
-fn slow_coordination(written: Spanned<HumanDuration>) -> Located<(Fault, Span)> {
-    match written.get_ref().0 {
-        Duration::ZERO => Err(without_delay(&written, "slow_coordination")),
-        delay => Ok((Fault::SlowCoordination(delay), written.span())),
-    }
-}
-
-fn slow_disk(written: Spanned<file::SlowDisk>) -> Located<(Fault, Span)> {
+fn slow_disk(written: Spanned<file::SlowDisk>) -> Located<(Fault<Names>, Span)> {
     if written.get_ref().delay.0.is_zero() {
-        return Err(without_delay(&written, "slow_disk"));
+        return Err(contradiction(
+            &written,
+            "slow_disk",
+            "changes nothing; give a delay".to_owned(),
+        ));
     }
     let span = written.span();
     let file::SlowDisk { node, delay } = written.into_inner();
@@ -547,7 +554,28 @@ fn slow_disk(written: Spanned<file::SlowDisk>) -> Located<(Fault, Span)> {
     Ok((Fault::SlowDisk { node, delay }, span))
 }
 
-fn without_delay<T>(written: &Spanned<T>, field: &'static str) -> (Span, Problem) {
-    let why = "changes nothing; give a delay".to_owned();
-    contradiction(written, field, why)
+fn disk(written: Spanned<file::Disk>) -> Located<(Fault<Names>, Span)> {
+    let span = written.span();
+    let file::Disk { node, fault, part, age } = written.into_inner();
+    let name = fault.name();
+    let only = |kind: &str| format!("is only for {kind}, and this is {name}; remove it");
+    if let Some(age) = age.as_ref().filter(|_| fault.age().is_none()) {
+        return Err(contradiction(age, "age", only("old-copy")));
+    }
+    if let Some(part) = part.as_ref().filter(|_| fault.part().is_none()) {
+        return Err(contradiction(part, "where", only("bit-flip")));
+    }
+    let fault = match (fault, part, age) {
+        (DiskFault::BitFlip(_), Some(part), _) => DiskFault::BitFlip(part.into_inner()),
+        (DiskFault::BitFlip(_), None, _) => {
+            let why = "needs where; allowed: sealed, tail, engine".to_owned();
+            return Err((span, Problem::contradiction(name, why)));
+        }
+        (_, _, Some(age)) if age.get_ref().0.is_zero() => {
+            return Err(contradiction(&age, "age", "is zero".to_owned()));
+        }
+        (_, _, Some(age)) => DiskFault::OldCopy(age.into_inner().0),
+        (fault, _, None) => fault,
+    };
+    Ok((Fault::Disk { node, fault }, span))
 }

@@ -4,10 +4,10 @@
 use checker::Level;
 use toml::Spanned;
 
-use super::{Located, out_of_range};
-use crate::scenario::script::Function;
-use crate::scenario::script::level;
-use crate::scenario::{HumanDuration, Problem, Step, Workload, file};
+use crate::problem::{Located, Problem, out_of_range};
+use crate::scenario::{Function, Step, Workload, file, level, odd_key};
+use crate::system::Client;
+use crate::units::HumanDuration;
 
 /// Maximum number of operations in a script.
 const STEPS_MAX: usize = 100_000;
@@ -25,8 +25,7 @@ pub(super) fn check_alone(written: &file::Workload) -> Located<()> {
     for (field, span) in beside {
         if let Some(span) = span {
             let why = "is not allowed with script, which lists every operation; remove one of them";
-            let why = why.to_owned();
-            return Err((span, Problem::Contradiction { field, why }));
+            return Err((span, Problem::contradiction(field, why)));
         }
     }
     Ok(())
@@ -36,33 +35,31 @@ pub(super) fn check_alone(written: &file::Workload) -> Located<()> {
 pub(super) fn steps(
     written: Option<Spanned<Vec<file::Step>>>,
     workload: &Workload,
+    client: &Client,
 ) -> Located<Vec<Step>> {
     let Some(written) = written else {
         return Ok(Vec::new());
     };
     let (span, written) = (written.span(), written.into_inner());
     if written.is_empty() || written.len() > STEPS_MAX {
-        let problem = Problem::Range {
-            field: "script",
-            given: format!("{} operations long", written.len()),
-            allowed: format!("1 to {STEPS_MAX} operations"),
-        };
+        let given = format!("{} operations long", written.len());
+        let problem = Problem::range("script", given, format!("1 to {STEPS_MAX} operations"));
         return Err((span, problem));
     }
-    let steps = written.into_iter().map(|written| step(written, workload));
+    let steps = written.into_iter().map(|written| step(written, workload, client));
     let mut steps = steps.collect::<Located<Vec<Step>>>()?;
     steps.sort_by_key(|step| step.at);
     Ok(steps)
 }
 
-fn step(written: file::Step, workload: &Workload) -> Located<Step> {
+fn step(written: file::Step, workload: &Workload, client: &Client) -> Located<Step> {
     let at = *written.at.get_ref();
     if at.0 >= workload.duration {
         let why = format!(
             "is not before the end of the workload ({}): it would never run",
             HumanDuration(workload.duration)
         );
-        let problem = Problem::Contradiction { field: "at", why };
+        let problem = Problem::contradiction("at", why);
         return Err((written.at.span(), problem));
     }
     if *written.client.get_ref() >= workload.clients {
@@ -70,16 +67,20 @@ fn step(written: file::Step, workload: &Workload) -> Located<Step> {
         return Err(out_of_range(&written.client, "client", allowed));
     }
     let (function, key) = operation(&written)?;
+    if !client.has(function) {
+        let why = "is no operation of the system's client; remove the step";
+        return Err((key.span(), Problem::contradiction(function.name(), why)));
+    }
     let mut numbers = 0..workload.keys;
     let is_known = |number| {
         let key = key.get_ref();
-        *key == format!("k{number}") || *key == crate::scenario::key(number)
+        *key == format!("k{number}") || (client.odd_keys && *key == odd_key(number))
     };
     if !numbers.any(is_known) {
         let allowed = format!("\"k0\" to \"k{}\"", workload.keys - 1);
         return Err(out_of_range(key, "the key", allowed));
     }
-    let level = read_level(&written, function)?;
+    let level = read_level(&written, function, client)?;
     Ok(Step {
         at: at.0,
         client: *written.client.get_ref(),
@@ -97,30 +98,27 @@ fn operation(written: &file::Step) -> Located<(Function, &Spanned<String>)> {
         (get, set, delete) => {
             let given =
                 [("get", get.is_some()), ("set", set.is_some()), ("delete", delete.is_some())];
-            let given: Vec<&str> =
-                given.iter().filter_map(|(name, is_there)| is_there.then_some(*name)).collect();
-            let problem = Problem::ExactlyOne {
-                what: "a step of the script",
-                given: if given.is_empty() { "none".to_owned() } else { given.join(", ") },
-                allowed: "get, set, delete".to_owned(),
-            };
+            let problem = Problem::exactly_one("a step of the script", &given, "get, set, delete");
             Err((written.at.span(), problem))
         }
     }
 }
 
-fn read_level(written: &file::Step, function: Function) -> Located<Option<Level>> {
+fn read_level(written: &file::Step, function: Function, client: &Client) -> Located<Option<Level>> {
     match (&written.level, function) {
-        (None, Function::Read) => Ok(Some(Level::Lease)),
+        (None, Function::Read) => Ok(client.levels.map(|_| Level::Lease)),
+        (Some(name), _) if client.levels.is_none() => {
+            let why = "does not apply: the system's client has no read levels; remove it";
+            Err((name.span(), Problem::contradiction("level", why)))
+        }
         (None, _) => Ok(None),
         (Some(name), Function::Read) => match level(name.get_ref()) {
             Some(level) => Ok(Some(level)),
             None => Err(out_of_range(name, "level", "lease, quorum, local, replica")),
         },
         (Some(name), _) => {
-            let why = "is about reads, and this step is none; remove it".to_owned();
-            let field = "level";
-            Err((name.span(), Problem::Contradiction { field, why }))
+            let why = "is about reads, and this step is none; remove it";
+            Err((name.span(), Problem::contradiction("level", why)))
         }
     }
 }

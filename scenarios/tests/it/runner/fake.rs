@@ -10,21 +10,25 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use checker::node_events::{Configuration, ShardEvent, Transition};
-use checker::{EventKind, NodeEvent, NodeEventKind, Version};
+use checker::{EventKind, NodeEvent, NodeEventKind, Value, Version};
 use rand::Rng as _;
 use rand::rngs::StdRng;
-use scenarios::backend::{
-    Backend, Client, Completion, Endpoint, Invocation, NodeStatus, Roles, RunFn, TestCluster, Work,
-};
-use scenarios::result::RunResult;
-use scenarios::scenario::Function;
-use scenarios::scenario::{DiskFault, Fault, FaultKind, Scenario};
-use scenarios::seed::stream;
-use tokio::task::JoinHandle;
+use splitbrain::backend::Backend;
+use splitbrain::cluster::{self, Client, Cluster, Completion, Endpoint, Invocation, Roles};
+use splitbrain::nemesis::{Actions, FaultResult, Nemesis};
+use splitbrain::record::RunRecorder;
+use splitbrain::result::{Failure, RunResult};
+use splitbrain::run::{Ending, Run};
+use splitbrain::scenario::{Action, DiskFault, End, Fault, FaultKind, Function, Scenario, Target};
+use splitbrain::seed::stream;
+
 use tokio::time::{Instant, sleep};
 
 /// Time that a node takes to stop after its disk has failed.
 const STOPPING: Duration = Duration::from_millis(50);
+/// Time after which an unreachable writer is replaced.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(4);
+const COORDINATION: Endpoint = Endpoint::Service("coordination");
 /// Time that the coordination service takes to start.
 const COORDINATION_STARTS: Duration = Duration::from_secs(2);
 
@@ -66,7 +70,7 @@ impl Backend for FakeBackend {
         (kind == FaultKind::Clock).then(|| "it has no clocks".to_owned())
     }
 
-    fn run(&self, scenario: &Scenario, seed: u64, script: RunFn) -> RunResult {
+    fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
@@ -81,7 +85,14 @@ impl Backend for FakeBackend {
                 seed,
                 flaw,
             };
-            script(Arc::new(cluster)).await
+            if flaw == Flaw::NeverReady {
+                return RunResult::failed(Failure::NotReady { why: "no writer".to_owned() });
+            }
+            let cluster = Arc::new(cluster);
+            let mut run = Run::begin(cluster.scenario.clone(), cluster.clone(), seed);
+            run.workload(cluster.clone()).await;
+            run.final_checks(&*cluster).await;
+            run.finish(cluster.exited().await, Vec::new())
         })
     }
 }
@@ -112,29 +123,29 @@ struct Shard {
     members: Vec<u64>,
     writer: u64,
     runs: Vec<(u64, u64, u64)>,
-    values: BTreeMap<String, (Option<i64>, Version)>,
+    values: BTreeMap<String, (Value, Version)>,
 }
 
 impl State {
     fn new(scenario: &Scenario, flaw: Flaw) -> Self {
-        let n = scenario.cluster.config.replication_factor as u64;
+        let n = u64::from(scenario.members());
         let shard = |shard: u32| {
             let first = u64::from(shard) * n;
             let members: Vec<u64> = (first + 1..=first + n).collect();
             Shard { writer: members[0], members, runs: vec![(1, 1, 1)], values: BTreeMap::new() }
         };
-        let shards = scenario.shards().filter(|_| flaw != Flaw::NeverReady);
+        let shards = 0..u32::from(scenario.shards());
         let mut state = Self {
             next_index: 0,
             events: Vec::new(),
-            shards: shards.map(|id| (id, shard(id))).collect(),
+            shards: shards.clone().map(|id| (id, shard(id))).collect(),
             unreachable: BTreeSet::new(),
             damaged: BTreeSet::new(),
             stopped: BTreeMap::new(),
             operations: 0,
             flaw,
         };
-        for shard in scenario.shards() {
+        for shard in shards {
             state.publish(Duration::ZERO, shard);
         }
         state
@@ -230,13 +241,13 @@ impl FakeCluster {
 fn unreachable(fault: &Fault<Endpoint>) -> Option<u64> {
     match fault {
         Fault::Kill(process) | Fault::PowerLoss(process) | Fault::Pause(process) => process.node(),
-        Fault::OneWay { from, to: Some(Endpoint::Coordination) } => from.node(),
+        Fault::OneWay { from, to: Some(COORDINATION) } => from.node(),
         _ => None,
     }
 }
 
 #[async_trait]
-impl TestCluster for FakeCluster {
+impl Cluster for FakeCluster {
     fn now(&self) -> Duration {
         self.start.elapsed()
     }
@@ -250,41 +261,16 @@ impl TestCluster for FakeCluster {
         if self.flaw == Flaw::RecordsNothing { Vec::new() } else { events }
     }
 
-    fn shard(&self, shard: u32) -> Option<Roles> {
-        let state = self.state();
-        let shard = state.shards.get(&shard)?;
-        Some(Roles {
-            writer: Some(shard.writer),
-            members: shard.members.iter().copied().collect(),
-            elector: None,
-        })
-    }
-
-    async fn statuses(&self) -> BTreeMap<u64, NodeStatus> {
-        let state = self.state();
-        let status = |id: u32, shard: &Shard, node: u64| {
-            let (epoch, _, last) = *shard.runs.last().unwrap();
-            NodeStatus {
-                shard: Some(id),
-                writer_of: (node == shard.writer).then_some(epoch),
-                committed: last,
-                runs: shard.runs.clone(),
-                digest: Some(0),
-            }
+    async fn roles(&self, _wanted: &[Target]) -> Roles {
+        let shard = |(id, shard): (&u32, &Shard)| {
+            let members = shard.members.iter().copied().collect();
+            (*id as u16, cluster::Shard { leader: Some(shard.writer), members })
         };
-        let of_shard = |(id, shard): (&u32, &Shard)| {
-            let members = shard.members.iter().filter(|node| !state.unreachable.contains(node));
-            members.map(|node| (*node, status(*id, shard, *node))).collect::<Vec<_>>()
-        };
-        state.shards.iter().flat_map(of_shard).collect()
+        Roles { shards: self.state().shards.iter().map(shard).collect(), named: BTreeMap::new() }
     }
 
     fn client(&self, session: u64) -> Box<dyn Client> {
         Box::new(FakeClient { cluster: self.clone(), rng: stream(self.seed, "client", session) })
-    }
-
-    async fn spawn(&self, _session: u64, work: Work<()>) -> JoinHandle<()> {
-        tokio::spawn(work)
     }
 
     async fn inject(&self, fault: &Fault<Endpoint>) {
@@ -296,7 +282,7 @@ impl TestCluster for FakeCluster {
             self.state().unreachable.insert(node);
             let cluster = self.clone();
             tokio::spawn(async move {
-                sleep(cluster.scenario.cluster.session_timeout).await;
+                sleep(SESSION_TIMEOUT).await;
                 let now = cluster.now();
                 cluster.state().fail_over(now);
             });
@@ -305,7 +291,7 @@ impl TestCluster for FakeCluster {
 
     async fn heal(&self, fault: &Fault<Endpoint>) {
         self.note(&format!("heal {fault:?}"));
-        if *fault == Fault::Kill(Endpoint::Coordination) {
+        if *fault == Fault::Kill(COORDINATION) {
             sleep(COORDINATION_STARTS).await;
         }
         if let Fault::Kill(Endpoint::Node(node)) = fault
@@ -334,7 +320,7 @@ impl TestCluster for FakeCluster {
         "the disk fails".to_owned()
     }
 
-    async fn failures(&self) -> BTreeMap<u64, String> {
+    async fn exited(&self) -> BTreeMap<u64, String> {
         let stopped = self.flaw == Flaw::NodeStops;
         let now = self.now();
         let by_disk = self.state().stopped.clone().into_iter();
@@ -348,6 +334,49 @@ impl TestCluster for FakeCluster {
     }
 }
 
+/// Every action is the loss of a session.
+#[async_trait]
+impl Actions for FakeCluster {
+    async fn perform(
+        &self,
+        nemesis: &Nemesis,
+        index: usize,
+        actions: Vec<Action<Endpoint>>,
+    ) -> FaultResult {
+        let cut = Fault::OneWay { from: actions[0].target.unwrap(), to: Some(COORDINATION) };
+        nemesis.hold(index, &[cut], End::For(SESSION_TIMEOUT / 2)).await;
+        FaultResult::Fired
+    }
+}
+
+#[async_trait]
+impl Ending for FakeCluster {
+    async fn settle(&self, _record: &RunRecorder) -> Result<Vec<(u32, String)>, Failure> {
+        let shards = 0..u32::from(self.scenario.shards());
+        Ok(shards.map(|shard| (shard, format!("probe-{shard}"))).collect())
+    }
+
+    async fn inspect(&self, record: &RunRecorder, _has_recovered: bool) -> Vec<Failure> {
+        let mut states = Vec::new();
+        for (&id, shard) in &self.state().shards {
+            let (epoch, _, committed) = *shard.runs.last().unwrap();
+            let log = NodeEventKind::FinalLog { shard: id, runs: shard.runs.clone(), committed };
+            let state = NodeEventKind::FinalState {
+                shard: id,
+                epoch,
+                committed,
+                digest: 0,
+                live: true,
+                quiet_ns: 60_000_000_000,
+            };
+            states.push((shard.writer, log));
+            states.extend(shard.members.iter().map(|node| (*node, state.clone())));
+        }
+        states.into_iter().for_each(|(node, state)| record.note(Some(node), state));
+        Vec::new()
+    }
+}
+
 struct FakeClient {
     cluster: FakeCluster,
     rng: StdRng,
@@ -355,7 +384,7 @@ struct FakeClient {
 
 #[async_trait]
 impl Client for FakeClient {
-    async fn perform(&mut self, invocation: &Invocation) -> Completion {
+    async fn invoke(&mut self, invocation: &Invocation) -> Completion {
         let deadline = self.cluster.scenario.workload.deadline;
         let way = Duration::from_micros(self.rng.random_range(500..3_000));
         sleep(way).await;
@@ -377,7 +406,10 @@ impl Client for FakeClient {
 
 impl FakeClient {
     fn serve(&self, invocation: &Invocation) -> Option<Completion> {
-        let (id, now) = (self.cluster.scenario.shard_of(&invocation.key), self.cluster.now());
+        let (key, now) = (invocation.key.clone()?, self.cluster.now());
+        // The shard follows from the first digit of the key.
+        let id =
+            key.chars().find_map(|it| it.to_digit(10))? % u32::from(self.cluster.scenario.shards());
         let mut state = self.cluster.state();
         state.operations += 1;
         let (number, flaw) = (state.operations, self.cluster.flaw);
@@ -390,13 +422,13 @@ impl FakeClient {
         (completion.shard, completion.node) = (Some(id), Some(writer));
         let shard = state.shards.get_mut(&id)?;
         if invocation.function == Function::Read {
-            let (value, version) = shard.values.get(&invocation.key).copied().unzip();
-            (completion.value, completion.version) = (value.flatten(), version);
+            let (value, version) = shard.values.get(&key).cloned().unzip();
+            (completion.value, completion.version) = (value.unwrap_or(Value::Null), version);
             return Some(completion);
         }
         let version = shard.append();
         if flaw != Flaw::LosesWrites || number % 50 != 0 {
-            shard.values.insert(invocation.key.clone(), (invocation.value, version));
+            shard.values.insert(key, (invocation.value.clone(), version));
         }
         (completion.version, completion.token) = (Some(version), Some(version));
         let members = shard.members.clone();

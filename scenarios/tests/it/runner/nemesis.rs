@@ -5,7 +5,7 @@
 
 use checker::NodeEventKind;
 
-use scenarios::result::Failure;
+use splitbrain::result::Failure;
 
 use super::fake::Flaw;
 use super::run;
@@ -144,10 +144,9 @@ fn a_node_whose_disk_failed_stays_down_until_the_fault_is_over() {
 /// the nemesis leaves it down. A node that starts has not checked its data.
 #[test]
 fn a_node_with_damage_in_an_old_file_has_to_refuse_and_stays_down() {
-    let sizes = "[cluster]\nsegment_bytes = \"4KiB\"\ncheckpoint_bytes = \"4KiB\"\n";
     let flip = |place: &str| {
         format!(
-            "{sizes}[[fault]]\nat = \"5s\"\nuntil = \"10s\"\n\
+            "[[fault]]\nat = \"5s\"\nuntil = \"10s\"\n\
              disk = {{ node = \"node(2)\", fault = \"bit-flip\", where = \"{place}\" }}\n"
         )
     };
@@ -268,9 +267,8 @@ fn coordination_service_counts_as_reachable_once_it_answers() {
 /// Regression (`random`, seed 110007099): a node without a session counted as able to take over.
 #[test]
 fn node_counts_as_disconnected_until_its_lost_session_has_expired() {
-    let faults = "[cluster]\nsession_timeout = \"3s\"\n\
-                  [[fault]]\nat = \"5s\"\nsession_loss = \"node(2)\"\n";
-    assert_eq!(without_coordination(faults), [(0, vec![]), (5, vec![2]), (8, vec![])]);
+    let faults = "[[fault]]\nat = \"5s\"\nsession_loss = \"node(2)\"\n";
+    assert_eq!(without_coordination(faults), [(0, vec![]), (5, vec![2]), (7, vec![])]);
 }
 
 #[test]

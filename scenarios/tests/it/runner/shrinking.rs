@@ -11,15 +11,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use checker::Guarantee;
-use scenarios::error::Error;
-use scenarios::result::Failure;
-use scenarios::runner::run_seed;
-use scenarios::scenario::{End, HumanDuration, Scenario, Start};
-use scenarios::shrink::{Options, Progress, Shrunk, Symptom, shrink};
-use scenarios::soak::{self, Finding, Keep, Plan, Tally};
+use splitbrain::error::Error;
+use splitbrain::result::Failure;
+use splitbrain::runner::run_seed;
+use splitbrain::scenario::{End, Scenario, Start};
+use splitbrain::shrink::{Options, Progress, Shrunk, Symptom, shrink};
+use splitbrain::soak::{self, Finding, Keep, Plan, Tally};
+
+use splitbrain::units::HumanDuration;
 
 use super::fake::{FakeBackend, Flaw};
 use super::scenario;
+use crate::subject;
 
 /// A failover, and many unrelated faults. The event does not occur at a round time.
 const CROWDED: &str = r#"
@@ -60,7 +63,7 @@ fn times(scenario: &Scenario) -> Vec<Duration> {
 /// Parses the written file and runs it, as a user with only that file would.
 fn again(flaw: Flaw, shrunk: &Shrunk) -> Option<String> {
     let file = shrunk.file("small.toml");
-    let scenario = Scenario::parse("small", "small.toml", &file).unwrap();
+    let scenario = subject("kv").parse("small", "small.toml", &file).unwrap();
     assert_eq!(scenario.seed, Some(shrunk.seed), "{file}");
     let (report, _) = run_seed(&FakeBackend(flaw), &Arc::new(scenario), shrunk.seed);
     shrunk.symptom.why(&report)
@@ -70,7 +73,7 @@ fn again(flaw: Flaw, shrunk: &Shrunk) -> Option<String> {
 fn a_violation_shrinks_to_the_fault_and_the_operation_that_it_needs() {
     let flaw = Flaw::ForgetsAtFailover;
     let small = shrunk(flaw, &scenario(CROWDED), None).unwrap();
-    assert_eq!(small.symptom, Symptom::Violated(Guarantee::Linearizable));
+    assert_eq!(small.symptom, Symptom::Violated(Guarantee::Linearizable.into()));
     assert!(small.is_finished);
     let after = small.after;
     assert_eq!((after.faults, after.clients, after.keys), (1, 1, 1));
@@ -100,7 +103,7 @@ fn a_panic_a_stopped_node_and_what_is_unknown_shrink_as_well() {
     for (flaw, symptom) in [
         (Flaw::Panics, None),
         (Flaw::NodeStops, Some(Symptom::Failed(stopped))),
-        (Flaw::RecordsNothing, Some(Symptom::Unknown(Guarantee::OneLog))),
+        (Flaw::RecordsNothing, Some(Symptom::Unknown(Guarantee::OneLog.into()))),
     ] {
         let small = shrunk(flaw, &scenario(CROWDED), symptom).unwrap();
         assert!(small.after.faults == 0, "{flaw:?}: {}", small.after);
@@ -162,7 +165,7 @@ fn every_kind_of_failure_is_kept_and_tallied() {
         assert_eq!(tally.seeds, Some((101, 103)), "every second seed");
         let kinds: Vec<&String> = tally.kinds.keys().map(|(_, what)| what).collect();
         assert!(kinds.iter().all(|kind| kind.starts_with(what)), "{kinds:?}");
-        let dir = out.path().join("found/test-epoch-101-abc");
+        let dir = out.path().join("found/test-kv-epoch-101-abc");
         let finding = std::fs::read(dir.join("finding.json")).unwrap();
         let finding: Finding = serde_json::from_slice(&finding).unwrap();
         assert!(!finding.why.is_empty() && finding.what.starts_with(what));
@@ -199,8 +202,8 @@ fn a_soak_that_is_stopped_ends_in_the_middle_of_shrinking_and_keeps_what_it_has(
     let backend = FakeBackend(Flaw::LosesWrites);
     let tally = soak::soak(&backend, &plan, &stop, &|_| {}).unwrap();
     assert_eq!((tally.runs, tally.found), (1, 1));
-    let dir = out.path().join("found/test-epoch-101-abc");
-    assert!(Scenario::load(&dir.join("shrunk.toml")).is_ok());
+    let dir = out.path().join("found/test-kv-epoch-101-abc");
+    assert!(subject("kv").load(&dir.join("shrunk.toml")).is_ok());
     let found = std::fs::read_dir(out.path().join("found")).unwrap();
     assert_eq!(found.count(), 1, "nothing unfinished stays behind");
     // Failures are compared by form only when they are fully shrunk.

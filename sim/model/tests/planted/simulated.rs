@@ -11,10 +11,10 @@ use std::sync::Arc;
 use checker::Guarantee;
 use model::ghost::Property;
 use model::scenario_export;
-use scenarios::backend::sim::SimBackend;
-use scenarios::result::{Failure, SeedReport};
-use scenarios::runner::run_seed;
-use scenarios::scenario::Scenario;
+use sim::backend::SimBackend;
+use sim::system::store;
+use splitbrain::result::{Failure, SeedReport};
+use splitbrain::runner::run_seed;
 
 use crate::catalogue::{self, Bug, with};
 
@@ -27,7 +27,7 @@ fn counterexample(bug: &Bug) -> String {
 }
 
 fn replay(file: &str) -> SeedReport {
-    let scenario = Scenario::parse("planted", "planted.toml", file);
+    let scenario = store().parse("planted", "planted.toml", file);
     let scenario = scenario.unwrap_or_else(|error| panic!("{error}\n{file}"));
     let seed = scenario.seed.unwrap_or(1);
     let (report, _) = run_seed(&SimBackend, &Arc::new(scenario), seed);
@@ -38,7 +38,7 @@ fn replay(file: &str) -> SeedReport {
 /// core.
 fn broken(report: &SeedReport) -> Vec<String> {
     // A directed run may leave anything unfinished.
-    let aside = [Guarantee::Convergence, Guarantee::Recovery];
+    let aside = [Guarantee::Convergence, Guarantee::Recovery].map(Into::into);
     let verdicts = report.verdicts.iter();
     let violated =
         verdicts.filter(|(guarantee, verdict)| !aside.contains(guarantee) && verdict.is_violated());

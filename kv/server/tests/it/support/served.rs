@@ -3,9 +3,11 @@
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
+
+use splitbrain::servers::{Process, Signal};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -15,7 +17,7 @@ pub(crate) fn kv() -> Command {
 
 /// Running process. It is stopped at the end of the test, also after a panic.
 pub(crate) struct Served {
-    process: Child,
+    process: Process,
     says: mpsc::Receiver<String>,
 }
 
@@ -31,8 +33,8 @@ impl Served {
     pub(crate) fn run(command: &mut Command) -> Self {
         command.stdin(Stdio::null());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut process = command.spawn().unwrap();
-        let stdout = BufReader::new(process.stdout.take().unwrap());
+        let mut process = Process::spawn(command).unwrap();
+        let stdout = BufReader::new(process.child().stdout.take().unwrap());
         let (tell, says) = mpsc::channel();
         std::thread::spawn(move || {
             for line in stdout.lines().map_while(Result::ok) {
@@ -49,6 +51,12 @@ impl Served {
         self
     }
 
+    /// Whether the process has not ended.
+    #[allow(dead_code, reason = "not every test asks")]
+    pub(crate) fn runs(&mut self) -> bool {
+        self.process.ended().is_none()
+    }
+
     /// Process id.
     #[allow(dead_code, reason = "not every test looks at it from outside")]
     pub(crate) fn id(&self) -> u32 {
@@ -56,24 +64,21 @@ impl Served {
     }
 
     /// Sends SIGKILL, and waits until the process has ended.
-    pub(crate) fn kill(mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
+    pub(crate) fn kill(self) {
+        drop(self);
     }
 
     /// Sends SIGKILL, and returns the process's output on stderr.
     #[allow(dead_code, reason = "not every test reads it")]
-    pub(crate) fn kill_and_read(mut self) -> String {
-        self.process.kill().unwrap();
+    pub(crate) fn kill_and_read(self) -> String {
+        self.process.signal(Signal::SIGKILL);
         self.stops().1
     }
 
     /// Sends SIGTERM, which requests a graceful shutdown.
     #[allow(dead_code, reason = "not every test is that polite")]
     pub(crate) fn terminate(&self) {
-        let mut command = Command::new("kill");
-        let status = command.args(["-TERM", &self.process.id().to_string()]);
-        assert!(status.status().unwrap().success());
+        self.process.signal(Signal::SIGTERM);
     }
 
     /// Waits for the next line on stdout.
@@ -87,23 +92,16 @@ impl Served {
     pub(crate) fn stops(mut self) -> (Option<i32>, String) {
         let started = Instant::now();
         let status = loop {
-            if let Some(status) = self.process.try_wait().unwrap() {
+            if let Some(status) = self.process.ended() {
                 break status;
             }
             assert!(started.elapsed() < TIMEOUT, "the node goes on");
             std::thread::sleep(Duration::from_millis(10));
         };
         let mut said = String::new();
-        let stderr = self.process.stderr.take();
+        let stderr = self.process.child().stderr.take();
         stderr.unwrap().read_to_string(&mut said).unwrap();
         (status.code(), said)
-    }
-}
-
-impl Drop for Served {
-    fn drop(&mut self) {
-        let _ = self.process.kill(); // It may have stopped already.
-        let _ = self.process.wait();
     }
 }
 

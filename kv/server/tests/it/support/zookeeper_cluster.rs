@@ -2,7 +2,7 @@
 //! writer is killed and restarted.
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::time::{Duration, Instant};
 
 use checker::{History, Limits};
@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 
 use super::clients::{Clients, GUARANTEES};
 use super::ports::free_address;
-use super::served::Served;
+use super::served::{Served, kv};
 use super::zookeeper::Server;
 
 const NODES: usize = 3;
@@ -107,8 +107,7 @@ impl Cluster {
     }
 
     fn run_admin(&self, arguments: &[&str]) -> Output {
-        Command::new(env!("CARGO_BIN_EXE_kv"))
-            .arg("admin")
+        kv().arg("admin")
             .args(arguments)
             .args(self.addresses.iter().flat_map(|address| ["--node", address]))
             .output()

@@ -1,0 +1,63 @@
+//! A Splitbrain cluster of one shard on three nodes, N = 3 and Q = 2, each a process of its own,
+//! coordinated by a ZooKeeper server; and clients of it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kv::client::{Client, ClientConfig};
+use splitbrain::servers::Servers;
+
+use crate::NODES;
+use crate::load::Store;
+
+/// The running nodes.
+pub(crate) struct SplitbrainCluster {
+    /// The processes.
+    pub(crate) nodes: Servers,
+    addresses: Vec<String>,
+}
+
+impl SplitbrainCluster {
+    /// Starts the nodes, and waits until they have a writer.
+    pub(crate) fn start(program: &Path, dir: &Path) -> anyhow::Result<Self> {
+        let program = std::path::absolute(program)?.display().to_string();
+        let settings = [
+            ("program", &*program),
+            ("shards", "1"),
+            ("nodes", &NODES.to_string()),
+            ("session_timeout", "20s"), // The load must not make a busy node lose its session.
+            ("recording", ""),
+            ("preallocation", ""),
+        ];
+        let nodes = Servers::start("kv", &settings, Some(dir)).map_err(anyhow::Error::msg)?;
+        let addresses = (1..=NODES).map(|node| format!("{}:7001", nodes.ip(node))).collect();
+        Ok(Self { nodes, addresses })
+    }
+
+    /// Clients that share `connections` connections to the writer.
+    pub(crate) async fn clients(
+        &self,
+        count: usize,
+        connections: usize,
+        unary: bool,
+    ) -> anyhow::Result<Vec<Client>> {
+        let mut connected = Vec::new();
+        for _ in 0..connections.min(count) {
+            let options = ClientConfig {
+                timeout: Duration::from_secs(10),
+                streams: !unary,
+                ..ClientConfig::default()
+            };
+            connected.push(Client::connect(self.addresses.clone(), options).await?);
+        }
+        let clients = (0..).zip(connected.iter().cycle()).take(count);
+        Ok(clients.map(|(seed, client)| client.new_session(seed)).collect())
+    }
+}
+
+impl Store for Client {
+    async fn put(&mut self, key: Bytes, value: Bytes) -> bool {
+        self.set(key, value).await.ok().is_some()
+    }
+}

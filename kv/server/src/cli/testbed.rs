@@ -1,0 +1,259 @@
+//! `kv testbed`: the commands that `scenarios/systems/kv.toml` runs.
+//!
+//! They share what they know through files in one directory: the cluster at the start, the reports
+//! of the operator, and the placement at the end.
+
+mod client;
+mod zookeeper;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use clap::{Args, Subcommand};
+use futures::future::join_all;
+use kv::client::{Client, ClientConfig};
+use kv::credentials::Credentials;
+use kv::wire::Info;
+use kv_core::placement::Overview;
+use kv_core::{NodeId, SLOT_COUNT, ShardId, SlotRange};
+use kv_server::zookeeper::ZooKeeperAddress;
+use kv_testbed::ending::{Placement, SILENCE, Statuses};
+use kv_testbed::operator::Operator;
+use kv_testbed::order::Order;
+use rand::SeedableRng as _;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::arguments::{address, duration, node_id};
+use super::{Exit, print, usage};
+
+/// Timeout of a status request.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+const FIRST: &str = "first.json";
+const PLACEMENT: &str = "placement.json";
+/// The names of the files with the operator's reports begin with this.
+const REPORTS: &str = "reports-";
+
+/// Serve the test bed `splitbrain`, as its system file `kv` describes.
+#[derive(Debug, Args)]
+pub(super) struct Testbed {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Be the client of one session: read requests from stdin, and print the replies.
+    Client {
+        #[command(flatten)]
+        nodes: Nodes,
+        /// Draw the jitter of retries from this seed.
+        #[arg(long, default_value_t = 0)]
+        seed: u64,
+    },
+    /// Succeed if every node answers and every shard has a writer.
+    Ready(Cluster),
+    /// Send the command that an action of a scenario means. Exit with 75 if there is none now, and
+    /// with 3 if it is not done in time.
+    Order {
+        /// The name of the action.
+        action: String,
+        /// Its argument, or the id of its node.
+        value: String,
+        #[command(flatten)]
+        cluster: Cluster,
+        /// Draw choices from this seed, which must differ for each call.
+        #[arg(long)]
+        seed: u64,
+        /// Wait at most this long until the command is done.
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        timeout: Duration,
+    },
+    /// Wait until all orders are carried out, check the result, and print a key of each shard.
+    Settle {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// The session timeout of the nodes.
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        session_timeout: Duration,
+    },
+    /// Read every range of slots, and print the final state of each member.
+    Final {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// Wait at most this long for a read.
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        timeout: Duration,
+    },
+    /// Print an event whenever the lock of a shard's elections changes hands.
+    Electors {
+        /// The address of ZooKeeper, with the cluster's path.
+        #[arg(long)]
+        zookeeper: ZooKeeperAddress,
+        /// Watch this many shards.
+        #[arg(long)]
+        shards: u64,
+    },
+    /// Wait until the session of a node has ended.
+    Expiry {
+        #[arg(value_parser = node_id)]
+        node: NodeId,
+        /// The address of ZooKeeper, with the cluster's path.
+        #[arg(long)]
+        zookeeper: ZooKeeperAddress,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Nodes {
+    /// The address of a node. Repeat the option for all nodes, in the order of their ids.
+    #[arg(long = "node", value_name = "HOST:PORT", value_parser = address, required = true)]
+    addresses: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+struct Cluster {
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Keep the files of the run in this directory.
+    #[arg(long, value_name = "DIR")]
+    state: PathBuf,
+}
+
+impl Testbed {
+    pub(super) async fn run(self) -> anyhow::Result<Exit> {
+        match self.command {
+            Command::Client { nodes, seed } => client::serve(&nodes.client(), seed).await?,
+            Command::Ready(cluster) => cluster.ready().await?,
+            Command::Order { action, value, cluster, seed, timeout } => {
+                return cluster
+                    .order(Order::parse(&action, &value).map_err(usage)?, seed, timeout)
+                    .await;
+            }
+            Command::Settle { cluster, session_timeout } => cluster.settle(session_timeout).await?,
+            Command::Final { cluster, timeout } => cluster.last(timeout).await?,
+            Command::Electors { zookeeper, shards } => zookeeper::electors(zookeeper, shards).await,
+            Command::Expiry { node, zookeeper } => zookeeper::expiry(zookeeper, node).await,
+        }
+        Ok(Exit::Done)
+    }
+}
+
+impl Nodes {
+    fn client(&self) -> Client {
+        Client::new(self.addresses.clone(), ClientConfig::default())
+    }
+
+    /// The reports of the nodes that answer in time.
+    async fn infos(&self) -> Vec<(u64, Info)> {
+        let asked = (1..).zip(&self.addresses).map(|(node, address)| async move {
+            Some((
+                node,
+                Client::info(address, STATUS_TIMEOUT, true, &Credentials::default()).await.ok()?,
+            ))
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+}
+
+fn statuses(infos: &[(u64, Info)]) -> Statuses {
+    infos.iter().filter_map(|(node, info)| Some((*node, info.status.clone()?))).collect()
+}
+
+impl Cluster {
+    fn read<T: DeserializeOwned>(&self, name: &str) -> anyhow::Result<T> {
+        let path = self.state.join(name);
+        let text = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        Ok(serde_json::from_slice(&text)?)
+    }
+
+    fn write(&self, name: &str, content: &impl Serialize) -> anyhow::Result<()> {
+        let path = self.state.join(name);
+        fs::write(&path, serde_json::to_vec(content)?)
+            .with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    async fn ready(&self) -> anyhow::Result<()> {
+        let (infos, nodes) = (self.nodes.infos().await, self.nodes.addresses.len());
+        ensure!(infos.len() == nodes, "{} of {nodes} nodes answer", infos.len());
+        let first = self.nodes.client().overview().await?;
+        let slots = first.shards.iter().map(|it| SlotRange::count(&it.slots)).sum::<u16>();
+        let is_served = slots == SLOT_COUNT && Placement::from(&first).is_served(&statuses(&infos));
+        ensure!(is_served, "some shard has no writer that serves");
+        self.write(FIRST, &first)
+    }
+
+    async fn order(&self, order: Order, seed: u64, timeout: Duration) -> anyhow::Result<Exit> {
+        let operator = Operator::new(Vec::new(), |event| print(&event.to_string()));
+        let (mut rng, done_by) =
+            (rand::rngs::StdRng::seed_from_u64(seed), Instant::now() + timeout);
+        let outcome = operator.attempt(&mut self.nodes.client(), order, &mut rng, done_by).await;
+        // Reports are read in the order of their names.
+        self.write(
+            &format!("{REPORTS}{:020}-{seed}.json", kv::events::clock::monotonic()),
+            &*operator.reports(),
+        )?;
+        Ok(match outcome {
+            Some(Ok(())) => Exit::Done,
+            Some(Err(error)) => {
+                eprintln!("{error}");
+                Exit::Unknown
+            }
+            None => {
+                eprintln!(
+                    "the cluster does not accept the command; the event `admin` has any refusal"
+                );
+                Exit::TryAgain
+            }
+        })
+    }
+
+    async fn settle(&self, session_timeout: Duration) -> anyhow::Result<()> {
+        let files =
+            fs::read_dir(&self.state)?.flatten().filter_map(|it| it.file_name().into_string().ok());
+        let files: BTreeSet<String> = files.filter(|name| name.starts_with(REPORTS)).collect();
+        let mut cluster: Overview = self.read(FIRST)?;
+        if !files.is_empty() {
+            let reports = files
+                .iter()
+                .map(|name| self.read(name))
+                .collect::<anyhow::Result<Vec<Vec<_>>>>()?;
+            let (operator, nodes) =
+                (Operator::new(reports.concat(), drop), self.nodes.addresses.len() as u64);
+            let rest = operator.check_rest(self.nodes.client(), (&cluster, nodes), session_timeout);
+            cluster = rest.await.map_err(|why| anyhow!(why))?;
+        }
+        let placement = Placement::from(&cluster);
+        for (shard, key) in placement.probe_keys() {
+            print(&json!({ "event": "key", "shard": shard, "key": key }).to_string());
+        }
+        self.write(PLACEMENT, &placement)
+    }
+
+    async fn last(&self, timeout: Duration) -> anyhow::Result<()> {
+        let placement: Placement = self.read(PLACEMENT)?;
+        let unreadable = placement.unreadable_slot(self.nodes.client(), timeout).await;
+        sleep(SILENCE).await;
+        let infos = self.nodes.infos().await;
+        let members = |shard: u32| {
+            let views = infos
+                .iter()
+                .filter_map(|(_, info)| info.cluster.shards.get(&ShardId(shard.into())));
+            let newest = views.max_by_key(|view| view.epoch);
+            newest.iter().flat_map(|view| &view.voters).map(|voter| voter.0).collect()
+        };
+        for event in placement.final_events(&statuses(&infos), members, SILENCE) {
+            print(&event.to_string());
+        }
+        infos.iter().for_each(|(node, info)| eprintln!("n{node}: {info:?}"));
+        if let Some(slot) = unreadable {
+            bail!("slot {slot} cannot be read after the last fault");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,90 @@
+//! What the test bed needs to know from ZooKeeper: the holders of the election locks, and the end
+//! of a session. While ZooKeeper is down or paused, the last known state counts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kv::coordination::registry::{NODES, node_of, shard_lock};
+use kv::coordination::{Coordination as _, CoordinationError, Session, SessionEvent, lock};
+use kv_core::{NodeId, SessionId, ShardId};
+use kv_server::zookeeper::{ZooKeeper, ZooKeeperAddress};
+use serde_json::json;
+use tokio::time::sleep;
+
+use crate::cli::print;
+
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay before another attempt to connect.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+type Watched = Result<(), CoordinationError>;
+
+/// Runs a watch until it succeeds, with a new session after each error.
+async fn persist(address: ZooKeeperAddress, mut watch: impl AsyncFnMut(&dyn Session) -> Watched) {
+    let zookeeper = ZooKeeper::new(address, None, SESSION_TIMEOUT);
+    loop {
+        if let Ok(session) = zookeeper.connect().await
+            && watch(&*session).await.is_ok()
+        {
+            return;
+        }
+        sleep(RETRY_AFTER).await;
+    }
+}
+
+/// Waits until a znode that was read has changed, and returns its path.
+async fn change(session: &dyn Session) -> Result<String, CoordinationError> {
+    loop {
+        match session.event().await {
+            SessionEvent::Changed { path } => return Ok(path),
+            SessionEvent::Expired => return Err(CoordinationError::Expired),
+            _ => {}
+        }
+    }
+}
+
+/// The registered nodes, by their sessions.
+async fn nodes(session: &dyn Session) -> Result<BTreeMap<SessionId, NodeId>, CoordinationError> {
+    let mut nodes = BTreeMap::new();
+    for name in session.children(NODES).await? {
+        let path = format!("{NODES}/{name}");
+        nodes.extend(session.read(&path).await?.and_then(|it| it.owner).zip(node_of(&path)));
+    }
+    Ok(nodes)
+}
+
+/// Prints the event `elector` whenever the holder of a shard's lock changes. Never returns.
+pub(super) async fn electors(address: ZooKeeperAddress, shards: u64) {
+    let mut electors: BTreeMap<u64, Option<NodeId>> = BTreeMap::new();
+    let watch = async |session: &dyn Session| {
+        let (mut registered, mut changed) = (BTreeMap::new(), None);
+        loop {
+            let lock_of = |shard| shard_lock(ShardId(shard));
+            let only = (0..shards).find(|shard| Some(lock_of(*shard)) == changed);
+            if only.is_none() {
+                registered = nodes(session).await?;
+            }
+            for shard in only.map_or(0..shards, |shard| shard..shard + 1) {
+                let holder = lock::holder(session, &lock_of(shard)).await?;
+                let elector = holder.and_then(|holder| registered.get(&holder).copied());
+                if electors.insert(shard, elector).flatten() != elector {
+                    let (index, nodes) = (kv::events::clock::monotonic(), elector.as_slice());
+                    print(&json!({ "index": index, "event": "elector", "shard": shard, "nodes": nodes }).to_string());
+                }
+            }
+            changed = Some(change(session).await?);
+        }
+    };
+    persist(address, watch).await;
+}
+
+/// Waits until a node is not registered.
+pub(super) async fn expiry(address: ZooKeeperAddress, node: NodeId) {
+    let watch = async |session: &dyn Session| {
+        while nodes(session).await?.values().any(|it| *it == node) {
+            change(session).await?;
+        }
+        Ok(())
+    };
+    persist(address, watch).await;
+}

@@ -1,0 +1,133 @@
+//! The end of a run: a key for the probe of each shard, a read of every range of slots, and the
+//! state of each member after a quiet period.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use kv::client::Client;
+use kv::status::Status;
+use kv_core::placement::Overview;
+use kv_core::{Level, SlotRange, slot_of};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::number;
+
+/// Quiet period before the members' states are compared: several heartbeats of an idle writer.
+pub const SILENCE: Duration = Duration::from_secs(3);
+
+/// Status of each node that is up, by its id.
+pub type Statuses = BTreeMap<u64, Status>;
+
+/// The slots of each shard.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Placement(Vec<(u32, Vec<SlotRange>)>);
+
+impl From<&Overview> for Placement {
+    fn from(cluster: &Overview) -> Self {
+        Self(cluster.shards.iter().map(|it| (number(it.shard), it.slots.clone())).collect())
+    }
+}
+
+impl Placement {
+    /// The placement of a new cluster.
+    #[must_use]
+    pub fn even(shards: u16) -> Self {
+        let ranges = SlotRange::partition(shards).unwrap_or_default();
+        Self((0..).zip(ranges).map(|(shard, range)| (shard, vec![range])).collect())
+    }
+
+    /// One key that no client uses for each shard that has slots.
+    #[must_use]
+    pub fn probe_keys(&self) -> Vec<(u32, String)> {
+        self.0.iter().filter_map(|(shard, slots)| Some((*shard, key_in(*slots.first()?)))).collect()
+    }
+
+    /// Whether every shard has a writer that serves.
+    #[must_use]
+    pub fn is_served(&self, statuses: &Statuses) -> bool {
+        self.0.iter().all(|(shard, _)| writer(statuses, *shard).is_some())
+    }
+
+    /// Reads a key at both ends of each range. Returns the first slot that is not served in time.
+    pub async fn unreadable_slot(&self, mut client: Client, within: Duration) -> Option<u16> {
+        client.set_timeout(within);
+        let ranges = self.0.iter().flat_map(|(_, ranges)| ranges);
+        for slot in Vec::from_iter(ranges.flat_map(|range| [range.start(), range.end() - 1])) {
+            let key = key_in(SlotRange::new(slot, slot + 1)?);
+            if client.get(key.into(), Level::Quorum).await.ok().is_none() {
+                return Some(slot);
+            }
+        }
+        None
+    }
+
+    /// The events `final_log` of each writer and `final_state` of each member.
+    pub fn final_events(
+        &self,
+        statuses: &Statuses,
+        members: impl Fn(u32) -> BTreeSet<u64>,
+        quiet: Duration,
+    ) -> Vec<Value> {
+        let mut events = Vec::new();
+        for (shard, _) in &self.0 {
+            if let Some((node, status)) = writer(statuses, *shard) {
+                let (runs, committed) = (&status.runs, status.committed);
+                events.push(json!({ "event": "final_log", "node": node, "shard": shard, "runs": runs, "committed": committed }));
+            }
+            for node in members(*shard) {
+                let status = statuses.get(&node);
+                let applied_in = |status: &Status| {
+                    let holds =
+                        |(_, first, last): &&_| (*first..=*last).contains(&status.committed);
+                    status.runs.iter().find(holds).map(|(epoch, ..)| epoch.0)
+                };
+                events.push(json!({
+                    "event": "final_state",
+                    "node": node,
+                    "shard": shard,
+                    "epoch": status.and_then(applied_in).unwrap_or(0),
+                    "committed": status.map_or(0, |status| status.committed.0),
+                    "digest": status.and_then(|status| status.digest).unwrap_or(0),
+                    "live": status.is_some(),
+                    "quiet_ns": u64::try_from(quiet.as_nanos()).unwrap_or(u64::MAX),
+                }));
+            }
+        }
+        events
+    }
+}
+
+/// Serving writer of a shard, if there is one. If several nodes claim the role, the one with the
+/// highest epoch.
+fn writer(statuses: &Statuses, shard: u32) -> Option<(u64, &Status)> {
+    let statuses = statuses.iter().map(|(node, status)| (*node, status));
+    let writers =
+        statuses.filter(|(_, it)| it.shard.map(number) == Some(shard) && it.writer_of.is_some());
+    writers.max_by_key(|(node, status)| (status.writer_of, status.committed, *node))
+}
+
+/// A key in one of these slots that no client uses.
+fn key_in(slots: SlotRange) -> String {
+    let mut candidates = (0..).map(|number| format!("probe{number}"));
+    let key = candidates.find(|key| slots.contains(slot_of(key.as_bytes())));
+    key.expect("some key hashes into every slot")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_shard_has_a_probe_key_of_its_own_slots() {
+        for shards in [1, 2, 5] {
+            let (keys, ranges) =
+                (Placement::even(shards).probe_keys(), SlotRange::partition(shards).unwrap());
+            assert_eq!(keys.len(), ranges.len());
+            assert!(
+                keys.iter()
+                    .all(|(shard, key)| ranges[*shard as usize].contains(slot_of(key.as_bytes())))
+            );
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! A process with all that it starts. Dropping the handle kills them, and so does the end of this
+//! program.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::path::Path;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+
+pub use nix::sys::signal::Signal;
+use nix::sys::signal::killpg;
+use nix::unistd::Pid;
+
+/// Maximum number of bytes at the end of a log that are searched.
+const TAIL_BYTES_MAX: u64 = 64 * 1024;
+/// Number of lines of a log that a message shows, and their maximum length.
+const LINES_SHOWN: usize = 5;
+const LINE_CHARS_MAX: usize = 300;
+/// Time within which killed processes are gone.
+const KILL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A running process in a group of its own, so that Ctrl-C in the terminal does not reach it.
+#[derive(Debug)]
+pub struct Process {
+    child: Child,
+    /// The log, and its size when the process started.
+    log: Option<(File, u64)>,
+    _guard: Guard,
+}
+
+/// Runs a shell command if this program dies, even by SIGKILL, before the guard is dropped.
+#[derive(Debug)]
+pub(crate) struct Guard(Child);
+
+impl Guard {
+    pub(crate) fn new(script: &str) -> io::Result<Self> {
+        let mut shell = Command::new("sh");
+        shell.arg("-c").arg(format!("read _; {script}")).process_group(0);
+        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(Self)
+    }
+}
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Opens a log, to which processes append.
+pub(crate) fn open_log(path: &Path) -> io::Result<File> {
+    File::options().read(true).append(true).create(true).open(path)
+}
+
+/// The end of a file, from an offset on.
+pub(crate) fn tail(file: &File, from: u64, bytes_max: u64) -> Vec<u8> {
+    let length = file.metadata().map_or(0, |it| it.len());
+    let from = from.max(length.saturating_sub(bytes_max));
+    let mut bytes = vec![0; length.saturating_sub(from) as usize];
+    file.read_exact_at(&mut bytes, from).map_or(Vec::new(), |()| bytes)
+}
+
+/// The last lines of a log as the end of a message.
+pub(crate) fn last_lines(log: &str) -> String {
+    let lines = log.lines().rev().filter(|line| !line.trim().is_empty()).take(LINES_SHOWN);
+    let shown = |line: &str| {
+        let line: String = line.trim_end().chars().take(LINE_CHARS_MAX).collect();
+        format!("\n| {}", checker::text::printable(&line))
+    };
+    match lines.map(shown).collect::<Vec<_>>() {
+        lines if lines.is_empty() => "; its log is empty".to_owned(),
+        lines => format!("; its log ends with:{}", String::from_iter(lines.into_iter().rev())),
+    }
+}
+
+impl Process {
+    /// Starts a process with the input and output that the command has.
+    ///
+    /// # Errors
+    /// If the program cannot be started.
+    pub fn spawn(command: &mut Command) -> io::Result<Self> {
+        let mut child = command.process_group(0).spawn()?;
+        let guard = Guard::new(&format!("kill -KILL -{}", child.id()));
+        let guard = guard.inspect_err(|_| drop(child.kill().and_then(|()| child.wait())))?;
+        Ok(Self { child, log: None, _guard: guard })
+    }
+
+    /// Starts a process whose stderr is appended to a log.
+    pub(crate) fn with_log(command: &mut Command, log: File) -> io::Result<Self> {
+        let start = log.metadata()?.len();
+        let mut process = Self::spawn(command.stderr(log.try_clone()?))?;
+        process.log = Some((log, start));
+        Ok(process)
+    }
+
+    /// The process itself, for its id and its pipes.
+    pub fn child(&mut self) -> &mut Child {
+        &mut self.child
+    }
+
+    /// Id of the process.
+    #[must_use]
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    fn group(&self) -> Pid {
+        Pid::from_raw(self.child.id().cast_signed())
+    }
+
+    /// Sends a signal to the process and those that it has started.
+    pub fn signal(&self, signal: Signal) {
+        let _ = killpg(self.group(), signal); // They may have ended.
+    }
+
+    /// The exit status, if the process has ended.
+    pub fn ended(&mut self) -> Option<ExitStatus> {
+        self.child.try_wait().ok().flatten()
+    }
+
+    /// Whether the process, or one that it has started, is still there.
+    pub fn is_alive(&mut self) -> bool {
+        self.ended().is_none() || killpg(self.group(), None).is_ok()
+    }
+
+    /// The end of what the process has logged.
+    #[must_use]
+    pub fn log(&self) -> String {
+        let bytes = self.log.as_ref().map(|(log, start)| tail(log, *start, TAIL_BYTES_MAX));
+        String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
+    }
+
+    /// How the process has ended, with the last lines of its log. `None` while it runs.
+    pub fn last_words(&mut self) -> Option<String> {
+        let status = self.ended()?;
+        let how = match (status.code(), status.signal()) {
+            (Some(127), _) => {
+                "exit code 127: a program is missing, so install it or correct its name".into()
+            }
+            (Some(126), _) => {
+                "exit code 126: a program cannot be run, so check its permissions".into()
+            }
+            (Some(code), _) => format!("exit code {code}"),
+            (None, signal) => format!("signal {}", signal.unwrap_or_default()),
+        };
+        Some(how + &last_lines(&self.log()))
+    }
+}
+
+impl Drop for Process {
+    #[expect(clippy::disallowed_methods, reason = "it waits for real processes")]
+    fn drop(&mut self) {
+        self.signal(Signal::SIGKILL);
+        let _ = self.child.wait();
+        // Those that it has started may hold a port or a file lock for another moment.
+        let began = Instant::now();
+        while self.is_alive() && began.elapsed() < KILL_TIMEOUT {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+}

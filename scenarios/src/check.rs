@@ -1,0 +1,92 @@
+//! The checks that a run can get a verdict on, by the names that files and the command line use.
+
+use std::fmt;
+use std::str::FromStr;
+
+use checker::{Consistency, Guarantee};
+use clap::ValueEnum as _;
+use serde::{Deserialize, Serialize, Serializer};
+
+use crate::problem::listed;
+
+/// What a verdict is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(try_from = "String")]
+pub enum Check {
+    /// A guarantee of registers.
+    Register(Guarantee),
+    /// A set loses no element, and has none that was not added.
+    Set,
+    /// Transactions have this level of isolation.
+    Isolation(Consistency),
+}
+
+impl Check {
+    /// The guarantees of registers that a history shows without events of the nodes.
+    pub const WITHOUT_EVENTS: [Guarantee; 5] = [
+        Guarantee::ReadYourWrites,
+        Guarantee::MonotonicReads,
+        Guarantee::NoLostWrite,
+        Guarantee::NoPhantom,
+        Guarantee::Linearizable,
+    ];
+
+    fn all() -> impl Iterator<Item = Self> {
+        let levels = Consistency::value_variants().iter().copied().map(Self::Isolation);
+        Guarantee::ALL.into_iter().map(Self::Register).chain([Self::Set]).chain(levels)
+    }
+
+    /// Name in files and verdicts.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Register(guarantee) => guarantee.name(),
+            Self::Set => "set",
+            Self::Isolation(level) => level.name(),
+        }
+    }
+}
+
+impl From<Guarantee> for Check {
+    fn from(guarantee: Guarantee) -> Self {
+        Self::Register(guarantee)
+    }
+}
+
+impl PartialEq<Guarantee> for Check {
+    fn eq(&self, guarantee: &Guarantee) -> bool {
+        *self == Self::Register(*guarantee)
+    }
+}
+
+impl fmt::Display for Check {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+impl FromStr for Check {
+    type Err = String;
+
+    /// Accepts the name in snake_case or kebab-case.
+    fn from_str(name: &str) -> Result<Self, String> {
+        let is_it = |check: &Self| check.name().replace('-', "_") == name.replace('-', "_");
+        Self::all().find(is_it).ok_or_else(|| {
+            format!("unknown guarantee \"{name}\"; the guarantees are {}", listed(Self::all()))
+        })
+    }
+}
+
+impl TryFrom<String> for Check {
+    type Error = String;
+
+    fn try_from(name: String) -> Result<Self, String> {
+        name.parse()
+    }
+}
+
+impl Serialize for Check {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}

@@ -1,0 +1,194 @@
+//! Flags of the commands for histories.
+
+use std::{num::NonZero, path::PathBuf, time::Duration};
+
+use bytesize::ByteSize;
+use checker::{
+    Bank, Consistency, Guarantee, Limits, ModelName, Options, Reading, Set, Value, format,
+    history::{FailedCas, Keys, NilRead},
+};
+use clap::{Args, Subcommand, ValueEnum};
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// Check histories in JSON, EDN or Jepsen's log format.
+    ///
+    /// Exits with 0 if everything holds, 1 if something is violated, 2 if an input is invalid, and
+    /// 3 if nothing is violated but something is unknown.
+    Check {
+        /// Read these histories; `-` is stdin.
+        #[arg(required = true, value_name = "HISTORY")]
+        histories: Vec<PathBuf>,
+        /// Print one JSON object for each history.
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        input: Input,
+    },
+    /// Write a page about one history: the verdicts, a timeline, rates and latencies.
+    ///
+    /// The page is one file that works offline. Exits with 0 if it is written, and with 2 if the
+    /// history cannot be read. An invalid history gets a page, too: it shows the error and the
+    /// valid lines.
+    Report {
+        /// Read this history, and the files beside it.
+        history: PathBuf,
+        /// Write to this file [default: report.html, trace.json or messages.svg].
+        #[arg(short, long, value_name = "FILE")]
+        output: Option<PathBuf>,
+        /// Write this format.
+        #[arg(long, value_enum, default_value_t = Format::Html)]
+        format: Format,
+        #[command(flatten)]
+        input: Input,
+    },
+    /// Write a history as JSON Lines or as EDN.
+    Convert {
+        /// Read this history; `-` is stdin.
+        history: PathBuf,
+        /// Write to this file [default: stdout].
+        #[arg(short, long, value_name = "FILE")]
+        output: Option<PathBuf>,
+        /// Write this format [default: by the name of the output, or else jsonl].
+        #[arg(long, alias = "format", value_name = "FORMAT")]
+        to: Option<format::Output>,
+    },
+    /// Explain a guarantee: its meaning, its source, the required input, and the evidence of a
+    /// violation.
+    Explain {
+        /// Explain this guarantee; without it, list all of them, one per line.
+        guarantee: Option<Guarantee>,
+    },
+}
+
+/// How a history is read and checked.
+#[derive(Args)]
+pub(crate) struct Input {
+    /// Check this model [default: inferred from the operations].
+    #[arg(short, long)]
+    model: Option<ModelName>,
+    /// Check transactions for this level [default: strict-serializable].
+    #[arg(long, value_name = "LEVEL")]
+    consistency: Option<Consistency>,
+    /// Check only this guarantee of registers; may be repeated.
+    ///
+    /// With node events, the default is all guarantees. Without them it is linearizability if
+    /// --model is given, and otherwise the guarantees that client results can show.
+    #[arg(long, value_name = "NAME")]
+    guarantee: Vec<Guarantee>,
+    /// Read the nodes' events from this file [default: events.jsonl beside the history].
+    #[arg(long, value_name = "FILE")]
+    pub(crate) events: Option<PathBuf>,
+
+    /// Take a read of nil to mean this [default: by the format].
+    #[arg(long, value_name = "MEANING", help_heading = "Reading")]
+    nil_read: Option<NilRead>,
+    /// Take a failed cas to mean this [default: by the format].
+    #[arg(long, alias = "cas-fail", value_name = "MEANING", help_heading = "Reading")]
+    failed_cas: Option<FailedCas>,
+    /// Say whether values are [key, value] [default: by the invocations of the reads].
+    #[arg(long, help_heading = "Reading")]
+    keys: Option<Keys>,
+    /// Start the keys of `register` and `cas-register` with this value [default: none].
+    #[arg(long, value_name = "VALUE", value_parser = json, allow_negative_numbers = true, help_heading = "Reading")]
+    initial: Option<Value>,
+
+    /// Count stale elements of a set as a violation.
+    #[arg(long, help_heading = "Sets and banks")]
+    forbid_stale: bool,
+    /// Expect this sum of a bank's balances [default: that of the first read].
+    #[arg(
+        long,
+        value_name = "SUM",
+        allow_negative_numbers = true,
+        help_heading = "Sets and banks"
+    )]
+    total: Option<i64>,
+    /// Allow negative balances.
+    #[arg(long, help_heading = "Sets and banks")]
+    allow_negative: bool,
+
+    /// End a search with `unknown` after this time, such as 500ms, 30s or 10m.
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "60s", help_heading = "Limits")]
+    time_limit: Duration,
+    /// End a search with `unknown` if it needs more memory, such as 200MB or 8GiB.
+    #[arg(long, value_name = "SIZE", value_parser = size, default_value = "1GiB", help_heading = "Limits")]
+    memory_limit: ByteSize,
+    /// Search this many keys at once [default: the number of cores].
+    #[arg(long, value_name = "N", help_heading = "Limits")]
+    threads: Option<NonZero<usize>>,
+}
+
+/// Format of a report.
+#[derive(Clone, Copy, ValueEnum)]
+pub(crate) enum Format {
+    /// A page for the browser.
+    Html,
+    /// A trace for Perfetto and chrome://tracing.
+    ChromeTrace,
+    /// The diagram of a cycle of transactions, or of the messages around the first violation.
+    Svg,
+}
+
+impl Input {
+    pub(crate) fn reading(&self) -> Reading {
+        let initial = self.initial.clone().unwrap_or_default();
+        Reading { nil_read: self.nil_read, failed_cas: self.failed_cas, keys: self.keys, initial }
+    }
+
+    pub(crate) fn options(&self) -> Options {
+        Options {
+            model: self.model,
+            guarantees: self.guarantee.clone(),
+            consistency: self.consistency,
+            set: Set { forbids_stale: self.forbid_stale },
+            bank: Bank { total: self.total, allows_negative: self.allow_negative },
+            limits: Limits {
+                time: self.time_limit,
+                memory: usize::try_from(self.memory_limit.as_u64()).unwrap_or(usize::MAX),
+                threads: self.threads,
+                ..Limits::default()
+            },
+        }
+    }
+
+    /// The flags that were given, and can change a verdict.
+    pub(crate) fn flags(&self) -> Vec<String> {
+        let flags = [
+            flag("model", self.model),
+            flag("consistency", self.consistency),
+            flag("nil-read", self.nil_read),
+            flag("failed-cas", self.failed_cas),
+            flag("keys", self.keys),
+            self.initial.as_ref().map(|value| format!("--initial={value}")),
+            self.total.map(|total| format!("--total={total}")),
+            self.events.as_ref().map(|path| format!("--events={}", path.display())),
+            self.forbid_stale.then(|| "--forbid-stale".to_owned()),
+            self.allow_negative.then(|| "--allow-negative".to_owned()),
+        ];
+        let guarantees = self.guarantee.iter().map(|guarantee| format!("--guarantee={guarantee}"));
+        flags.into_iter().flatten().chain(guarantees).collect()
+    }
+}
+
+/// A flag with its value, if it has one.
+pub(crate) fn flag(name: &str, value: Option<impl ValueEnum>) -> Option<String> {
+    Some(format!("--{name}={}", value?.to_possible_value()?.get_name()))
+}
+
+fn json(text: &str) -> Result<Value, &'static str> {
+    let keyword = text.strip_prefix(':').map(|name| Value::Keyword(name.into()));
+    keyword
+        .or_else(|| serde_json::from_str(text).ok())
+        .ok_or("expected JSON or a keyword, such as 0, '\"a\"' or :a")
+}
+
+/// Parses a duration. A number without a unit is seconds, as in Jepsen.
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    let seconds = text.parse().ok().and_then(|it| Duration::try_from_secs_f64(it).ok());
+    seconds.or_else(|| humantime::parse_duration(text).ok()).ok_or("expected a time, such as 30s")
+}
+
+fn size(text: &str) -> Result<ByteSize, &'static str> {
+    text.parse().map_err(|_| "expected a size, such as 200MB")
+}

@@ -1,0 +1,125 @@
+//! What the program prints.
+
+use std::fmt::Write;
+
+use checker::{
+    Analysis, Explanation, Guarantee, History, NodeEvent, Operation,
+    text::{counted, printable},
+};
+use serde::Serialize;
+
+/// Maximum width of an explanation, in columns.
+const COLUMNS_MAX: usize = 88;
+
+/// Maximum number of further anomalies that are printed with their evidence.
+const OTHER_ANOMALIES_MAX: usize = 2;
+
+/// The verdicts for people.
+pub(crate) fn text(
+    name: &str,
+    history: &History,
+    events: Option<&[NodeEvent]>,
+    analysis: &Analysis,
+    names_unchecked: bool,
+) -> String {
+    let count = |(ok, failed), it: &Operation| {
+        (ok + usize::from(it.is_ok()), failed + usize::from(it.is_failed()))
+    };
+    let (all, (ok, failed)) =
+        (history.operations().len(), history.operations().iter().fold((0, 0), count));
+    let mut lines = vec![format!(
+        "{}: {} ({ok} ok, {failed} failed, {} indeterminate) in {}{}",
+        printable(name),
+        counted(all, "operation"),
+        all - ok - failed,
+        history.format().unwrap_or_default(),
+        events.map_or(String::new(), |events| format!(", {} node events", events.len())),
+    )];
+    let inferred = if analysis.model_inferred { ", inferred from the operations" } else { "" };
+    lines.push(format!("model: {}{inferred}", analysis.model));
+    lines.extend(analysis.reading.iter().map(|line| format!("reading: {line}")));
+    for named in &analysis.verdicts {
+        let checked = &named.checked;
+        lines.push(format!("{:<24} {}", named.guarantee, checked.verdict));
+        for (number, anomaly) in checked.other_anomalies().iter().enumerate() {
+            let heading = if anomaly.forbidden { "also found" } else { "found, but allowed" };
+            lines.push(match number {
+                ..OTHER_ANOMALIES_MAX => format!("{heading}: {}", anomaly.evidence),
+                _ => {
+                    format!("{heading}: {} (--json and the report have the evidence)", anomaly.name)
+                }
+            });
+        }
+        if !checked.ruled_out.is_empty() {
+            lines.push(format!("ruled out: {}", checked.ruled_out.join(", ")));
+        }
+        lines.extend(checked.notes.iter().map(|note| format!("note: {note}")));
+    }
+    if names_unchecked && !analysis.not_checked.is_empty() {
+        let names: Vec<&str> = analysis.not_checked.iter().map(|it| it.name()).collect();
+        lines.push(format!("not checked: {}; select them with --guarantee", names.join(", ")));
+    }
+    lines.join("\n") + "\n"
+}
+
+/// The verdicts for programs, as one line.
+pub(crate) fn json(name: &str, history: &History, analysis: &Analysis) -> String {
+    #[derive(Serialize)]
+    struct Output<'a> {
+        history: &'a str,
+        format: Option<&'a str>,
+        #[serde(flatten)]
+        analysis: &'a Analysis,
+    }
+    let output = Output { history: name, format: history.format(), analysis };
+    let json = serde_json::to_string(&output).expect("every field has a text form");
+    // JSON allows some characters unescaped that control a terminal.
+    let mut safe = String::with_capacity(json.len() + 1);
+    for c in json.chars() {
+        match printable(c.encode_utf8(&mut [0; 4])) {
+            std::borrow::Cow::Borrowed(_) => safe.push(c),
+            std::borrow::Cow::Owned(_) => drop(write!(safe, "\\u{:04x}", u32::from(c))),
+        }
+    }
+    safe + "\n"
+}
+
+pub(crate) fn summaries() -> String {
+    let line = |guarantee: Guarantee| {
+        let summary = guarantee.explanation().summary;
+        format!("{guarantee:<24} {summary}\n")
+    };
+    let lines: String = Guarantee::ALL.into_iter().map(line).collect();
+    format!(
+        "{lines}\nFor more: splitbrain explain GUARANTEE\nThe other models and their anomalies: docs/anomalies.md\n"
+    )
+}
+
+pub(crate) fn explanation(guarantee: Guarantee) -> String {
+    let Explanation { summary, definition, source, needs, evidence } = guarantee.explanation();
+    let part = |title: &str, text: &str| format!("\n\n{title}\n{}", wrapped(text));
+    [
+        format!("{guarantee}: {summary}"),
+        part("Definition", definition),
+        part("Source", source),
+        part("Needs", needs),
+        part("Evidence of a violation", evidence),
+        "\n".to_owned(),
+    ]
+    .concat()
+}
+
+/// Wraps and indents a text for the terminal.
+fn wrapped(text: &str) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.len() + 1 + word.len() <= COLUMNS_MAX => {
+                line.push(' ');
+                line.push_str(word);
+            }
+            _ => lines.push(format!("  {word}")),
+        }
+    }
+    lines.join("\n")
+}

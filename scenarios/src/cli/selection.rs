@@ -1,0 +1,131 @@
+//! The flags that select what is tested: systems, variants, parameters and the workload.
+
+use clap::Args;
+
+use super::{Host, Simulator};
+use crate::error::Error;
+use crate::problem::listed;
+use crate::scenario::{Scenario, Subject, WorkloadKind};
+use crate::system::{SHIPPED, System};
+
+/// Changes to a system and its scenarios.
+#[derive(Clone, Debug, Args)]
+pub(super) struct Selection {
+    /// Use these variants of the system, or `all` [default: the one that the scenario names, and
+    /// any for which its file has expectations]
+    #[arg(long, visible_alias = "fencing", value_name = "NAME", value_delimiter = ',')]
+    pub(super) variant: Vec<String>,
+    /// Set a parameter of the system, or `nodes`; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
+    set: Vec<(String, String)>,
+    /// Run this workload in place of the scenario's
+    #[arg(short, long, value_name = "KIND")]
+    workload: Option<WorkloadKind>,
+}
+
+fn setting(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE, such as nodes=5")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+/// A system, with the variants that the user has asked for.
+pub(super) struct Selected {
+    pub(super) subject: Subject,
+    /// Empty if the scenario decides.
+    pub(super) variants: Vec<&'static str>,
+}
+
+impl Selection {
+    /// Reads the systems that `--system` names, each as `NAME|FILE` with an optional `:VARIANT`. A
+    /// variant or a parameter applies to the systems that have it, and one must.
+    pub(super) fn systems(&self, host: Host, named: &[String]) -> Result<Vec<Selected>, Error> {
+        let mut systems = Vec::new();
+        for name in named {
+            let (name, variant) = match name.rsplit_once(':') {
+                Some((system, variant)) if !std::path::Path::new(name).exists() => {
+                    (system, Some(variant))
+                }
+                _ => (name.as_str(), None),
+            };
+            let system = host.map_or_else(|| System::find(name), |it| Ok(it.system()))?;
+            if host.is_some() && system.name != name {
+                let own = system.name;
+                return Err(Error::Usage(format!(
+                    "the simulator runs only {own}; test {name} with `cargo splitbrain`"
+                )));
+            }
+            let is_namesake = |(other, _): &(System, _)| {
+                other.name == system.name && other.address != system.address
+            };
+            if systems.iter().any(is_namesake) {
+                return Err(Error::Usage(format!(
+                    "two systems are called {}; rename a file",
+                    system.name
+                )));
+            }
+            systems.push((system, variant));
+        }
+        systems.extend(host.filter(|_| named.is_empty()).map(|it| (it.system(), None)));
+        let Some((first, _)) = systems.first() else {
+            let shipped = listed(SHIPPED.map(|(name, _)| name));
+            return Err(Error::Usage(format!(
+                "no system is named; add --system with a system file, or with one of {shipped}"
+            )));
+        };
+        let has = |variant: &&String| {
+            *variant == "all" || systems.iter().any(|it| it.0.variant(variant).is_ok())
+        };
+        if let Some(unknown) = self.variant.iter().find(|it| !has(it)) {
+            first.variant(unknown)?;
+        }
+        for (name, value) in &self.set {
+            let has =
+                |system: &System| name == "nodes" || system.base().parameters.get(name).is_some();
+            let is_known = systems.iter().any(|(system, _)| has(system));
+            let mut concerned = systems.iter_mut().filter(|(system, _)| has(system) || !is_known);
+            concerned.try_for_each(|(system, _)| system.set(name, value))?;
+        }
+
+        let select = |(system, variant): (System, Option<&str>)| {
+            let mut subject = Subject { workload: self.workload, ..Subject::new(system.leak()) };
+            subject.rules = host.map_or(subject.rules, |it| it.rules());
+            let all = subject.system.variants().iter().map(|it| it.name.as_str());
+            let variants = match variant {
+                Some(variant) => vec![subject.system.variant(variant)?.name.as_str()],
+                None => all
+                    .filter(|name| self.variant.iter().any(|it| it == name || it == "all"))
+                    .collect(),
+            };
+            Ok(Selected { subject, variants })
+        };
+        systems.into_iter().map(select).collect()
+    }
+
+    /// The system of a simulator.
+    pub(super) fn simulated(&self, simulator: &'static dyn Simulator) -> Result<Selected, Error> {
+        Ok(self.systems(Some(simulator), &[])?.remove(0))
+    }
+}
+
+impl Selected {
+    /// The variants under which a scenario runs. A simulator runs a shipped one under all.
+    pub(super) fn variants_of(&self, scenario: &Scenario) -> Vec<&'static str> {
+        let is_shipped = crate::scenario::suite::find(&scenario.address).is_some();
+        match (is_shipped, self.subject.rules.program()) {
+            _ if !self.variants.is_empty() => self.variants.clone(),
+            (true, Some(_)) => scenario.variants(),
+            (true, None) => vec![scenario.variant],
+            (false, _) => scenario.stated_variants(),
+        }
+    }
+
+    /// Reads a scenario for a command that takes one variant.
+    pub(super) fn find_one(&self, name_or_file: &str) -> Result<Scenario, Error> {
+        let scenario = self.subject.find(name_or_file)?;
+        match self.variants[..] {
+            [] => Ok(scenario),
+            [variant] => Ok(scenario.under(variant)),
+            _ => Err(Error::Usage("this command takes one variant; name one".to_owned())),
+        }
+    }
+}

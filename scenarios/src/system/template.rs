@@ -1,0 +1,117 @@
+//! Texts with placeholders, such as `etcd --name {name}`.
+//!
+//! A placeholder is a word in braces. Other braces are ordinary text, as are `${HOME}` and
+//! `{"a": 1}`. `{{word}}` stands for `{word}`.
+
+use serde::Deserialize;
+use toml::Spanned;
+
+use crate::problem::{Located, Problem, Span, listed};
+
+/// A text with placeholders.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(transparent)]
+pub struct Template(Spanned<String>);
+
+enum Part<'a> {
+    Text(&'a str),
+    Placeholder(&'a str),
+}
+
+fn parts(mut text: &str) -> Vec<Part<'_>> {
+    let mut parts = Vec::new();
+    while let Some((before, rest)) = text.split_once('{') {
+        let is_letter = |it: char| it.is_ascii_alphanumeric() || it == '_';
+        let (word, after) = rest.split_at(rest.find(|it| !is_letter(it)).unwrap_or(rest.len()));
+        let is_word = word.starts_with(|it: char| it.is_ascii_alphabetic());
+        let is_doubled = before.is_empty() && matches!(parts.last(), Some(Part::Text("{")));
+        parts.push(Part::Text(before));
+        text = match (after.strip_prefix('}'), is_word && !before.ends_with('$')) {
+            (Some(after), true) if is_doubled && after.starts_with('}') => {
+                parts.push(Part::Text(word));
+                after
+            }
+            (Some(after), true) => {
+                parts.push(Part::Placeholder(word));
+                after
+            }
+            _ => {
+                parts.push(Part::Text("{"));
+                rest
+            }
+        };
+    }
+    parts.push(Part::Text(text));
+    parts
+}
+
+impl Template {
+    pub(super) fn new(span: Span, text: &str) -> Self {
+        Self(Spanned::new(span, text.to_owned()))
+    }
+
+    /// The text as it is written.
+    #[must_use]
+    pub fn text(&self) -> &str {
+        self.0.get_ref()
+    }
+
+    /// Whether the text has this placeholder.
+    #[must_use]
+    pub fn uses(&self, name: &str) -> bool {
+        parts(self.text()).iter().any(|part| matches!(part, Part::Placeholder(it) if *it == name))
+    }
+
+    /// Refuses placeholders that are not known.
+    pub(super) fn check(&self, known: &[String]) -> Located<()> {
+        for part in parts(self.text()) {
+            if let Part::Placeholder(name) = part
+                && !known.iter().any(|it| it == name)
+            {
+                let message = format!(
+                    "unknown placeholder {{{name}}}; write {{{{{name}}}}} for the text itself, or use one of: {}",
+                    listed(known)
+                );
+                return Err((self.0.span(), Problem::Invalid(message)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the placeholders. A line with a placeholder that has no value is left out.
+    pub fn render(&self, value: impl Fn(&str) -> Option<String>) -> String {
+        let line = |line| {
+            let text = |part| match part {
+                Part::Text(text) => Some(text.to_owned()),
+                Part::Placeholder(name) => value(name),
+            };
+            parts(line).into_iter().map(text).collect::<Option<String>>()
+        };
+        self.text().split_inclusive('\n').filter_map(line).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rendered(text: &str) -> String {
+        let template = Template::new(0..0, text);
+        template.render(|name| (name == "ip").then(|| "10.0.0.1".to_owned()))
+    }
+
+    #[test]
+    fn only_a_word_in_braces_is_a_placeholder() {
+        assert_eq!(rendered("a {ip}:{ip}"), "a 10.0.0.1:10.0.0.1");
+        assert_eq!(rendered(r#"{"a":{"b":{ip}}}"#), r#"{"a":{"b":10.0.0.1}}"#);
+        assert_eq!(rendered("awk '{{print}}'"), "awk '{print}'");
+        for text in ["${ip} {} {1} {a b} {{.State}} {", "ключ {ключ}"] {
+            assert_eq!(rendered(text), text);
+        }
+    }
+
+    #[test]
+    fn line_with_an_unset_placeholder_is_left_out() {
+        assert_eq!(rendered("a\nb = {unset}\nc = {ip}\n"), "a\nc = 10.0.0.1\n");
+    }
+}

@@ -1,0 +1,38 @@
+//! Histories and verdicts of other projects: the shared corpora, converted and as their tools wrote
+//! them.
+
+use std::{fs, path::Path};
+
+use serde_json::Value;
+
+use super::{checker, code};
+
+#[test]
+#[ignore = "needs ../shared/corpora"]
+fn the_corpora_are_judged_right() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/corpora");
+    let judge = |file: &str, flags: &[&str], is_legal: bool| {
+        let output = checker(&[&["check", dir.join(file).to_str().unwrap()], flags].concat());
+        assert_eq!(code(&output), Some(i32::from(!is_legal)), "{file} {flags:?}: {output:?}");
+    };
+    let manifest = fs::read_to_string(dir.join("manifest.json")).unwrap();
+    let manifest: Vec<Value> = serde_json::from_str(&manifest).unwrap();
+    assert!(manifest.len() > 100);
+    for entry in &manifest {
+        let model = match entry["model"].as_str().unwrap() {
+            "kv-register" => "register",
+            "kv-append" => "kv",
+            "txn-list-append" => "list-append",
+            model => model,
+        };
+        for file in [&entry["file"], &entry["raw"]].into_iter().filter_map(Value::as_str) {
+            judge(file, &["--model", model], entry["expected"] == "ok");
+            judge(file, &[], entry["expected"] == "ok");
+        }
+    }
+    for model in ["counter", "set", "bank"] {
+        judge(&format!("raw/elle-cli/{model}.edn"), &["--model", model], true);
+    }
+    judge("raw/elle-cli/bank-negative-balances.json", &["--model", "bank"], false);
+    judge("elle_si-without-g-single.jsonl", &["--consistency", "snapshot-isolation"], true);
+}

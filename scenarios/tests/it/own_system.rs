@@ -1,0 +1,137 @@
+//! A user's own system file, through the program.
+//!
+//! Goal: every workload works with a client process and finds a planted bug. What is wrong with a
+//! file, a server, a probe or a client gives one clear message, and never the verdict `holds`.
+//! Method: servers and clients of a few lines, on the backend `plain`.
+
+use crate::program::Site;
+
+const SERVER: &str = "[[process]]\nrun = 'sleep 600'\n";
+/// A client that acknowledges everything, and finds no key.
+const CLIENT: &str = r#"
+[client]
+run = """sed -u 's/.*"type":"\\([a-z]*\\)".*/{"type":"\\1_ok","value":null}/'"""
+"#;
+const SHORT: &str = "name = 'short'\n[workload]\nduration = '2s'\nclients = 3\nmin_ok = 1\n";
+
+fn site(system: &str, faults: &str) -> Site {
+    let site = Site::new();
+    site.write("my system.toml", system);
+    site.write("short.toml", &format!("{SHORT}{faults}"));
+    site
+}
+
+const RUN: [&str; 6] = ["run", "short.toml", "--system", "my system.toml", "--backend", "plain"];
+
+#[track_caller]
+fn is_not_tested(system: &str, parts: &[&str]) {
+    let ended = site(system, "").run(&RUN);
+    ended.assert(2, parts);
+    assert!(!ended.text.contains("holds"), "{}", ended.text);
+}
+
+#[test]
+#[ignore = "long, needs Python"]
+fn every_workload_holds_with_a_right_client_and_finds_lost_writes() {
+    let system = format!(
+        "promises = ['linearizable', 'set', 'serializable']\n[parameters]\nbug = 'none'\n{SERVER}\
+         [client]\nrun = 'python3 sqlite.py {{shared}}/db {{bug}}'\n\
+         operations = ['read', 'write', 'delete', 'cas', 'add', 'txn']\n"
+    );
+    let site = site(&system, "");
+    site.write("sqlite.py", include_str!("../files/sqlite.py"));
+    for workload in ["register", "set", "txn-list-append", "txn-rw-register"] {
+        let run = |bug| site.run(&[&RUN[..], &["--workload", workload, "--set", bug]].concat());
+        run("bug=none").assert(0, &["holds"]);
+        run("bug=loses-writes").assert(1, &["violated in 1 of 1"]);
+    }
+}
+
+#[test]
+fn violation_names_a_command_and_a_page_that_work_with_odd_file_names() {
+    let site = site(&format!("{SERVER}{CLIENT}"), "");
+    let ended = site.run(&[&RUN[..], &["--out", "a #1"]].concat());
+    ended.assert(1, &["no_lost_write"]);
+    let command = ended.text.split_once("evidence: ").unwrap().1.lines().next().unwrap();
+    let mut shell = std::process::Command::new("sh");
+    let checked = shell.args(["-c", &format!("bin/{command}")]).current_dir(site.path("")).output();
+    assert_eq!(checked.unwrap().status.code(), Some(1), "{command}");
+    let index = std::fs::read_to_string(site.path("a #1/index.html")).unwrap();
+    assert!(index.contains("href=\"plain/short/my%20system/1/report.html\""), "{index}");
+}
+
+#[test]
+fn wrong_file_is_refused_with_its_line() {
+    for (text, parts) in [
+        ("nodes = 0\n", &["toml:1: ", "nodes is 0"][..]),
+        ("node = 3\n", &["toml:1: ", "unknown field `node`", "`nodes`"]),
+        ("promises = ['linear']\n", &["toml:1: ", "linearizable"]),
+        ("tolerates = ['fire']\n", &["toml:1: ", "fire", "partition"]),
+        ("setup = 'echo {port}'\n", &["toml:1: ", "{port}", "{ip}"]),
+        ("[files]\n'../x' = ''\n", &["toml:2: ", "../x"]),
+    ] {
+        is_not_tested(&format!("{text}{SERVER}{CLIENT}"), parts);
+    }
+    is_not_tested(SERVER, &["client"]);
+    Site::new().run(&["run", "--system", "etc"]).assert(2, &["etcd, redis, zookeeper"]);
+}
+
+#[test]
+fn server_that_does_not_work_is_reported_with_its_log() {
+    let with = |run: &str| format!("[[process]]\nrun = '{run}'\n{CLIENT}");
+    is_not_tested(&with("no-such-server"), &["a program is missing", "no-such-server"]);
+    is_not_tested(
+        &(with("echo the port is taken; exit 3") + "[probe]\nready = 'false'"),
+        &["exit code 3", "| the port is taken"],
+    );
+    is_not_tested(
+        &format!(
+            "start_timeout = '1s'\n{}[probe]\nready = 'false'",
+            with("echo loading; sleep 600")
+        ),
+        &["never became ready", "start_timeout", "| loading"],
+    );
+    // An exit during the workload is a finding about the system.
+    let ended = site(&with("sleep 1.5; echo out of memory; exit 1"), "").run(&RUN);
+    assert!(ended.code != 0 && ended.text.contains("| out of memory"), "{ended:?}");
+}
+
+#[test]
+fn probe_that_hangs_is_reported() {
+    let probe = "[probe]\nready = 'echo waiting >&2; sleep 600'";
+    is_not_tested(
+        &format!("start_timeout = '1s'\n{SERVER}{CLIENT}{probe}"),
+        &["`ready`", "did not end within 1s", "| waiting"],
+    );
+}
+
+#[test]
+fn client_that_does_not_work_is_reported_with_its_log() {
+    for (run, parts) in [
+        ("no-such-client", &["a program is missing"][..]),
+        ("echo oops >&2; exit 7", &["exit code 7", "| oops"]),
+        ("echo hello; sleep 600", &["`hello`", "print only replies on stdout"]),
+        (r#"while read _; do echo {\"type\":\"init_ok\"}; done"#, &["_ok or error"]),
+    ] {
+        is_not_tested(&format!("{SERVER}[client]\nrun = '{run}'"), parts);
+    }
+}
+
+#[test]
+fn fault_without_a_target_is_never_a_success() {
+    let kill = |target| format!("[[fault]]\nat = '1s'\nkill = '{target}'\n");
+    let system = format!("promises = []\n{SERVER}{CLIENT}[roles]\nspare = 'echo none >&2; false'");
+    site(&system, &kill("leader")).run(&RUN).assert(2, &["leader", "[roles]"]);
+    let ended = site(&system, &kill("spare")).run(&RUN);
+    assert!(ended.code != 0 && ended.text.contains("| none"), "{ended:?}");
+}
+
+#[test]
+fn scenario_that_needs_too_much_memory_is_refused() {
+    let site = site(&format!("{SERVER}{CLIENT}"), "");
+    site.write(
+        "short.toml",
+        "name = 'x'\n[workload]\nduration = '1h'\nclients = 1000\nops_per_second = 1000.0",
+    );
+    site.run(&RUN).assert(2, &["memory", "--memory-limit"]);
+}

@@ -1,0 +1,107 @@
+//! The shipped systems and that of the tutorial, with real servers, as an ordinary user.
+//!
+//! Goal: the known results come out, nothing else is reported, and no process survives a run.
+
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use crate::program::{Site, violates};
+
+#[test]
+#[ignore = "long, needs servers"]
+fn known_results_come_out() {
+    let site = Site::new();
+    let systems = "etcd:linearizable,etcd:serializable,redis:plain";
+    let batches = site.batches(&["leader-isolated", "--system", systems, "--jobs", "2"]);
+    assert!(!violates(&batches[0], "linearizable"));
+    assert!(violates(&batches[1], "linearizable") && !violates(&batches[1], "no_lost_write"));
+    assert!(violates(&batches[2], "no_lost_write"));
+    let index = std::fs::read_to_string(site.path("runs/index.html")).unwrap();
+    for link in index.split("href=\"").skip(1).filter_map(|it| it.split('"').next()) {
+        assert!(link.starts_with('#') || site.path("runs").join(link).exists(), "{link}");
+    }
+
+    let batches = site.batches(&["follower-isolated", "--system", "zookeeper"]);
+    assert!(violates(&batches[0], "linearizable") && !violates(&batches[0], "no_lost_write"));
+}
+
+#[test]
+#[ignore = "long, needs servers"]
+fn our_store_keeps_its_promises_and_its_messages_are_recorded() {
+    let site = Site::new();
+    site.install("kv");
+    let scenarios = ["writer-isolated", "pause-past-lease", "leader-disk-full"];
+    site.batches(&[&scenarios[..], &["--system", "kv", "--jobs", "3"]].concat());
+    let messages = site.path("runs/local/writer-isolated/kv-epoch/1/messages.jsonl");
+    assert!(std::fs::read_to_string(messages).unwrap().contains("Prepared "));
+}
+
+#[test]
+#[ignore = "long, needs Docker"]
+fn our_store_keeps_its_promises_in_containers() {
+    let program = std::path::Path::new(env!("CARGO_BIN_EXE_splitbrain"));
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../docker/offline-images.sh");
+    let images = Command::new(script).arg("--binary").arg(program.with_file_name("kv")).output();
+    assert!(images.as_ref().unwrap().status.success(), "{images:?}");
+    let dir = tempfile::tempdir().unwrap();
+    let mut run = Command::new(program);
+    run.args(["run", "writer-isolated", "pause-past-lease", "writer-cut-from-coordination"]);
+    run.args(["--system", "kv", "--backend", "docker", "--jobs", "3"]).current_dir(&dir);
+    let output = run.output().unwrap();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
+    );
+}
+
+#[test]
+#[ignore = "long, needs servers"]
+fn system_of_the_tutorial_works() {
+    let site = Site::new();
+    site.write("nats.toml", include_str!("../../../examples/nats/nats.toml"));
+    site.write("client.py", include_str!("../../../examples/nats/client.py"));
+    site.batches(&["leader-isolated", "--system", "nats.toml"]);
+}
+
+#[test]
+#[ignore = "long, needs servers"]
+fn cluster_stays_up_can_be_entered_and_ends() {
+    let site = Site::new();
+    let up = site.run(&["up", "--system", "redis"]);
+    up.assert(0, &["10.77.0.1"]);
+    let number = up.text.split(' ').nth(1).unwrap();
+    let ping = ["exec", "--cluster", number, "redis-cli", "-h", "10.77.0.2", "ping"];
+    site.run(&ping).assert(0, &["PONG"]);
+    site.run(&["down"]).assert(0, &[]);
+    site.run(&ping).assert(2, &[]);
+}
+
+fn wait_until(what: &str, is_done: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !is_done() {
+        assert!(began.elapsed() < Duration::from_secs(30), "not in time: {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
+#[ignore = "needs servers"]
+fn nothing_survives_a_killed_runner() {
+    let (site, mark) = (Site::new(), format!("600.{}", std::process::id()));
+    // One process of each node leaves its group, as a daemon does.
+    let server = format!("[[process]]\nrun = 'setsid sleep {mark} & sleep {mark}'\n");
+    site.write("x.toml", &format!("{server}[probe]\nready = 'false'\n[client]\nbuiltin = 'etcd'"));
+    let count = || {
+        let commands = std::fs::read_dir("/proc")
+            .unwrap()
+            .filter_map(|entry| std::fs::read(entry.ok()?.path().join("cmdline")).ok());
+        commands.filter(|it| *it == format!("sleep\0{mark}\0").as_bytes()).count()
+    };
+    let mut run = site.command(&["run", "no-faults", "--system", "x.toml"]);
+    let mut runner = run.stderr(Stdio::null()).spawn().unwrap();
+    wait_until("the servers run", || count() == 6);
+    runner.kill().unwrap();
+    runner.wait().unwrap();
+    wait_until("the servers are gone", || count() == 0);
+}

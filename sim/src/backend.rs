@@ -1,0 +1,536 @@
+//! Simulator backend: real nodes inside madsim, with any fault in their environment, from one seed.
+//!
+//! This is a thin adapter for [`Cluster`], which does the work. Every run has its own
+//! runtime, and every session its own machine.
+
+mod client;
+mod directed;
+mod direction;
+mod disk;
+mod ending;
+mod messages;
+mod operator;
+mod records;
+mod recovery;
+mod restart;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use checker::{Guarantee, NodeEvent};
+use kv::client::ClientConfig;
+use kv::config::{ClusterConfig, Timing};
+use kv::coordination::registry::shard_lock;
+use kv::coordination::tree::Tree;
+use kv::engine::EngineKind;
+use kv_core::{NodeId, ShardId};
+use kv_testbed::ending::{Placement, Statuses};
+use kv_testbed::session::Session;
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use splitbrain::backend::Backend;
+use splitbrain::cluster::{Client, Cluster as _, Endpoint, Roles, Shard, Work, wait_for_stop};
+use splitbrain::messages::Message;
+use splitbrain::result::{Failure, RunResult};
+use splitbrain::run::Run;
+use splitbrain::run_dir::replay_command;
+use splitbrain::scenario::{
+    Action, DiskFault, Expected, Fault, FaultKind, LinkConditions, Scenario, Target,
+};
+use splitbrain::seed::stream;
+use splitbrain::units::HumanDuration;
+use tokio::sync::Mutex;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+
+use self::client::StoreClient;
+use self::direction::Sessions;
+use self::operator::SimOperator;
+use crate::checks::Checks;
+use crate::cluster::{Cluster, SYNC_MAX, SYNC_MIN, SimConfig, Storage};
+use crate::coordination::CoordinationService;
+use crate::recorder::{Recorder, kind_of};
+use crate::system::action::{SESSION_LOSS, SLOW_COORDINATION, argument};
+use crate::system::directed::steps;
+use crate::system::{Settings, is_fenced};
+use crate::{network, watchdog};
+
+/// Time within which every shard of a new cluster must have a writer that serves.
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Poll interval for that.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Timeout of a status request.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Time for which members keep their logs for a node that fetches data. With the default, a run
+/// would have a single snapshot.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time after which the automatic placement replaces a missing member. With the default, no run
+/// would see that.
+const REPLACE_AFTER: Duration = Duration::from_secs(2);
+
+/// Poll interval of the watchdog, in real time.
+const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Backend that starts simulated clusters.
+#[derive(Clone, Copy, Debug)]
+pub struct SimBackend;
+
+impl Backend for SimBackend {
+    fn name(&self) -> &'static str {
+        "sim"
+    }
+
+    fn unsupported(&self, _kind: FaultKind) -> Option<String> {
+        None
+    }
+
+    fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {
+        let engine = Settings::of(scenario).engine;
+        match engine {
+            EngineKind::Memory | EngineKind::Redb => None,
+            EngineKind::Sled | EngineKind::Rocksdb => Some(format!(
+                "the engine {engine} starts threads, which no seed determines, and writes to a real directory; use memory or redb"
+            )),
+        }
+    }
+
+    /// The values stay in the log, the store and the disk of each member.
+    fn memory(&self, scenario: &Scenario) -> u64 {
+        let workload = &scenario.workload;
+        let writes = workload.operations() * f64::from(workload.mix.set)
+            / f64::from(workload.mix.get + workload.mix.set);
+        (writes * workload.value_bytes as f64 * f64::from(scenario.members())) as u64
+    }
+
+    fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
+        let run = |watched: &_| simulate(scenario, seed, watched);
+        // A thread cannot be stopped, so the program ends.
+        watchdog::watch(WATCHDOG_INTERVAL, run, |last| {
+            let replay = replay_command(scenario, seed);
+            eprintln!(
+                "error: a run does not end, probably because of an endless loop: {last}; repeat it with \
+                 `{replay}` in a debugger"
+            );
+            std::process::exit(1);
+        })
+    }
+}
+
+fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) -> RunResult {
+    let (stated, steps) = (Settings::of(scenario), steps(scenario));
+    let mut config = madsim::Config::default();
+    if stated.grpc_links {
+        let healthy = network::LinkConditions::default();
+        config.net.send_latency = healthy.latency_min..healthy.latency_max;
+    }
+    let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, config);
+    let is_directed = !steps.is_empty();
+    let settings = SimConfig {
+        seed,
+        nodes: u64::from(scenario.cluster.nodes),
+        clients: u64::from(scenario.workload.clients) + 1, // One for the final checks.
+        cluster: ClusterConfig { replace_after: REPLACE_AFTER, ..stated.config.clone() },
+        timing: if is_directed {
+            direction::timing(&steps, stated.lease_reads)
+        } else {
+            Timing {
+                session_timeout: stated.session_timeout,
+                lease_reads: stated.lease_reads,
+                transfer_timeout: TRANSFER_TIMEOUT,
+                ..Timing::default()
+            }
+        },
+        storage: storage(scenario, &stated, seed),
+        holds_messages: is_directed,
+        grpc_links: stated.grpc_links,
+        vary_addresses: stated.vary_addresses,
+    };
+    let (scenario, is_fenced) = (Arc::new(scenario.clone()), is_fenced(scenario));
+    runtime.block_on(async move {
+        let recorder = Recorder::new();
+        watched.get_or_init(|| Arc::downgrade(&recorder));
+        let start = Instant::now();
+        let cluster = Cluster::start(settings.clone(), recorder.clone());
+        let addresses: Vec<String> = cluster.addresses().into_values().collect();
+        let shared = [0, 1].map(|session| new_client(&addresses, session, true));
+        let (coordination, checks) = (cluster.coordination().clone(), cluster.checks().clone());
+        let cluster = Arc::new(SimCluster {
+            settings,
+            scenario: scenario.clone(),
+            start,
+            recorder,
+            checks: checks.clone(),
+            addresses,
+            shared,
+            coordination,
+            cluster: Mutex::new(cluster),
+            sessions: Mutex::default(),
+            backups: Mutex::default(),
+        });
+        let mut result = match cluster.ready(is_directed).await {
+            Ok(()) => run(&cluster, &steps, stated.session_timeout).await,
+            Err(why) => RunResult {
+                events: cluster.drain(),
+                ..RunResult::failed(Failure::NotReady { why })
+            },
+        };
+        // In a directed run, steps end sessions before their time.
+        let lease_holds = !is_directed
+            && scenario.under("epoch").expected(Guarantee::Linearizable) == Expected::Holds;
+        let violated =
+            [checks.violation().filter(|_| is_fenced), checks.long_lease().filter(|_| lease_holds)];
+        let causes = violated.into_iter().flatten().map(|what| Failure::Invariant { what });
+        result.failures.splice(..0, causes); // A cause comes before its consequences.
+        let is_well = is_fenced && !is_directed && result.failures.is_empty();
+
+        if is_well && scenario.must_recover() && seed % restart::SEEDS_ONE_IN == 1 {
+            result.failures.extend(cluster.restart_all().await);
+        }
+        drop(cluster);
+        // The cluster is gone, and its machines are dead. The runtime needs a moment to drop their
+        // tasks.
+        sleep(Duration::from_millis(1)).await;
+        result
+    })
+}
+
+/// Takes a cluster that is ready through the phases of a run.
+async fn run(
+    cluster: &Arc<SimCluster>,
+    steps: &[crate::system::directed::DirectedStep],
+    session_timeout: Duration,
+) -> RunResult {
+    cluster.recorder.begin_workload();
+    let mut run = Run::begin(cluster.scenario.clone(), cluster.clone(), cluster.settings.seed);
+    let operator =
+        Arc::new(SimOperator::begin(cluster.clone(), run.record.clone(), session_timeout).await);
+    if steps.is_empty() {
+        run.workload(operator.clone()).await;
+    } else {
+        let missed = directed::run(&run, cluster, steps).await;
+        run.failures.extend(missed);
+    }
+    run.final_checks(&*operator).await;
+    let messages = cluster.recorder.take_messages().into_iter().map(|it| Message {
+        sent: it.sent,
+        received: it.received,
+        from: it.from.0,
+        to: it.to.0,
+        epoch: it.epoch.0,
+        text: it.text,
+        entries: it.entries,
+    });
+    run.finish(cluster.exited().await, messages.collect())
+}
+
+struct SimCluster {
+    settings: SimConfig,
+    scenario: Arc<Scenario>,
+    start: Instant,
+    recorder: Arc<Recorder>,
+    checks: Arc<Checks>,
+    addresses: Vec<String>,
+    /// The first two clients. With the links of production, all sessions share their connections.
+    shared: [kv::client::Client; 2],
+    coordination: CoordinationService,
+    cluster: Mutex<Cluster>,
+    sessions: Mutex<Sessions>,
+    /// Backups of the coordination service, by the index of their fault.
+    backups: Mutex<BTreeMap<usize, Tree>>,
+}
+
+#[async_trait]
+impl splitbrain::cluster::Cluster for SimCluster {
+    fn now(&self) -> Duration {
+        self.start.elapsed()
+    }
+
+    fn stamp(&self) -> u64 {
+        self.recorder.stamp().0
+    }
+
+    fn drain(&self) -> Vec<NodeEvent> {
+        let recorded = self.recorder.drain().into_iter();
+        recorded
+            .map(|recorded| NodeEvent {
+                index: recorded.index,
+                time: recorded.time,
+                node: recorded.node.map(|node| node.0),
+                incarnation: recorded.incarnation,
+                sequence: recorded.sequence,
+                kind: kind_of(recorded.kind),
+            })
+            .collect()
+    }
+
+    async fn roles(&self, wanted: &[Target]) -> Roles {
+        let shards =
+            (0..self.scenario.shards_max()).filter_map(|it| Some((it, self.shard(it.into())?)));
+        let elector = |target: &Target| {
+            let Target::Role(_, shard) = target else { return None };
+            let shard = ShardId(shard.unwrap_or(0).into());
+            self.recorder.configuration(shard)?;
+            Some((*target, [self.coordination.holder_of(&shard_lock(shard))?.0].into()))
+        };
+        Roles { shards: shards.collect(), named: wanted.iter().filter_map(elector).collect() }
+    }
+
+    async fn exited(&self) -> BTreeMap<u64, String> {
+        let cluster = self.cluster.lock().await;
+        cluster
+            .nodes()
+            .into_iter()
+            .filter_map(|node| Some((node.0, cluster.failure(node)?)))
+            .collect()
+    }
+
+    fn client(&self, session: u64) -> Box<dyn Client> {
+        let base = if self.settings.grpc_links {
+            &self.shared[usize::from(session % 2 == 1)]
+        } else {
+            &new_client(&self.addresses, session, false)
+        };
+        let (workload, seed) =
+            (&self.scenario.workload, stream(self.settings.seed, "client", session).random());
+        Box::new(StoreClient(Session::new(
+            base,
+            seed,
+            workload.deadline,
+            workload.value_bytes as usize,
+        )))
+    }
+
+    async fn spawn(&self, session: u64, work: Work) -> JoinHandle<()> {
+        self.cluster.lock().await.spawn_client(session, work)
+    }
+
+    async fn inject(&self, fault: &Fault<Endpoint>) {
+        let mut cluster = self.cluster.lock().await;
+        match *fault {
+            Fault::OneWay { from, to: Some(to) } => {
+                for (from, to) in self.links(from, to) {
+                    cluster.network().cut(from, to);
+                }
+            }
+            Fault::Network {
+                conditions,
+                from: Some(Endpoint::Node(from)),
+                to: Some(Endpoint::Node(to)),
+            } => {
+                let conditions = Some(simulated(conditions));
+                let network = cluster.network();
+                network.set_link_weather(NodeId(from), NodeId(to), conditions);
+            }
+            Fault::PowerLoss(Endpoint::Node(node)) => cluster.power_loss(NodeId(node)),
+            Fault::Kill(Endpoint::Node(node)) => cluster.kill(NodeId(node)),
+            Fault::Stop(Endpoint::Node(node)) => {
+                cluster.shut_down(NodeId(node));
+                drop(cluster);
+                wait_for_stop(|| async { self.cluster.lock().await.is_up(NodeId(node)) }).await;
+            }
+            Fault::Kill(Endpoint::Service(_)) => cluster.kill_coordination(),
+            Fault::Pause(Endpoint::Node(node)) => cluster.pause(NodeId(node)),
+            Fault::Pause(Endpoint::Service(_)) => cluster.pause_coordination(),
+            Fault::Suspend(Endpoint::Node(node)) => {
+                if let Some(clock) = cluster.clock(NodeId(node)) {
+                    clock.stop();
+                }
+            }
+            Fault::Clone(Endpoint::Node(node)) => cluster.start_clone(NodeId(node)),
+            Fault::Action(Action {
+                name: SESSION_LOSS,
+                target: Some(Endpoint::Node(node)),
+                ..
+            }) => {
+                if let Some(session) = cluster.coordination().session_of(NodeId(node)) {
+                    cluster.coordination().ignore_session(session);
+                }
+            }
+            Fault::Clock { node: Endpoint::Node(node), offset, drift_ppm } => {
+                if let Some(clock) = cluster.clock(NodeId(node)) {
+                    clock.jump(offset);
+                    clock.set_drift(
+                        i32::try_from(drift_ppm).expect("a scenario's drift is bounded"),
+                    );
+                }
+            }
+            Fault::Action(ref action @ Action { name: SLOW_COORDINATION, .. }) => {
+                let HumanDuration(delay) = argument(action).expect("it was checked");
+                cluster.coordination().set_delay(delay);
+            }
+            Fault::SlowDisk { node: Endpoint::Node(node), delay } => {
+                if let Some(disk) = cluster.disk(NodeId(node)) {
+                    disk.set_sync_latency(SYNC_MIN + delay..=SYNC_MAX + delay);
+                }
+            }
+            _ => unreachable!("no scenario resolves to {fault:?}"),
+        }
+    }
+
+    async fn heal(&self, fault: &Fault<Endpoint>) {
+        let mut cluster = self.cluster.lock().await;
+        match *fault {
+            Fault::OneWay { from, to: Some(to) } => {
+                for (from, to) in self.links(from, to) {
+                    cluster.network().heal(from, to);
+                }
+            }
+            Fault::Network {
+                from: Some(Endpoint::Node(from)),
+                to: Some(Endpoint::Node(to)),
+                ..
+            } => {
+                let network = cluster.network();
+                network.set_link_weather(NodeId(from), NodeId(to), None);
+            }
+            Fault::Kill(Endpoint::Node(node)) if cluster.is_up(NodeId(node)) => {}
+            Fault::Kill(Endpoint::Node(node)) => cluster.restart(NodeId(node)),
+            Fault::Kill(Endpoint::Service(_)) => cluster.restart_coordination(),
+            Fault::Pause(Endpoint::Node(node)) => cluster.resume(NodeId(node)),
+            Fault::Pause(Endpoint::Service(_)) => cluster.resume_coordination(),
+            Fault::Suspend(Endpoint::Node(node)) => {
+                if let Some(clock) = cluster.clock(NodeId(node)) {
+                    clock.start();
+                }
+            }
+            Fault::Clock { node: Endpoint::Node(node), .. } => {
+                if let Some(clock) = cluster.clock(NodeId(node)) {
+                    clock.set_drift(0);
+                }
+            }
+            Fault::Clone(Endpoint::Node(node)) => cluster.kill_clone(NodeId(node)),
+            Fault::Action(Action { name: SLOW_COORDINATION, .. }) => {
+                cluster.coordination().set_delay(Duration::ZERO)
+            }
+            Fault::SlowDisk { node: Endpoint::Node(node), .. } => {
+                if let Some(disk) = cluster.disk(NodeId(node)) {
+                    disk.set_sync_latency(SYNC_MIN..=SYNC_MAX);
+                }
+            }
+            Fault::Disk { node: Endpoint::Node(node), fault } => {
+                if let Some(disk) = cluster.disk(NodeId(node)) {
+                    disk::repair(disk, fault);
+                }
+            }
+            _ => unreachable!("no scenario resolves to {fault:?}"),
+        }
+    }
+
+    async fn break_disk(&self, node: u64, fault: DiskFault, rng: StdRng) -> String {
+        self.break_simulated_disk(NodeId(node), fault, rng).await
+    }
+}
+
+impl SimCluster {
+    /// Waits until every shard has a writer that serves. While messages are held, none can. It is
+    /// enough then that every node knows the shard.
+    async fn ready(&self, is_directed: bool) -> Result<(), String> {
+        let shards = self.scenario.shards();
+        let all_serve = async {
+            loop {
+                let statuses = self.statuses().await;
+                let serves = if is_directed {
+                    statuses.values().all(|status| status.shard.is_some())
+                } else {
+                    Placement::even(shards).is_served(&statuses)
+                };
+                if serves && (0..shards).all(|shard| self.shard(shard.into()).is_some()) {
+                    return;
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        if timeout(READY_TIMEOUT, all_serve).await.is_ok() {
+            return Ok(());
+        }
+        let stopped =
+            self.exited().await.into_iter().map(|(node, why)| format!("n{node} stopped: {why}"));
+        let why = stopped.collect::<Vec<_>>().join("; ");
+        Err(if why.is_empty() { "some shard has no writer that serves".to_owned() } else { why })
+    }
+
+    /// A shard, from the newest published record.
+    fn shard(&self, shard: u32) -> Option<Shard> {
+        let published = self.recorder.configuration(ShardId(shard.into()))?;
+        let members = published.voters.iter().map(|voter| voter.0).collect();
+        Some(Shard { leader: published.writer.map(|writer| writer.0), members })
+    }
+
+    async fn statuses(&self) -> Statuses {
+        let cluster = self.cluster.lock().await;
+        let mut statuses = BTreeMap::new();
+        for node in cluster.nodes() {
+            if let Ok(Some(found)) = timeout(STATUS_TIMEOUT, cluster.status(node)).await {
+                statuses.insert(node.0, found);
+            }
+        }
+        statuses
+    }
+
+    /// Simulated links between two endpoints. In the simulator, each client is an endpoint of its
+    /// own.
+    fn links(&self, from: Endpoint, to: Endpoint) -> Vec<(network::Endpoint, network::Endpoint)> {
+        let endpoints = |endpoint| match endpoint {
+            Endpoint::Node(node) => vec![network::Endpoint::Node(NodeId(node))],
+            Endpoint::Service(_) => vec![network::Endpoint::Coordination],
+            Endpoint::Clients => {
+                (0..self.settings.clients).map(network::Endpoint::Client).collect()
+            }
+        };
+        let to = endpoints(to);
+        let links =
+            endpoints(from).into_iter().flat_map(|from| to.iter().map(move |to| (from, *to)));
+        links.collect()
+    }
+}
+
+fn new_client(addresses: &[String], session: u64, keeps_connections: bool) -> kv::client::Client {
+    let config = ClientConfig {
+        connect_each_time: !keeps_connections,
+        streams: session % 2 == 1, // Both ways to send a request are used.
+        ..ClientConfig::default()
+    };
+    kv::client::Client::new(addresses.to_vec(), config)
+}
+
+/// Returns the storage config: the scenario's values. Half of the seeds have the production
+/// defaults for all others. The rest have small ones, so that the logs of short runs are trimmed,
+/// and members that were away need snapshots. Snapshots and copied slots always need several
+/// messages.
+fn storage(scenario: &Scenario, stated: &Settings, seed: u64) -> Storage {
+    let mut storage =
+        Storage { engine: stated.engine, vary_sizes: stated.vary_sizes, ..Storage::default() };
+    let mut rng = stream(seed, "storage", 0);
+    let is_free = stated.sizes == [None; 3] && scenario.sections.is_empty();
+    if is_free && rng.random_bool(0.5) {
+        storage.wal.segment_bytes = rng.random_range(1024..8192);
+        storage.store.checkpoint_bytes = rng.random_range(2048..16_384);
+        storage.store.tombstones_max = rng.random_range(1..16);
+        storage.log_retain_bytes = rng.random_range(0..8192);
+    }
+    let value_bytes =
+        usize::try_from(scenario.workload.value_bytes).expect("a value fits into memory");
+    storage.store.part_bytes = rng.random_range(100..2000) + 2 * value_bytes;
+    let [segment_bytes, checkpoint_bytes, log_retain_bytes] = stated.sizes;
+    let set = |to: &mut u64, said: Option<u64>| *to = said.unwrap_or(*to);
+    set(&mut storage.wal.segment_bytes, segment_bytes);
+    set(&mut storage.store.checkpoint_bytes, checkpoint_bytes);
+    set(&mut storage.log_retain_bytes, log_retain_bytes);
+    storage
+}
+
+/// Converts link conditions to those of the simulated network.
+fn simulated(conditions: LinkConditions) -> network::LinkConditions {
+    let healthy = network::LinkConditions::default();
+    network::LinkConditions {
+        latency_max: healthy.latency_max + conditions.delay,
+        loss: conditions.loss,
+        duplicate: conditions.duplicate,
+        reorder: conditions.reorder,
+        ..healthy
+    }
+}

@@ -1,0 +1,86 @@
+//! The clients of the simulated store.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use checker::EventKind;
+use kv::error::client_outcome;
+use kv::handle::NodeHandle;
+use kv::request::Request;
+use kv_core::{Epoch, Level};
+use kv_testbed::session::{Answer, Operation, Session, key_bytes};
+use splitbrain::cluster::{Client, Completion, Invocation};
+use splitbrain::scenario::Function;
+
+/// The client of a session.
+pub(super) struct StoreClient(pub(super) Session);
+
+/// Client of a directed run. It calls one node directly, without the network, and never another
+/// one.
+pub(super) struct DirectClient {
+    /// The node, or `None` if it is down.
+    pub(super) node: Option<NodeHandle>,
+    /// Timeout of an operation.
+    pub(super) deadline: Duration,
+}
+
+fn operation(invocation: &Invocation) -> (&str, Operation) {
+    let operation = match (invocation.function, invocation.level) {
+        (Function::Read, Some(checker::Level::Local)) => Operation::Read(Level::Local),
+        (Function::Read, Some(checker::Level::Quorum)) => Operation::Read(Level::Quorum),
+        (Function::Read, Some(checker::Level::Replica)) => Operation::Read(Level::Replica),
+        (Function::Read, _) => Operation::Read(Level::Lease),
+        (Function::Write, _) => {
+            Operation::Write(invocation.value.as_i64().expect("a value is a number"))
+        }
+        (Function::Delete, _) => Operation::Delete,
+        (other, _) => unreachable!("the system file does not list {other:?}"),
+    };
+    (invocation.key.as_deref().expect("a register has a key"), operation)
+}
+
+fn completion(answer: Answer) -> Completion {
+    Completion {
+        kind: match (&answer.error, answer.is_unknown) {
+            (None, _) => EventKind::Ok,
+            (Some(_), false) => EventKind::Fail,
+            (Some(_), true) => EventKind::Info,
+        },
+        value: answer.value.into(),
+        version: answer.version.map(Into::into),
+        version_shard: answer.version_shard,
+        token: answer.token.map(Into::into),
+        shard: answer.shard,
+        slot: Some(answer.slot),
+        node: answer.node,
+        error: answer.error,
+        violation: answer.violation,
+    }
+}
+
+#[async_trait]
+impl Client for StoreClient {
+    async fn invoke(&mut self, invocation: &Invocation) -> Completion {
+        let (key, operation) = operation(invocation);
+        completion(self.0.perform(key, operation).await)
+    }
+}
+
+#[async_trait]
+impl Client for DirectClient {
+    async fn invoke(&mut self, invocation: &Invocation) -> Completion {
+        let Some(node) = &self.node else {
+            return Completion::of(EventKind::Fail);
+        };
+        let (name, operation) = operation(invocation);
+        let key = Bytes::from(key_bytes(name));
+        let request = match operation {
+            Operation::Read(level) => Request::Get { key, level, token: None, since: Epoch(0) },
+            Operation::Write(value) => Request::Set { key, value: value.to_string().into() },
+            Operation::Delete => Request::Delete { key },
+        };
+        let (outcome, _) = node.request(request, self.deadline).await;
+        completion(Answer::new(name.as_bytes(), client_outcome(outcome)))
+    }
+}

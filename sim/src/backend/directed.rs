@@ -1,0 +1,81 @@
+//! Directed run: the steps of the scenario, one after the other, instead of clients and nemesis.
+
+use checker::limits::LINK_GRACE_NS;
+use checker::{Level, NodeEventKind};
+use serde_json::json;
+use splitbrain::cluster::Cluster as _;
+use splitbrain::result::Failure;
+use splitbrain::run::Run;
+use splitbrain::scenario::Function;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+use super::client::DirectClient;
+use super::{POLL_INTERVAL, SimCluster};
+use crate::system::directed::{DirectedStep, StepKind};
+
+/// Key of all operations.
+const KEY: &str = "k0";
+
+/// Runs all steps. Returns a failure if a step was not possible. Afterwards, the cluster is no
+/// longer directed.
+pub(super) async fn run(run: &Run, cluster: &SimCluster, steps: &[DirectedStep]) -> Vec<Failure> {
+    let links = NodeEventKind::Links {
+        down: Vec::new(),
+        cut: Vec::new(),
+        grace_ns: LINK_GRACE_NS,
+        without_coordination: None,
+        without_clients: None,
+        slow_disks: Vec::new(),
+        slow_links: Vec::new(),
+    };
+    run.record.note(None, links);
+    let mut operations = Vec::new();
+    let mut failures = Vec::new();
+    cluster.begin(steps.iter().any(|step| matches!(step.what, StepKind::Retry(_)))).await;
+    for (index, step) in (1..).zip(steps) {
+        note(run, index, step);
+        if let Err(why) = cluster.perform(step).await {
+            failures.push(Failure::StepMissed { step: index, what: in_one_line(step), why });
+            break;
+        }
+        if step.is_operation() {
+            operations.push(operation(run, cluster, operations.len() as u64, step).await);
+            sleep(2 * POLL_INTERVAL).await; // The immediate effects of the operation.
+        }
+    }
+    cluster.end().await;
+    for operation in operations {
+        operation.await.expect("a client does not panic");
+    }
+    failures
+}
+
+/// Starts a new client that performs the operation of a step.
+async fn operation(
+    run: &Run,
+    cluster: &SimCluster,
+    number: u64,
+    step: &DirectedStep,
+) -> JoinHandle<()> {
+    let node = cluster.cluster.lock().await.handle(step.node());
+    let deadline = run.scenario.workload.deadline;
+    let mut session = run.session(number, Box::new(DirectClient { node, deadline }));
+    let (function, level): (Function, Option<Level>) = match &step.what {
+        StepKind::Read(_, level) => (Function::Read, Some(*level)),
+        _ => (Function::Write, None),
+    };
+    let work = Box::pin(async move {
+        session.do_one(function, KEY, level).await;
+    });
+    cluster.spawn(number, work).await
+}
+
+fn note(run: &Run, index: usize, step: &DirectedStep) {
+    let fields = [("step", json!(index)), ("what", json!(in_one_line(step)))];
+    run.record.note(None, NodeEventKind::other("directed_step", fields));
+}
+
+fn in_one_line(step: &DirectedStep) -> String {
+    step.to_string().trim().replace('\n', ", ")
+}

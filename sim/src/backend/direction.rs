@@ -1,0 +1,249 @@
+//! Directed runs in the simulator: nothing happens unless a step of the scenario causes it.
+//!
+//! The cluster holds back everything that could happen by itself: messages between nodes,
+//! notifications of the coordination service, and syncs.
+//!
+//! Timers cannot be held back, so they have long timeouts. Those that no step needs are longer than
+//! a directed run. The others are long enough that they never expire before the run waits for them.
+//! Session timeouts are long, too, regardless of the scenario file.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kv::config::Timing;
+use kv_core::{Body, NodeId, SessionId};
+
+use tokio::time::{sleep, timeout};
+
+use super::SimCluster;
+use super::messages::choose;
+use crate::network::Held;
+use crate::system::directed::{DirectedStep, StepKind};
+
+/// Time after a step until the cluster is quiet again: several round trips to the coordination
+/// service, and syncs.
+const SETTLE: Duration = Duration::from_millis(300);
+/// Time within which a message must be sent: a few heartbeats.
+const SENT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time within which a node must be registered again after a restart.
+const BACK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout of a timer that a step waits for.
+const ASKED: Duration = Duration::from_secs(20);
+/// Timeout of any other timer: longer than a run.
+const UNASKED: Duration = Duration::from_secs(200);
+/// Session timeout. Sessions end only by a step, and no node reads the coordination service again
+/// without one.
+const SESSION: Duration = Duration::from_secs(600);
+/// Time after the end of directed mode until all nodes know the current state.
+const HEARD_TIMEOUT: Duration = Duration::from_secs(2);
+/// Poll interval for the state of the cluster.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Timing of a directed run.
+pub(super) fn timing(steps: &[DirectedStep], lease_reads: bool) -> Timing {
+    let asked = |is_it: fn(&StepKind) -> bool| {
+        if steps.iter().any(|step| is_it(&step.what)) { ASKED } else { UNASKED }
+    };
+    Timing {
+        session_timeout: SESSION,
+        lease_reads,
+        commit_timeout: asked(|what| matches!(what, StepKind::Rollback(_))),
+        quorum_timeout: asked(|what| matches!(what, StepKind::Release(_))),
+        seal_interval: asked(|what| matches!(what, StepKind::StopWaiting(_))),
+        election_timeout: UNASKED,
+        election_backoff: asked(|what| matches!(what, StepKind::Retry(_))),
+        ..Timing::default()
+    }
+}
+
+impl SimCluster {
+    /// Starts directed mode. With `retries`, an election waits for a step even if it is next in the
+    /// queue for the lock.
+    pub(super) async fn begin(&self, retries: bool) {
+        sleep(SETTLE).await;
+        let cluster = self.cluster.lock().await;
+        cluster.coordination().direct();
+        if retries {
+            cluster.coordination().hold_turns();
+        }
+        let mut sessions = self.sessions.lock().await;
+        for node in cluster.nodes() {
+            sessions.extend(self.coordination.session_of(node).map(|it| (node, it)));
+            if let Some(disk) = cluster.disk(node) {
+                disk.be_strict(true);
+            }
+        }
+    }
+
+    pub(super) async fn end(&self) {
+        let cluster = self.cluster.lock().await;
+        cluster.network().hold_no_longer();
+        cluster.coordination().direct_no_longer();
+        for node in cluster.nodes() {
+            if let Some(disk) = cluster.disk(node) {
+                disk.hold_syncs(false);
+                disk.be_strict(false);
+            }
+        }
+        drop(cluster);
+        sleep(HEARD_TIMEOUT).await;
+    }
+
+    pub(super) async fn perform(&self, step: &DirectedStep) -> Result<(), String> {
+        if step.hold_syncs {
+            self.hold_syncs(step.node(), true).await;
+        }
+        match &step.what {
+            StepKind::Write(_) | StepKind::Read(..) => {} // A client performs these.
+            StepKind::Deliver(message) => {
+                let sent = self.wait_for(SENT_TIMEOUT, |held| choose(held, message)).await;
+                let sent = sent.ok_or("no such message was sent")?;
+                for message in sent {
+                    if !self.cluster.lock().await.network().hand_over(message) {
+                        return Err("the receiver is down".to_owned());
+                    }
+                    sleep(SETTLE).await;
+                }
+            }
+            StepKind::Sync(node) => self.hold_syncs(*node, false).await,
+            StepKind::LoseSession { node, seen_by, early } => {
+                self.lose_session(*node, *early).await;
+                self.refresh_record(*seen_by).await;
+            }
+            StepKind::Expire(node) => {
+                let session = self.session(*node).await;
+                self.coordination.open_blind(true);
+                self.coordination.expire_session(session);
+                self.coordination.set_notified(session, true);
+                let back = self.wait_until_back(*node).await;
+                self.coordination.open_blind(false);
+                back?;
+            }
+            StepKind::RefreshRecord(node) => self.refresh_record(*node).await,
+            StepKind::Crash(node) => self.crash(*node).await?,
+            StepKind::Rollback(node) => {
+                self.wait_for_timer(*node, "the commit timeout had no effect").await?;
+            }
+            StepKind::Release(node) => {
+                self.wait_for_timer(*node, "the quorum timeout had no effect").await?;
+            }
+            StepKind::Retry(node) => {
+                // If the node is next in the queue for the lock, this is enough. Otherwise its
+                // retry timer has to expire.
+                let session = self.session(*node).await;
+                let sets = self.coordination.sets_of(session);
+                self.coordination.take_turn(session);
+                self.refresh_record(*node).await;
+                if self.coordination.sets_of(session) == sets {
+                    self.wait_for_timer(*node, "the node did not retry the election").await?;
+                }
+            }
+            StepKind::StopWaiting(node) => {
+                // With too few replies, this has no effect yet.
+                let _ = self.wait_for_timer(*node, "").await;
+            }
+            StepKind::Set(node) => {
+                if !self.coordination.let_sets(self.session(*node).await) {
+                    return Err("no conditional set is pending".to_owned());
+                }
+            }
+        }
+        sleep(SETTLE).await;
+        Ok(())
+    }
+
+    /// Current session of a node, or its last one.
+    async fn session(&self, node: NodeId) -> SessionId {
+        let sessions = self.sessions.lock().await;
+        sessions.get(&node).copied().unwrap_or_default()
+    }
+
+    async fn hold_syncs(&self, node: NodeId, hold: bool) {
+        if let Some(disk) = self.cluster.lock().await.disk(node) {
+            disk.hold_syncs(hold);
+        }
+    }
+
+    /// Expires a node's session. Unless `early`, the node's clock first jumps past the end of its
+    /// lease.
+    async fn lose_session(&self, node: NodeId, early: bool) {
+        if !early && let Some(clock) = self.cluster.lock().await.clock(node) {
+            clock.jump(self.settings.timing.session_timeout);
+        }
+        self.coordination.expire_session(self.session(node).await);
+    }
+
+    async fn refresh_record(&self, node: NodeId) {
+        let session = self.session(node).await;
+        self.coordination.set_notified(session, true);
+        sleep(SETTLE).await;
+        self.coordination.set_notified(session, false);
+    }
+
+    async fn crash(&self, node: NodeId) -> Result<(), String> {
+        let session = self.session(node).await;
+        self.cluster.lock().await.power_loss(node);
+        self.hold_syncs(node, false).await;
+        self.coordination.expire_session(session);
+        self.cluster.lock().await.restart(node);
+        self.wait_until_back(node).await
+    }
+
+    /// Waits until a node is registered under a new session.
+    async fn wait_until_back(&self, node: NodeId) -> Result<(), String> {
+        let before = self.session(node).await;
+        let is_back = async {
+            loop {
+                let now = self.coordination.session_of(node);
+                if let Some(now) = now.filter(|now| *now != before) {
+                    return now;
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        let back = timeout(BACK_TIMEOUT, is_back).await;
+        let session = back.map_err(|_| "the node did not register again".to_owned())?;
+        self.sessions.lock().await.insert(node, session);
+        Ok(())
+    }
+
+    /// Waits until a timer of a node has made it set the record or, in the unfenced protocol, roll
+    /// back writes.
+    async fn wait_for_timer(&self, node: NodeId, why_not: &str) -> Result<(), String> {
+        let session = self.session(node).await;
+        let sets = self.coordination.sets_of(session);
+        let rollbacks = |held: &[Held]| {
+            let is_rollback = |held: &&Held| {
+                held.from == node && matches!(held.message.body, Body::Rollback { .. })
+            };
+            held.iter().filter(is_rollback).count()
+        };
+        let before = rollbacks(&self.cluster.lock().await.network().held());
+        let has_fired = |held: &[Held]| {
+            let fired = self.coordination.sets_of(session) > sets || rollbacks(held) > before;
+            fired.then_some(())
+        };
+        let fired = self.wait_for(2 * ASKED, has_fired).await;
+        fired.ok_or_else(|| why_not.to_owned())
+    }
+
+    async fn wait_for<T>(
+        &self,
+        within: Duration,
+        find: impl Fn(&[Held]) -> Option<T>,
+    ) -> Option<T> {
+        let found = async {
+            loop {
+                let held = self.cluster.lock().await.network().held();
+                if let Some(found) = find(&held) {
+                    return found;
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        timeout(within, found).await.ok()
+    }
+}
+
+/// Current or last session of every node.
+pub(super) type Sessions = BTreeMap<NodeId, SessionId>;

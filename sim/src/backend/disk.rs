@@ -1,0 +1,163 @@
+//! Disk faults of simulated nodes. A counter of the disk shows that a fault has happened.
+
+use std::time::Duration;
+
+use crate::cluster::RESERVE_BYTES;
+use crate::disk::{
+    DirtyPages, DiskCopy, DiskCounters, FileRole, LOG, OperationFilter, SNAPSHOT, SimDisk,
+};
+use kv::coordination::registry::disk_path;
+use kv_core::NodeId;
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use splitbrain::scenario::{BitFlipTarget, DiskFault};
+use splitbrain::units::HumanDuration;
+use tokio::time::sleep;
+
+use super::SimCluster;
+
+/// Poll interval for data in which a bit can be flipped.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Maximum number of the checkpoint operation at which the power fails. A checkpoint has about 18
+/// operations; higher numbers belong to the next one.
+const CHECKPOINT_OPERATIONS_MAX: u64 = 24;
+/// Maximum number of the operation on a snapshot's file at which the power fails. The smallest
+/// snapshot needs at least as many.
+const SNAPSHOT_OPERATIONS_MAX: u64 = 3;
+/// Number of times that the coordination service records a disk before an older copy may replace
+/// it. A younger copy cannot be detected (`docs/storage.md`). The first record may have been on its
+/// way when the copy was made.
+const RECORDS_SINCE_COPY: u64 = 2;
+
+impl SimCluster {
+    /// Breaks a disk, waits until the node has used it, and describes the failure.
+    pub(super) async fn break_simulated_disk(
+        &self,
+        node: NodeId,
+        fault: DiskFault,
+        mut rng: StdRng,
+    ) -> String {
+        let disk = self.cluster.lock().await.disk(node).cloned();
+        let disk = disk.expect("a fault resolves to existing nodes");
+        let mut counters = disk.watch();
+        let before = disk.counters();
+        let (count, what): (fn(&DiskCounters) -> u64, String) = match fault {
+            DiskFault::FailedFsync => {
+                disk.fail_next_sync(DirtyPages::Dropped);
+                let what = "a sync fails, and its data is lost";
+                (|now| now.syncs_failed, what.to_owned())
+            }
+            DiskFault::Full => {
+                disk.set_free_space(0);
+                (|now| now.writes_refused, "a write finds no space".to_owned())
+            }
+            DiskFault::LowSpace => {
+                // Below half of the reserve, a follower accepts no entries either.
+                let free = rng.random_range(RESERVE_BYTES * 3 / 8..RESERVE_BYTES * 5 / 8);
+                disk.set_reported_space(Some(free));
+                let what = format!("the node sees that {} KiB are free", free / 1024);
+                (|now| now.space_reports, what)
+            }
+            DiskFault::LostWrites => {
+                disk.ignore_syncs(true);
+                disk.be_strict(true); // Only what is durable survives the power loss at the end.
+                let what = "a sync reports success and makes nothing durable";
+                (|now| now.syncs_lied, what.to_owned())
+            }
+            DiskFault::TornTail => {
+                disk.power_off_in_write(LOG);
+                let what = "power is lost during a write to the log";
+                (|now| now.power_cuts, what.to_owned())
+            }
+            DiskFault::PowerLossInCheckpoint => {
+                let operation = rng.random_range(1..=CHECKPOINT_OPERATIONS_MAX);
+                disk.power_off_after(operation, OperationFilter::OfCheckpoints);
+                let what = format!("power is lost at operation {operation} of a checkpoint");
+                (|now| now.power_cuts, what)
+            }
+            DiskFault::PowerLossInSnapshot => {
+                let operation = rng.random_range(1..=SNAPSHOT_OPERATIONS_MAX);
+                disk.power_off_after(operation, OperationFilter::OfFiles(SNAPSHOT.to_owned()));
+                let what = format!("power is lost at operation {operation} on a snapshot");
+                (|now| now.power_cuts, what)
+            }
+            DiskFault::BitFlip(target) => return self.flip_bit(node, &disk, role(target)).await,
+            DiskFault::Replaced => {
+                self.replace_disk(node, &disk, &DiskCopy::default()).await;
+                return "the disk is replaced by an empty one".to_owned();
+            }
+            DiskFault::OldCopy(age) => {
+                let copy = disk.copy();
+                let recorded = self.disk_records(node).await;
+                sleep(age).await;
+                while self.disk_records(node).await < recorded + RECORDS_SINCE_COPY {
+                    sleep(POLL_INTERVAL).await;
+                }
+                self.replace_disk(node, &disk, &copy).await;
+                let age = HumanDuration(age);
+                return format!("the disk is replaced by a copy that is {age} old");
+            }
+        };
+        let happened = counters.wait_for(|now| count(now) > count(&before));
+        happened.await.expect("the disk outlives the run");
+        what
+    }
+
+    /// Returns how often the coordination service has recorded a new end of the node's log.
+    async fn disk_records(&self, node: NodeId) -> u64 {
+        let cluster = self.cluster.lock().await;
+        let record = cluster.coordination().peek(&disk_path(node));
+        record.map_or(0, |record| record.version)
+    }
+
+    /// Kills the node's process, and replaces the content of its disk.
+    async fn replace_disk(&self, node: NodeId, disk: &SimDisk, copy: &DiskCopy) {
+        self.cluster.lock().await.kill(node);
+        disk.replace(copy);
+    }
+
+    /// Waits until the disk has such a file, and flips one bit of its durable data while the node
+    /// is down.
+    async fn flip_bit(&self, node: NodeId, disk: &SimDisk, role: FileRole) -> String {
+        loop {
+            if disk.has(role) {
+                let mut cluster = self.cluster.lock().await;
+                let is_alive = cluster.is_alive(node);
+                cluster.strict_power_loss(node);
+                if let Some(flip) = disk.flip_bit_of(role) {
+                    let (file, byte) = (flip.file, flip.byte);
+                    return format!("power is lost, and a bit flips in byte {byte} of {file}");
+                }
+                if is_alive {
+                    cluster.restart(node); // The file had not been synced.
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Makes a disk work again, or cancels a fault that has not happened yet.
+pub(super) fn repair(disk: &SimDisk, fault: DiskFault) {
+    match fault {
+        DiskFault::FailedFsync => disk.fail_no_sync(),
+        DiskFault::Full => disk.free_space(),
+        DiskFault::LowSpace => disk.set_reported_space(None),
+        DiskFault::LostWrites => {
+            disk.ignore_syncs(false);
+            disk.be_strict(false);
+        }
+        DiskFault::TornTail | DiskFault::PowerLossInCheckpoint | DiskFault::PowerLossInSnapshot => {
+            disk.power_stays();
+        }
+        DiskFault::BitFlip(_) | DiskFault::Replaced | DiskFault::OldCopy(_) => {}
+    }
+}
+
+fn role(target: BitFlipTarget) -> FileRole {
+    match target {
+        BitFlipTarget::Sealed => FileRole::SealedSegment,
+        BitFlipTarget::Tail => FileRole::LogTail,
+        BitFlipTarget::Engine => FileRole::Engine,
+    }
+}

@@ -1,0 +1,72 @@
+//! What the simulator adds to the final checks of a run.
+
+use async_trait::async_trait;
+use kv_core::Fencing;
+use kv_testbed::ending::{Placement, SILENCE};
+use splitbrain::record::RunRecorder;
+use splitbrain::result::Failure;
+use splitbrain::run::Ending;
+use tokio::time::sleep;
+
+use super::operator::{SimOperator, note};
+use crate::checks;
+use crate::system::has_operator;
+
+impl SimOperator {
+    fn placement(&self) -> Placement {
+        self.last
+            .get()
+            .map_or_else(|| Placement::even(self.cluster.scenario.shards()), Placement::from)
+    }
+}
+
+#[async_trait]
+impl Ending for SimOperator {
+    /// All requests of the operator must end, and leave the requested state.
+    async fn settle(&self, _record: &RunRecorder) -> Result<Vec<(u32, String)>, Failure> {
+        if has_operator(&self.cluster.scenario) {
+            let (operator, first) = (self.operator.clone(), self.first.clone());
+            let (nodes, session_timeout) = (self.cluster.settings.nodes, self.session_timeout);
+            let rest = |client| async move {
+                operator.check_rest(client, (&first, nodes), session_timeout).await
+            };
+            let last =
+                self.cluster.with_client(rest).await.map_err(|what| Failure::Operator { what })?;
+            self.last.get_or_init(|| last);
+        }
+        Ok(self.placement().probe_keys())
+    }
+
+    async fn inspect(&self, record: &RunRecorder, has_recovered: bool) -> Vec<Failure> {
+        let (cluster, mut failures) = (&self.cluster, Vec::new());
+        if has_recovered {
+            let (placement, within) =
+                (self.placement(), cluster.scenario.workload.recovery_timeout);
+            let slot = cluster
+                .with_client(|it| async move { placement.unreadable_slot(it, within).await })
+                .await;
+            failures.extend(slot.map(|slot| Failure::Unreadable { what: format!("slot {slot}") }));
+        }
+        let written_at = record.now();
+        sleep(SILENCE).await;
+        let quiet = record.now().saturating_sub(written_at);
+        let members = |shard| cluster.shard(shard).map(|it| it.members).unwrap_or_default();
+        for event in self.placement().final_events(&cluster.statuses().await, members, quiet) {
+            note(record, event);
+        }
+        if cluster.settings.cluster.fencing == Fencing::Epoch && cluster.scenario.must_recover() {
+            let processes = cluster.cluster.lock().await.processes();
+            let unfinished = checks::unfinished(
+                &cluster.checks,
+                &processes,
+                &cluster.coordination,
+                &cluster.settings,
+            );
+            let failure = |what| Failure::Unfinished {
+                what: format!("some seconds after the last operation, {what}"),
+            };
+            failures.extend(unfinished.await.into_iter().map(failure));
+        }
+        failures
+    }
+}

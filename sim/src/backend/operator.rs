@@ -1,0 +1,130 @@
+//! The actions of a simulated run, most of which need an operator.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use kv::client::Client;
+use kv_core::placement::Overview;
+use kv_testbed::operator::{Operator, RETRY_AFTER};
+use splitbrain::cluster::{Cluster as _, Endpoint};
+use splitbrain::nemesis::{Actions, FaultResult, Nemesis};
+use splitbrain::record::RunRecorder;
+use splitbrain::scenario::{Action, End, Fault};
+use splitbrain::seed::stream;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+use super::{SimCluster, new_client};
+use crate::system::action::{self, LOST_DISKS, LOST_RECORDS, SESSION_LOSS, SLOW_COORDINATION};
+use crate::system::has_operator;
+
+/// The operator of a simulated cluster.
+pub(super) struct SimOperator {
+    pub(super) cluster: Arc<SimCluster>,
+    pub(super) record: Arc<RunRecorder>,
+    pub(super) operator: Arc<Operator>,
+    pub(super) session_timeout: Duration,
+    /// The cluster before the first command.
+    pub(super) first: Overview,
+    /// The cluster after the last one.
+    pub(super) last: std::sync::OnceLock<Overview>,
+}
+
+/// Records an event of the store's side of the test bed.
+pub(super) fn note(record: &RunRecorder, mut event: serde_json::Value) {
+    let node = event.as_object_mut().and_then(|it| it.shift_remove("node")?.as_u64());
+    record.note(node, serde_json::from_value(event).expect("the checker reads these events"));
+}
+
+impl SimOperator {
+    /// Looks at the cluster before the workload begins, if the scenario has commands.
+    pub(super) async fn begin(
+        cluster: Arc<SimCluster>,
+        record: Arc<RunRecorder>,
+        session_timeout: Duration,
+    ) -> Self {
+        let mut first = Overview::default();
+        if has_operator(&cluster.scenario) {
+            first = cluster
+                .with_client(|mut it| async move { it.overview().await })
+                .await
+                .unwrap_or_default();
+        }
+        let recorder = record.clone();
+        let operator = Arc::new(Operator::new(Vec::new(), move |event| note(&recorder, event)));
+        Self { cluster, record, operator, session_timeout, first, last: Default::default() }
+    }
+
+    /// Repeats a command until it is accepted, and waits for its report.
+    async fn command(
+        &self,
+        nemesis: &Nemesis,
+        index: usize,
+        action: &Action<Endpoint>,
+    ) -> FaultResult {
+        let (scheduled, now) = (&self.cluster.scenario.faults[index], Instant::now());
+        let (accepted_by, done_by) =
+            (now + nemesis.start_timeout(index), now + nemesis.time_until(scheduled.end));
+        let order = action::order(action, action.target.and_then(Endpoint::node).unwrap_or(0));
+        let (order, operator) = (order.expect("it was checked"), self.operator.clone());
+        let mut rng = stream(self.cluster.settings.seed, "commands", index as u64);
+        let work = move |mut client: Client| async move {
+            while Instant::now() < accepted_by {
+                if let Some(outcome) = operator.attempt(&mut client, order, &mut rng, done_by).await
+                {
+                    return Some(outcome);
+                }
+                sleep(RETRY_AFTER).await;
+            }
+            None
+        };
+        match self.cluster.with_client(work).await {
+            Some(Err(error)) if scheduled.end != End::WithTheWorkload => {
+                FaultResult::Failed(error.to_string())
+            }
+            None if scheduled.start_by.is_none() => FaultResult::Never,
+            Some(_) | None => FaultResult::Fired,
+        }
+    }
+}
+
+#[async_trait]
+impl Actions for SimOperator {
+    async fn perform(
+        &self,
+        nemesis: &Nemesis,
+        index: usize,
+        actions: Vec<Action<Endpoint>>,
+    ) -> FaultResult {
+        let end = match actions[0].name {
+            LOST_DISKS => {
+                let nodes = actions.iter().filter_map(|it| it.target?.node());
+                return self.lose_disks(nemesis, index, nodes.collect()).await;
+            }
+            LOST_RECORDS => return self.lose_records(nemesis, index, &actions[0]).await,
+            SESSION_LOSS => End::For(self.session_timeout), // Only then can the node open a new one.
+            SLOW_COORDINATION => self.cluster.scenario.faults[index].end,
+            _ => return self.command(nemesis, index, &actions[0]).await,
+        };
+        nemesis.hold(index, &Vec::from_iter(actions.into_iter().map(Fault::Action)), end).await;
+        FaultResult::Fired
+    }
+}
+
+impl SimCluster {
+    /// Runs some work with a client of the store, on the machine of the last session. Its calls are
+    /// not part of the history.
+    pub(super) async fn with_client<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &self,
+        work: impl FnOnce(Client) -> F,
+    ) -> T {
+        let (work, (sender, result)) =
+            (work(new_client(&self.addresses, 0, false)), oneshot::channel());
+        // The receiver is gone only if the run is over.
+        let work = Box::pin(async move { drop(sender.send(work.await)) });
+        let session = u64::from(self.scenario.workload.clients);
+        self.spawn(session, work).await.await.expect("the operator does not panic");
+        result.await.expect("the work has ended")
+    }
+}

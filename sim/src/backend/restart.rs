@@ -1,0 +1,47 @@
+//! A last test of the disks: after a run, all nodes lose power and start again.
+//!
+//! A scenario restarts only a few nodes, at a few moments. This way, recovery reads what every
+//! scenario leaves on the disks: truncations, snapshots, repairs and migrations. The checks see the
+//! new processes like all others. Their events are not part of the run.
+
+use std::time::Duration;
+
+use splitbrain::result::Failure;
+use tokio::time::sleep;
+
+use super::SimCluster;
+
+/// One seed in this many ends with the restart.
+pub(super) const SEEDS_ONE_IN: u64 = 4;
+/// Time in which most shards elect a writer, and their members apply their logs again.
+const RECOVERY: Duration = Duration::from_secs(1);
+
+impl SimCluster {
+    /// Restarts the nodes whose disks are intact. Returns the first failure that this reveals.
+    pub(super) async fn restart_all(&self) -> Option<Failure> {
+        let mut cluster = self.cluster.lock().await;
+        let mut nodes = cluster.nodes();
+        nodes.retain(|node| {
+            let flipped = cluster.disk(*node).map(|it| it.counters().bits_flipped);
+            cluster.is_up(*node) && flipped == Some(0)
+        });
+        for node in &nodes {
+            cluster.strict_power_loss(*node);
+            // As after a longer outage. Otherwise the new process would wait for the end of that
+            // session.
+            if let Some(session) = self.coordination.session_of(*node) {
+                self.coordination.expire_session(session);
+            }
+            cluster.restart(*node);
+        }
+        sleep(RECOVERY).await;
+        let stopped = nodes.iter().filter_map(|node| {
+            let why = cluster.failure(*node)?;
+            Some(format!("{node} has stopped: {why}"))
+        });
+        let failure = |what| Failure::Invariant {
+            what: format!("when all nodes lose power after the run and start again: {what}"),
+        };
+        self.checks.violation().into_iter().chain(stopped).next().map(failure)
+    }
+}

@@ -1,0 +1,205 @@
+//! Our store as a system of the test bed: `scenarios/systems/kv.toml`, what `system.toml` adds to
+//! it, and the rules that neither file can state.
+
+pub mod action;
+pub mod directed;
+mod random;
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use checker::{Event, Level};
+use kv::config::{ClusterConfig, ConfigError};
+use kv::engine::EngineKind;
+use kv_core::{Fencing, QuorumError};
+use splitbrain::problem::{Located, Problem};
+use splitbrain::scenario::{
+    BitFlipTarget, DiskFault, Fault, Random, Rules, Scenario, ScheduledFault, Subject, Target,
+};
+use splitbrain::system::{SHIPPED, System, text};
+use splitbrain::units::{ByteSize, HumanDuration};
+
+/// Name of the coordination service as a target.
+pub const COORDINATION: &str = "coordination";
+/// Name of the role of the node that runs an election.
+pub const ELECTOR: &str = "elector";
+
+/// Reads the description of the store.
+#[must_use]
+pub fn system() -> System {
+    let (name, file) = SHIPPED.into_iter().find(|(name, _)| *name == "kv").expect("it is shipped");
+    System::parse(name, name, &[file, include_str!("system.toml")]).expect("both files are valid")
+}
+
+/// The store without changed parameters, for which scenarios are read.
+#[must_use]
+pub fn store() -> Subject {
+    static SYSTEM: LazyLock<System> = LazyLock::new(system);
+    Subject { rules: &StoreRules, ..Subject::new(&SYSTEM) }
+}
+
+/// The parameters of a scenario, with the types of the store.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Shards, N, Q, E and the protocol.
+    pub config: ClusterConfig,
+    /// Storage engine of the nodes.
+    pub engine: EngineKind,
+    /// Sizes of log segments, of the log between checkpoints, and of the log that is kept for
+    /// others. A short run never reaches the defaults.
+    pub sizes: [Option<u64>; 3],
+    /// Session timeout of the coordination service.
+    pub session_timeout: Duration,
+    /// Whether the writer serves `lease` reads under its lease. If not, they are `quorum` reads.
+    pub lease_reads: bool,
+    /// Whether the nodes use the transport of production.
+    pub grpc_links: bool,
+    /// Whether each start of a node changes the sizes of its segments and checkpoints.
+    pub vary_sizes: bool,
+    /// Whether each start of a node changes its address.
+    pub vary_addresses: bool,
+}
+
+impl Settings {
+    /// The settings of a scenario of the store.
+    #[must_use]
+    pub fn of(scenario: &Scenario) -> Self {
+        let value = |name| scenario.parameter(name).map(text);
+        let is_on = |name| scenario.parameter(name).and_then(toml::Value::as_bool) == Some(true);
+        let size = |name| Some(value(name)?.parse::<ByteSize>().ok()?.0);
+        let timeout = value("session_timeout").and_then(|it| it.parse::<HumanDuration>().ok());
+        Self {
+            config: config(scenario).expect("it was checked"),
+            engine: value("engine").and_then(|it| it.parse().ok()).expect("it was checked"),
+            sizes: ["segment_bytes", "checkpoint_bytes", "log_retain_bytes"].map(size),
+            session_timeout: timeout.expect("it was checked").0,
+            lease_reads: is_on("lease_reads"),
+            grpc_links: is_on("grpc_links"),
+            vary_sizes: is_on("vary_sizes"),
+            vary_addresses: is_on("vary_addresses"),
+        }
+    }
+}
+
+/// Whether a scenario runs the fenced protocol.
+#[must_use]
+pub fn is_fenced(scenario: &Scenario) -> bool {
+    scenario.variant == Fencing::Epoch.name()
+}
+
+/// Whether an operator takes part, so that members and slots may change.
+#[must_use]
+pub fn has_operator(scenario: &Scenario) -> bool {
+    scenario.actions().any(|action| !action.exists_in(Fencing::None.name()))
+}
+
+fn config(scenario: &Scenario) -> Result<ClusterConfig, ConfigError> {
+    let count = |name| usize::try_from(scenario.parameter(name)?.as_integer()?).ok();
+    let n = scenario.members().into();
+    let q = count("write_quorum").unwrap_or(ClusterConfig::majority(n));
+    let fencing = if is_fenced(scenario) { Fencing::Epoch } else { Fencing::None };
+    ClusterConfig::new(scenario.shards(), n, q, count("election_quorum"), fencing)
+}
+
+/// The rules of the store.
+pub struct StoreRules;
+
+impl Rules for StoreRules {
+    fn program(&self) -> Option<&'static str> {
+        Some("cargo sim")
+    }
+
+    fn check_cluster(&self, scenario: &Scenario) -> Result<(), (&'static str, Problem)> {
+        config(scenario).map(drop).map_err(|error| {
+            let field = match error {
+                ConfigError::Shards(_) => "shards",
+                ConfigError::Quorum(QuorumError::ReplicationFactor(_)) => "replication_factor",
+                ConfigError::Quorum(QuorumError::WriteQuorum { .. }) => "write_quorum",
+                ConfigError::Quorum(QuorumError::ElectionQuorum { .. }) => "election_quorum",
+            };
+            (field, Problem::Invalid(error.to_string()))
+        })
+    }
+
+    fn check_fault(&self, scenario: &Scenario, scheduled: &ScheduledFault) -> Result<(), Problem> {
+        let mut targets = scheduled.fault.targets().into_iter().flat_map(|group| group.0);
+        if let Some(elector) = targets.find(|it| matches!(it, Target::Role(ELECTOR, _)))
+            && scenario.members() < 2
+        {
+            let message =
+                format!("{elector} cannot exist: with replication_factor 1 there is no election");
+            return Err(Problem::Invalid(message));
+        }
+        match &scheduled.fault {
+            Fault::Action(action) => action::check(scenario, scheduled, action),
+            Fault::Disk { fault, .. } => {
+                let (size, without) = match fault {
+                    DiskFault::BitFlip(BitFlipTarget::Sealed) => (
+                        "segment_bytes",
+                        "no file of the log is ever full in a run, and none sealed",
+                    ),
+                    _ if needs_checkpoints(&scheduled.fault) => {
+                        ("checkpoint_bytes", "no run reaches a checkpoint")
+                    }
+                    _ => return Ok(()),
+                };
+                let why =
+                    format!("needs {size} in [cluster], such as \"8KiB\": without it {without}");
+                scenario.parameter(size).map(drop).ok_or(Problem::contradiction(fault.name(), why))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn sections(&self) -> &'static [&'static str] {
+        &["step"]
+    }
+
+    fn read_sections(&self, text: &str, scenario: &mut Scenario) -> Located<()> {
+        directed::read(text, scenario)
+    }
+
+    fn draw(&self, scenario: Scenario, limits: &Random, seed: u64) -> Scenario {
+        random::draw(scenario, limits, seed)
+    }
+
+    fn describe(&self, scenario: &Scenario) -> String {
+        let ClusterConfig { shards, replication_factor: n, write_quorum: q, .. } =
+            Settings::of(scenario).config;
+        format!("{shards} shards of {n} nodes; a write is acknowledged when {q} have it")
+    }
+
+    /// The unfenced protocol has no checkpoints and no snapshots, because no entry is certain
+    /// enough for them.
+    fn may_miss(&self, scenario: &Scenario, fault: &Fault) -> bool {
+        needs_checkpoints(fault) && !is_fenced(scenario)
+    }
+
+    /// | fault | what still works | page |
+    /// |---|---|---|
+    /// | the coordination service is down | everything | `docs/coordination.md` |
+    /// | a disk is low on space | reads and deletes | `docs/storage.md` |
+    /// | a disk is slow | reads | `docs/operating.md` |
+    fn is_promised(&self, scenario: &Scenario, fault: &Fault, event: &Event) -> bool {
+        let is_promised = match fault {
+            Fault::Disk { node, fault: DiskFault::LowSpace } => {
+                matches!(&*event.f, "read" | "delete")
+                    && matches!(node.0[..], [one] if one.is_single())
+            }
+            Fault::SlowDisk { .. } => matches!(event.level, Some(Level::Lease | Level::Quorum)),
+            _ => fault.kills_optional_service(scenario),
+        };
+        is_promised && !has_operator(scenario)
+    }
+}
+
+fn needs_checkpoints(fault: &Fault) -> bool {
+    use DiskFault::{BitFlip, PowerLossInCheckpoint, PowerLossInSnapshot};
+    matches!(
+        fault,
+        Fault::Disk {
+            fault: PowerLossInCheckpoint | PowerLossInSnapshot | BitFlip(BitFlipTarget::Engine),
+            ..
+        }
+    )
+}

@@ -1,0 +1,101 @@
+//! The actions of the store, with their values as types.
+
+use std::time::Duration;
+
+use kv_testbed::order::{AdminAction, Order, Resharding};
+use serde::Deserialize;
+use splitbrain::problem::Problem;
+use splitbrain::scenario::{Action, Fault, Group, Scenario, ScheduledFault};
+use splitbrain::system::text;
+use splitbrain::units::HumanDuration;
+
+/// Expires the session with the coordination service at once.
+pub const SESSION_LOSS: &str = "session_loss";
+/// Delays every reply of the coordination service by up to a time.
+pub const SLOW_COORDINATION: &str = "slow_coordination";
+/// The nodes lose their disks at once, and start on empty ones at the end. If their shard cannot
+/// elect a writer then, an operator accepts the loss.
+pub const LOST_DISKS: &str = "lost_disks";
+/// The coordination service loses its data. At the end, an operator restores the records as the
+/// runbook says.
+pub const LOST_RECORDS: &str = "lost_records";
+
+/// The value of `lost_records`.
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct LostRecords {
+    /// The age of the backup with which the service returns. Without one, it returns empty.
+    pub backup: Option<HumanDuration>,
+    /// Whether it returns before the operator has stopped the nodes. They must notice.
+    pub while_running: bool,
+}
+
+/// An action of the store with a target.
+#[must_use]
+pub fn on(name: &str, target: Group) -> Fault {
+    new(name, Some(target), None)
+}
+
+/// An action of the store with an argument.
+pub fn with(name: &str, argument: impl Into<toml::Value>) -> Fault {
+    new(name, None, Some(argument.into()))
+}
+
+fn new(name: &str, target: Option<Group>, argument: Option<toml::Value>) -> Fault {
+    let (name, rule) = super::store().system.base().actions.find(name).expect("the store has it");
+    Fault::Action(Action { name, rule, target, argument })
+}
+
+/// The argument of an action.
+///
+/// # Errors
+/// If it has another type.
+pub fn argument<'a, A: Deserialize<'a>, T>(action: &Action<T>) -> Result<A, Problem> {
+    let argument = action.argument.clone().expect("the action takes an argument");
+    argument.try_into().map_err(|error| splitbrain::problem::of_toml(error).1)
+}
+
+/// The order of a command whose target, if it has one, is this node.
+///
+/// # Errors
+/// If its text is invalid.
+pub fn order<T>(action: &Action<T>, node: u64) -> Result<Order, Problem> {
+    let value = action.argument.as_ref().map_or(node.to_string(), text);
+    Order::parse(action.name, &value).map_err(Problem::Invalid)
+}
+
+/// Checks the value of an action against the cluster of a scenario.
+pub(super) fn check(
+    scenario: &Scenario,
+    scheduled: &ScheduledFault,
+    action: &Action,
+) -> Result<(), Problem> {
+    let (n, shards_max) = (scenario.members(), scenario.shards_max());
+    let (nodes, members) = (scenario.cluster.nodes, scenario.shards().saturating_mul(n));
+    let why = match action.name {
+        LOST_RECORDS if let Some(age) = argument::<LostRecords, _>(action)?.backup => {
+            return scheduled.check_age("backup", age.0, &scenario.workload);
+        }
+        SLOW_COORDINATION if argument::<HumanDuration, _>(action)?.0 == Duration::ZERO => {
+            "changes nothing; give a delay".to_owned()
+        }
+        _ if !action.rule.is_command() => return Ok(()),
+        _ => match order(action, 1)? {
+            Order::ReplaceMember(_) | Order::Drain(_) if nodes <= members => {
+                format!("needs an idle node: set nodes in [cluster] to more than {members}")
+            }
+            Order::Reshard(Resharding::AddShards) if nodes - members < n => format!(
+                "needs the nodes of a whole shard: set nodes in [cluster] to at least {}",
+                members + n
+            ),
+            Order::Reshard(Resharding::Remove(shard) | Resharding::Move { to: shard, .. })
+            | Order::Admin(AdminAction::AddReplica(shard) | AdminAction::SetQuorum { shard, .. })
+                if shard >= shards_max =>
+            {
+                format!("names shard {shard}, and there are never more than {shards_max}")
+            }
+            _ => return Ok(()),
+        },
+    };
+    Err(Problem::contradiction(action.name, why))
+}

@@ -1,0 +1,135 @@
+//! The part of a random scenario that needs an operator: commands, several at once and withdrawn
+//! ones, lost disks, and lost records.
+//!
+//! The store loses writes if Q disks are replaced without an operator, or if a restore of the
+//! records lacks the only node that has seen a change. So a seed does not combine such faults.
+
+use std::time::Duration;
+
+use kv_core::{SLOT_COUNT, SlotRange};
+use kv_testbed::order::{AdminAction, Resharding};
+use rand::Rng as _;
+
+use splitbrain::scenario::{End, Fault, Group, ScheduledFault, Start, Target};
+use splitbrain::units::HumanDuration;
+
+use super::{Draw, NEAR_MS, SECOND_MS};
+use crate::system::action::{self, LOST_DISKS, LOST_RECORDS};
+
+fn admin(command: AdminAction) -> Fault {
+    action::with("admin", command.to_string())
+}
+
+fn reshard(resharding: Resharding) -> Fault {
+    action::with("reshard", resharding.to_string())
+}
+
+/// Time for which the operator repeats a command that is refused.
+const RETRIES_MS: u64 = 1_500;
+/// Maximum age of a backup, and maximum time until a recovery.
+const OUTAGE_MS_MAX: u64 = 5_000;
+
+impl Draw<'_> {
+    /// Draws about half of `count` faults. Returns them, and the number of other faults that may be
+    /// added.
+    pub(super) fn operations(&mut self, count: usize) -> (Vec<ScheduledFault>, usize) {
+        self.copies_disks = false;
+        let changes_quorum = self.rng.random_bool(0.4);
+        let mut faults = Vec::new();
+        let mut at = 0;
+        for _ in 0..count.div_ceil(2) + 1 {
+            let follows = at > 0 && self.rng.random_bool(0.5);
+            at = if follows {
+                at + self.rng.random_range(0..=NEAR_MS)
+            } else {
+                self.rng.random_range(SECOND_MS..self.latest_ms - 2 * RETRIES_MS)
+            };
+            self.changes_ms.push(at);
+            faults.push(ScheduledFault {
+                start: Start::At(Duration::from_millis(at)),
+                start_by: Some(Duration::from_millis((at + RETRIES_MS).min(self.latest_ms))),
+                fault: self.command(follows, changes_quorum),
+                end: End::WithTheWorkload,
+            });
+        }
+        let mut others = count / 2;
+        let disaster = match self.rng.random_range(0..10) {
+            0 | 1 => Some((action::on(LOST_DISKS, self.several_nodes()), 0)),
+            2..=4 => {
+                // A node that was away may have seen nothing newer than the backup, and cannot
+                // notice.
+                let while_running = self.rng.random_ratio(1, 3);
+                others = if while_running { 0 } else { others };
+                let age = Duration::from_millis(self.rng.random_range(1..=OUTAGE_MS_MAX));
+                let backup = self.rng.random_bool(0.6).then_some(age);
+                let mut fields =
+                    toml::Table::from_iter([("while_running".to_owned(), while_running.into())]);
+                fields.extend(
+                    backup.map(|it| ("backup".to_owned(), HumanDuration(it).to_string().into())),
+                );
+                Some((action::with(LOST_RECORDS, fields), backup.map_or(0, super::millis)))
+            }
+            _ => None,
+        };
+        if changes_quorum || disaster.is_some() {
+            self.replacements_left = 0;
+        }
+        faults.extend(disaster.and_then(|(fault, delay)| self.disaster(fault, delay)));
+        (faults, others)
+    }
+
+    /// Schedules a loss that hits `delay` milliseconds after its start, often right after a command.
+    /// `None` if the workload is too short.
+    fn disaster(&mut self, fault: Fault, delay: u64) -> Option<ScheduledFault> {
+        let hits = SECOND_MS + delay..self.latest_ms.checked_sub(OUTAGE_MS_MAX)?;
+        if hits.is_empty() {
+            return None;
+        }
+        let near = self.near_change().filter(|near| hits.contains(near));
+        let hits = near.unwrap_or_else(|| self.rng.random_range(hits));
+        let end = hits + self.rng.random_range(NEAR_MS..=OUTAGE_MS_MAX);
+        self.changes_ms.extend([hits, end]);
+        let (start, end) = (Duration::from_millis(hits - delay), Duration::from_millis(end));
+        Some(ScheduledFault {
+            start: Start::At(start),
+            start_by: None,
+            fault,
+            end: End::Until(end),
+        })
+    }
+
+    fn command(&mut self, follows: bool, changes_quorum: bool) -> Fault {
+        let idle = self.nodes - self.shards * self.n;
+        let any_shard = self.rng.random_range(0..self.shards + idle / self.n);
+        if follows && self.rng.random_bool(0.4) {
+            let is_abort = self.rng.random_ratio(1, 3);
+            return admin(if is_abort { AdminAction::Abort } else { AdminAction::Withdraw });
+        }
+        match self.rng.random_range(0..14) {
+            0 | 1 => action::on("replace_member", self.one_node()),
+            2 => action::on("drain", self.one_node()),
+            3 => action::on("remove_member", self.one_node()),
+            4 => admin(AdminAction::AddReplica(any_shard)),
+            5..=7 if changes_quorum => {
+                let quorum = self.rng.random_range(1..=usize::from(self.n));
+                admin(AdminAction::SetQuorum { shard: self.shard(), quorum })
+            }
+            7 | 8 if idle >= self.n => reshard(Resharding::AddShards),
+            9 => reshard(Resharding::Remove(any_shard)),
+            10 if self.rng.random_bool(0.5) => admin(AdminAction::Automate),
+            10 => admin(AdminAction::Undrain),
+            _ => {
+                let start = self.rng.random_range(0..SLOT_COUNT);
+                let slots = SlotRange::new(start, self.rng.random_range(start + 1..=SLOT_COUNT));
+                let slots = slots.expect("the end is after the start");
+                reshard(Resharding::Move { slots, to: any_shard })
+            }
+        }
+    }
+
+    fn several_nodes(&mut self) -> Group {
+        let shard = self.shard();
+        let is_all = self.rng.random_bool(0.4);
+        Group(vec![if is_all { Target::Shard(shard) } else { Target::Majority(shard) }])
+    }
+}

@@ -1,0 +1,60 @@
+//! Counterexamples of the model checker, replayed with real nodes.
+//!
+//! Goal: a violation in the model is one in the simulator, too, with the same messages, crashes and
+//! elections in the same order.
+//! Method: the tests run the file that the model checker wrote. The history checker then checks the
+//! records of the clients and the nodes.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use checker::Guarantee;
+use sim::backend::SimBackend;
+use sim::system::store;
+use splitbrain::check::Check;
+use splitbrain::result::SeedReport;
+use splitbrain::runner::run_seed;
+use splitbrain::scenario::Scenario;
+
+fn replay(scenario: Scenario) -> SeedReport {
+    let seed = scenario.seed.unwrap_or(1);
+    let (report, _) = run_seed(&SimBackend, &Arc::new(scenario), seed);
+    report
+}
+
+fn violates(report: &SeedReport, guarantee: Guarantee) -> bool {
+    report
+        .verdicts
+        .iter()
+        .any(|(judged, verdict)| *judged == Check::from(guarantee) && verdict.is_violated())
+}
+
+fn file(name: &str) -> PathBuf {
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/model");
+    docs.join(name)
+}
+
+#[test]
+fn the_plain_design_loses_the_write_that_it_loses_in_the_model() {
+    let report = replay(store().load(&file("lost-write.toml")).unwrap());
+    assert_eq!(report.failures, Vec::new());
+    assert!(violates(&report, Guarantee::NoLostWrite), "{report:#?}");
+}
+
+#[test]
+fn a_directed_run_is_the_same_under_every_seed() {
+    for seed in 1..6 {
+        let mut scenario = store().load(&file("lost-write.toml")).unwrap();
+        scenario.seed = Some(seed);
+        let report = replay(scenario);
+        assert!(violates(&report, Guarantee::NoLostWrite), "seed {seed}");
+    }
+}
+
+#[test]
+fn the_fenced_protocol_does_not_go_the_way_of_the_plain_one() {
+    let text = std::fs::read_to_string(file("lost-write.toml")).unwrap();
+    let text = text.replace("fencing = \"none\"", "fencing = \"epoch\"");
+    let report = replay(store().parse("fenced", "fenced.toml", &text).unwrap());
+    assert!(!violates(&report, Guarantee::NoLostWrite), "{report:#?}");
+}

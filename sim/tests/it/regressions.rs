@@ -1,0 +1,80 @@
+//! Regressions that random runs have found, as small scenarios.
+//!
+//! Goal: none of them fails again.
+//! Method: each file of this directory that is named here runs with a few seeds, under `epoch`. The
+//! comment at its top describes the failure.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use checker::Guarantee;
+use sim::backend::SimBackend;
+use sim::system::store;
+use splitbrain::check::Check;
+use splitbrain::runner::run_seed;
+use splitbrain::scenario::Scenario;
+
+fn load(file: &str) -> Arc<Scenario> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/files").join(file);
+    Arc::new(store().load(&path).unwrap())
+}
+
+fn holds(file: &str) {
+    let scenario = load(file);
+    for seed in 1..=20 {
+        let (report, _) = run_seed(&SimBackend, &scenario, seed);
+        assert_eq!(report.failures, [], "seed {seed}");
+        for (guarantee, verdict) in &report.verdicts {
+            assert!(verdict.holds(), "seed {seed}: {guarantee} {verdict}");
+        }
+    }
+}
+
+#[test]
+fn a_node_that_starts_before_an_outage_keeps_its_id() {
+    holds("restart-before-an-outage.toml");
+}
+
+#[test]
+fn a_node_that_is_killed_while_it_registers_rejoins_at_once() {
+    holds("restart-while-registering.toml");
+}
+
+#[test]
+fn a_replaced_process_gets_no_seal_of_a_later_epoch() {
+    holds("election-during-a-takeover.toml");
+}
+
+#[test]
+fn the_copy_of_an_idle_member_does_not_count_as_intact() {
+    holds("copy-of-an-idle-member.toml");
+}
+
+#[test]
+fn a_member_copies_a_long_log_over_a_stream_in_time() {
+    holds("catch-up-over-a-stream.toml");
+}
+
+#[test]
+fn idle_node_with_a_new_disk_is_no_unfinished_repair() {
+    holds("idle-disk-replaced.toml");
+}
+
+#[test]
+fn a_restarted_node_is_not_compared_with_its_dead_copy() {
+    let scenario = load("original-outlives-its-copy.toml");
+    for seed in (1..=20).chain(scenario.seed) {
+        assert_eq!(run_seed(&SimBackend, &scenario, seed).0.failures, [], "seed {seed}");
+    }
+}
+
+/// A limit of the protocol (`docs/storage.md`).
+#[test]
+fn the_checker_reports_two_processes_that_vote_as_one_node() {
+    let scenario = load("copy-beside-a-cut-off-original.toml");
+    let mut verdicts = (1..=100).flat_map(|seed| run_seed(&SimBackend, &scenario, seed).0.verdicts);
+    assert!(
+        verdicts.any(|(guarantee, verdict)| guarantee == Check::from(Guarantee::OneLog)
+            && verdict.is_violated())
+    );
+}

@@ -1,0 +1,244 @@
+//! The suite in the simulator.
+//!
+//! Goal: every scenario has the result that its file expects, and a seed gives the same bytes
+//! whatever else runs.
+//! Method: a few seeds of each scenario run under both protocols, through the program itself. To
+//! compare the bytes, two processes with different numbers of threads run them, and every file of
+//! every run is compared.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Output};
+use std::sync::Arc;
+use std::time::Duration;
+
+use checker::Guarantee;
+use sim::backend::SimBackend;
+use sim::system::store;
+use splitbrain::backend::Backend;
+use splitbrain::check::Check;
+use splitbrain::result::{Failure, RunResult};
+use splitbrain::runner::run_seed;
+use splitbrain::scenario::suite::Suite;
+use splitbrain::scenario::{Expected, FaultKind, SEEDS_TO_SHOW_VIOLATION, Scenario};
+
+/// The scenarios of the suite.
+pub(crate) fn all() -> Vec<Scenario> {
+    Suite::Kv.names().map(|name| store().find(name).unwrap()).collect()
+}
+
+fn sim(arguments: &[&str], out: &Path) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));
+    command.args(arguments).arg("--out").arg(out).output().unwrap()
+}
+
+fn text(output: &Output) -> String {
+    format!(
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    )
+}
+
+/// Paths and contents of all files below a directory.
+fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
+    let mut found = BTreeMap::new();
+    for entry in fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        let name = path.file_name().unwrap().to_string_lossy().into_owned();
+        if path.is_dir() {
+            let below = files(&path).into_iter();
+            found.extend(below.map(|(below, bytes)| (format!("{name}/{below}"), bytes)));
+        } else {
+            found.insert(name, fs::read(&path).unwrap());
+        }
+    }
+    found
+}
+
+/// Runs the suite with these seeds, and checks that every run is as its scenario expects. Returns
+/// the batches.
+fn suite_is_as_expected(flags: &[&str]) -> Vec<serde_json::Value> {
+    let out = tempfile::tempdir().unwrap();
+    let output = sim(&[flags, &["--json"]].concat(), out.path());
+    let summary: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let batches = summary["batches"].as_array().unwrap();
+    let wrong: Vec<_> = batches.iter().filter(|it| it["outcome"] != "as_expected").collect();
+    assert!(wrong.is_empty() && !batches.is_empty(), "{wrong:#?}");
+    batches.clone()
+}
+
+#[test]
+fn every_scenario_is_as_expected_under_both_protocols() {
+    suite_is_as_expected(&["--seed", "1"]);
+}
+
+#[test]
+#[ignore = "long"]
+fn fenced_protocol_holds_in_more_seeds() {
+    // Regression: with `--fencing`, the default was 100 seeds instead of the 3 of the help text.
+    let batches = suite_is_as_expected(&["--fencing", "epoch"]);
+    assert!(batches.iter().all(|batch| batch["seeds"] == 3));
+    suite_is_as_expected(&["--seeds", "4..12", "--fencing", "epoch"]);
+}
+
+/// Checks that each violation that a scenario expects occurs within the budget of seeds, and that
+/// nothing else goes wrong until then.
+fn shows_expected_violations(scenario: Scenario) {
+    let (scenario, fencing) = (Arc::new(scenario.clone()), scenario.variant);
+    let expected = |check: &Check| scenario.expected(*check);
+    let mut missing = scenario.checks();
+    missing.retain(|guarantee| expected(guarantee) == Expected::Violated);
+    for seed in 1..=SEEDS_TO_SHOW_VIOLATION as u64 {
+        if missing.is_empty() {
+            return;
+        }
+        let run =
+            format!("cargo sim replay {} --seed {seed} --fencing {}", scenario.address, fencing);
+        let (report, _) = run_seed(&SimBackend, &scenario, seed);
+        assert_eq!(report.failures, [], "{run}");
+        for (guarantee, verdict) in &report.verdicts {
+            assert!(
+                verdict.holds() || expected(guarantee) != Expected::Holds,
+                "{run}: {guarantee}"
+            );
+            missing.retain(|it| it != guarantee || !verdict.is_violated());
+        }
+    }
+    assert!(missing.is_empty(), "{} never violates {missing:?}", scenario.address);
+}
+
+#[test]
+#[ignore = "long"]
+fn every_scenario_shows_the_violations_that_it_expects() {
+    for scenario in all() {
+        for fencing in scenario.variants() {
+            shows_expected_violations(scenario.under(fencing));
+        }
+    }
+}
+
+#[test]
+fn failures_in_the_docs_fail_unfenced_and_hold_fenced() {
+    let out = tempfile::tempdir().unwrap();
+    for name in ["lost-write", "split-brain", "writer-with-amnesia"] {
+        let file = format!("{}/../docs/faults/{name}.toml", env!("CARGO_MANIFEST_DIR"));
+        shows_expected_violations(store().load(file.as_ref()).unwrap());
+        let fenced = sim(&["run", &file, "--fencing", "epoch", "--seeds", "1..10"], out.path());
+        assert_eq!(fenced.status.code(), Some(0), "{}", text(&fenced));
+    }
+}
+
+/// The first seed in which a scenario violates a guarantee under the unfenced protocol.
+pub(crate) fn violating_seed(name_or_file: &str, guarantee: Guarantee) -> String {
+    let scenario = Arc::new(store().find(name_or_file).unwrap().under("none"));
+    let violates = |seed: &u64| {
+        let (report, _) = run_seed(&SimBackend, &scenario, *seed);
+        report
+            .verdicts
+            .iter()
+            .any(|(it, verdict)| *it == Check::from(guarantee) && verdict.is_violated())
+    };
+    (1..=SEEDS_TO_SHOW_VIOLATION as u64).find(violates).expect("no seed violates it").to_string()
+}
+
+#[test]
+#[ignore = "long"]
+fn two_processes_write_the_same_bytes() {
+    let run = |jobs: &str| {
+        let directory = tempfile::tempdir().unwrap();
+        let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
+        sim.args(["--matrix", "--seeds", "3..3", "--keep-all", "--jobs", jobs]);
+        sim.args(["--out", "runs"]).current_dir(&directory); // The pages name the path.
+        let output = sim.output().unwrap();
+        (text(&output), files(&directory.path().join("runs")))
+    };
+    let ((text, files), (text_again, files_again)) = (run("1"), run("3"));
+    assert_eq!(text, text_again);
+    let batches: usize = all().into_iter().map(|it| it.variants().len()).sum();
+    let runs = files.keys().filter(|name| name.ends_with("verdict.json"));
+    assert_eq!(runs.count(), batches, "each run is kept");
+    assert!(files.keys().eq(files_again.keys()));
+    for (name, bytes) in &files {
+        assert!(*bytes == files_again[name], "{name} differs from process to process");
+    }
+}
+
+#[test]
+fn a_replay_tells_the_run_that_was_kept() {
+    let out = tempfile::tempdir().unwrap();
+    let scenario = "writer-isolated";
+    let seed = &violating_seed(scenario, Guarantee::NoLostWrite);
+    sim(&["run", scenario, "--fencing", "none", "--seed", seed], out.path());
+    let dir = out.path().join(scenario).join("none").join(seed);
+    let kept = dir.join("scenario.toml").display().to_string();
+    let by_name = Command::new(env!("CARGO_BIN_EXE_sim"))
+        .args(["replay", scenario, "--seed", seed, "--fencing", "none"])
+        .output()
+        .unwrap();
+    let by_file = Command::new(env!("CARGO_BIN_EXE_sim")).args(["replay", &kept]).output().unwrap();
+    assert_eq!(by_name.status.code(), Some(1), "{}", text(&by_name));
+    let timeline = |output: &Output| {
+        let text = text(output);
+        let lines: Vec<String> = text.lines().map(str::to_owned).collect();
+        lines[1..lines.len() - 1].to_vec() // The first and the last line name the scenario.
+    };
+    assert_eq!(timeline(&by_name), timeline(&by_file));
+    let text = text(&by_name);
+    for word in ["#### FAULT 1", "BECOMES THE WRITER", "VIOLATED", ">>"] {
+        assert!(text.contains(word), "{word}");
+    }
+}
+
+#[test]
+fn every_kind_of_fault_fires_and_nothing_breaks_under_epoch() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/files/every-kind.toml");
+    let scenario = Arc::new(store().load(&path).unwrap());
+    for seed in 1..=5 {
+        let (report, played) = run_seed(&SimBackend, &scenario, seed);
+        assert_eq!(report.failures, [], "seed {seed}");
+        for (guarantee, verdict) in &report.verdicts {
+            assert!(verdict.holds(), "seed {seed}: {guarantee} {verdict}");
+        }
+        let events = played.events.iter().map(|event| event.kind.to_string());
+        let fired: Vec<String> = events.filter(|event| event.starts_with("fault")).collect();
+        let actions = scenario.description().actions.names();
+        for kind in FaultKind::COMMON.map(FaultKind::name).into_iter().chain(actions) {
+            let fired = fired.iter().any(|event| event.contains(kind));
+            assert!(fired, "seed {seed}: no {kind}");
+        }
+    }
+}
+
+/// Simulator backend in which a task of a machine panics.
+struct Panicking;
+
+impl Backend for Panicking {
+    fn name(&self) -> &'static str {
+        "panicking"
+    }
+
+    fn unsupported(&self, _kind: FaultKind) -> Option<String> {
+        None
+    }
+
+    fn run(&self, _scenario: &Scenario, seed: u64) -> RunResult {
+        let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, Default::default());
+        drop(runtime.create_node().build().spawn(async { panic!("a broken invariant") }));
+        runtime.block_on(async { tokio::time::sleep(Duration::from_secs(1)).await });
+        RunResult::default()
+    }
+}
+
+#[test]
+fn a_panic_inside_the_simulator_fails_its_run_and_no_other() {
+    let scenario = Arc::new(store().parse("x", "x.toml", "name = \"x\"\n").unwrap());
+    let (report, _) = run_seed(&Panicking, &scenario, 1);
+    let [Failure::Panicked { message }] = &report.failures[..] else {
+        panic!("{:?}", report.failures);
+    };
+    assert!(message.contains("a broken invariant (") && message.contains("suite.rs"), "{message}");
+    let (report, _) = run_seed(&SimBackend, &scenario, 1);
+    assert_eq!(report.failures, []);
+}
