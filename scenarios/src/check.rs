@@ -36,6 +36,21 @@ impl Check {
         Guarantee::ALL.into_iter().map(Self::Register).chain([Self::Set]).chain(levels)
     }
 
+    /// Whether a system that promises this check promises the other one, too.
+    pub(crate) fn implies(self, other: Self) -> bool {
+        match (self, other) {
+            (_, Self::Register(it)) if !Self::WITHOUT_EVENTS.contains(&it) => false,
+            (
+                Self::Register(Guarantee::Linearizable)
+                | Self::Isolation(Consistency::StrictSerializable),
+                _,
+            ) => true,
+            (Self::Register(Guarantee::NoLostWrite), _) => other == Self::Set,
+            (Self::Set, _) => other == Guarantee::NoLostWrite,
+            _ => false,
+        }
+    }
+
     /// Name in files and verdicts.
     #[must_use]
     pub fn name(self) -> &'static str {

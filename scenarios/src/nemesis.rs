@@ -10,7 +10,6 @@
 //! backend ([`Actions`]).
 
 mod disk;
-
 mod resolve;
 mod targets;
 
@@ -31,7 +30,7 @@ use self::targets::ResolvedTargets;
 use crate::cluster::{Cluster, Endpoint};
 use crate::problem::listed;
 use crate::record::RunRecorder;
-use crate::scenario::{Action, End, Fault, Scenario, Start, Target};
+use crate::scenario::{Action, End, Fault, Scenario, ScheduledFault, Start, Target};
 use crate::units::nanoseconds;
 
 /// Poll interval for events that a fault waits for.
@@ -177,6 +176,9 @@ impl Nemesis {
             };
         };
         let faults = resolve(&scheduled.fault, &targets);
+        if faults.is_empty() && !self.may_miss(scheduled) {
+            return FaultResult::Failed("it affects no link; name targets that differ".to_owned());
+        }
         self.note("begin", index, &scheduled.fault, &targets);
         let mut result = FaultResult::Fired;
         match scheduled.fault {
@@ -202,6 +204,12 @@ impl Nemesis {
             self.note("end", index, &scheduled.fault, &targets);
         }
         result
+    }
+
+    /// Whether a fault may stay without an effect.
+    fn may_miss(&self, scheduled: &ScheduledFault) -> bool {
+        let rules = self.scenario.subject.rules;
+        scheduled.start_by.is_some() || rules.may_miss(&self.scenario, &scheduled.fault)
     }
 
     /// Injects faults of single endpoints, and records their effect on nodes and links.
@@ -357,7 +365,8 @@ impl Nemesis {
                 _ => {}
             }
         }
-        // The copy of a machine may serve in place of the original, but it may also lack its services.
+        // The copy of a machine may serve in place of the original, but it may also lack its
+        // services.
         for (_, fault) in &active.faults {
             if let Fault::Clone(node) = fault
                 && down.remove(node)

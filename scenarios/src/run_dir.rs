@@ -1,5 +1,5 @@
-//! Directory of a run: `OUT/NAME/SYSTEM-VARIANT/SEED/`. It has everything needed to check the run again or
-//! to repeat it.
+//! Directory of a run: `OUT/NAME/SYSTEM-VARIANT/SEED/`. It has everything needed to check the run
+//! again or to repeat it.
 //!
 //! The directory is written under a temporary name and renamed when it is complete, so readers
 //! never see a partial one. It always describes the latest run of its seed: if a later run is not
@@ -34,7 +34,22 @@ pub fn path(out: &Path, scenario: &Scenario, seed: u64) -> PathBuf {
 #[must_use]
 pub fn of_batch(scenario: &Scenario) -> PathBuf {
     let name = Path::new(&scenario.id).file_name().unwrap_or("scenario".as_ref());
-    Path::new(name).join(scenario.label().replace(':', "-"))
+    let label = scenario.label().replace(':', "-");
+    Path::new(name).join(if label.trim_matches('.').is_empty() { "system" } else { &label })
+}
+
+/// Reserves the directory of a batch until the file is dropped.
+pub(crate) fn lock(out: &Path, scenario: &Scenario) -> Result<fs::File, Error> {
+    let path = out.join(of_batch(scenario));
+    let dir = fs::create_dir_all(&path).and_then(|()| fs::File::open(&path));
+    let dir = dir.map_err(|source| Error::Unwritable { path: path.clone(), source })?;
+    match dir.try_lock() {
+        Err(fs::TryLockError::WouldBlock) => Err(Error::Usage(format!(
+            "another command writes to {}; wait for it, or name another directory with --out",
+            path.display()
+        ))),
+        _ => Ok(dir), // Some file systems have no locks.
+    }
 }
 
 /// What the checker is asked about the history of a scenario.
@@ -63,7 +78,8 @@ fn checker_flags(scenario: &Scenario) -> Vec<String> {
     model.map(|model| format!("--model={model}")).into_iter().chain(level).collect()
 }
 
-/// Writes the directory of a run and replaces an older one. Returns its path.
+/// Writes the directory of a run. An older one is replaced, or renamed to `SEED.N` if its run
+/// cannot be repeated. Returns the path.
 ///
 /// # Errors
 /// If a file cannot be written.
@@ -80,7 +96,7 @@ pub fn write(
     fs::create_dir_all(parent).map_err(unwritable)?;
     let unfinished = parent.join(format!(".{}.{}", report.seed, std::process::id()));
     let written = fill(&unfinished, scenario, report, result, again)
-        .and_then(|()| replace(&unfinished, &dir));
+        .and_then(|()| replace(&unfinished, &dir, again));
     if let Err(source) = written {
         let _ = fs::remove_dir_all(&unfinished); // The first error is the one that matters.
         return Err(unwritable(source));
@@ -137,9 +153,12 @@ pub fn remove(out: &Path, scenario: &Scenario, seed: u64) -> Result<(), Error> {
     }
 }
 
-fn replace(unfinished: &Path, dir: &Path) -> io::Result<()> {
-    if dir.exists() {
+fn replace(unfinished: &Path, dir: &Path, again: &Reproduction) -> io::Result<()> {
+    if dir.exists() && *again == Reproduction::Replayed {
         fs::remove_dir_all(dir)?;
+    } else if dir.exists() {
+        let mut names = (1..u32::MAX).map(|number| dir.with_extension(number.to_string()));
+        fs::rename(dir, names.find(|it| !it.exists()).expect("a number is free"))?;
     }
     fs::rename(unfinished, dir)
 }
@@ -256,7 +275,10 @@ impl Reproduction {
         match self {
             Self::Replayed => replay_command(scenario, seed),
             Self::Judged(out) => {
-                let history = path(out, scenario, seed).join("history.jsonl");
+                let mut history = path(out, scenario, seed).join("history.jsonl");
+                if history.to_string_lossy().starts_with('-') {
+                    history = Path::new(".").join(history);
+                }
                 let words = ["splitbrain check".to_owned(), quoted(&history.to_string_lossy())];
                 [&words[..], &checker_flags(scenario)].concat().join(" ")
             }

@@ -6,13 +6,14 @@
 //! each seed keeps it the same in every run of that seed.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::thread;
 
-use checker::{Analysis, History, Verdict};
+use checker::{Analysis, Event, EventKind, History, Verdict};
 
 use crate::backend::Backend;
 use crate::check::Check;
@@ -68,6 +69,9 @@ pub fn run_seed(
 fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (SeedReport, RunResult) {
     let result = backend.run(scenario, seed);
     let mut failures = result.failures.clone();
+    if backend.is_real() {
+        failures.extend(never_works(&result.history));
+    }
     let checked = History::from_events(&result.history).map_err(|it| it.to_string());
     let checked = checked.and_then(|history| {
         let gap = checker::longest_gap(&history, &result.events);
@@ -83,6 +87,21 @@ fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (Seed
     }
     let (ok_reads, ok_writes) = (result.ok_reads, result.ok_writes);
     (SeedReport { seed, ok_reads, ok_writes, failures, verdicts, longest_gap }, result)
+}
+
+/// Finds a kind of operation that is tried often, and never succeeds although others do. The
+/// verdicts would say nothing about it.
+fn never_works(history: &[Event]) -> Option<Failure> {
+    const ATTEMPTS_MIN: usize = 20;
+    let completions = || history.iter().filter(|it| it.kind != EventKind::Invoke);
+    let working: BTreeSet<_> =
+        completions().filter(|it| it.kind == EventKind::Ok).map(|it| &it.f).collect();
+    let last = completions().rfind(|it| !working.is_empty() && !working.contains(&it.f))?;
+    let (attempts, function) = (completions().filter(|it| it.f == last.f).count(), &last.f);
+    let error = checker::text::printable(last.error.as_deref().unwrap_or_default());
+    let what =
+        format!("no `{function}` has succeeded in {attempts} attempts; the last error is: {error}");
+    (attempts >= ATTEMPTS_MIN).then_some(Failure::Broken { what })
 }
 
 fn verdicts(

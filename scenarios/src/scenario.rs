@@ -42,7 +42,7 @@ pub use self::subject::{Rules, Subject};
 pub use self::target::{Group, Target};
 use crate::check::Check;
 pub use crate::system::{Function, Levels};
-use crate::system::{System, Variant};
+use crate::system::{System, UNNAMED, Variant};
 
 /// A valid scenario.
 #[derive(Clone, Debug, PartialEq)]
@@ -216,7 +216,7 @@ impl Scenario {
     pub fn label(&self) -> String {
         match self.system().variants() {
             _ if self.subject.rules.program().is_some() => self.variant.to_owned(),
-            [_] => self.system().name.clone(),
+            [only] if only.name == UNNAMED => self.system().name.clone(),
             _ => format!("{}:{}", self.system().name, self.variant),
         }
     }

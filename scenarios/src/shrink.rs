@@ -171,7 +171,10 @@ impl Shrinker<'_> {
             return false;
         };
         let candidate = Scenario { id: id.clone(), ..candidate };
-        if candidate == self.best {
+        // Without any step, the clients would draw their operations again.
+        let loses_script =
+            candidate.workload.script.is_empty() && !self.best.workload.script.is_empty();
+        if candidate == self.best || loses_script {
             return false;
         }
         let candidate = Arc::new(candidate);

@@ -167,8 +167,8 @@ impl Summary {
         }
         let runs: usize = self.batches.iter().map(|batch| batch.seeds).sum();
         let good = self.batches.iter().filter(|batch| batch.outcome == Outcome::AsExpected).count();
-        let all = self.batches.len();
-        writeln!(text, "\n{good} of {all} as expected, {runs} runs: {}", self.outcome.text())
+        let (all, runs) = (self.batches.len(), checker::text::counted(runs, "run"));
+        writeln!(text, "\n{good} of {all} as expected, {runs}: {}", self.outcome.text())
             .expect("a string takes everything");
         text
     }
@@ -251,9 +251,10 @@ impl BatchSummary {
             )?;
         } else {
             let runs = checker::text::counted(*seeds, "run");
+            let least = if *seeds > 1 { "at least " } else { "" };
             writeln!(
                 text,
-                "{scenario} on {label}: {outcome} ({runs}, at least {ok_min} operations ok)"
+                "{scenario} on {label}: {outcome} ({runs}, {least}{ok_min} operations ok)"
             )?;
             let hold =
                 self.guarantees.iter().filter(|it| it.holds == *seeds).map(|it| it.guarantee);

@@ -36,7 +36,7 @@ const SHIPPED_FILES: [(&str, &str); 1] =
     [("kv.compose.yml", include_str!("../systems/kv.compose.yml"))];
 
 /// Name of the only variant of a file without `[variant.NAME]`.
-const PLAIN: &str = "default";
+pub(crate) const UNNAMED: &str = "default";
 
 /// The fields that a variant cannot change, since a scenario is read once for all variants.
 const SHARED: [&str; 6] =
@@ -281,7 +281,7 @@ fn variants(texts: &[String]) -> Located<Vec<Variant>> {
     }
     changes.sort_by_key(|(position, ..)| *position);
     if changes.is_empty() {
-        changes.push((0, PLAIN.to_owned(), DeTable::new()));
+        changes.push((0, UNNAMED.to_owned(), DeTable::new()));
     }
     let names: Vec<String> = changes.iter().map(|(_, name, _)| name.clone()).collect();
     let variant = |(_, name, table)| {

@@ -14,7 +14,8 @@ use kv::engine::EngineKind;
 use kv_core::{Fencing, QuorumError};
 use splitbrain::problem::{Located, Problem};
 use splitbrain::scenario::{
-    BitFlipTarget, DiskFault, Fault, Random, Rules, Scenario, ScheduledFault, Subject, Target,
+    BitFlipTarget, DiskFault, Fault, FaultKind, Random, Rules, Scenario, ScheduledFault, Subject,
+    Target,
 };
 use splitbrain::system::{SHIPPED, System, text};
 use splitbrain::units::{ByteSize, HumanDuration};
@@ -170,9 +171,10 @@ impl Rules for StoreRules {
     }
 
     /// The unfenced protocol has no checkpoints and no snapshots, because no entry is certain
-    /// enough for them.
+    /// enough for them. A drawn or shrunk cluster may be too small for a fault of the network.
     fn may_miss(&self, scenario: &Scenario, fault: &Fault) -> bool {
-        needs_checkpoints(fault) && !is_fenced(scenario)
+        matches!(fault.kind(), FaultKind::Partition | FaultKind::Network)
+            || (needs_checkpoints(fault) && !is_fenced(scenario))
     }
 
     /// | fault | what still works | page |

@@ -32,6 +32,9 @@ pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const SIMULATED: [&str; 4] =
     ["--profile", "sim", "--config", "target.'cfg(all())'.rustflags=['--cfg','madsim']"];
 
+/// The example of the checker that checks one guarantee of a history.
+pub(crate) const CHECKER_EXAMPLE: &str = "guarantee";
+
 /// Packages of a copy with planted bugs.
 pub(crate) const PACKAGES: [&str; 4] = ["kv-core", "splitbrain-checker", "model", "sim"];
 
@@ -54,7 +57,7 @@ pub(crate) struct Programs {
 #[derive(Clone, Debug)]
 pub(crate) struct Executable {
     pub(crate) package: String,
-    /// `bin`, `example`, `unit` for the unit tests of a library or a program, or the name of an
+    /// `bin`, `unit` for the unit tests of a library or a program, or the name of an example or an
     /// integration test.
     pub(crate) target: String,
     pub(crate) path: PathBuf,
@@ -131,7 +134,7 @@ impl Programs {
         Self { variant: Some(variant.to_owned()), ..self.clone() }
     }
 
-    /// Builds a program of a package: its `bin`, its `example`, or an integration test.
+    /// Builds a program of a package: its `bin`, [`CHECKER_EXAMPLE`], or an integration test.
     ///
     /// # Errors
     /// Contains the errors of the compiler.
@@ -150,9 +153,9 @@ impl Programs {
     fn build_target(&self, package: &str, target: &str) -> anyhow::Result<Vec<Value>> {
         let mut arguments = match target {
             // With `--examples`, the dependencies have the same features as for the copy's tests.
-            "bin" | "example" if self.has_bugs => vec!["build", "--bins", "--examples"],
+            "bin" | CHECKER_EXAMPLE if self.has_bugs => vec!["build", "--bins", "--examples"],
             "bin" => vec!["build"],
-            "example" => vec!["build", "--examples"],
+            CHECKER_EXAMPLE => vec!["build", "--example", target],
             test => vec!["test", "--no-run", "--test", test],
         };
         if self.is_student {
@@ -225,9 +228,9 @@ pub(crate) fn executables(messages: &[Value]) -> Vec<Executable> {
         let path = PathBuf::from(message["executable"].as_str()?);
         let target =
             match (message["target"]["kind"][0].as_str()?, message["profile"]["test"] == true) {
-                ("test", _) => message["target"]["name"].as_str()?,
+                ("test" | "example", _) => message["target"]["name"].as_str()?,
                 (_, true) => "unit",
-                (kind @ ("bin" | "example"), false) => kind,
+                ("bin", false) => "bin",
                 _ => return None,
             };
         let manifest = Path::new(message["manifest_path"].as_str()?);

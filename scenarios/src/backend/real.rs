@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `sandbox.rs`, `layout.rs` | the directory of a cluster; its addresses, files and placeholders |
 //! | `machines.rs` | the interface that starts, signals and connects nodes |
-//! | `processes.rs`, `process.rs`, `disk.rs` | machines as processes, and their data directories |
+//! | `processes.rs`, `process.rs`, `strays.rs`, `disk.rs` | machines as processes; their data |
 //! | `namespaces.rs`, `router.rs` | a network for these, without root |
 //! | `docker.rs` | machines as containers |
 //! | `cluster.rs`, `phases.rs` | faults and roles; start, actions and end of a run |
@@ -35,6 +35,7 @@ pub(crate) mod processes;
 #[cfg(target_os = "linux")]
 pub mod router;
 pub(crate) mod sandbox;
+mod strays;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};

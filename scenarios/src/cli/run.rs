@@ -19,7 +19,7 @@ use crate::matrix::{Matrix, Row};
 use crate::run_dir::{self, Reproduction};
 use crate::runner::{Batch, RunnerConfig, fit, run_all};
 use crate::scenario::suite::Suite;
-use crate::scenario::{SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError};
+use crate::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError};
 use crate::summary::{Outcome, Summary};
 
 /// Number of runs of each scenario if the whole suite runs in a simulator.
@@ -253,11 +253,21 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
                 scenario.label()
             );
         }
+        if scenario.checks().into_iter().all(|it| scenario.expected(it) == Expected::Any) {
+            let (label, kind, id) = (scenario.label(), scenario.workload.kind, &scenario.id);
+            eprintln!(
+                "note: {label} promises nothing about the workload {kind}, so no violation fails {id}"
+            );
+        }
     }
     let root = flags.out.clone().unwrap_or_else(runs_dir);
     let unwritable = |source| Error::Unwritable { path: root.clone(), source };
     std::fs::create_dir_all(&root).map_err(unwritable)?;
     let dir = Path::new(if backend.is_real() { backend.name() } else { "" });
+    let real = batches.iter().filter(|_| backend.is_real());
+    let _locks = real
+        .map(|it| run_dir::lock(&root.join(dir), &it.scenario))
+        .collect::<Result<Vec<_>, _>>()?;
     let cores = available_parallelism().map_or(1, std::num::NonZero::get);
     let config = RunnerConfig {
         jobs: flags.jobs.map_or(if backend.is_real() { 1 } else { cores }, usize::from),
@@ -309,7 +319,7 @@ fn run_with_progress(
         let seconds = |it: &Batch| it.scenario.workload.duration.as_secs() * it.seeds.len() as u64;
         let (runs, seconds) =
             (checker::text::counted(total, "run"), batches.iter().map(seconds).sum::<u64>());
-        eprintln!("{runs} with {seconds} s of workload, on the backend {}", backend.name());
+        eprintln!("{runs} with {seconds} s of workload in all, on the backend {}", backend.name());
         bar.enable_steady_tick(std::time::Duration::from_secs(1));
     }
     let reports = run_all(backend, batches, config, &|scenario, report| {

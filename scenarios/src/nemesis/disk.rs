@@ -8,21 +8,20 @@
 //!
 //! A disk fault that never hits counts as never fired. After a failed sync, or a write that found
 //! no space, the node may stop by itself. With `stops_on_error` in the system file it must: the
-//! nemesis does not stop it. The node is not started again before the end of the fault. If a disk is already full when
-//! another fault fills it, its node stays down until both faults are over.
+//! nemesis does not stop it. The node is not started again before the end of the fault. If a disk
+//! is already full when another fault fills it, its node stays down until both faults are over.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use checker::NodeEventKind;
 use futures::future::join_all;
-
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::{ActiveFaults, FaultResult, Nemesis, POLL_INTERVAL};
 use crate::cluster::Endpoint;
-use crate::scenario::{BitFlipTarget, DiskFault, End, Fault, ScheduledFault};
+use crate::scenario::{BitFlipTarget, DiskFault, End, Fault};
 use crate::seed::stream;
 
 /// Time within which a node must stop after its disk has failed.
@@ -87,12 +86,6 @@ impl Nemesis {
             unexpected = unexpected.or(self.restart_after_failure(disk).await);
         }
         unexpected.unwrap_or(FaultResult::Fired)
-    }
-
-    /// Whether a disk may stay intact.
-    fn may_miss(&self, scheduled: &ScheduledFault) -> bool {
-        let rules = self.scenario.subject.rules;
-        scheduled.start_by.is_some() || rules.may_miss(&self.scenario, &scheduled.fault)
     }
 
     /// Waits until the disk has failed, and ensures that the node is down then.

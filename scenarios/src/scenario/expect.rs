@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use checker::{Consistency, Guarantee};
+use checker::Guarantee;
 
 use super::Scenario;
 use crate::check::Check;
@@ -54,14 +54,9 @@ impl Scenario {
     #[must_use]
     pub fn expected(&self, check: impl Into<Check>) -> Expected {
         let check = check.into();
-        // A system that promises this of its registers promises the other one, too.
-        let implied_by = match check {
-            Check::Set => Guarantee::NoLostWrite.into(),
-            Check::Isolation(Consistency::StrictSerializable) => Guarantee::Linearizable.into(),
-            _ => check,
-        };
+        let mut promises = self.description().promises.iter().flatten();
         let is_promised =
-            [check, implied_by].into_iter().any(|it| self.description().is_promised(it));
+            self.description().is_promised(check) || promises.any(|it| it.get_ref().implies(check));
         let stated = self.expect.get(self.variant).and_then(|stated| stated.get(&check)).copied();
         stated.unwrap_or(if is_promised { Expected::Holds } else { Expected::Any })
     }

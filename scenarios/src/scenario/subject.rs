@@ -68,7 +68,7 @@ pub trait Rules: Sync {
         format!("{} nodes of {}", scenario.cluster.nodes, scenario.system().name)
     }
 
-    /// Whether a run is valid although this disk fault has found no opportunity.
+    /// Whether a run is valid although this fault has found no opportunity, or no link.
     fn may_miss(&self, _scenario: &Scenario, _fault: &Fault) -> bool {
         false
     }

@@ -212,7 +212,9 @@ impl<'de> Deserialize<'de> for Role {
         match (value.as_str(), event.and_then(toml::Value::as_str)) {
             (Some(command), _) => Ok(Self::Command(Template::new(span, command))),
             (_, Some(event)) => Ok(Self::Event(event.to_owned())),
-            _ => Err(serde::de::Error::custom("a role is a command, or { event = \"KIND\" }")),
+            _ => Err(serde::de::Error::custom(
+                "a role is a command, or { event = \"KIND\" }; if this is no role, move it above the first table",
+            )),
         }
     }
 }

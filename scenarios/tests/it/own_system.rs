@@ -67,7 +67,7 @@ fn wrong_file_is_refused_with_its_line() {
         ("node = 3\n", &["toml:1: ", "unknown field `node`", "`nodes`"]),
         ("promises = ['linear']\n", &["toml:1: ", "linearizable"]),
         ("tolerates = ['fire']\n", &["toml:1: ", "fire", "partition"]),
-        ("setup = 'echo {port}'\n", &["toml:1: ", "{port}", "{ip}"]),
+        ("setup = 'echo {port}'\n", &["toml:1: ", "{port}", "first_ip"]),
         ("[files]\n'../x' = ''\n", &["toml:2: ", "../x"]),
     ] {
         is_not_tested(&format!("{text}{SERVER}{CLIENT}"), parts);
@@ -79,7 +79,10 @@ fn wrong_file_is_refused_with_its_line() {
 #[test]
 fn server_that_does_not_work_is_reported_with_its_log() {
     let with = |run: &str| format!("[[process]]\nrun = '{run}'\n{CLIENT}");
-    is_not_tested(&with("no-such-server"), &["a program is missing", "no-such-server"]);
+    is_not_tested(
+        &(with("no-such-server") + "[probe]\nready = 'false'"),
+        &["a program is missing", "no-such-server"],
+    );
     is_not_tested(
         &(with("echo the port is taken; exit 3") + "[probe]\nready = 'false'"),
         &["exit code 3", "| the port is taken"],
@@ -134,4 +137,56 @@ fn scenario_that_needs_too_much_memory_is_refused() {
         "name = 'x'\n[workload]\nduration = '1h'\nclients = 1000\nops_per_second = 1000.0",
     );
     site.run(&RUN).assert(2, &["memory", "--memory-limit"]);
+}
+
+/// Regression: the server under `timeout` or `setsid` kept running, and the fault counted as done.
+#[test]
+fn kill_and_pause_reach_a_server_that_has_left_its_process_group() {
+    for (wrapper, fault) in [("timeout 600", "kill"), ("setsid -w", "pause")] {
+        let tick = "while sleep 0.02; do date +%s%N >> {name}.ticks; done";
+        let server = format!("[[process]]\nrun = \"{wrapper} sh -c '{tick}'; sleep 600\"\n");
+        let fault = format!("[[fault]]\nat = '500ms'\n{fault} = 'node(1)'\nfor = '1400ms'");
+        let site = site(&format!("promises = []\n{server}{CLIENT}"), &fault);
+        site.run(&RUN).assert(0, &["promises nothing"]);
+        let ticks = std::fs::read_to_string(site.path("n1.ticks")).unwrap();
+        let ticks: Vec<u64> = ticks.lines().map(|it| it.parse().unwrap()).collect();
+        // The run may end before the first tick after the fault.
+        let gap = ticks.windows(2).map(|it| it[1] - it[0]).max().unwrap();
+        assert!(
+            gap > 1_000_000_000 || ticks.last().unwrap() - ticks[0] < 1_400_000_000,
+            "{wrapper}"
+        );
+    }
+}
+
+/// Regression: a system that promised `linearizable` lost elements of a set, and exited with 0.
+#[test]
+fn strong_promise_covers_other_workloads() {
+    for (promise, workload) in [("linearizable", "set"), ("strict-serializable", "register")] {
+        let site = site(&format!("promises = ['{promise}']\n{SERVER}{CLIENT}"), "");
+        site.run(&[&RUN[..], &["--workload", workload]].concat()).assert(1, &["violated"]);
+    }
+}
+
+/// Regression: every guarantee held, although no `cas` had ever worked.
+#[test]
+fn operation_that_never_works_is_reported() {
+    let client = CLIENT.replace(
+        "sed -u '",
+        r#"sed -u '/"cas"/{s/.*/{"type":"error","code":0,"text":"typo"}/;b};"#,
+    );
+    let site =
+        site(&format!("promises = []\n{SERVER}{client}operations = ['read', 'write', 'cas']"), "");
+    site.run(&[&RUN[..], &["--rate-factor", "100"]].concat()).assert(2, &["no `cas`", "typo"]);
+}
+
+#[test]
+fn earlier_run_is_kept_and_two_commands_do_not_share_a_directory() {
+    let site = site(&format!("{SERVER}{CLIENT}"), "");
+    site.run(&RUN).assert(1, &[]);
+    site.run(&RUN).assert(1, &[]);
+    assert!(site.path("runs/plain/short/my system/1.1/history.jsonl").exists());
+    let other = std::fs::File::open(site.path("runs/plain/short/my system")).unwrap();
+    other.lock().unwrap();
+    site.run(&RUN).assert(2, &["another command writes to"]);
 }

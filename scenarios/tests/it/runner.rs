@@ -100,7 +100,7 @@ fn a_backend_that_loses_writes_is_found_out() {
         text.contains("linearizable              violated in 4 of 4 (expected: holds)"),
         "{text}"
     );
-    assert!(text.contains("replay: splitbrain replay test.toml --seed 1"), "{text}");
+    assert!(text.contains("replay: splitbrain replay test.toml --system kv --seed 1"), "{text}");
 }
 
 #[test]

@@ -77,6 +77,7 @@ fn cluster_stays_up_can_be_entered_and_ends() {
     site.run(&ping).assert(2, &[]);
 }
 
+#[expect(clippy::disallowed_methods, reason = "it waits for real processes")]
 fn wait_until(what: &str, is_done: impl Fn() -> bool) {
     let began = Instant::now();
     while !is_done() {
@@ -104,4 +105,14 @@ fn nothing_survives_a_killed_runner() {
     runner.kill().unwrap();
     runner.wait().unwrap();
     wait_until("the servers are gone", || count() == 0);
+}
+
+/// Regression: the run counted as a success.
+#[test]
+#[ignore = "long, needs servers"]
+fn partition_that_cuts_nothing_fails_the_run() {
+    let site = Site::new();
+    let fault = "[[fault]]\nat = '1s'\npartition = { isolate = 'all' }";
+    site.write("x.toml", &format!("name = 'x'\n[workload]\nduration = '2s'\nmin_ok = 1\n{fault}"));
+    site.run(&["run", "x.toml", "--system", "etcd"]).assert(1, &["affects no link"]);
 }

@@ -100,7 +100,7 @@ fn bad_seeds_are_refused() {
     refusal(&["run", "calm", "--seed", "1", "--seeds", "1..2"]);
     refusal(&["run", "calm", "--fencing", "raft"]);
     refusal(&["run", "calm", "--jobs", "0"]);
-    refusal(&["run"]);
+
     refusal(&["dance"]);
     let message = refusal(&["replay", "calm"]);
     assert_eq!(

@@ -175,10 +175,7 @@ fn disks_that_cannot_fail_like_that_are_refused() {
 #[test]
 fn storage_that_cannot_be_is_refused() {
     let table = [
-        (
-            "engine = \"leveldb\"",
-            "3: unknown engine \"leveldb\"; the engines are: memory, redb, sled, rocksdb",
-        ),
+        ("engine = \"leveldb\"", "3: engine is \"leveldb\"; allowed: memory, redb, sled, rocksdb"),
         ("segment_bytes = \"100B\"", "3: segment_bytes is 100B; allowed: 1KiB to 1GiB"),
         ("checkpoint_bytes = \"2GiB\"", "3: checkpoint_bytes is 2GiB; allowed: 1KiB to 1GiB"),
         ("log_retain_bytes = \"2GiB\"", "3: log_retain_bytes is 2GiB; allowed: 0B to 1GiB"),
@@ -186,7 +183,10 @@ fn storage_that_cannot_be_is_refused() {
             "checkpoint_bytes = \"8kb\"",
             "3: \"8kb\" is invalid; write a whole number of bytes such as \"8KiB\"",
         ),
-        ("checkpoint_bytes = 8192", "3: invalid type: integer `8192`"),
+        (
+            "checkpoint_bytes = 8192",
+            "3: checkpoint_bytes is 8192; allowed: a value of the type string",
+        ),
     ];
     refuses(&table, |line| format!("name = \"x\"\n[cluster]\n{line}\n"));
 }
@@ -197,7 +197,7 @@ fn workloads_that_cannot_do_what_is_asked_are_refused() {
         ("clients = 0", "3: clients is 0; allowed: 1 to 1000"),
         ("keys = 0", "3: keys is 0; allowed: 1 to 10000"),
         ("duration = \"0s\"", "3: duration is 0us; allowed: 1s to 1h"),
-        ("mix = {}", "3: mix is get 0, set 0, delete 0; allowed: get and set of 1"),
+        ("mix = {}", "3: mix is get 0, set 0, delete 0, cas 0; allowed: get and set of 1"),
         ("levels = {}", "3: levels is lease 0, quorum 0, local 0, replica 0; allowed"),
         ("keys = 1\nkeys = 2", "4: duplicate key"),
         ("kees = 1", "3: unknown field `kees`; allowed: `kind`, `clients`"),
@@ -261,7 +261,7 @@ fn expectations_that_no_run_can_meet_or_miss_are_refused() {
     let twice = [
         (
             "no_lost_write = \"any\"\nno-lost-write = \"holds\"",
-            "3: no_lost_write is named twice; remove one",
+            "4: no_lost_write is named twice; remove one",
         ),
         (
             "one_log = \"any\"\n[expect.epoch]\none_log = \"holds\"",

@@ -32,15 +32,12 @@ fn what_is_not_toml_is_refused_with_its_line() {
 
 #[test]
 fn unknown_fields_are_refused_with_the_allowed_ones() {
-    assert_eq!(
-        refusal("name = \"x\"\n\n[cluster]\nshard = 2\n"),
-        "bad.toml:4: unknown field `shard`; allowed: `shards`, `replication_factor`, `write_quorum`, \
-         `election_quorum`, `fencing`, `engine`, `segment_bytes`, `checkpoint_bytes`, `log_retain_bytes`, `nodes`, \
-         `session_timeout`, `lease_reads`, `grpc_links`, `vary_sizes`, `vary_addresses`"
-    );
+    assert!(refusal("name = \"x\"\n\n[cluster]\nshard = 2\n").starts_with(
+        "bad.toml:4: kv has no parameter `shard`; allowed: `shards`, `replication_factor`"
+    ));
     assert_eq!(
         refusal("name = \"x\"\n[workload]\nmix = { get = 1, put = 1 }"),
-        "bad.toml:3: unknown field `put`; allowed: `get`, `set`, `delete`"
+        "bad.toml:3: unknown field `put`; allowed: `get`, `set`, `delete`, `cas`"
     );
     assert!(refusal(&with_fault("at = \"1s\"\nkil = \"any\"")).starts_with(
         "bad.toml:4: unknown field `kil`; allowed: `at`, `when`, `after`, `start_by`, `until`"
@@ -52,7 +49,7 @@ fn unknown_fields_are_refused_with_the_allowed_ones() {
 fn values_of_the_wrong_shape_are_refused() {
     assert_eq!(
         refusal("name = \"x\"\n[cluster]\nfencing = \"raft\"\n"),
-        "bad.toml:3: unknown variant `raft`; allowed: `epoch` or `none`"
+        "bad.toml:3: kv has no variant \"raft\"; its variants are: epoch, none"
     );
     assert_eq!(
         refusal("name = \"x\"\n[workload]\nduration = \"30\"\n"),
@@ -64,11 +61,11 @@ fn values_of_the_wrong_shape_are_refused() {
     );
     assert_eq!(
         refusal("name = \"x\"\n[cluster]\nshards = \"two\"\n"),
-        "bad.toml:3: invalid type: string \"two\", expected u16"
+        "bad.toml:3: shards is \"two\"; allowed: a value of the type integer, such as 2"
     );
     assert_eq!(
         refusal(&with_fault("at = \"1s\"\npause = 3")),
-        "bad.toml:4: expected a target such as \"writer(0)\", or a list of them"
+        "bad.toml:4: expected a target such as \"leader\", or a list of them"
     );
 }
 
@@ -91,7 +88,7 @@ fn a_cluster_that_cannot_be_is_refused() {
     assert_eq!(cluster("shards = 0"), "bad.toml:3: shards is 0; allowed: 1 to 1024");
     assert_eq!(
         cluster("engine = \"leveldb\""),
-        "bad.toml:3: unknown engine \"leveldb\"; the engines are: memory, redb, sled, rocksdb"
+        "bad.toml:3: engine is \"leveldb\"; allowed: memory, redb, sled, rocksdb"
     );
     assert_eq!(cluster("nodes = 5"), "bad.toml:3: nodes is 5; allowed: 6 to 1000");
     assert_eq!(
@@ -106,7 +103,7 @@ fn a_workload_that_shows_nothing_is_refused() {
     assert_eq!(workload("clients = 0"), "bad.toml:3: clients is 0; allowed: 1 to 1000");
     assert_eq!(
         workload("mix = { get = 1 }"),
-        "bad.toml:3: mix is get 1, set 0, delete 0; allowed: get and set of 1 to 1000, delete of 0 to 1000 \
+        "bad.toml:3: mix is get 1, set 0, delete 0, cas 0; allowed: get and set of 1 to 1000, delete and cas of 0 to 1000 \
          (a run without reads or writes shows nothing)"
     );
     assert_eq!(
@@ -130,7 +127,7 @@ fn a_fault_has_one_start_one_kind_and_at_most_one_end() {
         refusal(&with_fault("at = \"1s\"\nafter = \"1 ok writes\"\nkill = \"any\"")),
         "bad.toml:2: a fault needs exactly one of at, when, after; it has at, after"
     );
-    let kinds = "partition, network, power_loss, kill, restart, stop, pause, suspend, clone, session_loss, replace_member, drain, reshard, remove_member, admin, lost_disks, lost_records, clock, slow_coordination, slow_disk, disk";
+    let kinds = "partition, network, power_loss, kill, restart, stop, pause, suspend, clone, clock, slow_disk, disk, session_loss, replace_member, drain, reshard, remove_member, admin, lost_disks, lost_records, slow_coordination";
     assert_eq!(
         refusal(&with_fault("at = \"1s\"")),
         format!("bad.toml:2: a fault needs exactly one of {kinds}; it has none")

@@ -1,5 +1,5 @@
-//! Tests of the simulated environment and of real nodes in it, of scenario files, and of the command
-//! line.
+//! Tests of the simulated environment and of real nodes in it, of scenario files, and of the
+//! command line.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![cfg(madsim)]
 

@@ -28,7 +28,7 @@ fn soaked(dir: &Path, found: &[(u64, &str)]) {
 }
 
 fn soaked_at(commit: &str, dir: &Path, found: &[(u64, &str)]) {
-    let version = format!("{{\"format\": 2, \"program\": \"{}\"}}", env!("CARGO_PKG_VERSION"));
+    let version = format!("{{\"format\": 3, \"program\": \"{}\"}}", env!("CARGO_PKG_VERSION"));
     fs::create_dir_all(dir).unwrap();
     fs::write(dir.join("version.json"), version).unwrap();
     for (seed, form) in found {

@@ -12,7 +12,7 @@ use regex::Regex;
 
 use super::definition::{Check, Lab, Part};
 use crate::files::entries;
-use crate::programs::{Ended, Programs, TEST_TIMEOUT};
+use crate::programs::{CHECKER_EXAMPLE, Ended, Programs, TEST_TIMEOUT};
 pub(super) use stories::{Story, drawn};
 
 /// A solution that is checked.
@@ -229,7 +229,7 @@ impl Solution<'_> {
             let path = format!("checker/testdata/{name}");
             let arguments = [guarantee, &path];
             let ended = self.programs.run(
-                ("splitbrain-checker", "example"),
+                ("splitbrain-checker", CHECKER_EXAMPLE),
                 &arguments,
                 &[],
                 TEST_TIMEOUT,

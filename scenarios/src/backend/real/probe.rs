@@ -46,9 +46,15 @@ impl Output {
 
     /// Whether the shell lacks a program, so that another attempt is useless.
     pub(super) fn is_hopeless(&self) -> bool {
-        let lacks = |line: &str| line.starts_with("sh: ") && line.ends_with("not found");
-        matches!(self.code, Some(126 | 127)) || self.stderr.lines().any(lacks)
+        matches!(self.code, Some(126 | 127)) || missing_program(&self.stderr).is_some()
     }
+}
+
+/// The line in which the shell reports a program that it cannot run. In a pipeline, the exit code
+/// does not show that.
+fn missing_program(stderr: &str) -> Option<&str> {
+    let lacks = |line: &str| line.ends_with("not found") || line.ends_with("Permission denied");
+    stderr.lines().find(|line| line.starts_with("sh: ") && lacks(line))
 }
 
 /// Why a cluster is not ready.
@@ -101,7 +107,13 @@ impl Prober<'_> {
             code: status.and_then(|status| status.code()),
             is_late: status.is_none(),
             stdout: tail(&stdout, 0, OUTPUT_BYTES_MAX),
-            how: process.last_words().filter(|_| status.is_some()).unwrap_or_else(hangs),
+            how: match missing_program(&stderr) {
+                Some(line) => format!(
+                    "a program is missing, so install it or correct its name{}",
+                    last_lines(line)
+                ),
+                None => process.last_words().filter(|_| status.is_some()).unwrap_or_else(hangs),
+            },
             stderr,
         }
     }

@@ -150,14 +150,18 @@ impl Process {
 }
 
 impl Drop for Process {
-    #[expect(clippy::disallowed_methods, reason = "it waits for real processes")]
     fn drop(&mut self) {
         self.signal(Signal::SIGKILL);
         let _ = self.child.wait();
-        // Those that it has started may hold a port or a file lock for another moment.
-        let began = Instant::now();
-        while self.is_alive() && began.elapsed() < KILL_TIMEOUT {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        wait_for_killed(|| self.is_alive());
+    }
+}
+
+/// Waits until killed processes are gone. They may hold a port or a file lock for another moment.
+#[expect(clippy::disallowed_methods, reason = "it waits for real processes")]
+pub(super) fn wait_for_killed(mut is_alive: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while is_alive() && began.elapsed() < KILL_TIMEOUT {
+        std::thread::sleep(Duration::from_millis(1));
     }
 }

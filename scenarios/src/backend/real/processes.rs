@@ -6,12 +6,16 @@ use std::io;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
+use nix::sys::signal::kill;
+use nix::unistd::Pid;
+
 use super::layout::Layout;
-use super::lock;
+
 use super::machines::{LinkChange, Machines, State};
-use super::process::{Process, Signal, open_log};
+use super::process::{Process, Signal, open_log, wait_for_killed};
 #[cfg(target_os = "linux")]
 use super::{disk, router::Router};
+use super::{lock, strays};
 use crate::cluster::Endpoint;
 use crate::system::Template;
 
@@ -21,7 +25,7 @@ pub(crate) struct Processes {
     #[cfg(target_os = "linux")]
     router: Option<Router>,
     #[cfg(target_os = "linux")]
-    _disks: Vec<disk::SmallDisk>,
+    disks: Vec<disk::SmallDisk>,
     layout: Arc<Layout>,
 }
 
@@ -34,7 +38,7 @@ impl Processes {
             #[cfg(target_os = "linux")]
             router: None,
             #[cfg(target_os = "linux")]
-            _disks: Vec::new(),
+            disks: Vec::new(),
             layout,
         })
     }
@@ -51,7 +55,9 @@ impl Processes {
         let hosts: Vec<_> = layout.hosts().map(|host| layout.ip(host)).collect();
         let router = Router::start(layout.ip(Endpoint::Clients), &hosts, seed);
         let router = router.map_err(|error| format!("cannot create the network: {error}"))?;
-        Ok(Self { router: Some(router), _disks: disks, ..Self::on_loopback(layout)? })
+        let mut processes = Self::on_loopback(layout)?;
+        (processes.router, processes.disks) = (Some(router), disks);
+        Ok(processes)
     }
 
     #[cfg(not(target_os = "linux"))]
@@ -82,6 +88,20 @@ impl Processes {
     pub(crate) fn id(&self, host: Endpoint) -> Option<u32> {
         Some(lock(&self.running).get(&host)?.first()?.id())
     }
+
+    /// Sends a signal to all processes of a host. Returns those outside of its groups.
+    fn signal_all(&self, host: Endpoint, processes: &[Process], signal: Signal) -> Vec<Pid> {
+        let groups: Vec<_> = processes.iter().map(|it| it.id().cast_signed()).collect();
+        let strays = strays::find(&self.layout.dir(host), &groups);
+        processes.iter().for_each(|it| it.signal(signal));
+        strays.into_iter().filter(|it| kill(*it, signal).is_ok()).collect()
+    }
+}
+
+impl Drop for Processes {
+    fn drop(&mut self) {
+        let _ = self.layout.hosts().try_for_each(|host| self.kill(host));
+    }
 }
 
 impl Machines for Processes {
@@ -92,6 +112,7 @@ impl Machines for Processes {
         let start = |(name, run): (Option<String>, _)| {
             let log = open_log(&self.layout.log(host, name.as_deref()))?;
             let mut command = self.layout.command(run, host, &[]);
+            command.env(strays::MARK, self.layout.dir(host));
             self.spawn_at(host, command.stdin(Stdio::null()).stdout(log.try_clone()?), log)
         };
         let started = self.commands(host).into_iter().map(start).collect::<io::Result<_>>();
@@ -102,12 +123,14 @@ impl Machines for Processes {
 
     fn kill(&self, host: Endpoint) -> Result<(), String> {
         let processes = lock(&self.running).remove(&host);
-        processes.iter().flatten().for_each(|process| process.signal(Signal::SIGKILL));
+        let strays =
+            self.signal_all(host, processes.as_deref().unwrap_or_default(), Signal::SIGKILL);
+        wait_for_killed(|| strays.iter().any(|it| strays::runs(*it)));
         Ok(())
     }
 
     fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), String> {
-        lock(&self.running).get(&host).into_iter().flatten().for_each(|it| it.signal(signal));
+        self.signal_all(host, lock(&self.running).get(&host).map_or(&[], Vec::as_slice), signal);
         Ok(())
     }
 

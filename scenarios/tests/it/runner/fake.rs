@@ -357,6 +357,7 @@ impl Ending for FakeCluster {
     }
 
     async fn inspect(&self, record: &RunRecorder, _has_recovered: bool) -> Vec<Failure> {
+        sleep(Duration::from_secs(2)).await;
         let mut states = Vec::new();
         for (&id, shard) in &self.state().shards {
             let (epoch, _, committed) = *shard.runs.last().unwrap();
@@ -367,7 +368,7 @@ impl Ending for FakeCluster {
                 committed,
                 digest: 0,
                 live: true,
-                quiet_ns: 60_000_000_000,
+                quiet_ns: 1_000_000_000,
             };
             states.push((shard.writer, log));
             states.extend(shard.members.iter().map(|node| (*node, state.clone())));
@@ -427,7 +428,7 @@ impl FakeClient {
             return Some(completion);
         }
         let version = shard.append();
-        if flaw != Flaw::LosesWrites || number % 50 != 0 {
+        if flaw != Flaw::LosesWrites || number % 20 != 0 {
             shard.values.insert(key, (invocation.value.clone(), version));
         }
         (completion.version, completion.token) = (Some(version), Some(version));

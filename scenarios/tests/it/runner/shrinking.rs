@@ -165,7 +165,7 @@ fn every_kind_of_failure_is_kept_and_tallied() {
         assert_eq!(tally.seeds, Some((101, 103)), "every second seed");
         let kinds: Vec<&String> = tally.kinds.keys().map(|(_, what)| what).collect();
         assert!(kinds.iter().all(|kind| kind.starts_with(what)), "{kinds:?}");
-        let dir = out.path().join("found/test-kv-epoch-101-abc");
+        let dir = out.path().join("found/test-epoch-101-abc");
         let finding = std::fs::read(dir.join("finding.json")).unwrap();
         let finding: Finding = serde_json::from_slice(&finding).unwrap();
         assert!(!finding.why.is_empty() && finding.what.starts_with(what));
@@ -202,7 +202,7 @@ fn a_soak_that_is_stopped_ends_in_the_middle_of_shrinking_and_keeps_what_it_has(
     let backend = FakeBackend(Flaw::LosesWrites);
     let tally = soak::soak(&backend, &plan, &stop, &|_| {}).unwrap();
     assert_eq!((tally.runs, tally.found), (1, 1));
-    let dir = out.path().join("found/test-kv-epoch-101-abc");
+    let dir = out.path().join("found/test-epoch-101-abc");
     assert!(subject("kv").load(&dir.join("shrunk.toml")).is_ok());
     let found = std::fs::read_dir(out.path().join("found")).unwrap();
     assert_eq!(found.count(), 1, "nothing unfinished stays behind");

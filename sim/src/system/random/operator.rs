@@ -78,8 +78,8 @@ impl Draw<'_> {
         (faults, others)
     }
 
-    /// Schedules a loss that hits `delay` milliseconds after its start, often right after a command.
-    /// `None` if the workload is too short.
+    /// Schedules a loss that hits `delay` milliseconds after its start, often right after a
+    /// command. `None` if the workload is too short.
     fn disaster(&mut self, fault: Fault, delay: u64) -> Option<ScheduledFault> {
         let hits = SECOND_MS + delay..self.latest_ms.checked_sub(OUTAGE_MS_MAX)?;
         if hits.is_empty() {
