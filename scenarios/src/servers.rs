@@ -99,7 +99,8 @@ impl Servers {
         self.layout.log(Node(node), None)
     }
 
-    /// Id of the first process of a node, unless it was killed.
+    /// Id of the first process of a node, unless it was killed. That is a shell, unless the command
+    /// begins with `exec`.
     #[must_use]
     pub fn process_id(&self, node: u64) -> Option<u32> {
         self.processes.id(Node(node))

@@ -91,7 +91,8 @@ impl ClientProcess {
         let seed = stream(self.layout.seed(), "client", self.session).random::<u32>();
         let mut command = self.layout.command(run, self.node, &[("seed", seed.to_string())]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let log = open_log(&self.layout.log(Endpoint::Clients, Some(&self.session.to_string())))?;
+        let name = format!("{}-{}", self.session, self.node);
+        let log = open_log(&self.layout.log(Endpoint::Clients, Some(&name)))?;
         let mut process = Process::with_log(&mut command, log)?;
         let (stdin, stdout) = (process.child().stdin.take(), process.child().stdout.take());
         let requests = Sender::from_owned_fd(stdin.expect("it is a pipe").into())?;

@@ -40,13 +40,15 @@ fn our_store_keeps_its_promises_and_its_messages_are_recorded() {
 #[ignore = "long, needs Docker"]
 fn our_store_keeps_its_promises_in_containers() {
     let program = std::path::Path::new(env!("CARGO_BIN_EXE_splitbrain"));
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../docker/offline-images.sh");
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+    let script = format!("{root}/docker/offline-images.sh");
     let images = Command::new(script).arg("--binary").arg(program.with_file_name("kv")).output();
     assert!(images.as_ref().unwrap().status.success(), "{images:?}");
     let dir = tempfile::tempdir().unwrap();
     let mut run = Command::new(program);
     run.args(["run", "writer-isolated", "pause-past-lease", "writer-cut-from-coordination"]);
-    run.args(["--system", "kv", "--backend", "docker", "--jobs", "3"]).current_dir(&dir);
+    run.args(["--system", "kv", "--backend", "docker", "--jobs", "3"]);
+    run.arg("--out").arg(dir.path()).current_dir(root); // There, `.env` names the images.
     let output = run.output().unwrap();
     assert!(
         output.status.success(),
@@ -61,6 +63,10 @@ fn system_of_the_tutorial_works() {
     let site = Site::new();
     site.write("nats.toml", include_str!("../../../examples/nats/nats.toml"));
     site.write("client.py", include_str!("../../../examples/nats/client.py"));
+    // The package may be installed where only the user of the tests can read it.
+    let copy = "import nats, shutil; shutil.copytree(nats.__path__[0], 'nats')";
+    let copied = Command::new("python3").args(["-c", copy]).current_dir(site.path("")).status();
+    assert!(copied.unwrap().success());
     site.batches(&["leader-isolated", "--system", "nats.toml"]);
 }
 

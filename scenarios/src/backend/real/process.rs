@@ -122,7 +122,8 @@ impl Process {
 
     /// Whether the process, or one that it has started, is still there.
     pub fn is_alive(&mut self) -> bool {
-        self.ended().is_none() || killpg(self.group(), None).is_ok()
+        self.ended().is_none()
+            || (killpg(self.group(), None).is_ok() && !super::strays::has_ended(self.group()))
     }
 
     /// The end of what the process has logged.

@@ -13,9 +13,25 @@ pub(super) const MARK: &str = "SPLITBRAIN_HOST";
 /// Parent and group of a process that runs.
 fn family(process: i32) -> Option<(i32, i32)> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
-    fields.next().filter(|state| *state != "Z")?;
-    Some((fields.next()?.parse().ok()?, fields.next()?.parse().ok()?))
+    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+    let [state, parent, group, ..] = fields[..] else { return None };
+    // The first thread may be a zombie while others still hold the files.
+    let has_ended = state == "Z" && fields.get(17).is_none_or(|threads| *threads == "1");
+    Some((parent.parse().ok()?, group.parse().ok()?)).filter(|_| !has_ended)
+}
+
+/// Parent and group of each process that runs, if this machine shows them.
+fn all() -> Option<BTreeMap<i32, (i32, i32)>> {
+    // The numbers in the /proc of another PID namespace are those of other processes.
+    fs::read_link("/proc/self").ok().filter(|it| it == Path::new(&Pid::this().to_string()))?;
+    let entries = fs::read_dir("/proc").ok()?.flatten();
+    let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    Some(ids.filter_map(|id| Some((id, family(id)?))).collect())
+}
+
+/// Whether a group has only zombies. The first process of a container may never collect them.
+pub(super) fn has_ended(group: Pid) -> bool {
+    all().is_some_and(|all| all.values().all(|(_, it)| *it != group.as_raw()))
 }
 
 /// Whether a process has not ended.
@@ -26,13 +42,7 @@ pub(super) fn runs(process: Pid) -> bool {
 /// Finds the processes outside of `groups` that descend from one inside, or that have the mark of
 /// the host. A daemon has lost its ancestors, and some servers overwrite their environment.
 pub(super) fn find(host: &Path, groups: &[i32]) -> Vec<Pid> {
-    // The numbers in the /proc of another PID namespace are those of other processes.
-    if !fs::read_link("/proc/self").is_ok_and(|it| it == Path::new(&Pid::this().to_string())) {
-        return Vec::new();
-    }
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let all: BTreeMap<i32, _> = ids.filter_map(|id| Some((id, family(id)?))).collect();
+    let all = all().unwrap_or_default();
     let mark = format!("{MARK}={}", host.display());
     let is_marked = |id: &i32| {
         let variables = fs::read(format!("/proc/{id}/environ")).unwrap_or_default();
