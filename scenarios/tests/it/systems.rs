@@ -18,7 +18,7 @@ fn known_results_come_out() {
     assert!(violates(&batches[2], "no_lost_write"));
     let index = std::fs::read_to_string(site.path("runs/index.html")).unwrap();
     for link in index.split("href=\"").skip(1).filter_map(|it| it.split('"').next()) {
-        assert!(link.starts_with('#') || site.path("runs").join(link).exists(), "{link}");
+        assert!(link.starts_with("data:") || site.path("runs").join(link).exists(), "{link}");
     }
 
     let batches = site.batches(&["follower-isolated", "--system", "zookeeper"]);
