@@ -12,6 +12,7 @@ use crate::{
     invariants::{Bank, Counter, Set},
     limits::Limits,
     linearizable::{Kv, Linearizable, Mutex, Registers},
+    maelstrom::{FINAL_READ, Promise},
     node_events::NodeEvent,
     text::counted,
     transactions::{Consistency, ListAppend, RwRegister},
@@ -41,6 +42,20 @@ pub enum ModelName {
     ListAppend,
     /// Transactions that write registers and read them.
     RwRegister,
+    /// Maelstrom's `echo`.
+    Echo,
+    /// Maelstrom's `unique-ids`: generate.
+    UniqueIds,
+    /// Maelstrom's `broadcast` and `g-set`: broadcast or add, read, final-read.
+    #[value(alias = "g-set")]
+    Broadcast,
+    /// Maelstrom's `g-counter` and `pn-counter`: add, read, final-read.
+    #[value(alias = "g-counter")]
+    PnCounter,
+    /// Maelstrom's `lin-kv`: read, write, cas, final-read.
+    LinKv,
+    /// Maelstrom's `kafka`: send, poll, final-poll, commit_offsets, list_committed_offsets.
+    Kafka,
 }
 
 /// What to check.
@@ -145,31 +160,40 @@ fn analyse(
         not_checked: Vec::new(),
     };
     let consistency = options.consistency.unwrap_or_default();
-    let check: &dyn Check = match model {
+    let promises = model.promises().iter().map(|it| it as &dyn Check);
+    let check: Option<&dyn Check> = match model {
+        ModelName::LinKv => Some(&Registers),
         _ if is_register
             && options.model.is_some()
             && options.guarantees.is_empty()
             && events.is_none() =>
         {
-            &Registers
+            Some(&Registers)
         }
         _ if is_register => {
             check_guarantees(&mut analysis, history, events, options).map_err(invalid)?;
             return Ok(analysis);
         }
         ModelName::Register | ModelName::CasRegister | ModelName::Kv => {
-            &Linearizable(Kv::default())
+            Some(&Linearizable(Kv::default()))
         }
-        ModelName::Mutex => &Linearizable(Mutex),
-        ModelName::Set => &options.set,
-        ModelName::Counter => &Counter,
-        ModelName::Bank => &options.bank,
-        ModelName::ListAppend => &ListAppend(consistency),
-        ModelName::RwRegister => &RwRegister(consistency),
+        ModelName::Mutex => Some(&Linearizable(Mutex)),
+        ModelName::Set => Some(&options.set),
+        ModelName::Counter => Some(&Counter),
+        ModelName::Bank => Some(&options.bank),
+        ModelName::ListAppend => Some(&ListAppend(consistency)),
+        ModelName::RwRegister => Some(&RwRegister(consistency)),
+        ModelName::Echo
+        | ModelName::UniqueIds
+        | ModelName::Broadcast
+        | ModelName::PnCounter
+        | ModelName::Kafka => None,
     };
-    options.limits.progress.set(format!("checking {}", check.name()));
-    let checked = check.check_within(history, &options.limits).map_err(invalid)?;
-    analysis.verdicts.push(Named { guarantee: check.name().to_owned(), checked });
+    for check in check.into_iter().chain(promises) {
+        options.limits.progress.set(format!("checking {}", check.name()));
+        let checked = check.check_within(history, &options.limits).map_err(invalid)?;
+        analysis.verdicts.push(Named { guarantee: check.name().to_owned(), checked });
+    }
     Ok(analysis)
 }
 
@@ -271,7 +295,10 @@ impl Options {
         let is_other = |it: &Guarantee| !is_search || *it != Guarantee::Linearizable;
         let is_transactional = matches!(model, ModelName::ListAppend | ModelName::RwRegister);
         let flags = [
-            ("--guarantee", !is_register && self.guarantees.iter().any(is_other)),
+            (
+                "--guarantee",
+                (!is_register || model == ModelName::LinKv) && self.guarantees.iter().any(is_other),
+            ),
             ("--initial", !is_register && !history.reading().initial.is_null()),
             ("--consistency", !is_transactional && self.consistency.is_some()),
             ("--forbid-stale", model != ModelName::Set && self.set.forbids_stale),
@@ -293,13 +320,36 @@ impl ModelName {
             Self::Set | Self::Counter => &["add", "read"],
             Self::Bank => &["transfer", "read"],
             Self::ListAppend | Self::RwRegister => &["txn", "read", "write"],
+            Self::Echo => &["echo"],
+            Self::UniqueIds => &["generate"],
+            Self::Broadcast => &["broadcast", "add", "read", FINAL_READ],
+            Self::PnCounter => &["add", "read", FINAL_READ],
+            Self::LinKv => &["read", "write", "cas", FINAL_READ],
+            Self::Kafka => {
+                &["send", "poll", "final-poll", "commit_offsets", "list_committed_offsets"]
+            }
+        }
+    }
+
+    /// The promises of a workload of Maelstrom; none for other models.
+    pub fn promises(self) -> &'static [Promise] {
+        match self {
+            Self::Echo => &[Promise::Echo],
+            Self::UniqueIds => &[Promise::UniqueIds],
+            Self::Broadcast => {
+                &[Promise::NoLostElement, Promise::AllNodesConverge, Promise::NoInventedElement]
+            }
+            Self::PnCounter => &[Promise::FinalCount, Promise::PossibleCounts],
+            Self::LinKv => &[Promise::TruthfulErrors],
+            Self::Kafka => &[Promise::ConsistentLog, Promise::CommittedOffsets],
+            _ => &[],
         }
     }
 
     /// Whether the history is one of registers. Without appends, a key-value store is.
     pub(crate) fn is_of_registers(self, history: &History) -> bool {
         match self {
-            Self::Register | Self::CasRegister => true,
+            Self::Register | Self::CasRegister | Self::LinKv => true,
             Self::Kv => !history.has("append"),
             _ => false,
         }
@@ -309,7 +359,11 @@ impl ModelName {
     fn infer(history: &History) -> Result<Self, Error> {
         let operations = || history.operations().iter();
         let has = |f| history.has(f);
-        let results = || operations().filter(|it| it.f() == "read").filter_map(Operation::output);
+        let results = || {
+            operations()
+                .filter(|it| matches!(it.f(), "read" | FINAL_READ))
+                .filter_map(Operation::output)
+        };
         let result = results().find(|value| !value.is_null());
         let has_steps =
             |it: &Operation| it.input().is_transaction() && it.input().as_list() != Some(&[]);
@@ -324,6 +378,7 @@ impl ModelName {
             in_file(history, format!("the operations fit both {one} and {other}; pass --model"))
         };
         Ok(match if has_steps(first) { "txn" } else { first.f() } {
+            "write" | "cas" if has(FINAL_READ) => Self::LinKv,
             "write" | "delete" | "cas" | "get" | "put" if has("cas") => Self::CasRegister,
             "write" | "delete" | "get" | "put" | "append" if has("append") || has("get") => {
                 Self::Kv
@@ -331,7 +386,13 @@ impl ModelName {
             "write" | "delete" | "put" => Self::Register,
             "acquire" | "release" => Self::Mutex,
             "transfer" => Self::Bank,
+            "echo" => Self::Echo,
+            "generate" => Self::UniqueIds,
+            "broadcast" => Self::Broadcast,
+            "send" | "poll" | "list_committed_offsets" if has("final-poll") => Self::Kafka,
             "add" => match result {
+                Some(Value::List(_)) if has(FINAL_READ) => Self::Broadcast,
+                Some(_) if has(FINAL_READ) => Self::PnCounter,
                 Some(Value::List(_)) => Self::Set,
                 Some(_) => Self::Counter,
                 None if first.input().as_i64().is_none() => Self::Set,

@@ -173,7 +173,7 @@ impl History {
         self.intern_values();
     }
 
-    fn with_operations(&self, operations: Vec<Operation>) -> Self {
+    pub(crate) fn with_operations(&self, operations: Vec<Operation>) -> Self {
         Self {
             by_key: by_key(&operations, self.keys.len()),
             operations,
@@ -181,6 +181,11 @@ impl History {
             reading: self.reading.clone(),
             source: self.source.clone(),
         }
+    }
+
+    pub(crate) fn with_failed_cas(mut self, meaning: FailedCas) -> Self {
+        self.reading.failed_cas = Some(meaning);
+        self
     }
 
     /// The history with independent keys, if its values may be `[key, value]` and were not split.

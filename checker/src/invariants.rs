@@ -16,10 +16,14 @@ use crate::{
 
 /// The first example of each kind of anomaly, and the number of all.
 #[derive(Default)]
-struct Tally<'h>(Map<&'static str, (usize, String, Vec<&'h Operation>)>);
+pub(crate) struct Tally<'h>(Map<&'static str, (usize, String, Vec<&'h Operation>)>);
 
 impl<'h> Tally<'h> {
-    fn add(&mut self, name: &'static str, example: impl FnOnce() -> (String, Vec<&'h Operation>)) {
+    pub(crate) fn add(
+        &mut self,
+        name: &'static str,
+        example: impl FnOnce() -> (String, Vec<&'h Operation>),
+    ) {
         let new = || {
             let (why, operations) = example();
             (0, why, operations)
@@ -29,7 +33,12 @@ impl<'h> Tally<'h> {
 
     /// The anomalies in the order of `kinds`, each a name and whether it is forbidden. `unit` is
     /// what was counted, in the plural.
-    fn anomalies(mut self, history: &History, kinds: &[(&str, bool)], unit: &str) -> Vec<Anomaly> {
+    pub(crate) fn anomalies(
+        mut self,
+        history: &History,
+        kinds: &[(&str, bool)],
+        unit: &str,
+    ) -> Vec<Anomaly> {
         let anomaly = |&(name, forbidden): &(&str, bool)| {
             let (count, mut why, operations) = self.0.swap_remove(name)?;
             if count > 1 {

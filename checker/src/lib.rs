@@ -43,6 +43,7 @@
 //! | check linearizability | [`Registers`], or [`Linearizable`] with [`Kv`], [`Mutex`] or your [`Model`] |
 //! | check transactions | [`ListAppend`], [`RwRegister`] |
 //! | check a set, a counter or a bank | [`Set`], [`Counter`], [`Bank`] |
+//! | check a workload of Maelstrom | [`maelstrom::Promise`] |
 //! | check a promise of your own | [`Check`] |
 //! | check session and quorum guarantees, also with the events of nodes | [`check_all`] |
 //! | do what the program `checker` does | [`Analysis`], [`report`] |
@@ -63,7 +64,9 @@ pub mod history;
 pub mod invariants;
 pub mod limits;
 pub mod linearizable;
+pub mod maelstrom;
 mod map;
+pub mod messages;
 pub mod node_events;
 pub mod phantom;
 pub mod quorum;

@@ -79,6 +79,14 @@ impl Value {
         }
     }
 
+    /// The entries of a map, sorted by key.
+    pub fn as_map(&self) -> Option<&[(Self, Self)]> {
+        match self {
+            Self::Map(entries) => Some(entries),
+            _ => None,
+        }
+    }
+
     /// The elements of a list of two.
     pub fn as_pair(&self) -> Option<(&Self, &Self)> {
         match self.as_list()? {

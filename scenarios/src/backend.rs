@@ -1,11 +1,13 @@
 //! Backends: where a system runs.
 //!
 //! A [`Backend`] starts a cluster, takes it through the phases of a [`Run`](crate::run::Run), and
-//! removes it. `backend/real.rs` does that for system files. The simulator of our store is a
-//! backend in the crate `sim`.
+//! removes it. `backend/real.rs` does that for system files, and `backend/stdio.rs` for programs
+//! on pipes. The simulator of our store is a backend in the crate `sim`.
 
 #[cfg(not(madsim))]
 pub mod real;
+#[cfg(not(madsim))]
+pub mod stdio;
 
 use crate::result::RunResult;
 use crate::scenario::{Fault, FaultKind, Scenario};

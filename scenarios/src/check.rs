@@ -3,11 +3,13 @@
 use std::fmt;
 use std::str::FromStr;
 
+use checker::maelstrom::Promise;
 use checker::{Consistency, Guarantee};
 use clap::ValueEnum as _;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::problem::listed;
+use crate::statistics::Limit;
 
 /// What a verdict is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -19,6 +21,10 @@ pub enum Check {
     Set,
     /// Transactions have this level of isolation.
     Isolation(Consistency),
+    /// A promise of a workload of Maelstrom.
+    Promise(Promise),
+    /// A limit on the statistics of a run.
+    Limit(Limit),
 }
 
 impl Check {
@@ -33,7 +39,14 @@ impl Check {
 
     fn all() -> impl Iterator<Item = Self> {
         let levels = Consistency::value_variants().iter().copied().map(Self::Isolation);
-        Guarantee::ALL.into_iter().map(Self::Register).chain([Self::Set]).chain(levels)
+        let of_programs =
+            Promise::ALL.map(Self::Promise).into_iter().chain(Limit::ALL.map(Self::Limit));
+        Guarantee::ALL
+            .into_iter()
+            .map(Self::Register)
+            .chain([Self::Set])
+            .chain(levels)
+            .chain(of_programs)
     }
 
     /// Whether a system that promises this check promises the other one, too.
@@ -58,7 +71,15 @@ impl Check {
             Self::Register(guarantee) => guarantee.name(),
             Self::Set => "set",
             Self::Isolation(level) => level.name(),
+            Self::Promise(promise) => promise.name(),
+            Self::Limit(limit) => limit.name(),
         }
+    }
+
+    /// Whether it closes a gap in the checks of Maelstrom.
+    #[must_use]
+    pub fn is_strict(self) -> bool {
+        matches!(self, Self::Promise(promise) if promise.is_strict())
     }
 }
 

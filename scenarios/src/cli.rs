@@ -5,6 +5,8 @@
 //! must hold could not be checked.
 
 mod history;
+#[cfg(not(madsim))]
+mod program;
 mod replay;
 mod run;
 mod seeds;
@@ -12,6 +14,8 @@ mod selection;
 mod shrink;
 mod soak;
 mod stop;
+#[cfg(not(madsim))]
+mod test;
 #[cfg(not(madsim))]
 mod up;
 
@@ -88,6 +92,12 @@ enum Command {
         #[command(flatten)]
         flags: run::Flags,
     },
+    /// Test a node that speaks over stdin and stdout, with the flags of Maelstrom
+    ///
+    /// Example: splitbrain test -w broadcast --bin ./node.py --node-count 5 --nemesis partition
+    #[cfg(not(madsim))]
+    #[command(after_help = EXIT_CODES)]
+    Test(Box<test::Flags>),
     /// List the shipped scenarios and systems
     List {
         /// List this suite [default: common; kv in the simulator]
@@ -120,18 +130,18 @@ enum Command {
     /// Show an acknowledged write that is lost, and why (simulator)
     #[command(hide = cfg!(not(madsim)))]
     Demo,
-    /// Run one seed, and print its timeline with the verdicts and their evidence (simulator)
+    /// Run one seed, and print its timeline with the verdicts and their evidence
     #[command(
         after_help = "Exit codes: 0 every guarantee holds, 1 one is violated or the run failed, \
                             2 usage or unreadable input, 3 one could not be checked."
     )]
     Replay(replay::ReplayFlags),
-    /// Reduce a failing run to a small scenario file that violates the same guarantee (simulator)
+    /// Reduce a failing run to a small scenario file that violates the same guarantee
     #[command(
         after_help = "Exit codes: 0 the file is written, 2 usage, unreadable input, or nothing is violated."
     )]
     Shrink(shrink::ShrinkFlags),
-    /// Run new seeds until stopped, and keep a small scenario for each failure (simulator)
+    /// Run new seeds until stopped, and keep a small scenario for each failure
     #[command(after_help = OF_SOAKS)]
     Soak(soak::SoakFlags),
     /// Merge the findings of several soaks: one line for each type of failure
@@ -158,6 +168,8 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
             &run::Flags::from_arg_matches(&matches).unwrap_or_else(|it| it.exit()),
         ),
         Some(Command::Run { scenarios, flags }) => run::run(host, &scenarios, &flags),
+        #[cfg(not(madsim))]
+        Some(Command::Test(flags)) => test::run(*flags),
         Some(Command::List { suite, json }) => list(host, suite, json),
         Some(Command::Show { name }) => show(&name),
         #[cfg(not(madsim))]
@@ -170,13 +182,9 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
         Some(Command::Keep(flags)) => up::keep(&flags),
         Some(Command::History(command)) => Ok(history::run(command)),
         Some(Command::Demo) => simulator(host, "demo").and_then(|it| it.demo()).map(exit_code),
-        Some(Command::Replay(flags)) => {
-            simulator(host, "replay").and_then(|it| replay::run(it, &flags))
-        }
-        Some(Command::Shrink(flags)) => {
-            simulator(host, "shrink").and_then(|it| shrink::run(it, &flags))
-        }
-        Some(Command::Soak(flags)) => simulator(host, "soak").and_then(|it| soak::run(it, &flags)),
+        Some(Command::Replay(flags)) => replay::run(host, &flags),
+        Some(Command::Shrink(flags)) => shrink::run(host, &flags),
+        Some(Command::Soak(flags)) => soak::run(host, &flags),
         Some(Command::Merge(flags)) => soak::merge(&flags),
     };
     done.unwrap_or_else(|error| {
@@ -193,8 +201,8 @@ fn exit_code(outcome: Outcome) -> ExitCode {
 fn simulator(host: Host, command: &str) -> Result<&'static dyn Simulator, Error> {
     host.ok_or_else(|| {
         Error::Usage(format!(
-            "`{command}` needs runs that a seed repeats, which those of real servers are not; use `run --seeds`, \
-             or `cargo sim {command}` for the store kv in its simulator"
+            "`{command}` needs runs that a seed repeats, which those of real servers are not; name a node with --bin, \
+             or use `cargo sim {command}` for the store kv in its simulator"
         ))
     })
 }

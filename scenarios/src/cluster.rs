@@ -162,7 +162,7 @@ impl Invocation {
     #[must_use]
     pub fn is_read(&self) -> bool {
         let first = || self.value.as_list()?.first()?.as_list()?.first()?.as_str();
-        self.function == Function::Read || (self.function == Function::Txn && first() == Some("r"))
+        self.function.is_read() || (self.function == Function::Txn && first() == Some("r"))
     }
 }
 

@@ -115,6 +115,9 @@ pub enum Error {
     /// This machine cannot start a cluster.
     #[error("{0}")]
     Backend(String),
+    /// A program cannot run in virtual time, for this reason.
+    #[error("{0}; only `run` and `test` work without it, with --real-time")]
+    NeedsRealTime(String),
     /// Ctrl-C or SIGTERM interrupted the program.
     #[error("interrupted: all started processes are removed")]
     Interrupted,
@@ -132,7 +135,7 @@ pub enum Error {
 #[derive(Debug, thiserror::Error)]
 pub enum SoakDirError {
     /// It is not the directory of a soak.
-    #[error("{} is no directory of a soak: it has no version.json; name a directory that `cargo sim soak --out` wrote", dir.display())]
+    #[error("{} is no directory of a soak: it has no version.json; name a directory that `soak --out` wrote", dir.display())]
     NoVersion {
         /// The directory.
         dir: PathBuf,

@@ -19,15 +19,18 @@
 //! | `workload.rs`, `nemesis.rs` | the operations of the clients; the faults |
 //! | `record.rs`, `messages.rs` | the history and the nodes' events, in one order; their messages |
 //! | `run.rs`, `result.rs` | one run, from the first operation to the final reads; its result |
-//! | `backend.rs` | where a system runs: processes in namespaces or on loopback, and containers |
+//! | `backend.rs` | where a system runs: processes in namespaces or on loopback, containers, or programs on pipes |
 //! | `servers.rs` | servers for other tests, without a scenario |
 //! | `client.rs` | clients of real servers: built in, or a program that speaks JSON |
+//! | `protocol.rs` | the requests, replies and error codes of Maelstrom, which both kinds of programs speak |
+//! | `statistics.rs`, `cause.rs`, `repeat.rs` | of nodes on pipes: their numbers; why a value is missing; whether a run repeats |
 //! | `runner.rs`, `run_dir.rs` | many runs at the same time, with checks; the directory of a run |
 //! | `summary.rs`, `matrix.rs` | results of many runs; the same as one page |
 //! | `timeline.rs`, `shrink.rs`, `soak.rs` | what a backend offers whose runs can be repeated |
 //! | `cli.rs` | the command line |
 
 pub mod backend;
+mod cause;
 pub mod check;
 pub mod cli;
 #[cfg(not(madsim))]
@@ -38,7 +41,10 @@ pub mod matrix;
 pub mod messages;
 pub mod nemesis;
 pub mod problem;
+#[cfg(not(madsim))]
+mod protocol;
 pub mod record;
+pub mod repeat;
 pub mod result;
 pub mod run;
 pub mod run_dir;
@@ -49,6 +55,7 @@ pub mod seed;
 pub mod servers;
 pub mod shrink;
 pub mod soak;
+pub mod statistics;
 pub mod summary;
 pub mod system;
 pub mod timeline;

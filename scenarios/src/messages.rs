@@ -1,49 +1,11 @@
 //! Messages between the nodes of a run, for the diagram of its report.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+pub use checker::messages::{Loss, Message, Party, Printed};
 
-/// One line of `messages.jsonl`, as `checker/FORMAT.md` describes it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Message {
-    /// Time in nanoseconds at which it was sent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sent: Option<u64>,
-    /// Time of its arrival.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub received: Option<u64>,
-    /// The sender.
-    pub from: u64,
-    /// The receiver.
-    pub to: u64,
-    /// The epoch or term of the sender.
-    #[serde(default)]
-    pub epoch: u64,
-    /// Its content in a few words.
-    pub text: Cow<'static, str>,
-    /// First and last offset of the log entries that it is about.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub entries: Option<(u64, u64)>,
-}
-
-impl Message {
-    /// Lets the times count from another origin. Returns `None` if the message is older.
-    #[must_use]
-    pub fn since(self, origin: u64) -> Option<Self> {
-        let shifted = |time: u64| time.saturating_sub(origin);
-        let is_newer = self.sent.or(self.received) >= Some(origin);
-        is_newer.then(|| Self {
-            sent: self.sent.map(shifted),
-            received: self.received.map(shifted),
-            ..self
-        })
-    }
-
-    fn is_same(&self, other: &Self) -> bool {
-        (self.epoch, self.entries, &self.text) == (other.epoch, other.entries, &other.text)
-    }
+fn is_same(one: &Message, other: &Message) -> bool {
+    (one.epoch, one.entries, &one.text) == (other.epoch, other.entries, &other.text)
 }
 
 /// Combines what senders and receivers recorded, in the order of their times. Leaves out heartbeats
@@ -52,13 +14,13 @@ impl Message {
 pub fn pair(recorded: &[Message], heartbeat: Option<&str>) -> Vec<Message> {
     let mut messages: Vec<Message> = Vec::new();
     // Indexes of the messages that have not arrived, by link.
-    let mut in_flight: BTreeMap<(u64, u64), Vec<usize>> = BTreeMap::new();
+    let mut in_flight: BTreeMap<(&Party, &Party), Vec<usize>> = BTreeMap::new();
     for one in recorded {
-        let in_flight = in_flight.entry((one.from, one.to)).or_default();
+        let in_flight = in_flight.entry((&one.from, &one.to)).or_default();
         if one.received.is_some() {
             // Of equal messages, earlier ones are more likely to be lost.
             let mut newest_first = in_flight.iter().enumerate().rev();
-            let sent = newest_first.find(|(_, index)| messages[**index].is_same(one));
+            let sent = newest_first.find(|(_, index)| is_same(&messages[**index], one));
             if let Some(place) = sent.map(|(place, _)| place) {
                 messages[in_flight.remove(place)].received = one.received;
             }
@@ -67,14 +29,14 @@ pub fn pair(recorded: &[Message], heartbeat: Option<&str>) -> Vec<Message> {
             messages.push(one.clone());
         }
     }
-    let mut last: BTreeMap<(u64, u64), Message> = BTreeMap::new();
+    let mut last: BTreeMap<(Party, Party), Message> = BTreeMap::new();
     messages.retain(|message| {
         let has_arrived = message.received.is_some();
         let is_heartbeat = Some(&*message.text) == heartbeat;
         if is_heartbeat && has_arrived {
             return false;
         }
-        let last = last.insert((message.from, message.to), message.clone());
+        let last = last.insert((message.from.clone(), message.to.clone()), message.clone());
         last.is_none_or(|last| last.text != message.text || last.received.is_some() != has_arrived)
     });
     messages

@@ -381,8 +381,7 @@ impl Nemesis {
                     down.contains(&it) || cut.contains(&(node, it)) || cut.contains(&(it, node))
                 })
             };
-            let nodes = 1..=u64::from(self.scenario.cluster.nodes);
-            Some(nodes.filter(is_without).collect())
+            Some(self.scenario.nodes().filter(is_without).collect())
         };
         let between_nodes = |(from, to): &(Endpoint, Endpoint)| Some((from.node()?, to.node()?));
         let links = NodeEventKind::Links {

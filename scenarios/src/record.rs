@@ -12,8 +12,9 @@ use serde_json::Value;
 
 use crate::cluster::{Cluster, Completion, Invocation};
 use crate::messages::Message;
-use crate::scenario::{Counted, Function, Scenario, Start, Target, Trigger};
+use crate::scenario::{Counted, Scenario, Start, Target, Trigger};
 use crate::units::nanoseconds;
+use crate::workload::Keys;
 
 /// Recorder of one run.
 pub struct RunRecorder {
@@ -21,6 +22,7 @@ pub struct RunRecorder {
     /// Start of the workload. All recorded times count from there.
     origin: Duration,
     state: Mutex<State>,
+    keys: Mutex<Keys>,
 }
 
 #[derive(Default)]
@@ -83,7 +85,12 @@ impl RunRecorder {
             _ => None,
         });
         let state = State { watches: triggers.collect(), ..State::default() };
-        let record = Self { origin: cluster.now(), cluster, state: Mutex::new(state) };
+        let record = Self {
+            origin: cluster.now(),
+            cluster,
+            state: Mutex::new(state),
+            keys: Mutex::new(Keys::new(scenario)),
+        };
         record.collect();
         // Earlier events trigger nothing.
         record.state().watches.iter_mut().for_each(|watch| watch.is_seen = false);
@@ -101,6 +108,11 @@ impl RunRecorder {
         let mut state = self.state();
         state.next_value += 1;
         state.next_value
+    }
+
+    /// The numbered keys that all sessions share.
+    pub(crate) fn keys(&self) -> MutexGuard<'_, Keys> {
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The number of values so far. They are 1 to this number.
@@ -127,9 +139,7 @@ impl RunRecorder {
     /// Records the completion of an operation.
     pub fn complete(&self, who: ClientId, invocation: &Invocation, completion: Completion) {
         let mut event = self.event(who, completion.kind, invocation);
-        if matches!(invocation.function, Function::Read | Function::Txn)
-            && completion.kind == EventKind::Ok
-        {
+        if invocation.function.has_result() && completion.kind == EventKind::Ok {
             event.value = completion.value;
         }
         if let Some(key) = &invocation.key {

@@ -10,7 +10,9 @@ use serde::Serialize;
 
 pub use self::failure::Failure;
 use crate::check::Check;
-use crate::messages::Message;
+use crate::messages::{Message, Printed};
+use crate::repeat::Inputs;
+use crate::statistics::Statistics;
 
 /// Result of a run, before its history is checked.
 #[derive(Clone, Debug, Default)]
@@ -21,6 +23,12 @@ pub struct RunResult {
     pub events: Vec<NodeEvent>,
     /// Messages between the nodes; empty if the backend does not record them.
     pub messages: Vec<Message>,
+    /// Of programs: their lines on stderr.
+    pub printed: Vec<Printed>,
+    /// Of programs: the amount of their messages.
+    pub traffic: Option<Traffic>,
+    /// Of programs in virtual time: what the run depends on.
+    pub inputs: Option<Inputs>,
     /// Number of reads of the workload that were `ok`.
     pub ok_reads: u64,
     /// Number of writes and deletes of the workload that were `ok`.
@@ -29,6 +37,15 @@ pub struct RunResult {
     pub failures: Vec<Failure>,
     /// Other artifacts to keep, by file name in the run's directory.
     pub artifacts: BTreeMap<String, Vec<u8>>,
+}
+
+/// The messages between programs, and between them and the services.
+#[derive(Clone, Copy, Debug)]
+pub struct Traffic {
+    /// Number of those that were sent since the workload began.
+    pub sent: u64,
+    /// Whether all are recorded, each with its whole body.
+    pub is_complete: bool,
 }
 
 impl RunResult {
@@ -46,7 +63,7 @@ impl RunResult {
 }
 
 /// Result of one seed.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct SeedReport {
     /// The seed.
     pub seed: u64,
@@ -60,6 +77,10 @@ pub struct SeedReport {
     pub verdicts: Vec<(Check, Verdict)>,
     /// Longest time that clients waited for a write while enough members were healthy.
     pub longest_gap: Option<Gap>,
+    /// Of programs: the statistics.
+    pub statistics: Option<Statistics>,
+    /// Of programs: where a second run of the seed has differed.
+    pub divergence: Option<String>,
 }
 
 impl SeedReport {

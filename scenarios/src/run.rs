@@ -13,10 +13,11 @@ mod promises;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use checker::NodeEventKind;
+use futures::future::join_all;
+use rand::seq::SliceRandom as _;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -26,11 +27,9 @@ use crate::nemesis::{Actions, FaultResult, Nemesis};
 use crate::record::{Counts, RunRecorder};
 use crate::result::{Failure, RunResult};
 use crate::scenario::{Scenario, WorkloadKind};
+use crate::seed::stream;
 use crate::units::nanoseconds;
-use crate::workload::Session;
-
-/// Delay before a probe or a final read is tried again.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
+use crate::workload::{RETRY_AFTER, Session};
 
 /// A run in progress.
 pub struct Run {
@@ -115,6 +114,9 @@ impl Run {
         if reads + writes < workload.min_ok {
             self.failures.push(Failure::TooFewOk { ok: reads + writes, min_ok: workload.min_ok });
         }
+        if self.scenario.is_of_programs() {
+            return; // The check `progress` says more.
+        }
         // A script chooses its operations, and a set needs only the final read.
         let needs_both = workload.script.is_empty() && workload.kind != WorkloadKind::Set;
         if reads == 0 && (needs_both || writes == 0) {
@@ -140,6 +142,25 @@ impl Run {
         if self.scenario.must_recover() {
             self.failures.extend(failures);
         }
+    }
+
+    /// The final checks of programs. If the workload promises that the nodes agree in the end, they
+    /// first get time for that.
+    pub async fn final_reads_at_each_node(&mut self) {
+        self.counts = Some(self.record.counts());
+        let (kind, has_faults) = (self.scenario.workload.kind, !self.scenario.faults.is_empty());
+        if !(kind.is_eventual() || (kind == WorkloadKind::LinKv && has_faults)) {
+            return;
+        }
+        self.record.note(None, NodeEventKind::other("healed", []));
+        if kind.is_eventual() {
+            sleep(self.scenario.description().settle.0).await;
+        }
+        let mut sessions =
+            Vec::from_iter(self.scenario.workload.clients.into()..self.scenario.sessions());
+        sessions.shuffle(&mut stream(self.seed, "final reads", 0));
+        join_all(sessions.into_iter().map(|it| self.session(it, self.cluster.client(it)).finish()))
+            .await;
     }
 
     /// Returns what has not worked in time.
@@ -205,7 +226,7 @@ impl Run {
             ok_reads: counts.reads,
             ok_writes: counts.writes,
             failures: self.failures,
-            artifacts: BTreeMap::new(),
+            ..RunResult::default()
         }
     }
 }

@@ -9,17 +9,17 @@ use std::fs;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
+use checker::Options;
 use checker::text::quoted;
-use checker::{ModelName, Options};
 use serde::Serialize;
 
 use crate::check::Check;
 use crate::error::Error;
-use crate::messages;
 use crate::result::RunResult;
 use crate::result::SeedReport;
-use crate::scenario::{Scenario, WorkloadKind};
+use crate::scenario::Scenario;
 use crate::system::text;
+use crate::{messages, repeat};
 
 /// Name of the page in the directory of a run.
 pub const PAGE: &str = "report.html";
@@ -57,17 +57,14 @@ pub(crate) fn checker_options(scenario: &Scenario) -> Options {
     let mut options = Options::default();
     for check in scenario.checks() {
         match check {
-            Check::Register(guarantee) => options.guarantees.push(guarantee),
+            Check::Register(guarantee) if !scenario.is_of_programs() => {
+                options.guarantees.push(guarantee)
+            }
             Check::Isolation(level) => options.consistency = Some(level),
-            Check::Set => {}
+            _ => {}
         }
     }
-    options.model = match scenario.workload.kind {
-        WorkloadKind::Register => None,
-        WorkloadKind::Set => Some(ModelName::Set),
-        WorkloadKind::TxnListAppend => Some(ModelName::ListAppend),
-        WorkloadKind::TxnRwRegister => Some(ModelName::RwRegister),
-    };
+    options.model = scenario.workload.kind.model();
     options
 }
 
@@ -95,7 +92,7 @@ pub fn write(
     let parent = dir.parent().unwrap_or(out);
     fs::create_dir_all(parent).map_err(unwritable)?;
     let unfinished = parent.join(format!(".{}.{}", report.seed, std::process::id()));
-    let written = fill(&unfinished, scenario, report, result, again)
+    let written = fill((out, &unfinished), scenario, report, result, again)
         .and_then(|()| replace(&unfinished, &dir, again));
     if let Err(source) = written {
         let _ = fs::remove_dir_all(&unfinished); // The first error is the one that matters.
@@ -164,7 +161,7 @@ fn replace(unfinished: &Path, dir: &Path, again: &Reproduction) -> io::Result<()
 }
 
 fn fill(
-    dir: &Path,
+    (out, dir): (&Path, &Path),
     scenario: &Scenario,
     report: &SeedReport,
     result: &RunResult,
@@ -179,7 +176,16 @@ fn fill(
     fs::write(dir.join("scenario.toml"), itself.to_toml())?;
     lines(&dir.join("history.jsonl"), &result.history)?;
     lines(&dir.join("events.jsonl"), &result.events)?;
-    if !result.messages.is_empty() {
+    if scenario.is_of_programs() {
+        lines(&dir.join("messages.jsonl"), &result.messages)?;
+        lines(&dir.join("stderr.jsonl"), &result.printed)?;
+        if let Some(inputs) = &result.inputs {
+            fs::write(
+                dir.join(repeat::FILE),
+                serde_json::to_string_pretty(&inputs.fingerprint())? + "\n",
+            )?;
+        }
+    } else if !result.messages.is_empty() {
         let heartbeat =
             scenario.description().events.as_ref().and_then(|it| it.heartbeat.as_deref());
         lines(&dir.join("messages.jsonl"), &messages::pair(&result.messages, heartbeat))?;
@@ -189,7 +195,8 @@ fn fill(
         fs::create_dir_all(path.parent().unwrap_or(dir))?;
         fs::write(path, bytes)?;
     }
-    let mut verdict = serde_json::to_string_pretty(&Judged::new(scenario, report, again))?;
+    let mut verdict =
+        serde_json::to_string_pretty(&Judged::new(scenario, report, &again.of(report, out)))?;
     verdict.push('\n');
     fs::write(dir.join("verdict.json"), verdict)
 }
@@ -218,6 +225,9 @@ struct Judged<'a> {
     failures: Vec<String>,
     guarantees: Vec<JudgedGuarantee<'a>>,
     longest_gap: Option<&'a checker::Gap>,
+    /// Of programs: the statistics for people.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    statistics: Vec<String>,
     replay: String,
     /// Only if the run can be repeated.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -244,7 +254,9 @@ impl<'a> Judged<'a> {
             title: &scenario.title,
             system: &scenario.system().name,
             variant: scenario.variant,
-            inconclusive: *again != Reproduction::Replayed && !report.failures.is_empty(),
+            statistics: report.statistics.iter().flat_map(|it| it.lines()).collect(),
+            inconclusive: (*again != Reproduction::Replayed || scenario.is_of_programs())
+                && !report.failures.is_empty(),
             seed: report.seed,
             ok_reads: report.ok_reads,
             ok_writes: report.ok_writes,
@@ -269,6 +281,11 @@ pub enum Reproduction {
 }
 
 impl Reproduction {
+    /// The way for one run, which may have turned out not to repeat. `out` has all runs.
+    pub(crate) fn of(&self, report: &SeedReport, out: &Path) -> Self {
+        if report.divergence.is_some() { Self::Judged(out.to_owned()) } else { self.clone() }
+    }
+
     /// Returns the command that reproduces the result.
     #[must_use]
     pub fn command(&self, scenario: &Scenario, seed: u64) -> String {
@@ -298,10 +315,22 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
     let (system, program) = (scenario.system(), scenario.subject.rules.program());
     let mut words =
         vec![format!("{} {name}", program.unwrap_or("splitbrain")), quoted(&scenario.address)];
-    words.extend(program.is_none().then(|| format!("--system {}", quoted(&system.address))));
-    words.push(format!("--seed {seed} --{} {}", system.variant_field(), scenario.variant));
+    if system.program.is_some() {
+        words.push(format!("--bin {} --seed {seed}", quoted(&system.address)));
+    } else {
+        words.extend(program.is_none().then(|| format!("--system {}", quoted(&system.address))));
+        words.push(format!("--seed {seed} --{} {}", system.variant_field(), scenario.variant));
+    }
     words.extend(scenario.subject.workload.map(|kind| format!("--workload {kind}")));
     let setting = |(name, value)| format!("--set {}", quoted(&format!("{name}={}", text(value))));
     words.extend(system.settings.iter().map(setting));
+    if let Some(program) = &system.program {
+        let variable = |(name, value): &_| format!("--env {}", quoted(&format!("{name}={value}")));
+        words.extend(program.environment.iter().map(variable));
+        let runs = program.runs.as_ref().filter(|_| name == "replay");
+        words.extend(runs.map(|dir| format!("--out {}", quoted(&dir.to_string_lossy()))));
+        words.extend(program.arguments.first().map(|_| "--".to_owned()));
+        words.extend(program.arguments.iter().map(|it| quoted(it)));
+    }
     words.join(" ")
 }

@@ -22,7 +22,9 @@ use crate::result::{Failure, RunResult, SeedReport};
 
 use crate::run_dir::{self, Reproduction};
 use crate::scenario::{FaultKind, Function, Scenario, WorkloadKind};
+use crate::statistics::Statistics;
 use crate::units::ByteSize;
+use crate::{cause, repeat};
 
 /// A scenario under one variant, with the seeds to run.
 #[derive(Clone, Debug)]
@@ -67,26 +69,27 @@ pub fn run_seed(
 }
 
 fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (SeedReport, RunResult) {
-    let result = backend.run(scenario, seed);
-    let mut failures = result.failures.clone();
-    if backend.is_real() {
-        failures.extend(never_works(&result.history));
+    let mut result = backend.run(scenario, seed);
+    let (ok_reads, ok_writes, failures) =
+        (result.ok_reads, result.ok_writes, result.failures.clone());
+    let mut report = SeedReport { seed, ok_reads, ok_writes, failures, ..SeedReport::default() };
+    if backend.is_real() && !scenario.is_of_programs() {
+        report.failures.extend(never_works(&result.history));
     }
-    let checked = History::from_events(&result.history).map_err(|it| it.to_string());
-    let checked = checked.and_then(|history| {
-        let gap = checker::longest_gap(&history, &result.events);
-        Ok((verdicts(scenario, &history, &result)?, gap))
-    });
-    let (mut verdicts, longest_gap) = checked.unwrap_or_else(|why| {
-        failures.push(Failure::BadHistory { why });
-        (Vec::new(), None)
-    });
+    if let Err(why) = check(scenario, &result, &mut report) {
+        report.failures.push(Failure::BadHistory { why });
+    }
     // A history in which the test did not take place as planned shows no guarantee.
-    if backend.is_real() && !failures.is_empty() {
-        verdicts.retain(|(_, verdict)| verdict.is_violated());
+    if (backend.is_real() || scenario.is_of_programs()) && !report.failures.is_empty() {
+        report
+            .verdicts
+            .retain(|(check, verdict)| verdict.is_violated() && !matches!(check, Check::Limit(_)));
     }
-    let (ok_reads, ok_writes) = (result.ok_reads, result.ok_writes);
-    (SeedReport { seed, ok_reads, ok_writes, failures, verdicts, longest_gap }, result)
+    if report.failures.iter().any(|it| matches!(it, Failure::Misbehaved { .. })) {
+        report.verdicts.clear(); // They may only be its effects.
+    }
+    cause::explain(&mut report.verdicts, &mut result);
+    (report, result)
 }
 
 /// Finds a kind of operation that is tried often, and never succeeds although others do. The
@@ -104,35 +107,33 @@ fn never_works(history: &[Event]) -> Option<Failure> {
     (attempts >= ATTEMPTS_MIN).then_some(Failure::Broken { what })
 }
 
-fn verdicts(
-    scenario: &Scenario,
-    history: &History,
-    result: &RunResult,
-) -> Result<Vec<(Check, Verdict)>, String> {
+fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Result<(), String> {
+    let history = &History::from_events(&result.history).map_err(|it| it.to_string())?;
     let options = run_dir::checker_options(scenario);
-    let verdicts = if scenario.workload.kind == WorkloadKind::Register {
+    let mut verdicts: Vec<Verdict> = if scenario.workload.kind == WorkloadKind::Register {
         let all = checker::check_all(history, &result.events, &options.guarantees, &options.limits);
         all.into_iter().map(|(_, verdict)| verdict).collect()
     } else {
         let analysis = Analysis::new(history, None, &options).map_err(|it| it.to_string())?;
         Vec::from_iter(analysis.verdicts.into_iter().map(|it| it.checked.verdict))
     };
-    Ok(scenario.checks().into_iter().zip(verdicts).collect())
+    report.statistics = result.traffic.map(|it| Statistics::new(scenario, history, it.sent));
+    if let Some(statistics) = &report.statistics {
+        verdicts.extend(
+            scenario.limits.checks().map(|it| statistics.check(it, scenario.limits, history)),
+        );
+    } else {
+        report.longest_gap = checker::longest_gap(history, &result.events);
+    }
+    report.verdicts = scenario.checks().into_iter().zip(verdicts).collect();
+    Ok(())
 }
 
 fn panicked(seed: u64) -> (SeedReport, RunResult) {
     let message = LAST_PANIC.with(|last| last.borrow_mut().take());
     let message = message.unwrap_or_else(|| "without a message".to_owned());
     let failures = vec![Failure::Panicked { message }];
-    let report = SeedReport {
-        seed,
-        ok_reads: 0,
-        ok_writes: 0,
-        failures,
-        verdicts: Vec::new(),
-        longest_gap: None,
-    };
-    (report, RunResult::default())
+    (SeedReport { seed, failures, ..SeedReport::default() }, RunResult::default())
 }
 
 const THREAD_PREFIX: &str = "seed ";
@@ -186,12 +187,15 @@ pub fn run_all(
     let worker = || {
         while let Some((batch, seed)) = work.get(next.fetch_add(1, Ordering::Relaxed)) {
             let scenario = &batches[*batch].scenario.drawn(*seed);
-            let (report, result) = run_seed(backend, scenario, *seed);
-            let kept = if report.failures.contains(&Failure::Interrupted) {
-                Err(Error::Interrupted)
-            } else {
+            let (mut report, result) = run_seed(backend, scenario, *seed);
+            let kept = can_go_on(&report).and_then(|()| {
+                if result.inputs.is_some() && report.is_worth_keeping() {
+                    let (again, second) = run_seed(backend, scenario, *seed);
+                    can_go_on(&again)?;
+                    report.divergence = repeat::divergence(&result, &second);
+                }
                 keep(config, scenario, &report, &result)
-            };
+            });
             if let Err(error) = kept {
                 next.store(work.len(), Ordering::Relaxed); // The others stop, too.
                 first_error.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
@@ -214,6 +218,15 @@ pub fn run_all(
         reports.sort_by_key(|report| report.seed);
     }
     Ok(results)
+}
+
+/// Fails if a run has ended for a reason that applies to all further runs.
+pub(crate) fn can_go_on(report: &SeedReport) -> Result<(), Error> {
+    report.failures.iter().try_for_each(|failure| match failure {
+        Failure::Interrupted => Err(Error::Interrupted),
+        Failure::NeedsRealTime { what } => Err(Error::NeedsRealTime(what.clone())),
+        _ => Ok(()),
+    })
 }
 
 fn keep(
@@ -261,6 +274,10 @@ pub fn fit(
             scenario: id,
         });
     }
+    let mut kinds = scenario.nemesis.iter().flat_map(|it| &it.faults).map(|it| it.kind());
+    if let Some((kind, reason)) = kinds.find_map(|kind| Some((kind, backend.unsupported(kind)?))) {
+        return Err(Error::Refused { backend: name, kind, scenario: id, reason });
+    }
     for fault in scenario.faults.iter().map(|scheduled| &scheduled.fault) {
         let kind = fault.kind();
         if let Some(reason) = backend.unsupported(kind).or_else(|| backend.unsupported_fault(fault))
@@ -293,6 +310,9 @@ fn memory(scenario: &Scenario) -> u64 {
     let mut each = OPERATION_BYTES + EVENT_BYTES * f64::from(members);
     if workload.kind == WorkloadKind::Set && scenario.description().client().has(Function::Add) {
         each += 3.0 * operations; // Its share of the reads, which return all elements.
+    }
+    if matches!(workload.kind, WorkloadKind::Broadcast | WorkloadKind::GSet) {
+        each += 4.0 * operations;
     }
     (operations * each) as u64
 }

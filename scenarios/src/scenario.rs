@@ -15,6 +15,7 @@ mod error;
 mod expect;
 mod fault;
 mod file;
+mod periodic;
 mod random;
 mod schedule;
 mod script;
@@ -27,7 +28,7 @@ mod write;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use checker::{Consistency, Guarantee};
+use checker::{Consistency, Guarantee, ModelName};
 use clap::ValueEnum;
 use serde::Deserialize;
 
@@ -35,12 +36,14 @@ pub use self::error::ScenarioError;
 pub use self::expect::{Expectations, Expected, SEEDS_TO_SHOW_VIOLATION};
 pub use self::fault::disk::{BitFlipTarget, DiskFault, UnknownDiskFault};
 pub use self::fault::{Action, Fault, FaultKind, LinkConditions};
+pub use self::periodic::{Periodic, Recurring};
 pub use self::random::Random;
 pub use self::schedule::{Count, Counted, End, ScheduledFault, Start, Trigger};
 pub use self::script::{Step, level, level_name};
 pub use self::subject::{Rules, Subject};
 pub use self::target::{Group, Target};
 use crate::check::Check;
+use crate::statistics::Limits;
 pub use crate::system::{Function, Levels};
 use crate::system::{System, UNNAMED, Variant};
 
@@ -62,6 +65,8 @@ pub struct Scenario {
     /// Limits for what each seed draws. If set, `faults` is still empty, and cluster and workload
     /// are not final.
     pub random: Option<Random>,
+    /// Faults that each seed adds to `faults`.
+    pub nemesis: Option<Periodic>,
     /// Cluster to start.
     pub cluster: Cluster,
     /// Operations of the clients.
@@ -70,6 +75,8 @@ pub struct Scenario {
     pub faults: Vec<ScheduledFault>,
     /// Text of the sections that only the subject's [`Rules`] read.
     pub sections: String,
+    /// Limits on the statistics of programs.
+    pub limits: Limits,
     /// Expected verdicts.
     pub expect: Expectations,
 }
@@ -95,6 +102,57 @@ pub enum WorkloadKind {
     TxnListAppend,
     /// Run transactions that write registers and read them
     TxnRwRegister,
+    /// Send a payload, and get it back (--bin)
+    Echo,
+    /// Ask for ids that are unique (--bin)
+    UniqueIds,
+    /// Give values to single nodes, and read them at all (--bin)
+    Broadcast,
+    /// Add elements to a set that all nodes have in the end (--bin)
+    GSet,
+    /// Add to a counter that all nodes have in the end (--bin)
+    GCounter,
+    /// Add to such a counter, and subtract from it (--bin)
+    PnCounter,
+    /// Read, write and compare-and-set numbered keys (--bin)
+    LinKv,
+    /// Send messages to logs, poll them, and commit offsets (--bin)
+    Kafka,
+}
+
+impl WorkloadKind {
+    /// The model of its history. That of `register` follows from its operations.
+    #[must_use]
+    pub fn model(self) -> Option<ModelName> {
+        Some(match self {
+            Self::Register => return None,
+            Self::Set => ModelName::Set,
+            Self::TxnListAppend => ModelName::ListAppend,
+            Self::TxnRwRegister => ModelName::RwRegister,
+            Self::Echo => ModelName::Echo,
+            Self::UniqueIds => ModelName::UniqueIds,
+            Self::Broadcast | Self::GSet => ModelName::Broadcast,
+            Self::GCounter | Self::PnCounter => ModelName::PnCounter,
+            Self::LinKv => ModelName::LinKv,
+            Self::Kafka => ModelName::Kafka,
+        })
+    }
+
+    /// The workload of Maelstrom that programs run in its place.
+    #[must_use]
+    pub fn for_programs(self) -> Self {
+        match self {
+            Self::Register => Self::LinKv,
+            Self::Set => Self::GSet,
+            other => other,
+        }
+    }
+
+    /// Whether it promises that all nodes agree in the end.
+    #[must_use]
+    pub fn is_eventual(self) -> bool {
+        matches!(self.model(), Some(ModelName::Broadcast | ModelName::PnCounter | ModelName::Kafka))
+    }
 }
 
 impl std::fmt::Display for WorkloadKind {
@@ -139,6 +197,11 @@ pub struct Workload {
 }
 
 impl Workload {
+    /// Whether a session only reads.
+    pub(crate) fn is_reader(&self, session: u64) -> bool {
+        session < self.readers.min(self.clients - 1).into()
+    }
+
     /// The number of operations if none has to wait.
     #[must_use]
     pub fn operations(&self) -> f64 {
@@ -250,6 +313,32 @@ impl Scenario {
         self.cluster.parameters.get(name).or_else(default)
     }
 
+    /// Whether the nodes are programs that speak over stdin and stdout.
+    #[must_use]
+    pub fn is_of_programs(&self) -> bool {
+        self.system().program.is_some()
+    }
+
+    /// A number in `systems/stdio.toml`, if the nodes are programs.
+    pub(crate) fn number(&self, parameter: &str) -> Option<i64> {
+        self.parameter(parameter).filter(|_| self.is_of_programs())?.as_integer()
+    }
+
+    /// The ids of the nodes.
+    #[must_use]
+    pub fn nodes(&self) -> std::ops::RangeInclusive<u64> {
+        let first = self.number("first_node").unwrap_or(1).unsigned_abs();
+        first..=first + u64::from(self.cluster.nodes) - 1
+    }
+
+    /// Number of sessions: the clients, and those of the final checks. Programs have one of those
+    /// for each node.
+    #[must_use]
+    pub fn sessions(&self) -> u64 {
+        u64::from(self.workload.clients)
+            + if self.is_of_programs() { self.cluster.nodes.into() } else { 1 }
+    }
+
     fn count(&self, parameter: &str) -> u16 {
         let count = self.parameter(parameter).and_then(toml::Value::as_integer).unwrap_or(1);
         u16::try_from(count.max(1)).unwrap_or(u16::MAX)
@@ -290,7 +379,7 @@ impl Scenario {
     #[must_use]
     pub fn checks(&self) -> Vec<Check> {
         let system = self.description();
-        match self.workload.kind {
+        let mut checks = match self.workload.kind {
             WorkloadKind::Register if system.events.is_some() => {
                 Guarantee::ALL.map(Check::from).into()
             }
@@ -302,6 +391,12 @@ impl Scenario {
                 let level = stated.chain(promised).find(|it| matches!(it, Check::Isolation(_)));
                 vec![level.copied().unwrap_or(Check::Isolation(Consistency::default()))]
             }
-        }
+            WorkloadKind::LinKv => vec![Guarantee::Linearizable.into()],
+            _ => Vec::new(),
+        };
+        let promises = self.workload.kind.model().map_or(&[][..], ModelName::promises);
+        checks.extend(promises.iter().copied().map(Check::Promise));
+        checks.extend(self.limits.checks().filter(|_| self.is_of_programs()).map(Check::Limit));
+        checks
     }
 }

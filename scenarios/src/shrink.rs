@@ -26,7 +26,8 @@ use crate::backend::Backend;
 use crate::error::Error;
 use crate::result::SeedReport;
 use crate::result::{Failure, RunResult};
-use crate::runner::run_seed;
+use crate::run_dir::command;
+use crate::runner::{can_go_on, run_seed};
 use crate::scenario::{Expected, Scenario, WorkloadKind};
 
 pub use ddmin::minimise;
@@ -74,12 +75,23 @@ pub fn shrink(
 ) -> Result<Shrunk, Error> {
     let scenario = &*Arc::new(scenario.clone()).drawn(seed);
     let run = run_seed(backend, &Arc::new(scenario.clone()), seed);
+    can_go_on(&run.0)?;
     let shown = match options.symptom.clone() {
         Some(symptom) => symptom.why(&run.0).is_some().then_some(symptom),
         None => Symptom::of(scenario, &run.0),
     };
     let Some(symptom) = shown else {
         let wanted = options.symptom.as_ref().map(Symptom::name);
+        if scenario.is_of_programs() {
+            let run = command("run", scenario, seed).replacen(
+                &format!("--seed {seed}"),
+                "--seeds 1..1000",
+                1,
+            );
+            return Err(Error::Usage(format!(
+                "nothing to shrink: the run does not fail; find a seed that does with `{run}`"
+            )));
+        }
         return Err(Error::NothingToShrink {
             address: scenario.address.clone(),
             seed,
@@ -125,6 +137,9 @@ struct Shrinker<'a> {
 
 impl Shrinker<'_> {
     fn reduce(&mut self) {
+        if self.best.is_of_programs() {
+            return self.reduce_programs();
+        }
         self.drop_faults();
         // A few failures disappear when times are rounded to milliseconds. For them, microseconds
         // are precise enough.
@@ -160,6 +175,27 @@ impl Shrinker<'_> {
         }
     }
 
+    /// Programs have no scripts. Their runs take longer, but a change affects only what comes after
+    /// it. So the end is cut first, and other seeds are tried only for changes of the whole run.
+    fn reduce_programs(&mut self) {
+        self.attempt_with(&candidates::aimed(&self.best, &self.last.1), 1);
+        for _ in 0..ROUNDS_MAX {
+            let before = self.best.clone();
+            let mut ends = candidates::ends(&self.best, &self.last.0).into_iter();
+            ends.any(|end| self.attempt_with(&candidates::cut(&self.best, end), 1));
+            self.drop_faults();
+            for reduce in candidates::FEWER {
+                while let Some(candidate) = reduce(&self.best)
+                    && self.attempt(&candidate)
+                {}
+            }
+            if self.best == before {
+                break;
+            }
+        }
+        self.attempt_with(&candidates::rounded(&self.best, Duration::from_millis(100)), 1);
+    }
+
     /// Runs a smaller scenario with a few seeds, and keeps it if it still shows the symptom.
     fn attempt(&mut self, candidate: &Scenario) -> bool {
         self.attempt_with(candidate, NEIGHBOURS)
@@ -186,13 +222,15 @@ impl Shrinker<'_> {
             let run = run_seed(self.backend, &candidate, seed);
             self.runs += 1;
             let (is_smaller, runs) = (self.still(&run.0), self.runs);
+            let is_interrupted = run.0.failures.contains(&Failure::Interrupted);
             if is_smaller {
                 self.best = (*candidate).clone();
                 self.seed = seed;
                 self.last = run;
             }
             let size = self.size();
-            self.is_stopped |= (self.progress)(Progress { runs, size }).is_break();
+            self.is_stopped |=
+                is_interrupted || (self.progress)(Progress { runs, size }).is_break();
             if is_smaller {
                 return true;
             }
@@ -212,9 +250,11 @@ impl Shrinker<'_> {
         Size {
             faults: self.best.faults.len(),
             operations: match workload.script.len() {
+                0 if let Some(statistics) = &self.last.0.statistics => statistics.operations,
                 0 => scripted.workload.script.len(),
                 steps => steps,
             },
+            nodes: self.best.is_of_programs().then_some(self.best.cluster.nodes),
             clients: workload.clients,
             keys: workload.keys,
         }
@@ -225,7 +265,7 @@ impl Shrinker<'_> {
         minimise(&start, |faults| {
             let mut candidate = self.best.clone();
             candidate.faults = faults.to_vec();
-            self.attempt(&candidate)
+            self.attempt_with(&candidate, if candidate.is_of_programs() { 1 } else { NEIGHBOURS })
         });
     }
 

@@ -29,7 +29,7 @@ use checker::Verdict;
 use crate::backend::Backend;
 use crate::error::Error;
 use crate::result::SeedReport;
-use crate::runner::run_seed;
+use crate::runner::{can_go_on, run_seed};
 use crate::scenario::{Expected, Scenario};
 use crate::shrink::{self, Symptom, shrink};
 
@@ -205,6 +205,10 @@ impl Soak<'_> {
         let place = earlier.wrapping_mul(slices).wrapping_add(slice);
         let seed = self.plan.start.wrapping_add(place);
         let (report, result) = run_seed(self.backend, scenario, seed);
+        match can_go_on(&report) {
+            Err(Error::Interrupted) => return Ok(()), // The same signal stops the soak.
+            other => other?,
+        }
         let behaviours = {
             let behaviour = &mut locked(&self.schedule).behaviour;
             behaviour.add(index, &result.events);

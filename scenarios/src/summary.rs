@@ -1,6 +1,8 @@
 //! Summary of many runs: for each scenario and variant, every guarantee compared with the
 //! expected result.
 
+mod programs;
+
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -13,6 +15,7 @@ use crate::result::{Failure, SeedReport};
 use crate::run_dir::{self, Reproduction};
 use crate::runner::Batch;
 use crate::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION};
+use crate::statistics::Statistics;
 
 /// Comparison with the expected results, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -99,6 +102,16 @@ pub struct BatchSummary {
     /// Seeds whose runs have a page, the one to look at first in front. Together they show every
     /// violation and failure.
     pub pages: Vec<u64>,
+    /// Of programs: the seed to look at first, or else the first seed, and its statistics.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub statistics: Option<(u64, Statistics)>,
+    /// Of programs: where a second run of that seed has differed. There is no replay then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub divergence: Option<String>,
+    #[serde(skip)]
+    only_seed: Option<u64>,
+    #[serde(skip)]
+    is_of_programs: bool,
 }
 
 /// Longest gap of a batch.
@@ -132,6 +145,11 @@ pub struct Tally {
     pub page: Option<u64>,
     /// The sentence of the first violation, or else of the first unknown verdict.
     pub why: Option<String>,
+    /// The whole evidence of the first violation, as text.
+    #[serde(skip)]
+    evidence: Option<String>,
+    #[serde(skip)]
+    violating: Vec<u64>,
     /// Comparison with the expected result.
     pub outcome: Outcome,
 }
@@ -158,12 +176,19 @@ impl Summary {
         Self { outcome: outcome.unwrap_or(Outcome::AsExpected), batches }
     }
 
+    pub(crate) fn is_one_run_of_programs(&self) -> bool {
+        matches!(&self.batches[..], [only] if only.is_of_programs && only.seeds == 1)
+    }
+
     /// Returns the summary as text.
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = String::new();
         for batch in &self.batches {
             batch.write(&mut text).expect("a string takes everything");
+        }
+        if self.is_one_run_of_programs() {
+            return text;
         }
         let runs: usize = self.batches.iter().map(|batch| batch.seeds).sum();
         let good = self.batches.iter().filter(|batch| batch.outcome == Outcome::AsExpected).count();
@@ -188,7 +213,11 @@ impl BatchSummary {
             })
             .collect();
         let of_failure = |failure: &Failure| match failure {
-            Failure::NotReady { .. } | Failure::Broken { .. } if !repeats => Outcome::Broken,
+            Failure::NotReady { .. } | Failure::Broken { .. }
+                if !repeats || scenario.is_of_programs() =>
+            {
+                Outcome::Broken
+            }
             _ => Outcome::NotAsExpected,
         };
         let failures = reports.iter().flat_map(|report| &report.failures);
@@ -206,8 +235,10 @@ impl BatchSummary {
             );
         let first = first_of_interest(&guarantees, &failed);
         let mut pages = representatives(reports, first);
-        if !repeats {
-            // Such a run is too expensive to be left without a page.
+        let only_seed = reports.first().filter(|_| reports.len() == 1).map(|it| it.seed);
+        if !repeats || (scenario.is_of_programs() && only_seed.is_some()) {
+            // Such a run is too expensive to be left without a page, or is the only one.
+
             let others = reports.iter().map(|it| it.seed).filter(|seed| !pages.contains(seed));
             pages.extend(others.collect::<Vec<_>>());
         }
@@ -220,6 +251,8 @@ impl BatchSummary {
             };
             tally.page = pages.iter().find(shows).copied();
         }
+        let shown = reports.iter().find(|it| first.is_none_or(|seed| it.seed == seed));
+        let divergence = shown.and_then(|it| it.divergence.clone());
         let oks = reports.iter().map(SeedReport::ok);
         Self {
             scenario: scenario.id.clone(),
@@ -232,7 +265,13 @@ impl BatchSummary {
             ok_min: oks.clone().min().unwrap_or(0),
             ok_mean: oks.sum::<u64>() as f64 / reports.len().max(1) as f64,
             outcome,
-            replay: first.map(|seed| again.command(scenario, seed)),
+            replay: first
+                .filter(|_| divergence.is_none())
+                .map(|seed| again.command(scenario, seed)),
+            statistics: shown.and_then(|it| Some((it.seed, it.statistics.clone()?))),
+            divergence,
+            only_seed,
+            is_of_programs: scenario.is_of_programs(),
             pages,
             guarantees,
             longest_gap,
@@ -241,6 +280,9 @@ impl BatchSummary {
     }
 
     fn write(&self, text: &mut String) -> std::fmt::Result {
+        if self.is_of_programs {
+            return programs::write(self, text);
+        }
         let Self { scenario, label, seeds, ok_min, ok_mean, outcome, longest_gap, .. } = self;
         let outcome = outcome.text();
         if self.repeats {
@@ -365,6 +407,8 @@ impl Tally {
             Some(Verdict::Unknown(reason)) => Some(reason.to_string()),
             _ => None,
         };
+        let verdicts = reports.iter().filter_map(|it| Some((it.seed, it.verdict(guarantee)?)));
+        let violating: Vec<_> = verdicts.filter(|(_, verdict)| verdict.is_violated()).collect();
         let outcome = match expected {
             Expected::Holds if violated > 0 => Outcome::NotAsExpected,
             Expected::Holds if unknown > 0 => Outcome::Unknown,
@@ -382,6 +426,8 @@ impl Tally {
             first_violated,
             first_unknown,
             page: None,
+            evidence: violating.first().map(|(_, it)| it.to_string()),
+            violating: violating.iter().map(|(seed, _)| *seed).collect(),
             why,
             outcome,
         }

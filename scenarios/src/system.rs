@@ -6,6 +6,7 @@
 
 mod file;
 mod parameter;
+mod program;
 mod template;
 mod validate;
 
@@ -18,6 +19,8 @@ use toml::de::{DeTable, DeValue};
 
 pub use self::file::*;
 pub use self::parameter::{Parameter, text};
+pub(crate) use self::program::LEADER_OR_ANY;
+pub use self::program::Program;
 pub use self::template::Template;
 pub use self::validate::OF_HOST;
 use crate::check::Check;
@@ -52,6 +55,8 @@ pub struct System {
     pub dir: Option<PathBuf>,
     /// Values of `--set`. They override the defaults and the scenario.
     pub settings: BTreeMap<String, toml::Value>,
+    /// The program of the nodes, if they speak over stdin and stdout.
+    pub program: Option<Program>,
     /// At least one. The first is the default.
     variants: Vec<Variant>,
 }
@@ -99,6 +104,14 @@ pub enum SystemError {
         /// Names of its variants.
         known: String,
     },
+    /// The program of `--bin` cannot be run.
+    #[error("cannot run {name}: {why}")]
+    Program {
+        /// The program.
+        name: String,
+        /// Reason, and what to do.
+        why: String,
+    },
     /// A value of `--set` is invalid.
     #[error("--set for {system}: {problem}")]
     Setting {
@@ -139,7 +152,7 @@ impl System {
         }
         let variants = variants(&shifted).map_err(|error| LineError::new(address, &all, error))?;
         let (name, address) = (name.to_owned(), address.to_owned());
-        Ok(Self { name, address, dir: None, settings: BTreeMap::new(), variants })
+        Ok(Self { name, address, dir: None, settings: BTreeMap::new(), program: None, variants })
     }
 
     /// Sets a parameter, or `nodes`, for all scenarios.

@@ -6,6 +6,7 @@
 
 mod around;
 mod colour;
+mod programs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -102,7 +103,12 @@ fn render_kept(
 ) -> String {
     let mut timeline = TimelineWriter::new(evidence(report), kept, is_brief);
     timeline.head(scenario, report).expect("a string takes everything");
-    timeline.body(result).expect("a string takes everything");
+    let body = if scenario.is_of_programs() {
+        timeline.body_of_programs(result)
+    } else {
+        timeline.body(result)
+    };
+    body.expect("a string takes everything");
     timeline.verdict(scenario, report).expect("a string takes everything");
     timeline.text
 }
@@ -166,6 +172,18 @@ impl TimelineWriter {
         let workload = &scenario.workload;
         let text = &mut self.text;
         writeln!(text, "{}: {}", scenario.id, scenario.title)?;
+        if scenario.is_of_programs() {
+            let (seed, cluster, duration) = (
+                report.seed,
+                scenario.subject.rules.describe(scenario),
+                HumanDuration(workload.duration),
+            );
+            let (kind, clients) = (workload.kind, workload.clients);
+            return writeln!(
+                text,
+                "seed {seed}. {cluster}. {kind}, {clients} clients, {duration}. Lines marked >> prove a violation.\n"
+            );
+        }
         writeln!(
             text,
             "seed {}, {} {}. {}. {} clients, {} keys, {}.",

@@ -5,11 +5,19 @@
 //! indeterminate outcome the session continues as a new process, since the old operation may still
 //! take effect at any time.
 //!
-//! Each kind of workload has a file in `workload/`.
+//! Each kind of workload has a file in `workload/`. Those of Maelstrom send the same requests as
+//! there; `protocol.rs` has their form.
 
+mod broadcast;
+mod counter;
+mod echo;
+mod kafka;
+mod keys;
+mod lin_kv;
 mod register;
 mod set;
 mod transactions;
+mod unique_ids;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +27,22 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
 
+pub use self::broadcast::topology;
+pub(crate) use self::keys::Keys;
 use self::register::Register;
 use crate::cluster::{Client, Completion, Invocation};
 use crate::record::{ClientId, RunRecorder};
 use crate::scenario::{Function, Scenario, WorkloadKind};
 use crate::seed::stream;
+
+/// Delay before a probe or a final read is tried again.
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// Time without anything new after which the final operations at a program end.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Maximum time that a client of programs makes up for, after a slow operation.
+const CATCH_UP_MAX: Duration = Duration::from_millis(20);
 
 /// Source of the operations of one session.
 trait Generator: Send {
@@ -33,11 +52,31 @@ trait Generator: Send {
     /// Learns from the result of an operation.
     fn observe(&mut self, _invocation: &Invocation, _completion: &Completion) {}
 
-    /// A write that shows whether the system works. A register uses the key.
-    fn probe(&mut self, key: &str) -> Invocation;
+    /// An operation that belongs to the last one, and follows it at once.
+    fn follow_up(&mut self) -> Option<Invocation> {
+        None
+    }
 
-    /// The reads that show what is left in the end, with that of each probed key.
-    fn final_reads(&mut self, probed: &[String]) -> Vec<Invocation>;
+    /// Of servers: a write that shows whether the system works. A register uses the key.
+    fn probe(&mut self, _key: &str) -> Invocation {
+        unreachable!("only programs run this workload")
+    }
+
+    /// Of servers: the reads that show what is left in the end, with that of each probed key.
+    fn final_reads(&mut self, _probed: &[String]) -> Vec<Invocation> {
+        unreachable!("only programs run this workload")
+    }
+
+    /// Of programs: the next operation that shows what one node has in the end, after some have
+    /// been `ok`. `None` once that is known.
+    fn final_operation(&mut self, ok: u64) -> Option<Invocation> {
+        (ok == 0).then(|| Invocation::new(Function::FinalRead, None, ()))
+    }
+
+    /// Whether the last final operation was `ok`, but has shown nothing new.
+    fn is_stuck(&self) -> bool {
+        false
+    }
 
     /// The operation of a script.
     fn scripted(&mut self, _function: Function, _key: &str, _level: Option<Level>) -> Invocation {
@@ -92,8 +131,18 @@ impl Session {
                 Box::new(set::Set { record: record.clone(), reads: has_sets })
             }
             WorkloadKind::TxnListAppend | WorkloadKind::TxnRwRegister => {
-                Box::new(transactions::Transactions::new(&scenario.workload, record.clone()))
+                Box::new(transactions::Transactions::new(&scenario, record.clone()))
             }
+            WorkloadKind::Echo => Box::new(echo::Echo),
+            WorkloadKind::UniqueIds => Box::new(unique_ids::UniqueIds),
+            WorkloadKind::Broadcast => {
+                Box::new(broadcast::Spread(record.clone(), Function::Broadcast))
+            }
+            WorkloadKind::GSet => Box::new(broadcast::Spread(record.clone(), Function::Add)),
+            WorkloadKind::GCounter => Box::new(counter::Counter(0..=4)),
+            WorkloadKind::PnCounter => Box::new(counter::Counter(-5..=4)),
+            WorkloadKind::LinKv => Box::new(lin_kv::LinKv::new(&scenario, record.clone(), session)),
+            WorkloadKind::Kafka => Box::new(kafka::Kafka::new(record.clone())),
         };
         let (rng, who) = (stream(seed, "session", session), ClientId { session, process: session });
         Self { scenario, record, client, generator, rng, who }
@@ -124,15 +173,39 @@ impl Session {
     }
 
     async fn draw_operations(mut self) {
-        let end = self.scenario.workload.duration;
+        let (end, mut due) = (self.scenario.workload.duration, Duration::ZERO);
         loop {
-            let think = self.think_time();
+            let mut think = self.think_time();
+            if self.scenario.is_of_programs() {
+                // As in Maelstrom, the rate counts from one request to the next.
+                due = (due + think).max(self.record.now().saturating_sub(CATCH_UP_MAX));
+                think = due.saturating_sub(self.record.now());
+            }
             sleep(think.min(end.saturating_sub(self.record.now()))).await;
             if self.record.now() >= end {
                 return;
             }
             let invocation = self.generator.next(&mut self.rng);
             self.perform(&invocation).await;
+            if let Some(invocation) = self.generator.follow_up() {
+                self.perform(&invocation).await;
+            }
+        }
+    }
+
+    /// Performs the final operations at a program, as long as they show something new.
+    pub(crate) async fn finish(mut self) {
+        let (mut ok, mut progressed) = (0, self.record.now());
+        while let Some(invocation) = self.generator.final_operation(ok)
+            && self.record.now() < progressed + PATIENCE
+        {
+            let is_ok = self.perform(&invocation).await;
+            ok += u64::from(is_ok);
+            if is_ok && !self.generator.is_stuck() {
+                progressed = self.record.now();
+            } else {
+                sleep(RETRY_AFTER).await;
+            }
         }
     }
 
@@ -169,7 +242,7 @@ impl Session {
         let outcome = completion.kind;
         self.record.complete(self.who, invocation, completion);
         if outcome == EventKind::Info {
-            self.who.process += u64::from(self.scenario.workload.clients) + 1;
+            self.who.process += self.scenario.sessions();
         }
         outcome == EventKind::Ok
     }

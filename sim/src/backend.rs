@@ -32,7 +32,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use splitbrain::backend::Backend;
 use splitbrain::cluster::{Client, Cluster as _, Endpoint, Roles, Shard, Work, wait_for_stop};
-use splitbrain::messages::Message;
+use splitbrain::messages::{Message, Party};
 use splitbrain::result::{Failure, RunResult};
 use splitbrain::run::Run;
 use splitbrain::run_dir::replay_command;
@@ -218,11 +218,12 @@ async fn run(
     let messages = cluster.recorder.take_messages().into_iter().map(|it| Message {
         sent: it.sent,
         received: it.received,
-        from: it.from.0,
-        to: it.to.0,
+        from: Party::Node(it.from.0),
+        to: Party::Node(it.to.0),
         epoch: it.epoch.0,
         text: it.text,
         entries: it.entries,
+        ..Message::default()
     });
     run.finish(cluster.exited().await, messages.collect())
 }

@@ -46,7 +46,7 @@ pub(crate) enum Access {
 impl Access {
     pub(crate) fn of(f: &str) -> Self {
         match f {
-            "read" | "get" => Self::Read,
+            "read" | "get" | "final-read" => Self::Read,
             "write" | "put" => Self::Write,
             "delete" => Self::Delete,
             "cas" => Self::Cas,

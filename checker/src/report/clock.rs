@@ -35,7 +35,8 @@ impl Clock {
         let length = last.saturating_sub(first);
         let is_time = length > 0 && history.source.disorder.is_none();
         // Times since 1970, or since the machine started, are hard to read.
-        let origin = if is_time && first > length { first } else { 0 };
+        let is_of_runner = has_events && history.source.is_indexed && first < 60_000_000_000;
+        let origin = if is_time && first > length && !is_of_runner { first } else { 0 };
         let (unit, unit_length) = match length {
             _ if !is_time => ("event", 1),
             0..10_000 => ("ns", 1),

@@ -10,16 +10,19 @@
 //!
 //! Times are not to scale: each message has its own row, and long pauses are marked.
 
+mod programs;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     drawing::{Anchor, Colour, Drawing, Line, Point},
     findings::Finding,
     nodes::NodeLane,
-    run::{Message, Recorded, Run},
+    run::{Recorded, Run},
 };
 use crate::{
     history::{Access, EventKind},
+    messages::{Message, Party},
     node_events::Transition,
 };
 
@@ -39,10 +42,20 @@ const HEARTBEAT: &str = "Prepare";
 enum Column {
     Client(String),
     Node(u64),
+    Service(String),
     Coordination,
 }
 
-/// Message, request, reply, or observation of the shard record.
+impl From<&Party> for Column {
+    fn from(party: &Party) -> Self {
+        match party {
+            Party::Node(node) => Self::Node(*node),
+            Party::Service(name) => Self::Service(name.to_string()),
+        }
+    }
+}
+
+/// Message, request, reply, or observation of the shard record. Within one column, it is a note.
 struct Arrow {
     from: Column,
     to: Column,
@@ -61,30 +74,30 @@ pub(super) struct Diagram {
 
 /// Draws the messages around a violation. Returns `None` if the run has none there.
 pub(super) fn diagram(run: &Run, lanes: &[NodeLane], finding: &Finding) -> Option<Diagram> {
+    if run.is_of_programs() {
+        let arrows = Some(programs::arrows(run, finding)).filter(|it| !it.is_empty())?;
+        return Some(Layout::new(run, arrows).draw(lanes, 0));
+    }
     let shard = finding.shard?;
     let evidence: Vec<&Recorded> = finding.operations(run).collect();
     let first = finding.steps.iter().map(|step| step.from).min()?;
     let last = evidence.iter().map(|operation| operation.end).max()?;
-    let is_member = |node: u64| {
-        let lane = lanes.iter().find(|lane| lane.node == node);
+    let is_member = |node: &Party| {
+        let lane = lanes.iter().find(|lane| Party::Node(lane.node) == *node);
         lane.is_none_or(|lane| lane.shard.is_none_or(|of| of == shard))
     };
     let all = run
         .messages
         .iter()
         .flatten()
-        .filter(|message| is_member(message.from) && is_member(message.to));
+        .filter(|message| is_member(&message.from) && is_member(&message.to));
     let mut arrows = messages(all, &evidence, (first, last));
     if arrows.is_empty() {
         return None;
     }
     arrows.extend(evidence.iter().flat_map(|operation| requests(operation)));
     arrows.extend(records(run, shard, (first, last)));
-    arrows.sort_by_key(|arrow| arrow.start);
-    let ends = arrows.iter().flat_map(|arrow| [&arrow.from, &arrow.to]);
-    let columns: BTreeSet<Column> = ends.cloned().collect();
-    let columns: Vec<Column> = columns.into_iter().collect();
-    Some(Layout::new(run, columns, arrows).draw(lanes, shard))
+    Some(Layout::new(run, arrows).draw(lanes, shard))
 }
 
 /// Selects the messages of the evidence's log entries, of elections and refusals, and the first
@@ -100,7 +113,7 @@ fn messages<'r>(
     let mut chosen = BTreeMap::new();
     let mut choose = |message: (u64, &'r Message)| {
         let (sent, message) = message;
-        chosen.insert((sent, message.from, message.to), message);
+        chosen.insert((sent, &message.from, &message.to), message);
     };
     for operation in evidence.iter().filter(|operation| operation.access != Access::Read) {
         let Some(version) = operation.last().version else {
@@ -113,25 +126,25 @@ fn messages<'r>(
             let kind = message.text.split(' ').next().unwrap_or_default();
             is_of
                 && (operation.start..=operation.end).contains(sent)
-                && kinds.insert((message.from, message.to, kind))
+                && kinds.insert((&message.from, &message.to, kind))
         });
         of_entry.take(MESSAGES_MAX).for_each(&mut choose);
     }
     let mut known = BTreeSet::new();
     let of_elections = meanwhile.clone().filter(|(_, message)| {
-        let content = (message.from, message.to, &message.text);
+        let content = (&message.from, &message.to, &message.text);
         let is_heartbeat = message.text == HEARTBEAT;
         message.entries.is_none() && !is_heartbeat && known.insert(content)
     });
     of_elections.take(MESSAGES_MAX).for_each(&mut choose);
     let mut links = BTreeSet::new();
     let lost = meanwhile.filter(|(_, message)| {
-        message.received.is_none() && links.insert((message.from, message.to))
+        message.received.is_none() && links.insert((&message.from, &message.to))
     });
     lost.take(MESSAGES_MAX).for_each(&mut choose);
-    let arrow = |((start, ..), message): ((u64, u64, u64), &Message)| Arrow {
-        from: Column::Node(message.from),
-        to: Column::Node(message.to),
+    let arrow = |((start, ..), message): ((u64, &Party, &Party), &Message)| Arrow {
+        from: (&message.from).into(),
+        to: (&message.to).into(),
         start,
         end: message.received,
         text: message.text.to_string(),
@@ -232,11 +245,14 @@ struct Layout<'r> {
 }
 
 impl<'r> Layout<'r> {
-    fn new(run: &'r Run, columns: Vec<Column>, arrows: Vec<Arrow>) -> Self {
+    fn new(run: &'r Run, mut arrows: Vec<Arrow>) -> Self {
+        arrows.sort_by_key(|arrow| arrow.start);
+        let columns: BTreeSet<&Column> = arrows.iter().flat_map(|it| [&it.from, &it.to]).collect();
+        let columns: Vec<Column> = columns.into_iter().cloned().collect();
         let mut ends: Vec<(u64, usize, bool)> = Vec::new();
         for (index, arrow) in arrows.iter().enumerate() {
             ends.push((arrow.start, index, false));
-            ends.extend(arrow.end.map(|end| (end, index, true)));
+            ends.extend(arrow.end.filter(|_| arrow.from != arrow.to).map(|end| (end, index, true)));
         }
         ends.sort_unstable();
         let length = ends.last().map_or(0, |last| last.0) - ends.first().map_or(0, |first| first.0);
@@ -262,7 +278,16 @@ impl<'r> Layout<'r> {
 
     fn x(&self, column: &Column) -> f64 {
         let place = self.columns.iter().position(|known| known == column);
-        LEFT + COLUMN / 2.0 + place.unwrap_or(0) as f64 * COLUMN
+        LEFT + COLUMN / 2.0 + place.unwrap_or(0) as f64 * self.column_width()
+    }
+
+    /// Messages in JSON need more room.
+    fn column_width(&self) -> f64 {
+        if self.run.is_of_programs() {
+            (1100.0 / self.columns.len() as f64).clamp(COLUMN, 2.0 * COLUMN)
+        } else {
+            COLUMN
+        }
     }
 
     /// Vertical position of any time.
@@ -296,7 +321,9 @@ impl<'r> Layout<'r> {
             self.arrow(&mut drawing, arrow, *place);
         }
         self.times(&mut drawing);
-        let width = LEFT + self.columns.len() as f64 * COLUMN;
+        let room_for_notes = if self.run.is_of_programs() { 1.5 * COLUMN } else { 0.0 };
+        let width =
+            self.columns.last().map_or(LEFT, |it| self.x(it)) + COLUMN / 2.0 + room_for_notes;
         let size = (width, self.height());
         Diagram { drawing, size }
     }
@@ -304,7 +331,7 @@ impl<'r> Layout<'r> {
     fn lifeline(&self, drawing: &mut Drawing, column: &Column, lanes: &[NodeLane], shard: u32) {
         let x = self.x(column);
         let name = match column {
-            Column::Client(name) => name.clone(),
+            Column::Client(name) | Column::Service(name) => name.clone(),
             Column::Node(node) => format!("n{node}"),
             Column::Coordination => "coordination".to_owned(),
         };
@@ -323,6 +350,15 @@ impl<'r> Layout<'r> {
 
     fn arrow(&self, drawing: &mut Drawing, arrow: &Arrow, (start, end): (f64, f64)) {
         let (from, to) = (self.x(&arrow.from), self.x(&arrow.to));
+        if arrow.from == arrow.to {
+            drawing.dot((from, start - 6.0));
+            return drawing.label(
+                (from + 12.0, start - 2.0),
+                Anchor::Start,
+                Colour::Muted,
+                &arrow.text,
+            );
+        }
         let direction = (to - from).signum();
         let (from, to): (Point, Point) =
             ((from + 4.0 * direction, start), (to - 5.0 * direction, end));

@@ -236,12 +236,18 @@ fn steps(
         }
     }
     let is_between = |(_, span): &(u64, WriterSpan)| {
-        Some(span.shard) == shard && since < span.from && span.from <= last
+        (Some(span.shard) == shard || run.is_of_programs())
+            && since < span.from
+            && span.from <= last
     };
     let mut elections: Vec<_> = writers(lanes).filter(is_between).collect();
     elections.sort_by_key(|(_, span)| span.from);
     for (node, span) in elections.into_iter().take(ELECTIONS_MAX) {
-        let text = format!("becomes the writer of shard {} in epoch {}", span.shard, span.epoch);
+        let text = if run.is_of_programs() {
+            "reports that it leads".to_owned()
+        } else {
+            format!("becomes the writer of shard {} in epoch {}", span.shard, span.epoch)
+        };
         steps.push(circumstance(span.from, Some(node), format!("n{node}"), text));
     }
     steps.sort_by_key(|step| (step.to, step.is_evidence));
@@ -252,7 +258,7 @@ fn operation_step(run: &Run, lanes: &[NodeLane], index: u32, operation: &Recorde
     let last = operation.last();
     let mut text = past(run, index);
     if let (Some(node), EventKind::Ok) = (last.node, operation.outcome()) {
-        text += &if operation.access == Access::Read {
+        text += &if operation.access == Access::Read || operation.invoke.f.ends_with("poll") {
             format!(" from n{node}")
         } else {
             format!(", acknowledged by n{node}")

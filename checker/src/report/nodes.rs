@@ -1,12 +1,15 @@
 //! Lanes of the nodes in the timeline: their roles with epochs, the times when they are down, and
 //! what happens to them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
 use super::run::Run;
-use crate::node_events::{NodeEvent, NodeEventKind, Transition};
+use crate::{
+    node_events::{NodeEvent, NodeEventKind, Transition},
+    text::shortened,
+};
 
 /// Lane of a node.
 #[derive(Debug, Default, Serialize)]
@@ -18,6 +21,8 @@ pub(super) struct NodeLane {
     pub(super) writer: Vec<WriterSpan>,
     /// Times when the node is down or paused.
     pub(super) down: Vec<(u64, u64)>,
+    /// Whether it speaks over stdin and stdout. Its writer is called leader, and its epoch term.
+    pub(super) is_program: bool,
     /// Other events.
     pub(super) events: Vec<(u64, String)>,
 }
@@ -33,6 +38,9 @@ pub(super) struct WriterSpan {
 
 /// Maximum number of events in the lane of a node. Some repeat with every message.
 const EVENTS_MAX: usize = 500;
+
+/// Maximum number of characters of a line of stderr.
+pub(super) const LINE_MAX: usize = 300;
 
 /// Collects the lanes of all nodes that recorded events.
 pub(super) fn lanes(run: &Run) -> Vec<NodeLane> {
@@ -59,14 +67,29 @@ pub(super) fn lanes(run: &Run) -> Vec<NodeLane> {
     for (node, since) in down {
         lanes.entry(node).or_default().down.push((since, end));
     }
+    let (times, printing) = (run.times_of_evidence(), run.printed.iter().map(|line| line.node));
+    for node in printing.collect::<BTreeSet<u64>>() {
+        let lines = run.printed_near(&times, EVENTS_MAX, |line| line.node == node);
+        let lines = lines.into_iter().map(|line| (line.time, shortened(&line.text, LINE_MAX)));
+        lanes.entry(node).or_default().events.extend(lines);
+    }
     for (node, lane) in &mut lanes {
         lane.node = *node;
+        lane.is_program = run.is_of_programs();
     }
     lanes.into_values().collect()
 }
 
 impl NodeLane {
     fn add(&mut self, event: &NodeEvent, at: u64, end: u64) {
+        if let NodeEventKind::Other { kind, fields } = &event.kind
+            && (kind == "leader" || kind == "follower")
+        {
+            self.writer.iter_mut().filter(|span| span.to == end).for_each(|span| span.to = at);
+            let epoch = fields.get("term").and_then(|it| it.as_u64()).unwrap_or(0);
+            let span = WriterSpan { from: at, to: end, shard: 0, epoch };
+            self.writer.extend((kind == "leader").then_some(span));
+        }
         let NodeEventKind::Node(recorded) = &event.kind else {
             return;
         };

@@ -15,13 +15,15 @@ use super::{
     drawing::COLOURS,
     faults::faults,
     findings::{Finding, findings, replaced_writers},
-    nodes::{NodeLane, lanes},
+    nodes::{LINE_MAX, NodeLane, lanes},
     run::{Order, Run},
 };
 use crate::{
     Guarantee, Verdict,
     history::{Access, EventKind},
-    text::{counted, printable, quoted},
+    maelstrom::Promise,
+    messages::Printed,
+    text::{counted, printable, quoted, shortened},
 };
 
 const STYLE: &str = include_str!("page/style.css");
@@ -42,6 +44,9 @@ const CYCLE: &str = "A cycle of dependencies between transactions";
 /// Maximum number of operations that are shown of an order.
 const ORDER_SHOWN_MAX: usize = 12;
 
+/// Maximum number of lines of stderr that are shown.
+const PRINTED_MAX: usize = 200;
+
 /// Writes the page of a run.
 pub fn page(run: &Run) -> String {
     let (lanes, faults) = (lanes(run), faults(run));
@@ -57,12 +62,13 @@ pub fn page(run: &Run) -> String {
             h1 { (title) }
             @if let Some(title) = &run.about.title { p.title { (title) } }
             p.muted { (summary(run)) }
+            @for line in &run.about.statistics { p.muted { (line) } }
             @for line in run.analysis.iter().flat_map(|it| &it.reading).filter(|_| run.about.scenario.is_none()) {
                 p.muted { "Reading: " (line) }
             }
         }
         @for error in run.errors.iter().chain(&run.about.failures) {
-            p.error role="alert" { (error) }
+            p.error role="alert" { @for line in error.lines() { (line) br; } }
         }
         @if !run.verdicts().is_empty() {
             section #verdicts {
@@ -79,6 +85,7 @@ pub fn page(run: &Run) -> String {
             @if !findings.is_empty() && (run.messages.is_some() || !run.events.is_empty()) { (messages(run, &lanes, &findings)) }
             @if let Some(order) = &run.order { (order_section(run, order)) }
         }
+        @if !run.printed.is_empty() { (printed(run, &findings)) }
         (commands(run, !findings.is_empty() || !run.about.failures.is_empty()))
         script #data type="application/json" { (PreEscaped(&data)) }
     };
@@ -222,9 +229,13 @@ fn breakable(text: &str) -> Markup {
     html! { @for part in text.split_inclusive(',') { (part) @if part.len() < 24 && part.ends_with(',') { wbr; } } }
 }
 
-/// What one of the guarantees of registers promises.
-fn meaning(guarantee: &str) -> Option<&'static str> {
-    Some(guarantee.parse::<Guarantee>().ok()?.explanation().summary)
+/// What a guarantee of registers, or of a workload of Maelstrom, promises.
+fn meaning(guarantee: &str) -> Option<String> {
+    let Some(promise) = Promise::ALL.into_iter().find(|it| it.name() == guarantee) else {
+        return Some(guarantee.parse::<Guarantee>().ok()?.explanation().summary.to_owned());
+    };
+    let strict = if promise.is_strict() { " Maelstrom does not check this." } else { "" };
+    Some(format!("{}{strict}", promise.summary()))
 }
 
 fn name(guarantee: &str) -> Markup {
@@ -247,7 +258,11 @@ fn timeline(run: &Run, has_faults: bool) -> Markup {
         ("unknown", "unknown outcome", true),
         ("fault", "fault", has_events || has_faults),
         ("down", "node down or paused", has_events),
-        ("event", "event of a node", has_events),
+        (
+            "event",
+            if run.is_of_programs() { "line on stderr" } else { "event of a node" },
+            has_events,
+        ),
     ];
     let legend = legend.into_iter().filter(|(.., is_used)| *is_used);
     html! {
@@ -319,10 +334,35 @@ fn messages(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Markup {
                     }
                 }
                 p.muted {
-                    "Time goes down, not to scale. A thick line is a writer, in the colour of its epoch; a broken line is "
+                    "Time goes down, not to scale. "
+                    @if run.is_of_programs() { "A dot is a line on stderr. A thick line is a leader" }
+                    @else { "A thick line is a writer, in the colour of its epoch" }
+                    "; a broken line is "
                     "a node that is down or paused. A message that ends in a cross was lost."
                 }
             }
+        }
+    }
+}
+
+/// The lines of stderr around the evidence, with the steps of the first violation among them.
+fn printed(run: &Run, findings: &[Finding]) -> Markup {
+    let lines = run.printed_near(&run.times_of_evidence(), PRINTED_MAX, |_| true);
+    let row =
+        |it: &&Printed| (it.time, false, format!("n{}", it.node), shortened(&it.text, LINE_MAX));
+    let mut rows: Vec<_> = lines.iter().map(row).collect();
+    let steps = findings.iter().take(1).flat_map(|it| &it.steps);
+    rows.extend(steps.map(|it| (it.to, true, it.actor.clone(), it.text.clone())));
+    rows.sort_by_key(|row| row.0);
+    html! {
+        section #printed {
+            h2 { "What the nodes printed" }
+            div.printed { table {
+                @for (time, is_step, who, text) in rows {
+                    tr.evidence[is_step] { td { (run.clock.text(time)) } td { (who) } td { (text) } }
+                }
+            } }
+            p.muted { (lines.len()) " of " (counted(run.printed.len(), "line")) " on stderr. The directory logs, beside the history, has all." }
         }
     }
 }

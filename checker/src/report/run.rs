@@ -10,6 +10,7 @@ use crate::{
     error::Error,
     history::{Access, Event, EventKind, History, Position, Reading},
     linearizable::{Kv, Linearizable, Mutex, Registers},
+    messages::{Message, Printed},
     node_events::{self, NodeEvent},
     text::quoted,
     value::Value,
@@ -28,6 +29,8 @@ pub struct Run {
     pub(super) order: Option<Order>,
     /// Messages between the nodes, if they were recorded.
     pub(super) messages: Option<Vec<Message>>,
+    /// What the nodes have printed, in the order of the times.
+    pub(super) printed: Vec<Printed>,
     pub(super) about: About,
     /// The scenario file.
     pub(super) scenario: Option<String>,
@@ -45,18 +48,6 @@ pub(super) struct Recorded {
     pub(super) start: u64,
     /// End of the operation; without a completion, its start.
     pub(super) end: u64,
-}
-
-/// A message between two nodes: a line of `messages.jsonl`, which `FORMAT.md` describes.
-#[derive(Deserialize)]
-pub(super) struct Message {
-    pub(super) sent: Option<u64>,
-    pub(super) received: Option<u64>,
-    pub(super) from: u64,
-    pub(super) to: u64,
-    pub(super) epoch: u64,
-    pub(super) text: String,
-    pub(super) entries: Option<(u64, u64)>,
 }
 
 /// Longest order that explains the results of a key. Operations are given by their index.
@@ -81,6 +72,17 @@ pub(super) struct About {
     pub(super) failures: Vec<String>,
     pub(super) replay: Option<String>,
     pub(super) shrink: Option<String>,
+    /// Lines of statistics. Only a run of nodes over stdin and stdout has them.
+    pub(super) statistics: Vec<String>,
+    guarantees: Vec<Judged>,
+}
+
+/// A verdict of the runner.
+#[derive(Deserialize)]
+struct Judged {
+    guarantee: String,
+    #[serde(flatten)]
+    verdict: Verdict,
 }
 
 impl Run {
@@ -106,13 +108,26 @@ impl Run {
             Self::parse(&*read(path)?, &path.display().to_string(), events, reading, options)?;
         let verdict = fs::read(path.with_file_name("verdict.json")).unwrap_or_default();
         run.about = serde_json::from_slice(&verdict).unwrap_or_default();
+        if let Some(analysis) = run.analysis.as_mut().filter(|_| !run.about.statistics.is_empty()) {
+            let is_judged = |name: &str| run.about.guarantees.iter().any(|it| it.guarantee == name);
+            analysis.verdicts.retain(|it| !run.about.inconclusive || is_judged(&it.guarantee));
+            std::mem::take(&mut run.about.guarantees)
+                .into_iter()
+                .for_each(|it| it.add_to(analysis));
+        }
         if let Some(analysis) = run.analysis.as_mut().filter(|_| run.about.inconclusive) {
             for named in analysis.verdicts.iter_mut().filter(|it| it.checked.verdict.holds()) {
                 named.checked.verdict = Verdict::unknown("the run has failed");
             }
         }
-        run.messages =
-            fs::read(path.with_file_name("messages.jsonl")).ok().map(|it| valid_lines(&it));
+        let has_evidence =
+            |it: &Named| it.checked.verdict.is_violated() || !it.checked.anomalies.is_empty();
+        if run.verdicts().iter().any(has_evidence) {
+            run.messages =
+                fs::read(path.with_file_name("messages.jsonl")).ok().map(|it| valid_lines(&it));
+        }
+        run.printed =
+            valid_lines(&fs::read(path.with_file_name("stderr.jsonl")).unwrap_or_default());
         run.scenario = fs::read_to_string(path.with_file_name("scenario.toml")).ok();
         Ok(run)
     }
@@ -155,6 +170,7 @@ impl Run {
             analysis,
             history,
             messages: None,
+            printed: Vec::new(),
             about: About::default(),
             scenario: None,
             flags: String::new(),
@@ -177,6 +193,40 @@ impl Run {
         self.analysis.as_ref().map_or(&[], |analysis| &analysis.verdicts)
     }
 
+    /// Whether the nodes spoke over stdin and stdout.
+    pub(super) fn is_of_programs(&self) -> bool {
+        !self.about.statistics.is_empty()
+    }
+
+    /// The lines of stderr that are nearest to some times, in their order.
+    pub(super) fn printed_near(
+        &self,
+        times: &[u64],
+        count: usize,
+        is_wanted: impl Fn(&Printed) -> bool,
+    ) -> Vec<&Printed> {
+        let mut lines: Vec<_> =
+            self.printed.iter().enumerate().filter(|it| is_wanted(it.1)).collect();
+        lines.sort_by_cached_key(|(index, line)| {
+            (times.iter().map(|time| time.abs_diff(line.time)).min(), usize::MAX - index)
+        });
+        lines.truncate(count);
+        lines.sort_by_key(|(index, _)| *index);
+        lines.into_iter().map(|(_, line)| line).collect()
+    }
+
+    /// Times of the operations that prove violations. Without any, the end of the run.
+    pub(super) fn times_of_evidence(&self) -> Vec<u64> {
+        let evidence = self.verdicts().iter().filter_map(|it| match &it.checked.verdict {
+            Verdict::Violated(evidence) => Some(evidence),
+            _ => None,
+        });
+        let operations =
+            evidence.flat_map(|it| it.positions().filter_map(|it| self.invoked_at(it)));
+        let times: Vec<u64> = operations.flat_map(|(_, it)| [it.start, it.end]).take(64).collect();
+        if times.is_empty() { vec![u64::MAX] } else { times }
+    }
+
     /// Whether the operations are the reads and writes of registers.
     pub(super) fn is_of_registers(&self) -> bool {
         self.analysis.as_ref().is_some_and(|analysis| analysis.model.is_of_registers(&self.history))
@@ -195,6 +245,31 @@ impl Run {
         let nemesis = self.history.source.nemesis.iter().map(|event| self.clock.of(event.mark));
         operations.chain(events).chain(nemesis).max().unwrap_or(0)
     }
+}
+
+impl Judged {
+    /// Adds what the history alone does not show: the verdict on a limit, or the cause of a
+    /// violation.
+    fn add_to(self, analysis: &mut Analysis) {
+        let Self { guarantee, verdict } = self;
+        let known = analysis.verdicts.iter_mut().find(|it| it.guarantee == guarantee);
+        match (known.map(|it| &mut it.checked.verdict), verdict) {
+            (None, verdict) if is_of_runner(&guarantee) => {
+                analysis.verdicts.push(Named { guarantee, checked: verdict.into() })
+            }
+            (Some(Verdict::Violated(found)), Verdict::Violated(told))
+                if told.why.starts_with(&found.why) =>
+            {
+                found.why = told.why
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Whether only the runner checks a guarantee.
+fn is_of_runner(guarantee: &str) -> bool {
+    guarantee == "progress" || guarantee.ends_with("_limit")
 }
 
 impl Recorded {
@@ -240,7 +315,13 @@ impl Recorded {
             (Access::Delete, _) | (Access::Read, None) => String::new(),
             (Access::Read, Some(output)) => text(output),
             (_, Some(output)) if &*self.invoke.f == "txn" => text(output),
+            (Access::Other, Some(output)) if self.invoke.value.is_null() && !output.is_null() => {
+                text(output)
+            }
             (Access::Other, _) if self.invoke.value.is_null() => String::new(),
+            (Access::Other, Some(output)) if !output.is_null() && *output != self.invoke.value => {
+                format!("{} → {}", text(&self.invoke.value), text(output))
+            }
             _ => text(&self.invoke.value),
         }
     }

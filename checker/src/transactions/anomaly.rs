@@ -117,9 +117,15 @@ impl Consistency {
         }
     }
 
-    pub(super) fn forbids(self, kind: Kind) -> bool {
-        // The order that the level respects, and the mildest cycle that it forbids.
-        let (order, cycle) = match self {
+    /// Whether every history of this level has the other level, too.
+    pub fn implies(self, other: Self) -> bool {
+        let (order, cycle) = other.cycles();
+        self >= other && self.forbids(Kind::Cycle(order, cycle))
+    }
+
+    /// The order that the level respects, and the mildest cycle that it forbids.
+    fn cycles(self) -> (Order, Cycle) {
+        match self {
             Self::ReadUncommitted => (Order::None, Cycle::G0),
             Self::ReadCommitted => (Order::None, Cycle::G1c),
             Self::SnapshotIsolation => (Order::None, Cycle::GNonadjacent),
@@ -128,7 +134,11 @@ impl Consistency {
             Self::StrongSessionSerializable => (Order::Session, Cycle::G2),
             Self::StrongSnapshotIsolation => (Order::Realtime, Cycle::GNonadjacent),
             Self::StrictSerializable => (Order::Realtime, Cycle::G2),
-        };
+        }
+    }
+
+    pub(super) fn forbids(self, kind: Kind) -> bool {
+        let (order, cycle) = self.cycles();
         match kind {
             Kind::GarbageRead | Kind::Duplicate => true,
             Kind::G1a | Kind::G1b | Kind::FutureRead | Kind::IncompatibleOrder => {

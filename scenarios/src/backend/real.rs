@@ -35,7 +35,7 @@ pub(crate) mod processes;
 #[cfg(target_os = "linux")]
 pub mod router;
 pub(crate) mod sandbox;
-mod strays;
+pub(crate) mod strays;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -75,7 +75,7 @@ const THREADS: usize = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Set by Ctrl-C, SIGTERM and the end of the terminal, from its first use on.
-static INTERRUPTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| {
+pub(super) static INTERRUPTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| {
     let flag = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM, SIGHUP] {
         // Without a handler, the signal ends the program, and its processes end with it.
@@ -280,6 +280,6 @@ fn number_from_one(result: &mut RunResult) {
 }
 
 /// Locks a mutex. Poisoning is ignored: the panic that poisoned it has failed the run already.
-fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -1,15 +1,18 @@
 //! `replay`: runs one seed, and prints its timeline.
 
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Args;
 
 use super::selection::Selection;
-use super::{Simulator, print, program, runs_dir};
+use super::{Host, print, program, runs_dir};
 use crate::error::Error;
+use crate::repeat;
 use crate::run_dir::{self, Reproduction};
-use crate::runner::{fit, run_seed};
+use crate::runner::{can_go_on, fit, run_seed};
+use crate::scenario::Expected;
 use crate::timeline::{self, Around};
 use crate::units::ByteSize;
 
@@ -29,10 +32,13 @@ pub(super) struct ReplayFlags {
     /// Keep the run in `runs`, with its page, and print the path of the page
     #[arg(long)]
     report: bool,
-    #[command(flatten)]
-    selection: Selection,
+    /// Find and keep runs in this directory [default: runs]
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
     #[command(flatten)]
     limit: MemoryLimit,
+    #[command(flatten)]
+    selection: Selection,
 }
 
 /// The flag `--memory-limit`.
@@ -43,17 +49,16 @@ pub(super) struct MemoryLimit {
     pub(super) bytes: ByteSize,
 }
 
-pub(super) fn run(
-    simulator: &'static dyn Simulator,
-    flags: &ReplayFlags,
-) -> Result<ExitCode, Error> {
-    let scenario = flags.selection.simulated(simulator)?.find_one(&flags.scenario)?;
+pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
+    let (selected, backend) = flags.selection.repeatable(host, "replay")?;
+    let scenario = selected.find_one(&flags.scenario)?;
     let Some(seed) = flags.seed.or(scenario.seed) else {
         let address = checker::text::quoted(&scenario.address);
-        return Err(Error::WhichSeed { program: program(Some(simulator)), address });
+        return Err(Error::WhichSeed { program: program(host), address });
     };
-    let scenario = Arc::new(fit(simulator.backend(), scenario, flags.limit.bytes)?).drawn(seed);
-    let (report, result) = run_seed(simulator.backend(), &scenario, seed);
+    let scenario = Arc::new(fit(backend, scenario, flags.limit.bytes)?).drawn(seed);
+    let (report, result) = run_seed(backend, &scenario, seed);
+    can_go_on(&report)?;
     let timeline = match &flags.around {
         None => timeline::render(&scenario, &report, &result),
         Some(around) => {
@@ -62,14 +67,29 @@ pub(super) fn run(
         }
     };
     print(&timeline::for_people(timeline));
+    let out = flags.out.clone().unwrap_or_else(runs_dir);
+    // The scenario may be the file of a kept run.
+    let beside = Path::new(&flags.scenario).parent().filter(|_| scenario.seed == Some(seed));
+    let mut recorded =
+        beside.map(Path::to_owned).into_iter().chain([run_dir::path(&out, &scenario, seed)]);
+    if scenario.is_of_programs() {
+        let none =
+            || "No run of this seed is recorded, so the replay is not compared.\n".to_owned();
+        print(&recorded.find_map(|dir| repeat::compare(&dir, &result)).unwrap_or_else(none));
+    }
     if flags.report {
-        let out = runs_dir();
         run_dir::write(&out, &scenario, &report, &result, &Reproduction::Replayed)?;
         let page = run_dir::write_page(&out, &scenario, seed)?;
         print(&format!("Page: {}\n", page.display()));
     }
-    let violated = report.verdicts.iter().any(|(_, verdict)| verdict.is_violated());
-    let unknown = report.verdicts.iter().any(|(_, verdict)| verdict.is_unknown());
+    let counted = || {
+        report
+            .verdicts
+            .iter()
+            .filter(|(it, _)| !it.is_strict() || scenario.expected(*it) != Expected::Any)
+    };
+    let violated = counted().any(|(_, verdict)| verdict.is_violated());
+    let unknown = counted().any(|(_, verdict)| verdict.is_unknown());
     Ok(ExitCode::from(match (violated || !report.failures.is_empty(), unknown) {
         (true, _) => 1,
         (false, true) => 3,

@@ -24,6 +24,9 @@ use crate::summary::{Outcome, Summary};
 
 /// Number of runs of each scenario if the whole suite runs in a simulator.
 const SUITE_RUNS: u64 = 3;
+/// Number of runs of a scenario with programs in virtual time.
+const PROGRAM_RUNS: u64 = 10;
+
 /// Factor by which the clients' request rate is increased on a real backend. There, time cannot be
 /// skipped.
 const REAL_RATE_FACTOR: f64 = 8.0;
@@ -35,8 +38,7 @@ pub(super) struct Flags {
     /// variant
     #[arg(short, long, value_name = "NAME|FILE", value_delimiter = ',')]
     system: Vec<String>,
-    #[command(flatten)]
-    selection: Selection,
+
     /// Run on this backend: local (a network namespace for each node), plain (loopback, without
     /// network faults) or docker [default: local; docker for a file with containers only]
     #[arg(long, value_name = "BACKEND")]
@@ -44,34 +46,58 @@ pub(super) struct Flags {
     /// Run this suite if no scenario is named [default: common; kv in the simulator]
     #[arg(long)]
     suite: Option<Suite>,
-    /// Run the seeds A..B, both ends included [default: 1; in the simulator 1..100, and 1..3 for
-    /// the suite]
+    /// Print every guarantee as a matrix; the simulator then runs 100 seeds of each scenario
+    #[arg(long)]
+    matrix: bool,
+    /// Multiply the clients' request rate by this factor, 0.1 to 100 [default: 8; 1 in the
+    /// simulator, with --bin, and for the file of a kept run]
+    #[arg(long, value_name = "FACTOR", value_parser = rate_factor)]
+    rate_factor: Option<f64>,
+    #[command(flatten)]
+    run: RunFlags,
+    #[command(flatten)]
+    selection: Selection,
+}
+
+/// The flags that `run` and `test` share.
+#[derive(Debug, Args)]
+pub(super) struct RunFlags {
+    /// Run the seeds A..B, both ends included [default: 1; in virtual time 1..10; in the simulator
+    /// 1..100; 1..3 for the suite of either]
     #[arg(long, value_name = "A..B")]
-    seeds: Option<Seeds>,
+    pub(super) seeds: Option<Seeds>,
     /// Run a single seed
     #[arg(long, value_name = "N", conflicts_with = "seeds")]
-    seed: Option<u64>,
-    /// Do up to N runs at the same time [default: 1; one per core in the simulator]
+    pub(super) seed: Option<u64>,
+    /// Do up to N runs at the same time [default: 1 in real time, otherwise one per core]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
     /// Print the summary as JSON
     #[arg(long)]
     json: bool,
-    /// Print every guarantee as a matrix; the simulator then runs 100 seeds of each scenario
-    #[arg(long)]
-    matrix: bool,
-    /// Keep the directories of simulated runs in which nothing failed, too
+    /// Keep the directories of repeatable runs in which nothing failed, too
     #[arg(long)]
     keep_all: bool,
     /// Keep the runs and their pages in this directory [default: runs]
     #[arg(long, value_name = "DIR")]
-    out: Option<PathBuf>,
-    /// Multiply the clients' request rate by this factor, 0.1 to 100 [default: 8; 1 in the
-    /// simulator, and for the file of a kept run]
-    #[arg(long, value_name = "FACTOR", value_parser = rate_factor)]
-    rate_factor: Option<f64>,
+    pub(super) out: Option<PathBuf>,
     #[command(flatten)]
     limit: MemoryLimit,
+}
+
+#[cfg(not(madsim))]
+impl Flags {
+    pub(super) fn of_test(run: RunFlags, selection: Selection) -> Self {
+        Self {
+            system: Vec::new(),
+            backend: None,
+            suite: None,
+            matrix: false,
+            rate_factor: None,
+            run,
+            selection,
+        }
+    }
 }
 
 fn rate_factor(text: &str) -> Result<f64, String> {
@@ -90,6 +116,7 @@ pub(super) fn real_backend(
     let name = flag.unwrap_or(if has_processes { "local" } else { "docker" });
     clap::ValueEnum::from_str(name, false).map_err(|_| {
         Error::Usage(match name {
+            "stdio" => "the backend stdio needs a node; name it with --bin".to_owned(),
             "sim" => "this program has no simulator; in Splitbrain's repository, run `cargo sim`"
                 .to_owned(),
             _ => {
@@ -194,16 +221,21 @@ impl Plan<'_> {
         let runs = match (is_real, self.is_suite && !flags.matrix) {
             (true, _) => 1,
             (false, true) => SUITE_RUNS,
+            (false, false) if scenario.is_of_programs() => PROGRAM_RUNS,
             (false, false) => SEEDS_TO_SHOW_VIOLATION as u64,
         };
-        let seeds = match (flags.seed, &flags.seeds, scenario.seed) {
+        let seeds = match (flags.run.seed, &flags.run.seeds, scenario.seed) {
             (Some(seed), _, _) | (None, None, Some(seed)) => vec![seed],
             (None, Some(seeds), _) => seeds.iter().collect(),
             (None, None, None) => (1..=runs).collect(),
         };
-        let rate_factor = if is_real && scenario.seed.is_none() { REAL_RATE_FACTOR } else { 1.0 };
+        let rate_factor = if is_real && scenario.seed.is_none() && !scenario.is_of_programs() {
+            REAL_RATE_FACTOR
+        } else {
+            1.0
+        };
         scenario.workload.ops_per_second *= flags.rate_factor.unwrap_or(rate_factor);
-        let scenario = fit(self.backend, scenario, flags.limit.bytes)?;
+        let scenario = fit(self.backend, scenario, flags.run.limit.bytes)?;
         if let Some(fault) = untolerated(&scenario).filter(|_| is_real && self.is_suite) {
             return Err(Error::Usage(format!(
                 "{} does not claim to tolerate {fault}",
@@ -222,13 +254,34 @@ fn untolerated(scenario: &Scenario) -> Option<String> {
 
 /// Runs the named scenarios, or else the suite.
 pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
-    let systems = flags.selection.systems(host, &flags.system)?;
-    let backend = backend(host, flags.backend.as_deref(), &systems)?;
+    let systems = flags.selection.systems(host, &flags.system, flags.run.out.clone())?;
+    #[cfg(not(madsim))]
+    if flags.selection.program.bin.is_some() {
+        if let Some(other) = flags.backend.as_ref().filter(|it| *it != "stdio") {
+            return Err(Error::Usage(format!(
+                "the nodes of --bin run on the backend stdio; remove --backend {other}"
+            )));
+        }
+        return flags
+            .selection
+            .program
+            .with_backend(|it| run_on(host, named, flags, &systems, &it));
+    }
+    run_on(host, named, flags, &systems, backend(host, flags.backend.as_deref(), &systems)?)
+}
+
+fn run_on(
+    host: Host,
+    named: &[String],
+    flags: &Flags,
+    systems: &[Selected],
+    backend: &dyn Backend,
+) -> Result<ExitCode, Error> {
     let is_suite = named.is_empty();
     let mut plan = Plan { flags, backend, is_suite, batches: Vec::new(), left_out: Vec::new() };
     let suite = flags.suite.unwrap_or(default_suite(host)).names().filter(|_| is_suite);
     for name in named.iter().map(String::as_str).chain(suite.map(|name| name as &str)) {
-        plan.add(name, &systems)?;
+        plan.add(name, systems)?;
     }
     let Plan { batches, mut left_out, .. } = plan;
     if let Some(why) =
@@ -241,11 +294,15 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
     }
 
     // A simulator's suite has scenarios for only one variant. That is no news.
-    left_out.retain(|_| backend.is_real() || !is_suite);
+    left_out.retain(|_| host.is_none() || !is_suite);
     for Row { scenario, system, why, .. } in &left_out {
         eprintln!("left out: {scenario} on {system}: {}", why.as_deref().unwrap_or_default());
     }
-    for scenario in batches.iter().map(|batch| &batch.scenario).filter(|_| backend.is_real()) {
+    for scenario in batches
+        .iter()
+        .map(|batch| &batch.scenario)
+        .filter(|it| backend.is_real() && !it.is_of_programs())
+    {
         if let Some(fault) = untolerated(scenario) {
             eprintln!(
                 "note: {} has the fault {fault}, which {} does not claim to tolerate",
@@ -260,7 +317,7 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
             );
         }
     }
-    let root = flags.out.clone().unwrap_or_else(runs_dir);
+    let root = flags.run.out.clone().unwrap_or_else(runs_dir);
     let unwritable = |source| Error::Unwritable { path: root.clone(), source };
     std::fs::create_dir_all(&root).map_err(unwritable)?;
     let dir = Path::new(if backend.is_real() { backend.name() } else { "" });
@@ -270,8 +327,10 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
         .collect::<Result<Vec<_>, _>>()?;
     let cores = available_parallelism().map_or(1, std::num::NonZero::get);
     let config = RunnerConfig {
-        jobs: flags.jobs.map_or(if backend.is_real() { 1 } else { cores }, usize::from),
-        keep_all: flags.keep_all || backend.is_real(),
+        jobs: flags.run.jobs.map_or(if backend.is_real() { 1 } else { cores }, usize::from),
+        keep_all: flags.run.keep_all
+            || backend.is_real()
+            || batches.iter().any(|it| it.scenario.is_of_programs() && it.seeds.len() == 1),
         out: Some(root.join(dir)),
         again: if backend.is_real() {
             Reproduction::Judged(root.join(dir))
@@ -279,7 +338,7 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
             Reproduction::Replayed
         },
     };
-    let wants_details = flags.matrix || flags.json || !flags.selection.variant.is_empty();
+    let wants_details = flags.matrix || flags.run.json || !flags.selection.variant.is_empty();
     if let Some(simulator) = host.filter(|_| is_suite && !wants_details) {
         return simulator.overview(&batches, &config).map(exit_code);
     }
@@ -287,16 +346,20 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
     let summary = run_with_progress(backend, &batches, &config)?;
     let mut matrix = Matrix::new(&summary, backend.name(), dir);
     let first = write_pages(&config, &batches, &summary)?;
-    if flags.json {
+    if flags.run.json {
         print(&format!("{:#}\n", json!(summary)));
-    } else if flags.matrix || (is_suite && !backend.is_real()) {
+    } else if flags.matrix || (is_suite && host.is_some()) {
         print(&format!("{}\n{}", summary.text(), matrix.text()));
     } else {
         print(&summary.text());
     }
     matrix.rows.extend(left_out);
     let index = matrix.write(&root)?;
-    if !flags.json {
+    if let Some(page) =
+        first.as_ref().filter(|_| summary.is_one_run_of_programs() && !flags.run.json)
+    {
+        print(&format!("    page: {}\n", page.display()));
+    } else if !flags.run.json {
         print(&format!("All runs: {}\n", index.display()));
         first
             .iter()

@@ -1,8 +1,13 @@
 //! The flags that select what is tested: systems, variants, parameters and the workload.
 
+use std::path::PathBuf;
+
 use clap::Args;
 
-use super::{Host, Simulator};
+use super::Host;
+#[cfg(not(madsim))]
+use super::program::ProgramFlags;
+use crate::backend::Backend;
 use crate::error::Error;
 use crate::problem::listed;
 use crate::scenario::{Scenario, Subject, WorkloadKind};
@@ -21,6 +26,13 @@ pub(super) struct Selection {
     /// Run this workload in place of the scenario's
     #[arg(short, long, value_name = "KIND")]
     workload: Option<WorkloadKind>,
+    /// Pass these arguments to the program of --bin
+    #[cfg(not(madsim))]
+    #[arg(last = true, value_name = "ARGUMENTS", requires = "bin")]
+    arguments: Vec<String>,
+    #[cfg(not(madsim))]
+    #[command(flatten)]
+    pub(super) program: ProgramFlags,
 }
 
 fn setting(text: &str) -> Result<(String, String), &'static str> {
@@ -36,10 +48,31 @@ pub(super) struct Selected {
 }
 
 impl Selection {
+    /// A program, without changes.
+    #[cfg(not(madsim))]
+    pub(super) fn of_program(program: ProgramFlags, arguments: Vec<String>) -> Self {
+        Self { variant: Vec::new(), set: Vec::new(), workload: None, arguments, program }
+    }
+
     /// Reads the systems that `--system` names, each as `NAME|FILE` with an optional `:VARIANT`. A
-    /// variant or a parameter applies to the systems that have it, and one must.
-    pub(super) fn systems(&self, host: Host, named: &[String]) -> Result<Vec<Selected>, Error> {
+    /// variant or a parameter applies to the systems that have it, and one must. `_runs` is the
+    /// directory of the runs, if it is not the default.
+    pub(super) fn systems(
+        &self,
+        host: Host,
+        named: &[String],
+        _runs: Option<PathBuf>,
+    ) -> Result<Vec<Selected>, Error> {
         let mut systems = Vec::new();
+        #[cfg(not(madsim))]
+        if let Some(system) = self.program.system(&self.arguments, _runs)? {
+            if !named.is_empty() {
+                return Err(Error::Usage(
+                    "--bin and --system both name what is tested; remove one".to_owned(),
+                ));
+            }
+            systems.push((system, None));
+        }
         for name in named {
             let (name, variant) = match name.rsplit_once(':') {
                 Some((system, variant)) if !std::path::Path::new(name).exists() => {
@@ -69,7 +102,7 @@ impl Selection {
         let Some((first, _)) = systems.first() else {
             let shipped = listed(SHIPPED.map(|(name, _)| name));
             return Err(Error::Usage(format!(
-                "no system is named; add --system with a system file, or with one of {shipped}"
+                "no system is named; add --system with a system file, or with one of {shipped}; or name a node with --bin"
             )));
         };
         let has = |variant: &&String| {
@@ -101,9 +134,21 @@ impl Selection {
         systems.into_iter().map(select).collect()
     }
 
-    /// The system of a simulator.
-    pub(super) fn simulated(&self, simulator: &'static dyn Simulator) -> Result<Selected, Error> {
-        Ok(self.systems(Some(simulator), &[])?.remove(0))
+    /// The system and its backend, for a command that must repeat runs.
+    pub(super) fn repeatable(
+        &self,
+        host: Host,
+        command: &str,
+    ) -> Result<(Selected, &'static dyn Backend), Error> {
+        #[cfg(not(madsim))]
+        if self.program.bin.is_some() {
+            return Ok((
+                self.systems(host, &[], None)?.remove(0),
+                Box::leak(Box::new(self.program.virtual_time()?)),
+            ));
+        }
+        let backend = super::simulator(host, command)?.backend();
+        Ok((self.systems(host, &[], None)?.remove(0), backend))
     }
 }
 

@@ -10,12 +10,12 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::replay::MemoryLimit;
 use super::selection::Selection;
-use super::{Simulator, print, runs_dir};
+use super::{Host, print, runs_dir};
 use crate::backend::Backend;
 use crate::check::Check;
 use crate::error::Error;
 use crate::run_dir::write_file;
-use crate::runner::{fit, run_seed};
+use crate::runner::{can_go_on, fit, run_seed};
 use crate::scenario::{SEEDS_TO_SHOW_VIOLATION, Scenario};
 use crate::shrink::{Options, Symptom, shrink};
 
@@ -43,17 +43,14 @@ pub(super) struct ShrinkFlags {
     #[arg(long, value_name = "N", default_value_t = 2000, value_parser = clap::value_parser!(u64).range(1..))]
     runs: u64,
     #[command(flatten)]
-    selection: Selection,
-    #[command(flatten)]
     limit: MemoryLimit,
+    #[command(flatten)]
+    selection: Selection,
 }
 
 /// Shrinks a run, writes the file, and prints it.
-pub(super) fn run(
-    simulator: &'static dyn Simulator,
-    flags: &ShrinkFlags,
-) -> Result<ExitCode, Error> {
-    let (selected, backend) = (flags.selection.simulated(simulator)?, simulator.backend());
+pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
+    let (selected, backend) = flags.selection.repeatable(host, "shrink")?;
     let scenario = selected.subject.find(&flags.scenario)?;
     let variants = selected.variants_of(&scenario).into_iter();
     let variants =
@@ -100,6 +97,7 @@ fn failing_run(
     let fails = |(scenario, seed): &(Arc<Scenario>, u64)| {
         let (report, _) = run_seed(backend, scenario, *seed);
         match flags.guarantee {
+            _ if can_go_on(&report).is_err() => true, // Shrinking it reports the reason.
             Some(wanted) => {
                 report.verdicts.iter().any(|(it, verdict)| *it == wanted && verdict.is_violated())
             }
@@ -116,6 +114,6 @@ fn default_path(scenario: &Scenario, seed: u64, symptom: &Symptom) -> PathBuf {
         Symptom::Unknown(guarantee) => format!("{guarantee}-unknown"),
         Symptom::Failed(_) => "failed".to_owned(),
     };
-    let name = format!("{}-{}-{seed}-{what}.toml", scenario.id, scenario.variant);
+    let name = format!("{}-{}-{seed}-{what}.toml", scenario.id, scenario.label().replace(':', "-"));
     runs_dir().join("shrunk").join(name)
 }

@@ -16,10 +16,10 @@ use serde_json::json;
 
 use super::replay::MemoryLimit;
 use super::selection::Selection;
-use super::{Simulator, print, runs_dir, stop};
+use super::{Host, default_suite, print, runs_dir, stop};
 use crate::error::Error;
 use crate::runner::fit;
-use crate::scenario::suite::Suite;
+
 use crate::soak::{self, Keep, Plan, Tally};
 use crate::units::HumanDuration;
 
@@ -55,13 +55,13 @@ pub(super) struct SoakFlags {
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Record this commit in findings [default: HEAD of the repository in which the program was
-    /// built]
+    /// built; with --bin, a hash of that program]
     #[arg(long, value_name = "ID")]
     commit: Option<String>,
     #[command(flatten)]
-    selection: Selection,
-    #[command(flatten)]
     limit: MemoryLimit,
+    #[command(flatten)]
+    selection: Selection,
 }
 
 /// Flags of `merge`.
@@ -102,10 +102,10 @@ impl FromStr for Slice {
 }
 
 /// Runs a soak and prints its findings.
-pub(super) fn run(simulator: &'static dyn Simulator, flags: &SoakFlags) -> Result<ExitCode, Error> {
-    let (selected, backend) = (flags.selection.simulated(simulator)?, simulator.backend());
+pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
+    let (selected, backend) = flags.selection.repeatable(host, "soak")?;
     let is_suite = flags.scenarios.is_empty();
-    let suite = Suite::Kv.names().filter(|_| is_suite).map(str::to_owned);
+    let suite = default_suite(host).names().filter(|_| is_suite).map(str::to_owned);
     let mut scenarios = Vec::new();
     for name in flags.scenarios.iter().cloned().chain(suite) {
         let mut scenario = selected.find_one(&name)?;
@@ -114,12 +114,18 @@ pub(super) fn run(simulator: &'static dyn Simulator, flags: &SoakFlags) -> Resul
         }
         // A scenario that was named is refused, with the reason.
         if !is_suite || scenario.variants().contains(&scenario.variant) {
-            scenarios.push(Arc::new(fit(backend, scenario, flags.limit.bytes)?));
+            match fit(backend, scenario, flags.limit.bytes) {
+                Err(Error::Refused { .. }) if is_suite => {}
+                fitted => scenarios.push(Arc::new(fitted?)),
+            }
         }
     }
     // Far from the small seeds that are usually tried, and short enough to type.
     let start = flags.start.unwrap_or_else(|| fresh() >> 24);
     let cores = available_parallelism().map_or(1, std::num::NonZero::get);
+    let program = selected.subject.system.program.as_ref();
+    let program =
+        program.map(|it| crate::repeat::hash((std::fs::read(&it.path).ok(), &it.arguments)));
     let plan = Plan {
         scenarios,
         start,
@@ -128,7 +134,7 @@ pub(super) fn run(simulator: &'static dyn Simulator, flags: &SoakFlags) -> Resul
         jobs: flags.jobs.map_or(cores, usize::from),
         keep: flags.keep,
         out: flags.out.clone().unwrap_or_else(|| runs_dir().join("soak")),
-        commit: flags.commit.clone().unwrap_or_else(commit),
+        commit: flags.commit.clone().or(program).unwrap_or_else(commit),
     };
     soak::open(&plan.out)?; // Before any output: a directory of another version is a usage error.
     let asked = stop::requested().map_err(Error::NoSignals)?;
@@ -172,7 +178,7 @@ fn summary(tally: &Tally, elapsed: Duration, out: &Path) -> String {
 }
 
 /// Random number, so that a soak runs new seeds. Each `RandomState` has random keys.
-fn fresh() -> u64 {
+pub(super) fn fresh() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 

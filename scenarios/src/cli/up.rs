@@ -109,7 +109,12 @@ pub(super) fn up(_flags: &UpFlags) -> Result<ExitCode, Error> {
 
 /// The keeper: starts the cluster, prints its addresses, and removes it at SIGTERM.
 pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
-    let systems = flags.selection.systems(None, flags.system.as_slice())?;
+    if flags.selection.program.bin.is_some() {
+        return Err(Error::Usage(
+            "the nodes of --bin have no address to connect to; use `test` or `run`".to_owned(),
+        ));
+    }
+    let systems = flags.selection.systems(None, flags.system.as_slice(), None)?;
     let backend = real_backend(flags.backend.as_deref(), &systems)?;
     let mut scenario = systems[0].find_one(&flags.scenario)?;
     (scenario.faults, scenario.random) = (Vec::new(), None);

@@ -22,6 +22,7 @@ use super::{Alarm, timed_out};
 use crate::backend::real::layout::Layout;
 use crate::backend::real::process::{Process, last_lines, open_log};
 use crate::cluster::{Client, Completion, Endpoint, Invocation};
+use crate::protocol::{MALFORMED, NO_SUCH_KEY, NOT_SUPPORTED, answers, definite, request};
 use crate::scenario::Function;
 use crate::seed::stream;
 
@@ -34,12 +35,6 @@ const EXIT_TAKES: Duration = Duration::from_millis(200);
 /// Maximum length of a reply in bytes, and of what a message shows of it.
 const LINE_BYTES_MAX: u64 = 16 << 20;
 const SHOWN_CHARS_MAX: usize = 200;
-
-const NOT_SUPPORTED: u32 = 10;
-const MALFORMED: u32 = 12;
-const NO_SUCH_KEY: u32 = 20;
-/// The codes of errors after which the operation has certainly not happened.
-const DEFINITE: [u32; 7] = [1, 11, 14, NO_SUCH_KEY, 21, 22, 30];
 
 pub(super) struct ClientProcess {
     layout: Arc<Layout>,
@@ -183,23 +178,6 @@ impl ClientProcess {
     }
 }
 
-fn request(invocation: &Invocation) -> serde_json::Value {
-    let Invocation { function, key, value, level, token } = invocation;
-    let mut request =
-        json!({ "type": function.name(), "key": key, "level": level, "token": token });
-    request.as_object_mut().into_iter().for_each(|it| it.retain(|_, field| !field.is_null()));
-    match (function, value.as_pair()) {
-        (Function::Write, _) => request["value"] = json!(value),
-        (Function::Cas, Some((from, to))) => {
-            (request["from"], request["to"]) = (json!(from), json!(to))
-        }
-        (Function::Add, _) => request["element"] = json!(value),
-        (Function::Txn, _) => request["txn"] = json!(value),
-        _ => {}
-    }
-    request
-}
-
 fn completion(invocation: &Invocation, reply: Reply) -> Result<Completion, String> {
     let is_number = |value: &Value| value.as_i64().is_some();
     let (kind, value) = match (reply.code.filter(|_| reply.kind == "error"), invocation.function) {
@@ -207,7 +185,7 @@ fn completion(invocation: &Invocation, reply: Reply) -> Result<Completion, Strin
             return Err("implement the request, or remove it from `operations`".to_owned());
         }
         (Some(NO_SUCH_KEY), Function::Read) => (EventKind::Ok, Value::Null),
-        (Some(code), _) if DEFINITE.contains(&code) => (EventKind::Fail, Value::Null),
+        (Some(code), _) if definite(code).is_some() => (EventKind::Fail, Value::Null),
         (Some(_), _) => (EventKind::Info, Value::Null),
         (None, Function::Read) if invocation.key.is_some() => {
             let value = reply.value.filter(|it| it.is_null() || is_number(it));
@@ -247,17 +225,6 @@ fn completion(invocation: &Invocation, reply: Reply) -> Result<Completion, Strin
     })
 }
 
-/// Whether the steps of a reply are those of the request.
-fn answers(asked: &Value, answered: &Value) -> bool {
-    let is_same = |(asked, answered): (&Value, &Value)| match (asked.as_list(), answered.as_list())
-    {
-        (Some([f, key, Value::Null]), Some([g, other, _])) => (f, key) == (g, other),
-        _ => asked == answered,
-    };
-    let steps = asked.as_list().zip(answered.as_list());
-    steps.is_some_and(|(a, b)| a.len() == b.len() && a.iter().zip(b).all(is_same))
-}
-
 #[async_trait]
 impl Client for ClientProcess {
     async fn prepare(&mut self) {
@@ -275,7 +242,11 @@ impl Client for ClientProcess {
         }
         let deadline = self.layout.scenario().workload.deadline;
         match self
-            .call(request(invocation), deadline + GRACE, |it| completion(invocation, it))
+            .call(
+                request(self.layout.scenario().workload.kind, invocation),
+                deadline + GRACE,
+                |it| completion(invocation, it),
+            )
             .await
         {
             Ok(Some(completion)) => completion,

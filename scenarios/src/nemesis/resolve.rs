@@ -20,8 +20,12 @@ pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Vec<Fault<End
         }
         Fault::Split(groups) => split(&groups.iter().map(endpoints).collect::<Vec<_>>()),
         Fault::OneWay { from, to } => {
-            let from = endpoints(from);
-            one_way(&from, &others(to.as_ref(), targets, &from))
+            let (from, named) = (endpoints(from), to.as_ref().map(endpoints));
+            match named.filter(|to| to.is_subset(&from)) {
+                // From `all` to one of them.
+                Some(to) => one_way(&from.difference(&to).copied().collect(), &to),
+                None => one_way(&from, &others(to.as_ref(), targets, &from)),
+            }
         }
         Fault::Bridge(group) => bridge(&endpoints(group), targets),
         Fault::Ring(group) => ring(&endpoints(group), targets),

@@ -34,7 +34,7 @@ impl ResolvedTargets {
     ) -> Option<Self> {
         let mut rng = stream(seed, "roles", fault_index as u64);
         let mut targets = Self {
-            nodes: (1..=u64::from(scenario.cluster.nodes)).map(Endpoint::Node).collect(),
+            nodes: scenario.nodes().map(Endpoint::Node).collect(),
             services: scenario.description().services.names().map(Endpoint::Service).collect(),
             ..Self::default()
         };
@@ -82,7 +82,9 @@ impl ResolvedTargets {
             Target::Majority(shard) => all(halves(shard)?.0),
             Target::Minority(shard) => all(halves(shard)?.1),
             Target::AnyOf(shard) => all(self.members.get(&shard)?.get(..1)?),
-            Target::Any => node(rng.random_range(1..=self.nodes.len() as u64)),
+            Target::Any => {
+                [self.nodes[rng.random_range(1..=self.nodes.len() as u64) as usize - 1]].into()
+            }
             Target::Node(id) => node(u64::from(id)),
             Target::Idle(count) => {
                 let has_role =

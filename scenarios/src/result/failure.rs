@@ -47,6 +47,18 @@ pub enum Failure {
         /// The process, what it did, and the end of its log.
         what: String,
     },
+    /// A program has broken the protocol of stdin and stdout, or cannot go on.
+    Misbehaved {
+        /// Short name of what it did.
+        kind: &'static str,
+        /// The node, the time, what it did, and the likely cause.
+        what: String,
+    },
+    /// A program does something that virtual time does not support.
+    NeedsRealTime {
+        /// The node, the time, and what it did.
+        what: String,
+    },
     /// A fault could not be injected or healed.
     FaultFailed {
         /// The fault, and the error.
@@ -129,10 +141,12 @@ impl Failure {
             | Self::NeverFired { .. }
             | Self::NoTarget { .. }
             | Self::Broken { .. }
+            | Self::NeedsRealTime { .. }
             | Self::FaultFailed { .. }
             | Self::StepMissed { .. } => true,
             Self::Interrupted
             | Self::NotReady { .. }
+            | Self::Misbehaved { .. }
             | Self::NotRecovered { .. }
             | Self::Unreadable { .. }
             | Self::Operator { .. }
@@ -158,6 +172,8 @@ impl Failure {
             Self::NoOkWrite => "no ok write",
             Self::NeverFired { .. } | Self::NoTarget { .. } => "a fault never fired",
             Self::Broken { .. } => "a process does not work",
+            Self::Misbehaved { kind, .. } => kind,
+            Self::NeedsRealTime { .. } => "needs real time",
             Self::FaultFailed { .. } => "a fault failed",
             Self::StepMissed { .. } => "a step was missed",
             Self::NotRecovered { .. } => "not recovered",
@@ -214,6 +230,8 @@ impl fmt::Display for Failure {
             Self::Operator { what }
             | Self::BrokenPromise { what }
             | Self::Broken { what }
+            | Self::Misbehaved { what, .. }
+            | Self::NeedsRealTime { what }
             | Self::Unfinished { what } => f.write_str(what),
             Self::NodeStopped { node, why } => write!(f, "n{node} stopped by itself: {why}"),
             Self::NodeKeptRunning { node, what } => {

@@ -7,7 +7,8 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::fault::file::FaultFields;
-use super::{Levels, Mix, WorkloadKind};
+use super::{Levels, Mix, Periodic, WorkloadKind};
+use crate::statistics::Limits;
 use crate::system::Named;
 use crate::units::{ByteSize, HumanDuration};
 
@@ -21,11 +22,15 @@ pub(super) struct File {
     pub(super) seed: Option<u64>,
     /// Replaces `fault`: each seed draws its own faults, cluster and workload.
     pub(super) random: Option<Spanned<Random>>,
+    /// Faults that come and go, drawn from the seed.
+    pub(super) nemesis: Option<Spanned<Periodic>>,
     /// `nodes`, the variant, and the system's parameters.
     pub(super) cluster: Option<Spanned<Named<Spanned<toml::Value>>>>,
     pub(super) workload: Option<Spanned<Workload>>,
     #[serde(default)]
     pub(super) fault: Vec<Spanned<FaultFields>>,
+    /// Limits on the statistics of programs.
+    pub(super) limits: Option<Spanned<Limits>>,
     /// Expected verdicts. `validate/expect.rs` reads the table.
     #[serde(rename = "expect")]
     pub(super) _expect: Option<serde::de::IgnoredAny>,

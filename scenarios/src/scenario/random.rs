@@ -17,7 +17,7 @@ use super::{
     Start, Target,
 };
 use crate::seed::stream;
-use crate::system::Takes;
+use crate::system::{LEADER_OR_ANY, Takes};
 
 /// Limits for the drawn faults.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +39,9 @@ impl Scenario {
     /// The scenario that a seed draws from this one, or this one if it draws nothing.
     #[must_use]
     pub fn drawn(self: &Arc<Self>, seed: u64) -> Arc<Self> {
+        if let Some(nemesis) = &self.nemesis {
+            return Arc::new(nemesis.draw(Self { nemesis: None, ..Self::clone(self) }, seed));
+        }
         let Some(limits) = &self.random else { return self.clone() };
         let plain = Self { random: None, ..Self::clone(self) };
         Arc::new(self.subject.rules.draw(plain, limits, seed))
@@ -126,9 +129,11 @@ fn fault(scenario: &Scenario, kind: FaultKind, rng: &mut StdRng) -> Fault {
     }
 }
 
-fn target(scenario: &Scenario, is_single: bool, rng: &mut StdRng) -> Group {
-    let has_leader = scenario.description().has_leader();
+pub(super) fn target(scenario: &Scenario, is_single: bool, rng: &mut StdRng) -> Group {
+    // A program need not report that it leads.
+    let has_leader = scenario.description().has_leader() && !scenario.is_of_programs();
     Group::from(match rng.random_range(0..8) {
+        0..=2 if scenario.is_of_programs() => Target::Role(LEADER_OR_ANY, None),
         0..=2 if has_leader => Target::Short("leader"),
         3 if has_leader && scenario.members() > 1 => Target::Short("follower"),
         4 if !is_single => Target::Short("majority"),

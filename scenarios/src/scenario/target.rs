@@ -31,7 +31,7 @@ pub enum Target {
     Short(&'static str),
     /// One node of the cluster, drawn from the seed.
     Any,
-    /// The node of that id; ids count from 1.
+    /// The node of that id.
     Node(u16),
     /// Nodes that belong to no shard, drawn from the seed: this many.
     Idle(u16),
@@ -113,8 +113,9 @@ impl Target {
                 format!("with {size} {n} a shard has {replicas}")
             }
             Self::Minority(_) if n < 3 => format!("a majority of {n} is the whole shard"),
-            Self::Node(id) if id == 0 || id > nodes => {
-                format!("the nodes are node(1) to node({nodes})")
+            Self::Node(id) if !scenario.nodes().contains(&id.into()) => {
+                let (first, last) = scenario.nodes().into_inner();
+                format!("the nodes are node({first}) to node({last})")
             }
             Self::Idle(_) if nodes <= n => "no node can be idle".to_owned(),
             Self::Idle(count) if !(1..=nodes - n).contains(&count) => {

@@ -12,15 +12,19 @@ use toml::Spanned;
 use toml::de::DeTable;
 
 use super::{
-    Cluster, Counted, Function, Levels, Mix, Random, Scenario, Subject, Workload, WorkloadKind,
-    file,
+    Cluster, Counted, Function, Levels, Mix, Periodic, Random, Scenario, Subject, Workload,
+    WorkloadKind, file,
 };
 use crate::problem::{LineError, Located, Problem, deserialize, of_toml, out_of_range};
+use crate::statistics::Limits;
 use crate::system::{Client, Named, text};
 use crate::units::{ByteSize, HumanDuration};
 
 /// Maximum size of a value.
 const VALUE_BYTES_MAX: ByteSize = ByteSize(1 << 20);
+/// Default of `keys` for `lin-kv`. With few keys, more operations meet.
+const LIN_KV_KEYS: u32 = 3;
+
 /// Default of `min_ok`, unless the clients cannot do that much.
 const MIN_OK: u64 = 300;
 
@@ -53,6 +57,8 @@ fn scenario(subject: Subject, id: &str, address: &str, text: &str) -> Located<Sc
         title: written.name.into_inner(),
         seed: written.seed,
         random: None,
+        nemesis: None,
+        limits: Limits::default(),
         cluster: Cluster { nodes: 0, parameters: BTreeMap::new() },
         workload: Workload::default_of(subject.system.base().client()),
         faults: Vec::new(),
@@ -64,6 +70,8 @@ fn scenario(subject: Subject, id: &str, address: &str, text: &str) -> Located<Sc
     let has_faults = !written.fault.is_empty();
     let random = written.random.map(|it| random(it, has_faults, &scenario.workload));
     scenario.random = random.transpose()?;
+    scenario.nemesis = written.nemesis.map(|it| nemesis(it, &scenario)).transpose()?;
+    scenario.limits = written.limits.map_or(Ok(scenario.limits), |it| limits(it, &scenario))?;
     scenario.faults = faults::all(&scenario, written.fault, actions)?;
     if has_sections {
         subject.rules.read_sections(text, &mut scenario)?;
@@ -164,6 +172,7 @@ impl WorkloadKind {
             Self::TxnListAppend | Self::TxnRwRegister => {
                 (!client.has(Function::Txn)).then_some("txn")
             }
+            _ => None,
         }
     }
 }
@@ -214,8 +223,24 @@ fn workload(
     script::check_alone(&written)?;
     let (default, client) = (&scenario.workload, scenario.description().client());
     let stated = written.kind.as_ref().map(|it| *it.get_ref());
-    let kind = scenario.subject.workload.or(stated).unwrap_or(default.kind);
+    let chosen = scenario.subject.workload.or(stated);
+    let kind = chosen.unwrap_or(default.kind);
     let kind_at = written.kind.as_ref().map_or(table_at.clone(), Spanned::span);
+    let is_of_programs = scenario.is_of_programs();
+    if is_of_programs && chosen.is_none() {
+        return Err((
+            kind_at,
+            Problem::Invalid(
+                "the scenario names no workload; add --workload, such as --workload lin-kv".into(),
+            ),
+        ));
+    }
+    if !is_of_programs && kind.model().is_some_and(|it| !it.promises().is_empty()) {
+        let why =
+            format!("{kind} needs nodes that speak over stdin and stdout; name them with --bin");
+        return Err((kind_at, Problem::contradiction("the workload", why)));
+    }
+    let kind = if is_of_programs { kind.for_programs() } else { kind };
     if let Some(requests) = kind.lacks(client) {
         let name = &scenario.system().name;
         let why = format!(
@@ -249,7 +274,12 @@ fn workload(
         script: Vec::new(),
         clients: in_range(written.clients, "clients", 1..=1000, default.clients)?,
         readers: in_range(written.readers, "readers", 0..=999, default.readers)?,
-        keys: in_range(written.keys, "keys", 1..=10_000, default.keys)?,
+        keys: in_range(
+            written.keys,
+            "keys",
+            1..=10_000,
+            if kind == WorkloadKind::LinKv { LIN_KV_KEYS } else { default.keys },
+        )?,
         value_bytes: written.value_bytes.map_or(0, |size| size.get_ref().0),
         mix: written.mix.map_or(Ok(default.mix), |written| mix(&written, client))?,
         levels: written.levels.map_or(Ok(default.levels), |written| levels(&written, client))?,
@@ -315,6 +345,41 @@ fn random(
         return refuse(Problem::range("quiet_period", quiet_period, allowed));
     }
     Ok(Random { faults, quiet_period: quiet_period.0, without: Vec::new() })
+}
+
+fn nemesis(written: Spanned<Periodic>, scenario: &Scenario) -> Located<Periodic> {
+    let (span, nemesis) = (written.span(), written.into_inner());
+    let problem = if scenario.random.is_some() {
+        Problem::contradiction("nemesis", "draws faults, and so does random; remove one")
+    } else if nemesis.faults.is_empty() {
+        Problem::contradiction("nemesis", "has no faults; name some, or remove it")
+    } else if nemesis.interval.0 < Duration::from_millis(50) {
+        Problem::range("interval", nemesis.interval, "at least 50ms")
+    } else {
+        return Ok(nemesis);
+    };
+    Err((span, problem))
+}
+
+fn limits(written: Spanned<Limits>, scenario: &Scenario) -> Located<Limits> {
+    let (span, limits) = (written.span(), written.into_inner());
+    let has_latencies =
+        matches!(scenario.workload.kind, WorkloadKind::Broadcast | WorkloadKind::GSet);
+    let problem = if !scenario.is_of_programs() {
+        Problem::contradiction("limits", "apply only to the nodes of --bin; remove them")
+    } else if let Some(share) = limits.availability.filter(|it| !(0.0..=1.0).contains(it)) {
+        Problem::range("availability", share, "0 to 1")
+    } else if let Some(count) = limits.msgs_per_op.filter(|it| !(0.0..=f64::MAX).contains(it)) {
+        Problem::range("msgs_per_op", count, "0 or more")
+    } else if limits.median_latency.or(limits.max_latency).is_some() && !has_latencies {
+        Problem::contradiction(
+            "a limit of the latency",
+            "applies only to broadcast and g-set; remove it",
+        )
+    } else {
+        return Ok(limits);
+    };
+    Err((span, problem))
 }
 
 fn mix(written: &Spanned<Mix>, client: &Client) -> Located<Mix> {

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use super::{End, Levels, Random, Scenario, ScheduledFault, Start, Workload, WorkloadKind};
+use crate::statistics::Limits;
 use crate::units::{ByteSize, HumanDuration};
 
 pub(super) fn write(scenario: &Scenario) -> String {
@@ -29,6 +30,9 @@ fn head(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
         let quiet_period = HumanDuration(quiet_period);
         writeln!(text, "random = {{ faults = {faults}, quiet_period = \"{quiet_period}\" }}")?;
     }
+    if let Some(nemesis) = &scenario.nemesis {
+        writeln!(text, "{}", nemesis.to_toml())?;
+    }
     let (field, variant) = (scenario.system().variant_field(), scenario.variant);
     writeln!(text, "\n[cluster]\n{field} = \"{variant}\"\nnodes = {}", scenario.cluster.nodes)?;
     for name in scenario.description().parameters.names() {
@@ -36,7 +40,24 @@ fn head(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
             writeln!(text, "{name} = {value}")?;
         }
     }
-    workload(text, &scenario.workload)
+    workload(text, &scenario.workload)?;
+    limits(text, scenario.limits)
+}
+
+fn limits(text: &mut String, limits: Limits) -> std::fmt::Result {
+    let (number, length) = (|it: f64| format!("{it:?}"), |it: HumanDuration| format!("\"{it}\""));
+    let fields = [
+        ("availability", limits.availability.map(number)),
+        ("msgs_per_op", limits.msgs_per_op.map(number)),
+        ("median_latency", limits.median_latency.map(length)),
+        ("max_latency", limits.max_latency.map(length)),
+    ];
+    if limits != Limits::default() {
+        writeln!(text, "\n[limits]")?;
+    }
+    fields
+        .into_iter()
+        .try_for_each(|(name, value)| value.map_or(Ok(()), |it| writeln!(text, "{name} = {it}")))
 }
 
 fn workload(text: &mut String, workload: &Workload) -> std::fmt::Result {

@@ -9,8 +9,10 @@ use std::time::Duration;
 use checker::{EventKind, NodeEvent, NodeEventKind, Verdict, Witness};
 use serde_json::Value;
 
-use crate::result::RunResult;
-use crate::scenario::{End, Function, Scenario, ScheduledFault, Start, Step, Workload, key_number};
+use crate::result::{RunResult, SeedReport};
+use crate::scenario::{
+    End, Function, Scenario, ScheduledFault, Start, Step, Target, Workload, key_number,
+};
 
 /// Time that is kept before the first fault or operation.
 const MARGIN: Duration = Duration::from_millis(500);
@@ -60,6 +62,83 @@ pub(super) fn pinned(scenario: &Scenario, result: &RunResult, unit: Duration) ->
     }
     end_in_time(&mut smaller);
     smaller
+}
+
+/// Lets every fault name the nodes that it has hit in a run. It then keeps them if others are removed.
+pub(super) fn aimed(scenario: &Scenario, result: &RunResult) -> Scenario {
+    let mut smaller = pinned(scenario, result, Duration::from_millis(1));
+    for event in &result.events {
+        let NodeEventKind::Other { fields, .. } = &event.kind else { continue };
+        let Some(scheduled) = begun(event).and_then(|index| smaller.faults.get_mut(index)) else {
+            continue;
+        };
+        let nodes = |target: Target| {
+            let ids =
+                fields["roles"][target.to_string()].as_array().filter(|_| target != Target::All);
+            let node = |id: &Value| Some(Target::Node(id.as_u64()?.try_into().ok()?));
+            ids.map_or(vec![target], |ids| ids.iter().filter_map(node).collect())
+        };
+        scheduled.fault = scheduled.fault.clone().map(|mut group| {
+            group.0 = group.0.into_iter().flat_map(nodes).collect();
+            group
+        });
+    }
+    smaller
+}
+
+/// Times at which to end a run of programs, the earliest first: soon after the evidence of a
+/// violation begins or ends, or after a part of the run.
+pub(super) fn ends(scenario: &Scenario, report: &SeedReport) -> BTreeSet<Duration> {
+    let mut times = Vec::new();
+    for (_, verdict) in &report.verdicts {
+        let Verdict::Violated(evidence) = verdict else { continue };
+        for witness in evidence.events.first().into_iter().chain(evidence.events.last()) {
+            if let Witness::Operation { invoke, completion, .. } = witness {
+                times.push(Duration::from_nanos(completion.as_ref().unwrap_or(invoke).time));
+            }
+        }
+    }
+    let now = scenario.workload.duration;
+    let times = times.into_iter().chain([now / 4, now / 2, now * 3 / 4]);
+    times.map(|time| Duration::from_secs(time.as_secs() + 1)).filter(|it| *it < now).collect()
+}
+
+/// Ends the workload earlier, without the faults that would begin later.
+pub(super) fn cut(scenario: &Scenario, end: Duration) -> Scenario {
+    let mut smaller = lasting(scenario, end);
+    smaller.faults.retain(|fault| !matches!(fault.start, Start::At(at) if at >= end));
+    smaller
+}
+
+/// Ways to run programs with fewer nodes, clients and operations.
+pub(super) const FEWER: [fn(&Scenario) -> Option<Scenario>; 4] = [
+    |scenario| without_nodes(scenario, 2),
+    |scenario| without_nodes(scenario, 1),
+    |scenario| {
+        let mut smaller = scenario.clone();
+        smaller.workload.clients = smaller.workload.clients.div_ceil(2);
+        Some(smaller)
+    },
+    |scenario| {
+        let mut smaller = scenario.clone();
+        smaller.workload.ops_per_second /= 2.0;
+        Some(smaller)
+    },
+];
+
+/// Removes the last nodes. A fault of those alone hits the last one that is left.
+fn without_nodes(scenario: &Scenario, count: u16) -> Option<Scenario> {
+    let mut smaller = scenario.clone();
+    smaller.cluster.nodes = smaller.cluster.nodes.checked_sub(count).filter(|it| *it > 0)?;
+    let last = u16::try_from(*smaller.nodes().end()).ok()?;
+    for scheduled in &mut smaller.faults {
+        scheduled.fault = scheduled.fault.clone().map(|mut group| {
+            group.0.retain(|target| !matches!(target, Target::Node(id) if *id > last));
+            group.0.extend(group.0.is_empty().then_some(Target::Node(last)));
+            group
+        });
+    }
+    Some(smaller)
 }
 
 /// Ends faults with the workload if they would last longer.

@@ -15,6 +15,8 @@ pub struct Size {
     pub clients: u32,
     /// Number of keys.
     pub keys: u32,
+    /// Number of nodes, if they are programs.
+    pub nodes: Option<u16>,
 }
 
 /// Small scenario that reproduces a failure.
@@ -73,7 +75,11 @@ impl Shrunk {
 
 impl std::fmt::Display for Size {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { faults, operations, clients, keys } = self;
-        write!(f, "faults {faults}, operations {operations}, clients {clients}, keys {keys}")
+        let Self { faults, operations, clients, keys, nodes } = self;
+        write!(f, "faults {faults}, operations {operations}, clients {clients}, ")?;
+        match nodes {
+            Some(nodes) => write!(f, "nodes {nodes}"),
+            None => write!(f, "keys {keys}"),
+        }
     }
 }

@@ -29,6 +29,8 @@ impl Symptom {
         let violated =
             |guarantee: &Check| report.verdict(*guarantee).is_some_and(Verdict::is_violated);
         let mut all: Vec<Check> = scenario.checks().into_iter().filter(violated).collect();
+        // What a scenario allows of programs is not what the user looks for.
+        all.retain(|it| !scenario.is_of_programs() || scenario.expected(*it) != Expected::Any);
         // Linearizability comes first: clients see its violation. Other violations may show only in
         // logs.
         all.sort_by_key(|guarantee| (!expected(guarantee), *guarantee != Guarantee::Linearizable));

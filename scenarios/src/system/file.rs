@@ -368,6 +368,33 @@ pub enum Function {
     Add,
     /// Runs a transaction.
     Txn,
+    /// Returns its argument.
+    #[serde(skip)]
+    Echo,
+    /// Returns a new id.
+    #[serde(skip)]
+    Generate,
+    /// Sends a value to all nodes.
+    #[serde(skip)]
+    Broadcast,
+    /// A read after the nodes have had time to agree.
+    #[serde(skip)]
+    FinalRead,
+    /// Appends a message to a log.
+    #[serde(skip)]
+    Send,
+    /// Returns messages of some logs.
+    #[serde(skip)]
+    Poll,
+    /// A poll after the nodes have had time to agree.
+    #[serde(skip)]
+    FinalPoll,
+    /// Stores how far some logs are processed.
+    #[serde(skip)]
+    CommitOffsets,
+    /// Returns that.
+    #[serde(skip)]
+    ListCommittedOffsets,
 }
 
 impl Function {
@@ -381,7 +408,35 @@ impl Function {
             Self::Cas => "cas",
             Self::Add => "add",
             Self::Txn => "txn",
+            Self::Echo => "echo",
+            Self::Generate => "generate",
+            Self::Broadcast => "broadcast",
+            Self::FinalRead => "final-read",
+            Self::Send => "send",
+            Self::Poll => "poll",
+            Self::FinalPoll => "final-poll",
+            Self::CommitOffsets => "commit_offsets",
+            Self::ListCommittedOffsets => "list_committed_offsets",
         }
+    }
+
+    /// Whether the operation changes nothing.
+    #[must_use]
+    pub fn is_read(self) -> bool {
+        matches!(
+            self,
+            Self::Read
+                | Self::FinalRead
+                | Self::Poll
+                | Self::FinalPoll
+                | Self::ListCommittedOffsets
+        )
+    }
+
+    /// Whether its completion has a result in place of the argument.
+    #[must_use]
+    pub fn has_result(self) -> bool {
+        self.is_read() || matches!(self, Self::Txn | Self::Echo | Self::Generate | Self::Send)
     }
 }
 

@@ -26,8 +26,7 @@ pub(super) struct Register {
 
 impl Register {
     pub(super) fn new(scenario: Arc<Scenario>, record: Arc<RunRecorder>, session: u64) -> Self {
-        let is_reader =
-            session < scenario.workload.readers.min(scenario.workload.clients - 1).into();
+        let is_reader = scenario.workload.is_reader(session);
         Self {
             keys: scenario.keys(),
             is_reader,

@@ -1,8 +1,6 @@
 //! The workloads `txn-list-append` and `txn-rw-register`: short transactions on a few keys, after
 //! Elle (Kingsbury and Alvaro, "Elle: inferring isolation anomalies from experimental
 //! observations", VLDB 2020).
-//!
-//! Keys are numbers. The keys in use move on as values are written, so that lists stay short.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,12 +12,11 @@ use rand::rngs::StdRng;
 use super::Generator;
 use crate::cluster::Invocation;
 use crate::record::RunRecorder;
-use crate::scenario::{Function, Workload, WorkloadKind};
+use crate::scenario::{Function, Scenario, WorkloadKind};
 
-/// Maximum number of steps of a transaction.
-const STEPS_MAX: usize = 4;
-/// Mean number of writes of a key.
-const WRITES_PER_KEY: i64 = 16;
+/// Default of the maximum number of steps of a transaction.
+const STEPS_MAX: i64 = 4;
+
 /// Number of keys that one of the final transactions reads.
 const FINAL_KEYS: usize = 8;
 
@@ -27,7 +24,7 @@ pub(super) struct Transactions {
     record: Arc<RunRecorder>,
     /// Name of a step that writes.
     write: &'static str,
-    keys: i64,
+    steps_max: i64,
 }
 
 /// A transaction that reads these keys.
@@ -40,36 +37,37 @@ fn read(key: i64) -> Value {
 }
 
 impl Transactions {
-    pub(super) fn new(workload: &Workload, record: Arc<RunRecorder>) -> Self {
-        let write = if workload.kind == WorkloadKind::TxnListAppend { "append" } else { "w" };
-        Self { record, write, keys: workload.keys.into() }
+    pub(super) fn new(scenario: &Scenario, record: Arc<RunRecorder>) -> Self {
+        let write =
+            if scenario.workload.kind == WorkloadKind::TxnListAppend { "append" } else { "w" };
+        Self { record, write, steps_max: scenario.number("max_txn_length").unwrap_or(STEPS_MAX) }
     }
 
-    fn keys_in_use(&self) -> Range<i64> {
-        let first = self.record.last_value() / WRITES_PER_KEY;
-        first..first + self.keys
-    }
-
-    fn write(&self, key: i64) -> Value {
-        [Value::from(self.write), key.into(), self.record.next_value().into()].into()
+    fn write(&self, place: usize) -> Value {
+        let (key, value) = self.record.keys().write(place);
+        [Value::from(self.write), key.into(), value.into()].into()
     }
 }
 
 impl Generator for Transactions {
     fn next(&mut self, rng: &mut StdRng) -> Invocation {
-        let steps = (0..rng.random_range(1..=STEPS_MAX)).map(|_| {
-            let key = rng.random_range(self.keys_in_use());
-            if rng.random_bool(0.5) { read(key) } else { self.write(key) }
+        let steps = (0..rng.random_range(1..=self.steps_max)).map(|_| {
+            let place = self.record.keys().draw(rng);
+            if rng.random_bool(0.5) {
+                read(self.record.keys().at(place).0)
+            } else {
+                self.write(place)
+            }
         });
         Invocation::new(Function::Txn, None, steps.collect::<Value>())
     }
 
     fn probe(&mut self, _key: &str) -> Invocation {
-        Invocation::new(Function::Txn, None, [self.write(self.keys_in_use().start)])
+        Invocation::new(Function::Txn, None, [self.write(0)])
     }
 
     fn final_reads(&mut self, _probed: &[String]) -> Vec<Invocation> {
-        let firsts = (0..self.keys_in_use().end).step_by(FINAL_KEYS);
+        let firsts = (0..self.record.keys().count).step_by(FINAL_KEYS);
         firsts.map(|first| reads(first..first + FINAL_KEYS as i64)).collect()
     }
 }

@@ -1,10 +1,12 @@
-//! Tests of the test bed: the runner on a fake backend, system files, real servers, and the
-//! commands for histories. The format of scenarios is tested with the simulator, in `sim/tests`.
+//! Tests of the test bed: the runner on a fake backend, system files, real servers, nodes on pipes,
+//! and the commands for histories. The format of scenarios is tested with the simulator, in
+//! `sim/tests`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![cfg(not(madsim))]
 
 mod backends;
 mod histories;
+mod nodes;
 mod own_system;
 mod program;
 mod runner;

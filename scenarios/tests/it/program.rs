@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -48,9 +49,24 @@ impl Site {
         fs::write(self.path(name), text).unwrap();
     }
 
+    /// Adds an executable file. A file that this process has open for writing could not be run.
+    pub(crate) fn script(&self, name: &str, text: &str) {
+        self.write("script", text);
+        let installed =
+            Command::new("install").args(["script", name]).current_dir(self.path("")).status();
+        assert!(installed.unwrap().success());
+    }
+
+    /// Runs a command line without quotes.
+    pub(crate) fn line(&self, line: &str) -> Ended {
+        self.run(&Vec::from_iter(line.trim_start_matches("splitbrain ").split_whitespace()))
+    }
+
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(self.path("bin/splitbrain"));
         command.args(arguments).current_dir(self.0.path()).env("HOME", self.0.path());
+        // Some machines set it, and it hides a missing flush.
+        command.env_remove("PYTHONUNBUFFERED");
         if nix::unistd::geteuid().is_root() {
             command.uid(NOBODY).gid(NOBODY);
         }
@@ -75,6 +91,17 @@ impl Site {
 }
 
 impl Ended {
+    /// The rest of the first line that has a label.
+    #[track_caller]
+    pub(crate) fn after(&self, label: &str) -> &str {
+        let rest = self
+            .text
+            .split_once(label)
+            .unwrap_or_else(|| panic!("no `{label}` in:\n{}", self.text))
+            .1;
+        rest.lines().next().unwrap()
+    }
+
     /// Checks the exit code, and that the output has all these parts.
     #[track_caller]
     pub(crate) fn assert(&self, code: i32, parts: &[&str]) {
@@ -89,4 +116,20 @@ impl Ended {
 pub(crate) fn violates(batch: &Value, guarantee: &str) -> bool {
     let mut tallies = batch["guarantees"].as_array().unwrap().iter();
     tallies.find(|it| it["guarantee"] == guarantee).unwrap()["first_violated"].is_u64()
+}
+
+#[expect(clippy::disallowed_methods, reason = "it waits for real processes")]
+pub(crate) fn wait_until(what: &str, is_done: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !is_done() {
+        assert!(began.elapsed() < Duration::from_secs(30), "not in time: {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Number of processes with a certain command line. Its words end with zero bytes.
+pub(crate) fn processes(is_it: impl Fn(&str) -> bool) -> usize {
+    let entries = fs::read_dir("/proc").unwrap();
+    let commands = entries.filter_map(|entry| fs::read(entry.ok()?.path().join("cmdline")).ok());
+    commands.filter(|it| is_it(&String::from_utf8_lossy(it))).count()
 }

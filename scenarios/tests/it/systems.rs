@@ -3,13 +3,21 @@
 //! Goal: the known results come out, nothing else is reported, and no process survives a run.
 
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::program::{Site, violates};
+use crate::program::{Site, processes, violates, wait_until};
+
+/// Lets one test at a time run its clusters. Some guarantees have time limits, which six clusters on
+/// two cores do not keep.
+fn alone() -> MutexGuard<'static, ()> {
+    static MACHINE: Mutex<()> = Mutex::new(());
+    MACHINE.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 #[test]
 #[ignore = "long, needs servers"]
 fn known_results_come_out() {
+    let _alone = alone();
     let site = Site::new();
     let systems = "etcd:linearizable,etcd:serializable,redis:plain";
     let batches = site.batches(&["leader-isolated", "--system", systems, "--jobs", "2"]);
@@ -28,10 +36,15 @@ fn known_results_come_out() {
 #[test]
 #[ignore = "long, needs servers"]
 fn our_store_keeps_its_promises_and_its_messages_are_recorded() {
+    let _alone = alone();
     let site = Site::new();
     site.install("kv");
     let scenarios = ["writer-isolated", "pause-past-lease", "leader-disk-full"];
-    site.batches(&[&scenarios[..], &["--system", "kv", "--jobs", "3"]].concat());
+    site.run(
+        &[&["run"], &scenarios[..], &["--system", "kv", "--jobs", "3", "--rate-factor", "5"]]
+            .concat(),
+    )
+    .assert(0, &[]);
     let messages = site.path("runs/local/writer-isolated/kv-epoch/1/messages.jsonl");
     assert!(std::fs::read_to_string(messages).unwrap().contains("Prepared "));
 }
@@ -44,10 +57,10 @@ fn our_store_keeps_its_promises_in_containers() {
     let script = format!("{root}/docker/offline-images.sh");
     let images = Command::new(script).arg("--binary").arg(program.with_file_name("kv")).output();
     assert!(images.as_ref().unwrap().status.success(), "{images:?}");
-    let dir = tempfile::tempdir().unwrap();
+    let (_alone, dir) = (alone(), tempfile::tempdir().unwrap());
     let mut run = Command::new(program);
     run.args(["run", "writer-isolated", "pause-past-lease", "writer-cut-from-coordination"]);
-    run.args(["--system", "kv", "--backend", "docker", "--jobs", "3"]);
+    run.args(["--system", "kv", "--backend", "docker", "--jobs", "3", "--rate-factor", "3"]);
     run.arg("--out").arg(dir.path()).current_dir(root); // There, `.env` names the images.
     let output = run.output().unwrap();
     assert!(
@@ -83,15 +96,6 @@ fn cluster_stays_up_can_be_entered_and_ends() {
     site.run(&ping).assert(2, &[]);
 }
 
-#[expect(clippy::disallowed_methods, reason = "it waits for real processes")]
-fn wait_until(what: &str, is_done: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !is_done() {
-        assert!(began.elapsed() < Duration::from_secs(30), "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 #[test]
 #[ignore = "needs servers"]
 fn nothing_survives_a_killed_runner() {
@@ -99,12 +103,7 @@ fn nothing_survives_a_killed_runner() {
     // One process of each node leaves its group, as a daemon does.
     let server = format!("[[process]]\nrun = 'setsid sleep {mark} & sleep {mark}'\n");
     site.write("x.toml", &format!("{server}[probe]\nready = 'false'\n[client]\nbuiltin = 'etcd'"));
-    let count = || {
-        let commands = std::fs::read_dir("/proc")
-            .unwrap()
-            .filter_map(|entry| std::fs::read(entry.ok()?.path().join("cmdline")).ok());
-        commands.filter(|it| *it == format!("sleep\0{mark}\0").as_bytes()).count()
-    };
+    let count = || processes(|it| it == format!("sleep\0{mark}\0"));
     let mut run = site.command(&["run", "no-faults", "--system", "x.toml"]);
     let mut runner = run.stderr(Stdio::null()).spawn().unwrap();
     wait_until("the servers run", || count() == 6);

@@ -15,7 +15,7 @@ struct Tool {
     packages: Option<&'static str>,
 }
 
-const TOOLS: [Tool; 10] = [
+const TOOLS: [Tool; 12] = [
     Tool { name: "Chromium", probe: "test -x /usr/bin/chromium", packages: Some("chromium") },
     Tool { name: "Docker", probe: "docker info", packages: None },
     Tool {
@@ -41,6 +41,17 @@ const TOOLS: [Tool; 10] = [
         probe: "test -f /usr/share/java/zookeeper.jar && command -v java && command -v etcd && \
                 command -v etcdctl && command -v redis-server && test -x /usr/sbin/nats-server && \
                 python3 -c 'import nats' && unshare -Urn true && stat -c %a /dev/net/tun | grep 6$",
+        packages: None,
+    },
+    Tool {
+        name: "virtual time",
+        probe: "test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpf true && python3 -c ''",
+        packages: None,
+    },
+    Tool {
+        name: "Go, Node.js and Java",
+        probe: "test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpf true && \
+                command -v go && command -v node && command -v javac",
         packages: None,
     },
     Tool { name: "promtool", probe: "command -v promtool", packages: Some("prometheus") },

@@ -105,7 +105,8 @@ function textAt(x, y) {
   if (node && y >= NODES_TOP) {
     const near = node.events.filter(([time]) => Math.abs(time - at) <= tolerance);
     const events = near.slice(0, 4).map(([time, text]) => `${timeText(time)}  ${text}`);
-    const roles = node.writer.filter(isIn).map((span) => `writer of shard ${span.shard} in epoch ${span.epoch}`);
+    const writerText = (span) => `writer of shard ${span.shard} in epoch ${span.epoch}`;
+    const roles = node.writer.filter(isIn).map(node.is_program ? leaderText : writerText);
     const isDown = node.down.some(([from, to]) => isIn({ from, to }));
     return [`n${node.node} at ${timeText(at)}`, ...roles, ...(isDown ? ["down or paused"] : []), ...events].join("\n");
   }

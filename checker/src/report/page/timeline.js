@@ -65,6 +65,10 @@ function drawFaultNames(context, width) {
   }
 }
 
+function leaderText(span) {
+  return span.epoch ? `leader, term ${span.epoch}` : "leader";
+}
+
 function drawNode(context, width, node, top) {
   const middle = top + NODE_HEIGHT / 2;
   context.fillStyle = colours.line;
@@ -76,7 +80,8 @@ function drawNode(context, width, node, top) {
     context.fillStyle = colours[`epoch-${((Math.max(1, span.epoch) - 1) % 5) + 1}`];
     context.fillRect(left, top + 4, Math.max(2, right - left), NODE_HEIGHT - 8);
     context.fillStyle = colours.background;
-    context.fillText(fitted(`writer, epoch ${span.epoch}`, right - left - 12), left + (hasMark(span.from, node.node) ? 13 : 5), middle + 0.5);
+    const role = node.is_program ? leaderText(span) : `writer, epoch ${span.epoch}`;
+    context.fillText(fitted(role, right - left - 12), left + (hasMark(span.from, node.node) ? 13 : 5), middle + 0.5);
   }
   context.strokeStyle = colours.down;
   context.lineWidth = 1;

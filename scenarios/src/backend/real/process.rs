@@ -75,6 +75,21 @@ pub(crate) fn last_lines(log: &str) -> String {
     }
 }
 
+/// How a process has ended, in words.
+pub(crate) fn ending(status: ExitStatus) -> String {
+    match (status.code(), status.signal().unwrap_or_default()) {
+        (Some(127), _) => {
+            "exit code 127: a program is missing, so install it or correct its name".into()
+        }
+        (Some(126), _) => "exit code 126: a program cannot be run, so check its permissions".into(),
+        (Some(code), _) => format!("exit code {code}"),
+        (None, number) => {
+            let name = Signal::try_from(number).map_or(String::new(), |it| format!(" ({it})"));
+            format!("signal {number}{name}")
+        }
+    }
+}
+
 impl Process {
     /// Starts a process with the input and output that the command has.
     ///
@@ -135,18 +150,7 @@ impl Process {
 
     /// How the process has ended, with the last lines of its log. `None` while it runs.
     pub fn last_words(&mut self) -> Option<String> {
-        let status = self.ended()?;
-        let how = match (status.code(), status.signal()) {
-            (Some(127), _) => {
-                "exit code 127: a program is missing, so install it or correct its name".into()
-            }
-            (Some(126), _) => {
-                "exit code 126: a program cannot be run, so check its permissions".into()
-            }
-            (Some(code), _) => format!("exit code {code}"),
-            (None, signal) => format!("signal {}", signal.unwrap_or_default()),
-        };
-        Some(how + &last_lines(&self.log()))
+        Some(ending(self.ended()?) + &last_lines(&self.log()))
     }
 }
 

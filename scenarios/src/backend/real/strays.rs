@@ -8,7 +8,7 @@ use std::path::Path;
 use nix::unistd::Pid;
 
 /// Environment variable with the directory of the host to which a process belongs.
-pub(super) const MARK: &str = "SPLITBRAIN_HOST";
+pub(crate) const MARK: &str = "SPLITBRAIN_HOST";
 
 /// Parent and group of a process that runs.
 fn family(process: i32) -> Option<(i32, i32)> {
@@ -41,7 +41,7 @@ pub(super) fn runs(process: Pid) -> bool {
 
 /// Finds the processes outside of `groups` that descend from one inside, or that have the mark of
 /// the host. A daemon has lost its ancestors, and some servers overwrite their environment.
-pub(super) fn find(host: &Path, groups: &[i32]) -> Vec<Pid> {
+pub(crate) fn find(host: &Path, groups: &[i32]) -> Vec<Pid> {
     let all = all().unwrap_or_default();
     let mark = format!("{MARK}={}", host.display());
     let is_marked = |id: &i32| {

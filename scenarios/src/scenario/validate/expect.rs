@@ -25,7 +25,7 @@ pub(super) fn all(scenario: &Scenario, written: &Spanned<DeValue<'_>>) -> Locate
         };
         let (owner, variant) =
             name.get_ref().split_once(':').unwrap_or((&system.name, name.get_ref()));
-        if owner == system.name {
+        if owner == system.name && !(scenario.is_of_programs() && name.get_ref().contains(':')) {
             let variant = system.variant(variant);
             let variant = variant.map_err(|it| (name.span(), Problem::Invalid(it.to_string())))?;
             lines.extend(of_variant.iter().map(|(name, value)| (variant, name, value)));
@@ -77,6 +77,7 @@ fn one(
         }
         (Check::Set, WorkloadKind::Set)
         | (Check::Isolation(_), WorkloadKind::TxnListAppend | WorkloadKind::TxnRwRegister) => None,
+        _ if checks.contains(&check) => None,
         _ if scenario.subject.workload.is_some() => return Ok(None),
         (_, kind) => {
             let why =

@@ -1,0 +1,171 @@
+//! The promises of Maelstrom's workloads (Kingsbury, <https://github.com/jepsen-io/maelstrom>).
+//!
+//! Each workload has one promise on which Maelstrom would give the same verdict. Where that check
+//! has a gap, a *strict* promise closes it. Transactions are in [`crate::transactions`], and the
+//! first promise of `lin-kv` is [`crate::Registers`].
+//!
+//! Completions name the node that was asked. The operations `final-read` and `final-poll` are those
+//! after all faults have ended and the nodes have had time to agree.
+
+mod counter;
+mod kafka;
+mod replies;
+mod set;
+
+pub use self::set::stable_latencies;
+use crate::{
+    check::{Check, Checked},
+    error::Invalid,
+    history::{History, Operation},
+    limits::Limits,
+    text::seconds,
+};
+
+/// Name of a read after the nodes have had time to agree.
+pub const FINAL_READ: &str = "final-read";
+
+/// The beginning of the `error` of an operation that failed with the code 20.
+pub const KEY_DOES_NOT_EXIST: &str = "key-does-not-exist";
+
+/// The beginning of the `error` of an operation that failed with the code 22.
+pub const PRECONDITION_FAILED: &str = "precondition-failed";
+
+/// A promise of a workload.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Promise {
+    /// Of `echo`.
+    Echo,
+    /// Of `unique-ids`.
+    UniqueIds,
+    /// Of `broadcast` and `g-set`.
+    NoLostElement,
+    /// Of the same, strict.
+    AllNodesConverge,
+    /// Of the same, strict.
+    NoInventedElement,
+    /// Of `g-counter` and `pn-counter`.
+    FinalCount,
+    /// Of the same, strict.
+    PossibleCounts,
+    /// Of `lin-kv`, strict.
+    TruthfulErrors,
+    /// Of `kafka`.
+    ConsistentLog,
+    /// Of the same, strict.
+    CommittedOffsets,
+}
+
+impl Promise {
+    /// All promises.
+    pub const ALL: [Self; 10] = [
+        Self::Echo,
+        Self::UniqueIds,
+        Self::NoLostElement,
+        Self::AllNodesConverge,
+        Self::NoInventedElement,
+        Self::FinalCount,
+        Self::PossibleCounts,
+        Self::TruthfulErrors,
+        Self::ConsistentLog,
+        Self::CommittedOffsets,
+    ];
+
+    /// Name in files and verdicts.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Echo => "echo",
+            Self::UniqueIds => "unique_ids",
+            Self::NoLostElement => "no_lost_element",
+            Self::AllNodesConverge => "all_nodes_converge",
+            Self::NoInventedElement => "no_invented_element",
+            Self::FinalCount => "final_count",
+            Self::PossibleCounts => "possible_counts",
+            Self::TruthfulErrors => "truthful_errors",
+            Self::ConsistentLog => "consistent_log",
+            Self::CommittedOffsets => "committed_offsets",
+        }
+    }
+
+    /// What is promised, in one sentence.
+    pub fn summary(self) -> &'static str {
+        match self {
+            Self::Echo => "Every request is answered with its own payload.",
+            Self::UniqueIds => "No id is returned twice.",
+            Self::NoLostElement => "The last read has every value that was acknowledged or read.",
+            Self::AllNodesConverge => {
+                "In the end, every node has every value that was acknowledged or read."
+            }
+            Self::NoInventedElement => "A read returns only values that a client sent, each once.",
+            Self::FinalCount => {
+                "In the end, every node has the sum of the acknowledged adds and of any of those \
+                 with an unknown outcome."
+            }
+            Self::PossibleCounts => {
+                "A read may be stale, but it stays within what the adds so far can make."
+            }
+            Self::TruthfulErrors => {
+                "\"No such key\" and \"precondition failed\" are true at some moment of their request."
+            }
+            Self::ConsistentLog => {
+                "Each acknowledged message has one offset of its own, and polls return all in order."
+            }
+            Self::CommittedOffsets => {
+                "A listed offset is not beyond all commits, nor before those that the node has \
+                 acknowledged."
+            }
+        }
+    }
+
+    /// Whether Maelstrom does not check it.
+    pub fn is_strict(self) -> bool {
+        !matches!(
+            self,
+            Self::Echo
+                | Self::UniqueIds
+                | Self::NoLostElement
+                | Self::FinalCount
+                | Self::ConsistentLog
+        )
+    }
+}
+
+impl Check for Promise {
+    fn name(&self) -> &str {
+        Self::name(*self)
+    }
+
+    fn examine(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid> {
+        let verdict = match self {
+            Self::Echo => replies::echo(history),
+            Self::UniqueIds => replies::unique_ids(history),
+            Self::NoLostElement => set::no_lost_element(history)?,
+            Self::AllNodesConverge => set::all_nodes_converge(history)?,
+            Self::NoInventedElement => set::no_invented_element(history)?,
+            Self::FinalCount => counter::final_count(history)?,
+            Self::PossibleCounts => counter::possible_counts(history)?,
+            Self::TruthfulErrors => replies::truthful_errors(history, limits)?,
+            Self::ConsistentLog => return kafka::consistent_log(history),
+            Self::CommittedOffsets => kafka::committed_offsets(history)?,
+        };
+        Ok(verdict.into())
+    }
+}
+
+/// The node of an operation, for a sentence.
+fn node(operation: &Operation) -> String {
+    operation.node().map_or("a node".to_owned(), |node| format!("n{node}"))
+}
+
+/// The end of an operation, for a sentence.
+fn time(operation: &Operation) -> String {
+    seconds(operation.completion.unwrap_or(operation.invocation).time)
+}
+
+fn is_read(operation: &Operation) -> bool {
+    matches!(operation.f(), "read" | FINAL_READ)
+}
+
+/// The end of a sentence about the first of several cases.
+fn in_all(count: usize, what: &str) -> String {
+    if count > 1 { format!(" ({count} {what} in all)") } else { String::new() }
+}

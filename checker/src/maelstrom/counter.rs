@@ -1,0 +1,102 @@
+//! `g-counter` and `pn-counter`: a counter that every node has in the end. Earlier reads may be
+//! stale, so [`crate::Counter`] does not fit.
+
+use super::{FINAL_READ, is_read, node, time};
+use crate::{
+    error::Invalid,
+    history::{EventKind, History, Operation},
+    text::counted,
+    verdict::Verdict,
+};
+
+/// Maximum number of separate ranges of possible sums. The small amounts of the workloads make few.
+const RANGES_MAX: usize = 1000;
+
+/// Operations with their amounts or results.
+type Numbered<'h> = Vec<(&'h Operation, i128)>;
+
+/// The adds that have not failed, and the `ok` reads.
+fn parse(history: &History) -> Result<(Numbered<'_>, Numbered<'_>), Invalid> {
+    let (mut adds, mut reads) = (Vec::new(), Vec::new());
+    for it in history.operations().iter().filter(|it| !it.is_failed()) {
+        if !is_read(it) {
+            let amount = it.input().as_i64().ok_or_else(|| it.invalid_input("a whole number"))?;
+            adds.push((it, amount.into()));
+        } else if let Some(sum) = it.output() {
+            let sum = sum.as_i64().ok_or_else(|| it.invalid_output("a whole number"))?;
+            reads.push((it, sum.into()));
+        }
+    }
+    Ok((adds, reads))
+}
+
+/// All sums of `base` and some of the amounts, as sorted ranges with both ends.
+fn sums(base: i128, amounts: &[i128]) -> Option<Vec<(i128, i128)>> {
+    let mut ranges = vec![(base, base)];
+    for amount in amounts {
+        ranges.extend(ranges.clone().into_iter().map(|(low, high)| (low + amount, high + amount)));
+        ranges.sort_unstable();
+        ranges.dedup_by(|next, last| {
+            let touches = next.0 <= last.1 + 1;
+            last.1 = if touches { last.1.max(next.1) } else { last.1 };
+            touches
+        });
+        if ranges.len() > RANGES_MAX {
+            return None;
+        }
+    }
+    Some(ranges)
+}
+
+pub(super) fn final_count(history: &History) -> Result<Verdict, Invalid> {
+    let (adds, mut reads) = parse(history)?;
+    reads.retain(|(read, _)| read.f() == FINAL_READ);
+    if reads.is_empty() {
+        return Ok(Verdict::unknown("no node has answered its final read"));
+    }
+    let amounts = |outcome| adds.iter().filter(move |it| it.0.outcome() == outcome).map(|it| it.1);
+    let (sum, open) = (amounts(EventKind::Ok).sum(), Vec::from_iter(amounts(EventKind::Info)));
+    let Some(ranges) = sums(sum, &open) else {
+        return Ok(Verdict::unknown("the adds with an unknown outcome allow too many sums"));
+    };
+    let is_possible = |count| ranges.iter().any(|&(low, high)| (low..=high).contains(&count));
+    let Some(&(read, count)) = reads.iter().find(|it| !is_possible(it.1)) else {
+        return Ok(Verdict::Holds);
+    };
+    let off = format!("{} too {}", count.abs_diff(sum), if count < sum { "few" } else { "many" });
+    let mut why =
+        format!("{} ends with {count}, but the acknowledged adds make {sum}: {off}", node(read));
+    if !open.is_empty() {
+        let open = counted(open.len(), "add");
+        why += &format!(", which the {open} with an unknown outcome cannot explain");
+    }
+    let other = reads.iter().find(|it| it.1 != count);
+    match other {
+        Some((other, count)) => why += &format!("; {} ends with {count}", node(other)),
+        None if reads.len() > 1 => why += "; all nodes agree on it",
+        None => {}
+    }
+    let last = adds.iter().rfind(|it| it.0.is_ok());
+    let proof = last.into_iter().chain(other).map(|it| it.0).chain([read]);
+    Ok(Verdict::Violated(history.evidence(why, proof)))
+}
+
+pub(super) fn possible_counts(history: &History) -> Result<Verdict, Invalid> {
+    let (adds, mut reads) = parse(history)?;
+    reads.sort_by_key(|(read, _)| read.completed);
+    let (mut adds, mut least, mut most) = (adds.into_iter().peekable(), 0, 0);
+    for (read, count) in reads {
+        while let Some((_, amount)) = adds.next_if(|(add, _)| !read.precedes(add)) {
+            *if amount < 0 { &mut least } else { &mut most } += amount;
+        }
+        if !(least..=most).contains(&count) {
+            let why = format!(
+                "{} returned {count} at {}, but the adds until then can only make {least} to {most}",
+                node(read),
+                time(read)
+            );
+            return Ok(Verdict::Violated(history.evidence(why, [read])));
+        }
+    }
+    Ok(Verdict::Holds)
+}

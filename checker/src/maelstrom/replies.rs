@@ -1,0 +1,70 @@
+//! Promises about what single replies say: echoes, ids and errors.
+
+use super::{KEY_DOES_NOT_EXIST, PRECONDITION_FAILED, in_all, node, time};
+use crate::{
+    check::Check as _,
+    error::Invalid,
+    history::{Access, EventKind, FailedCas, History, Operation},
+    limits::Limits,
+    linearizable::Registers,
+    map::Map,
+    verdict::Verdict,
+};
+
+pub(super) fn echo(history: &History) -> Verdict {
+    let completed = history.operations().iter().filter(|it| it.completion.is_some());
+    let mut wrong = completed.filter(|it| it.output() != Some(it.input()));
+    let Some(first) = wrong.next() else { return Verdict::Holds };
+    let did =
+        first.output().map_or("did not echo it".into(), |it| format!("echoed {}", it.brief()));
+    let (sent, more) = (first.input().brief(), in_all(wrong.count() + 1, "such requests"));
+    let why = format!("{} was sent {sent}, and {did} at {}{more}", node(first), time(first));
+    Verdict::Violated(history.evidence(why, [first]))
+}
+
+pub(super) fn unique_ids(history: &History) -> Verdict {
+    let mut firsts = Map::default();
+    let mut repeated = history.operations().iter().filter_map(|operation| {
+        let first = *firsts.entry(operation.output()?).or_insert(operation);
+        (first.invoked != operation.invoked).then_some((first, operation))
+    });
+    let Some((first, second)) = repeated.next() else { return Verdict::Holds };
+    let why = format!(
+        "{} returned the id {} at {}, and {} returned it again at {}{}",
+        node(first),
+        first.output.brief(),
+        time(first),
+        node(second),
+        time(second),
+        in_all(repeated.count() + 1, "repeated ids"),
+    );
+    Verdict::Violated(history.evidence(why, [first, second]))
+}
+
+/// Linearizability, where a read that finds no key is a read of nothing, and a refused `cas` has
+/// found another value.
+pub(super) fn truthful_errors(history: &History, limits: &Limits) -> Result<Verdict, Invalid> {
+    let without_errors = Registers.check_within(history, limits)?.verdict;
+    if !without_errors.holds() {
+        return Ok(without_errors);
+    }
+    let says = |operation: &Operation, name: &str| {
+        let error = operation.details.as_ref().and_then(|it| it.error.as_ref());
+        error.is_some_and(|error| error.starts_with(name))
+    };
+    let observed = |operation: &Operation| match operation.access {
+        _ if !operation.is_failed() => Some(operation.clone()),
+        Access::Read if says(operation, KEY_DOES_NOT_EXIST) => {
+            Some(Operation { outcome: EventKind::Ok, ..operation.clone() })
+        }
+        Access::Cas
+            if says(operation, KEY_DOES_NOT_EXIST) || says(operation, PRECONDITION_FAILED) =>
+        {
+            Some(operation.clone())
+        }
+        _ => None,
+    };
+    let operations = history.operations().iter().filter_map(observed).collect();
+    let history = history.with_operations(operations).with_failed_cas(FailedCas::Mismatch);
+    Ok(Registers.check_within(&history, limits)?.verdict)
+}

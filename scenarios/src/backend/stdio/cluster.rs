@@ -1,0 +1,284 @@
+//! The world as the runner sees it: a cluster with clients and faults, on the clock of the runtime.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::path::Path;
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Poll;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use checker::NodeEvent;
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::network::Address;
+use super::world::{Packet, World};
+use super::{Fatal, Stdio};
+use crate::backend::real::{INTERRUPTED, lock};
+use crate::cluster::{
+    Client, Cluster, Completion, Endpoint, Invocation, Roles, Shard, wait_for_stop,
+};
+use crate::nemesis::{Actions, FaultResult, Nemesis};
+use crate::protocol;
+use crate::result::{Failure, RunResult};
+use crate::scenario::{Action, DiskFault, Fault, LinkConditions, Scenario, Target};
+use crate::seed::stream;
+use crate::system::LEADER_OR_ANY;
+use crate::units::{HumanDuration, nanoseconds};
+
+/// Poll interval for the end of the setup.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Time for which a leader has the role `new_leader`. The nemesis asks more often.
+const NEW_FOR: Duration = Duration::from_millis(20);
+
+#[derive(Clone)]
+pub(super) struct StdioCluster {
+    world: Arc<Mutex<World>>,
+    scenario: Arc<Scenario>,
+    began: Instant,
+    seed: u64,
+}
+
+impl StdioCluster {
+    pub(super) fn new(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> Self {
+        let world = Arc::new(Mutex::new(World::new(backend, scenario.clone(), dir, seed)));
+        Self { world, scenario, began: Instant::now(), seed }
+    }
+
+    /// The world at the present time, for a change.
+    fn world(&self) -> MutexGuard<'_, World> {
+        let mut world = lock(&self.world);
+        if world.backend.is_virtual {
+            world.advance(self.now());
+        }
+        world.now = world.now.max(self.now());
+        world.waker.wake_by_ref();
+        world
+    }
+
+    /// Handles the events of the world at their times, until one ends the run.
+    pub(super) async fn drive(&self) -> Failure {
+        let mut timer = pin!(sleep_until(self.began));
+        poll_fn(|task| {
+            let mut world = lock(&self.world);
+            world.waker.clone_from(task.waker());
+            let next = world.advance(self.now());
+            if INTERRUPTED.load(Ordering::Relaxed) {
+                world.failure = Some(Failure::Interrupted);
+            }
+            if let Some(failure) = &world.failure {
+                return Poll::Ready(failure.clone());
+            }
+            if timer.deadline() != self.began + next {
+                timer.as_mut().reset(self.began + next);
+            }
+            // A timer would round up to the next millisecond.
+            if next <= world.now || timer.as_mut().poll(task).is_ready() {
+                task.waker().wake_by_ref();
+            }
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Starts all nodes, and waits until they are set up. The workload begins then.
+    pub(super) async fn start(&self) {
+        self.scenario.nodes().for_each(|id| self.world().start(id));
+        let is_ready = |world: &World| {
+            world.nodes.values().all(|it| it.process.as_ref().is_some_and(|it| it.setup.is_empty()))
+        };
+        while !is_ready(&self.world()) {
+            sleep(POLL_INTERVAL).await;
+        }
+        self.world().transcript.origin = Some(self.now());
+    }
+
+    /// Kills all nodes, and completes the result of the run.
+    pub(super) fn finish(&self, mut result: RunResult) -> RunResult {
+        lock(&self.world).finish(&mut result);
+        result
+    }
+
+    /// Injects or heals a fault, except the wait for a node that is asked to stop.
+    fn change(&self, fault: &Fault<Endpoint>, is_active: bool) {
+        let world = &mut *self.world();
+        let (now, clients) = (world.now, 1..=self.scenario.sessions());
+        let addresses = |endpoint: Endpoint| match endpoint.node() {
+            Some(id) => vec![Address::Node(id)],
+            None => clients.clone().map(Address::Client).collect(),
+        };
+        match *fault {
+            Fault::OneWay { from, to: Some(to) } => {
+                for from in addresses(from) {
+                    addresses(to)
+                        .into_iter()
+                        .for_each(|to| world.network.link(from, to).is_cut = is_active);
+                }
+            }
+            Fault::Network {
+                conditions,
+                from: Some(Endpoint::Node(from)),
+                to: Some(Endpoint::Node(to)),
+            } => {
+                let link = world.network.link(Address::Node(from), Address::Node(to));
+                link.conditions = if is_active { conditions } else { LinkConditions::default() };
+            }
+            Fault::Kill(Endpoint::Node(id)) if is_active => world.kill(id),
+            Fault::Kill(Endpoint::Node(id)) if world.node(id).process.is_some() => {}
+            Fault::Kill(Endpoint::Node(id)) => {
+                world.note(id, "restarted", None);
+                world.start(id);
+            }
+            Fault::Stop(Endpoint::Node(id)) => {
+                if let Some(running) = &mut world.node(id).process {
+                    running.may_end = true;
+                    running.instance.terminate();
+                }
+            }
+            Fault::Pause(Endpoint::Node(id)) => {
+                let node = world.node(id);
+                node.is_paused = is_active;
+                node.process.iter_mut().for_each(|it| it.instance.set_paused(is_active));
+            }
+            Fault::Suspend(Endpoint::Node(id)) => {
+                world.node(id).clock.jump(now, Duration::ZERO);
+                world.node(id).clock.is_stopped = is_active;
+            }
+            Fault::Clock { node: Endpoint::Node(id), offset, drift_ppm } => {
+                let (offset, drift_ppm) =
+                    if is_active { (offset, drift_ppm) } else { Default::default() };
+                world.node(id).clock.jump(now, offset);
+                world.node(id).clock.drift_ppm = drift_ppm;
+            }
+            _ => unreachable!("refused before the start: {fault:?}"),
+        }
+        if !matches!(fault, Fault::OneWay { .. } | Fault::Network { .. }) {
+            fault
+                .targets()
+                .into_iter()
+                .filter_map(Endpoint::node)
+                .for_each(|id| world.wake(id, now));
+        }
+    }
+}
+
+#[async_trait]
+impl Cluster for StdioCluster {
+    fn now(&self) -> Duration {
+        self.began.elapsed()
+    }
+
+    fn stamp(&self) -> u64 {
+        let mut world = lock(&self.world);
+        world.stamps += 1;
+        world.stamps
+    }
+
+    fn drain(&self) -> Vec<NodeEvent> {
+        std::mem::take(&mut lock(&self.world).events)
+    }
+
+    async fn roles(&self, wanted: &[Target]) -> Roles {
+        let (leader, members) = (self.world().leader.0, self.scenario.nodes().collect());
+        let is_new = self.now() <= self.world().elected + NEW_FOR;
+        let any =
+            stream(self.seed, "any", nanoseconds(self.now())).random_range(self.scenario.nodes());
+        let holders = wanted.iter().filter_map(|target| match target {
+            Target::Role(LEADER_OR_ANY, _) => {
+                Some((*target, BTreeSet::from([leader.unwrap_or(any)])))
+            }
+            Target::Role(..) => Some((*target, BTreeSet::from([leader.filter(|_| is_new)?]))),
+            _ => None,
+        });
+        Roles { shards: [(0, Shard { leader, members })].into(), named: holders.collect() }
+    }
+
+    /// The sessions are bound to the nodes in turn. So are those of the final reads.
+    fn client(&self, session: u64) -> Box<dyn Client> {
+        let node = self.scenario.nodes().start() + session % u64::from(self.scenario.cluster.nodes);
+        Box::new(Session { cluster: self.clone(), client: session + 1, node })
+    }
+
+    async fn inject(&self, fault: &Fault<Endpoint>) {
+        self.change(fault, true);
+        if let Fault::Stop(Endpoint::Node(id)) = *fault {
+            let is_stopping =
+                || self.world().node(id).process.as_ref().is_some_and(|it| it.may_end);
+            wait_for_stop(|| async { is_stopping() }).await;
+        }
+    }
+
+    async fn heal(&self, fault: &Fault<Endpoint>) {
+        self.change(fault, false);
+    }
+
+    async fn break_disk(&self, _node: u64, fault: DiskFault, _rng: StdRng) -> String {
+        unreachable!("refused before the start: {fault:?}")
+    }
+
+    async fn exited(&self) -> BTreeMap<u64, String> {
+        BTreeMap::new() // Such a node ends the run at once.
+    }
+}
+
+#[async_trait]
+impl Actions for StdioCluster {
+    async fn perform(&self, _: &Nemesis, _: usize, _: Vec<Action<Endpoint>>) -> FaultResult {
+        unreachable!("programs have no actions")
+    }
+}
+
+/// A client that has one request open at a time.
+struct Session {
+    cluster: StdioCluster,
+    client: u64,
+    node: u64,
+}
+
+impl Session {
+    async fn call(&self, invocation: &Invocation) -> Completion {
+        let workload = &self.cluster.scenario.workload;
+        let (mut request, (reply, replied)) =
+            (protocol::request(workload.kind, invocation), oneshot::channel());
+        {
+            let mut world = self.cluster.world();
+            if world.node(self.node).process.is_none() {
+                // As with a refused connection, it is certain that nothing has happened.
+                return Completion::fail("the node is down");
+            }
+            let requests = world.clients.entry(self.client).or_default();
+            (requests.node, requests.last, requests.reply) =
+                (self.node, requests.last + 1, Some(reply));
+            request["msg_id"] = requests.last.into();
+            let (src, dest) = (Address::Client(self.client), Address::Node(self.node));
+            world.send(Packet { from: src, src, dest, body: request.to_string().into() });
+        }
+        let Ok(Ok(reply)) = timeout(workload.deadline, replied).await else {
+            return protocol::unanswered(
+                invocation,
+                format!("no reply in {}", HumanDuration(workload.deadline)),
+            );
+        };
+        protocol::completion(workload.kind, invocation, &reply.body).unwrap_or_else(|why| {
+            let what = format!(
+                "has answered\n  {request}\nwith\n  {}\nThe reply is wrong: {why}",
+                reply.text
+            );
+            self.cluster.world().fail(reply.node, Fatal::Misbehaved("a wrong reply", what));
+            Completion::info("the reply is wrong")
+        })
+    }
+}
+
+#[async_trait]
+impl Client for Session {
+    async fn invoke(&mut self, invocation: &Invocation) -> Completion {
+        Completion { node: Some(self.node), ..self.call(invocation).await }
+    }
+}

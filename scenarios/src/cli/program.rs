@@ -1,0 +1,83 @@
+//! The flags that name a program as the nodes, and choose between virtual and real time.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::backend::stdio::{Log, Stdio};
+use crate::error::Error;
+use crate::system::{Program, System};
+
+/// Flags for nodes that speak over stdin and stdout.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Nodes over stdin and stdout")]
+pub(super) struct ProgramFlags {
+    /// Run this program as each node
+    #[arg(long, value_name = "PROGRAM")]
+    pub(super) bin: Option<String>,
+    /// Set a variable in the environment of the nodes; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable, requires = "bin")]
+    env: Vec<(String, String)>,
+    /// Run in real time, although a seed then does not repeat the run
+    #[arg(long, requires = "bin")]
+    real_time: bool,
+    /// Fail if virtual time is not possible, in place of falling back to real time
+    #[arg(long, requires = "bin", conflicts_with = "real_time")]
+    virtual_time: bool,
+    #[command(flatten)]
+    log: Log,
+}
+
+fn variable(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) =
+        text.split_once('=').filter(|it| !it.0.is_empty()).ok_or("write NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+impl ProgramFlags {
+    /// The system of `--bin`, if that is given.
+    pub(super) fn system(
+        &self,
+        arguments: &[String],
+        runs: Option<PathBuf>,
+    ) -> Result<Option<System>, Error> {
+        let Some(name) = &self.bin else { return Ok(None) };
+        let (arguments, environment) = (arguments.to_vec(), self.env.clone());
+        Ok(Some(System::of_program(
+            name,
+            Program { path: Program::locate(name)?, arguments, environment, runs },
+        )))
+    }
+
+    /// The backend in virtual time.
+    pub(super) fn virtual_time(&self) -> Result<Stdio, Error> {
+        if self.real_time {
+            return Err(Error::Usage(
+                "this command repeats runs, which needs virtual time; remove --real-time"
+                    .to_owned(),
+            ));
+        }
+        if let Some(limit) = Stdio::probe_virtual_time().map_err(Error::NeedsRealTime)? {
+            eprintln!("note: {limit}");
+        }
+        Ok(Stdio { is_virtual: true, log: self.log })
+    }
+
+    /// Does some work in virtual time if that is wanted and possible, and otherwise in real time.
+    pub(super) fn with_backend<T>(
+        &self,
+        work: impl Fn(Stdio) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        if !self.real_time {
+            match self.virtual_time().and_then(&work) {
+                Err(Error::NeedsRealTime(why)) if !self.virtual_time => {
+                    eprintln!(
+                        "note: {why}.\nFalling back to real time, in which a seed does not repeat a run."
+                    );
+                }
+                done => return done,
+            }
+        }
+        work(Stdio { is_virtual: false, log: self.log })
+    }
+}

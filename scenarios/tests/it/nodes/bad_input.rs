@@ -1,0 +1,137 @@
+//! Nodes that misbehave, and commands that are wrong.
+
+use std::process::Stdio;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::site;
+use crate::program::{processes, wait_until};
+
+/// The argument of `bad.py`, the exit code, and parts of the message.
+type Way = (&'static str, i32, &'static [&'static str]);
+
+const WAYS: [Way; 12] = [
+    ("debug-print", 1, &["got {'type': 'echo'", "write it to stderr"]),
+    ("no-newline", 1, &["echo_ok", "newline"]),
+    ("no-flush", 2, &["has not answered init", "flush stdout"]),
+    ("wrong-src", 1, &["\"n7\"", "src must be n0"]),
+    ("unknown-dest", 1, &["\"n7\"", "no such dest"]),
+    ("wrong-shape", 1, &["\"payload\"", "needs the field `echo`"]),
+    ("extra-field", 1, &["remove the field `note`"]),
+    ("no-request", 1, &["no request with the msg_id 999"]),
+    ("raises", 1, &["exit code 1", "KeyError: 'oops'"]),
+    ("stops-reading", 1, &["has not read its input"]),
+    ("storm", 1, &["storm of messages", "\"again\""]),
+    ("fills-disk", 1, &["more than 1GiB in its directory"]),
+];
+
+fn try_ways(ways: &[Way], flags: &str) {
+    let site = &site();
+    let run = |(way, code, parts): &Way| {
+        let ended = site.line(&format!(
+            "test -w echo --node-count 1 --time-limit 8 {flags} --bin ./bad.py {way}"
+        ));
+        ended.assert(*code, &[parts, &["n0 "][..]].concat());
+        assert!(ended.text.lines().count() < 16, "{}", ended.text);
+    };
+    std::thread::scope(|scope| ways.iter().for_each(|way| drop(scope.spawn(move || run(way)))));
+}
+
+#[test]
+#[ignore = "long, needs Python"]
+fn misbehaviour_gets_one_message_in_real_time() {
+    try_ways(&WAYS, "--real-time");
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn misbehaviour_gets_one_message_in_virtual_time() {
+    let further: [Way; 5] = [
+        ("loops", 1, &["at 0.", "a loop that never waits"]),
+        ("deadlock", 1, &["at 0.", "deadlock"]),
+        ("segfault", 1, &["at 0.", "SIGSEGV"]),
+        ("fork-bomb", 1, &["at 0.", "more than 200 processes"]),
+        ("socket", 2, &["at 0.", "opens a socket", "--real-time"]),
+    ];
+    try_ways(&[&WAYS[..], &further].concat(), "--virtual-time --seed 1");
+}
+
+#[test]
+#[ignore = "long, needs Python"]
+fn much_stderr_is_cut() {
+    let site = site();
+    let ended =
+        site.line("test -w echo --node-count 1 --time-limit 2 --rate 20 --bin ./bad.py chatters");
+    ended.assert(0, &[]);
+    let log = site.path(ended.after("page: ")).with_file_name("logs/n0.log");
+    assert!((1 << 20..40 << 20).contains(&log.metadata().unwrap().len()));
+}
+
+#[test]
+fn wrong_commands_say_what_to_do() {
+    let site = site();
+    site.script("plain.py", "print(1)\n");
+    site.script("windows.py", "#!/bin/sh\r\n");
+    site.script("lost.py", "#!/no/python\n");
+    let lines = [
+        ("test --bin ./node.py", "chmod +x ./node.py"),
+        ("test --bin ./missing", "build it first"),
+        ("test --bin ./bin", "it is a directory"),
+        ("test --bin ./plain.py", "#!/usr/bin/env python3"),
+        ("test --bin ./windows.py", "as on Windows"),
+        ("test --bin ./lost.py", "/no/python, which does not exist"),
+        ("test --bin ./raft.py --time-limit 0", "--time-limit"),
+        ("test --bin ./raft.py --rate 0", "--rate must be from"),
+        ("test --bin ./raft.py --max-latency 5", "only to broadcast and g-set"),
+        ("test --bin ./raft.py --nemesis clock --real-time", "only in virtual time"),
+        (
+            "test --bin ./raft.py -w txn-rw-register --consistency-models serializable,strong-snapshot-isolation",
+            "one by one",
+        ),
+        ("run no-faults --bin ./raft.py", "add --workload"),
+        ("run no-faults --bin ./raft.py --system etcd", "remove one"),
+        ("run no-faults --system etcd -w kafka", "name them with --bin"),
+        ("replay no-faults --bin ./raft.py -w lin-kv --seed 1 --real-time", "needs virtual time"),
+    ];
+    for (line, part) in lines {
+        site.line(line).assert(2, &[part]);
+    }
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn no_process_outlives_the_runner() {
+    let site = site();
+    let ways = [
+        ("--real-time", Signal::SIGINT),
+        ("--real-time", Signal::SIGKILL),
+        ("--virtual-time", Signal::SIGINT),
+        ("--virtual-time", Signal::SIGKILL),
+    ];
+    for (time, signal) in ways {
+        let mark = format!("9{}.{}", std::process::id(), signal as i32);
+        site.script("wrapper", &format!("#!/bin/sh\nsleep {mark} &\n./raft.py {mark}\n"));
+        let count = || {
+            processes(|it| {
+                it.ends_with(&format!("\0{mark}\0"))
+                    && (it.starts_with("sleep") || it.contains("raft"))
+            })
+        };
+        let mut test = site.command(&[
+            "test",
+            "--bin",
+            "./wrapper",
+            "--time-limit",
+            "3000",
+            "--nemesis",
+            "pause",
+            time,
+        ]);
+        let mut runner = test.stderr(Stdio::null()).spawn().unwrap();
+        wait_until("the nodes run", || count() >= 10);
+        kill(Pid::from_raw(runner.id().cast_signed()), signal).unwrap();
+        runner.wait().unwrap();
+        wait_until("the nodes are gone", || count() == 0);
+    }
+}

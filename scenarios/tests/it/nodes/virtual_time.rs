@@ -1,0 +1,148 @@
+//! What a seed that repeats makes possible: finding, shrinking and replaying a failure.
+
+use super::{RAFT, site};
+use crate::program::Site;
+
+/// Plants a bug in Raft, which must pass the scenario without it. Finds the bug, shrinks its run, and
+/// replays the result.
+fn find(scenario: &str, changes: &[(&str, &str)], seeds: &str) {
+    let site = site();
+    site.write("x.toml", scenario);
+    let mut raft = RAFT.to_owned();
+    for (number, (old, new)) in changes.iter().enumerate() {
+        if number + 1 == changes.len() {
+            site.script("raft.py", &raft);
+            site.line("run x.toml --bin ./raft.py -w lin-kv --seeds 1..4").assert(0, &[]);
+        }
+        assert_eq!(raft.matches(old).count(), 1, "{old}");
+        raft = raft.replace(old, new);
+    }
+    site.script("raft.py", &raft);
+    let found = site.line(&format!("run x.toml --bin ./raft.py -w lin-kv --seeds {seeds}"));
+    found.assert(1, &["linearizable is violated"]);
+    let shrunk =
+        site.line(&format!("{} --runs 12", found.after("replay: ").replace("replay", "shrink")));
+    shrunk.assert(0, &["still violates linearizable"]);
+    let replay = format!("replay{}", shrunk.after("# splitbrain replay"));
+    let [first, second] = [(); 2].map(|()| site.line(&replay));
+    first.assert(1, &["VIOLATED", "stderr", "\"type\": \"append\""]);
+    assert!(first.text == second.text);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn vote_that_is_not_stored_is_found() {
+    let scenario = include_str!("../../../../examples/nodes/restarting-voter.toml");
+    find(scenario, &[("\"vote\": vote})", "\"vote\": None})")], "1..12");
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn commit_of_an_older_term_is_found() {
+    let scenario = include_str!("../../../../examples/nodes/figure-8.toml");
+    find(
+        scenario,
+        &[("BATCH = 64", "BATCH = 1"), ("if log[index][0] == term:", "if True:")],
+        "1..16",
+    );
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn read_at_a_deposed_leader_is_found() {
+    let scenario = include_str!("../../../suite/common/leader-isolated.toml");
+    let local = "    if role == \"leader\" and operation[\"type\"] == \"read\":\n        \
+                 node.reply(request, **apply(operation))\n    elif role == \"leader\":\n        waiting";
+    find(scenario, &[("    if role == \"leader\":\n        waiting", local)], "1..3");
+}
+
+const ECHO: &str = "test -w echo --node-count 1 --time-limit 2 --seed 1";
+
+#[test]
+#[ignore = "needs virtual time"]
+fn run_that_does_not_repeat_gets_no_replay() {
+    let ended = site().line(&format!("{ECHO} --bin ./bad.py outside"));
+    ended.assert(1, &["no replay", "diverges at"]);
+    assert!(!ended.text.contains("splitbrain replay"));
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn unsupported_call_falls_back_visibly() {
+    let ended = site().line(&format!("{ECHO} --bin ./bad.py socket"));
+    ended.assert(
+        0,
+        &["n0 opens a socket", "Falling back to real time", "in real time: as expected"],
+    );
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn replay_names_a_changed_import_and_a_changed_variable() {
+    let site = site();
+    let replay = site
+        .line(&format!("{ECHO} --rate 50 --out elsewhere --bin ./workloads.py echo cuts"))
+        .after("replay: ")
+        .to_owned();
+    site.write(
+        "node.py",
+        &(std::fs::read_to_string(site.path("node.py")).unwrap() + "# A comment.\n"),
+    );
+    let ended = site.line(&replay.replace("--seed", "--env A=b --seed"));
+    ended.assert(
+        1,
+        &["other inputs", "node.py, the variable A", "the same operations and messages"],
+    );
+}
+
+/// Runs a node whose ids are the times on its clock. Returns for each the node, the time of the run,
+/// and how far its clock is ahead, both in seconds.
+fn clocks(site: &Site, faults: &str) -> Vec<(u64, f64, f64)> {
+    let node = "#!/usr/bin/env python3\nimport time\nfrom node import Node\nnode, began = Node(), time.time()\n\
+                node.handlers['generate'] = lambda it: node.reply(it, id=[node.id, time.time() - began])\nnode.run()\n";
+    site.script("clock.py", node);
+    let workload = "workload = { duration = '6s', clients = 3, ops_per_second = 10.0, deadline = '5s', min_ok = 9 }";
+    site.write("x.toml", &format!("name = 'x'\n{workload}\nfault = [{faults}]"));
+    let ended = site.line("run x.toml --bin ./clock.py -w unique-ids --seed 1");
+    ended.assert(0, &[]);
+    let history =
+        std::fs::read_to_string(site.path(ended.after("page: ")).with_file_name("history.jsonl"));
+    let events = history
+        .unwrap()
+        .lines()
+        .map(|it| serde_json::from_str(it).unwrap())
+        .collect::<Vec<serde_json::Value>>();
+    let clock = |it: &serde_json::Value| {
+        let time = it["time"].as_f64()? / 1e9;
+        Some((it["node"].as_u64()?, time, it["value"][1].as_f64()? - time))
+    };
+    events.iter().filter_map(clock).collect()
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn clocks_jump_drift_and_stop_for_single_nodes() {
+    let faults = "{ at = '1s', for = '2s', clock = { node = 'node(1)', offset = '7s', drift_ppm = 500000 } }, \
+                  { at = '1s', for = '2s', suspend = 'node(2)' }, { at = '1s', for = '2s', pause = 'node(3)' }";
+    let all = clocks(&site(), faults);
+    for (node, time, ahead) in all.iter().filter(|it| !(0.99..3.01).contains(&it.1)) {
+        let expected = if *time < 1.0 { 0.0 } else { [8.0, -2.0, 0.0][*node as usize - 1] };
+        assert!((ahead - expected).abs() < 0.01, "n{node} is {ahead} s ahead at {time} s");
+    }
+    // A pause is exact.
+    let mut of_paused = all.iter().filter(|it| it.0 == 3 && it.1 > 1.001);
+    assert!((3.0..3.002).contains(&of_paused.next().unwrap().1));
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn soaks_in_slices_merge() {
+    let site = site();
+    for slice in 0..2 {
+        let flags = format!("--slice {slice}/2 --start 1 --runs 1 --out s{slice}");
+        site.write("x.toml", "name = 'x'\nworkload = { duration = '2s', ops_per_second = 10.0 }");
+        site.line(&format!("soak x.toml {flags} -w echo --bin ./workloads.py -- echo cuts"))
+            .assert(1, &["1 found"]);
+    }
+    site.line("merge s0 s1").assert(1, &["echo"]);
+}
