@@ -340,7 +340,7 @@ impl ModelName {
                 &[Promise::NoLostElement, Promise::AllNodesConverge, Promise::NoInventedElement]
             }
             Self::PnCounter => &[Promise::FinalCount, Promise::PossibleCounts],
-            Self::LinKv => &[Promise::TruthfulErrors],
+            Self::LinKv => &[Promise::TruthfulErrors, Promise::AnswersAgain],
             Self::Kafka => &[Promise::ConsistentLog, Promise::CommittedOffsets],
             _ => &[],
         }

@@ -49,6 +49,8 @@ pub enum Promise {
     PossibleCounts,
     /// Of `lin-kv`, strict.
     TruthfulErrors,
+    /// Of the same, strict.
+    AnswersAgain,
     /// Of `kafka`.
     ConsistentLog,
     /// Of the same, strict.
@@ -57,7 +59,7 @@ pub enum Promise {
 
 impl Promise {
     /// All promises.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Echo,
         Self::UniqueIds,
         Self::NoLostElement,
@@ -66,6 +68,7 @@ impl Promise {
         Self::FinalCount,
         Self::PossibleCounts,
         Self::TruthfulErrors,
+        Self::AnswersAgain,
         Self::ConsistentLog,
         Self::CommittedOffsets,
     ];
@@ -81,6 +84,7 @@ impl Promise {
             Self::FinalCount => "final_count",
             Self::PossibleCounts => "possible_counts",
             Self::TruthfulErrors => "truthful_errors",
+            Self::AnswersAgain => "answers_again",
             Self::ConsistentLog => "consistent_log",
             Self::CommittedOffsets => "committed_offsets",
         }
@@ -106,6 +110,7 @@ impl Promise {
             Self::TruthfulErrors => {
                 "\"No such key\" and \"precondition failed\" are true at some moment of their request."
             }
+            Self::AnswersAgain => "After all faults have ended, every node answers reads again.",
             Self::ConsistentLog => {
                 "Each acknowledged message has one offset of its own, and polls return all in order."
             }
@@ -144,6 +149,7 @@ impl Check for Promise {
             Self::FinalCount => counter::final_count(history)?,
             Self::PossibleCounts => counter::possible_counts(history)?,
             Self::TruthfulErrors => replies::truthful_errors(history, limits)?,
+            Self::AnswersAgain => replies::answers_again(history),
             Self::ConsistentLog => return kafka::consistent_log(history),
             Self::CommittedOffsets => kafka::committed_offsets(history)?,
         };

@@ -141,7 +141,7 @@ def append(message):
     reset_deadline()
     (previous_term, previous), entries = message["previous"], message["entries"]
     if previous >= len(log) or log[previous][0] != previous_term:
-        return answer(retry=len(log) if previous >= len(log) else committed + 1)
+        return answer(retry=len(log) if previous >= len(log) else min(previous, committed + 1))
     for offset, entry in enumerate(entries):
         index = previous + 1 + offset
         if index >= len(log) or log[index][0] != entry[0]:

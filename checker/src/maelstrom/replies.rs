@@ -1,6 +1,6 @@
 //! Promises about what single replies say: echoes, ids and errors.
 
-use super::{KEY_DOES_NOT_EXIST, PRECONDITION_FAILED, in_all, node, time};
+use super::{FINAL_READ, KEY_DOES_NOT_EXIST, PRECONDITION_FAILED, in_all, node, time};
 use crate::{
     check::Check as _,
     error::Invalid,
@@ -8,6 +8,7 @@ use crate::{
     limits::Limits,
     linearizable::Registers,
     map::Map,
+    text::seconds,
     verdict::Verdict,
 };
 
@@ -48,10 +49,6 @@ pub(super) fn truthful_errors(history: &History, limits: &Limits) -> Result<Verd
     if !without_errors.holds() {
         return Ok(without_errors);
     }
-    let says = |operation: &Operation, name: &str| {
-        let error = operation.details.as_ref().and_then(|it| it.error.as_ref());
-        error.is_some_and(|error| error.starts_with(name))
-    };
     let observed = |operation: &Operation| match operation.access {
         _ if !operation.is_failed() => Some(operation.clone()),
         Access::Read if says(operation, KEY_DOES_NOT_EXIST) => {
@@ -67,4 +64,27 @@ pub(super) fn truthful_errors(history: &History, limits: &Limits) -> Result<Verd
     let operations = history.operations().iter().filter_map(observed).collect();
     let history = history.with_operations(operations).with_failed_cas(FailedCas::Mismatch);
     Ok(Registers.check_within(&history, limits)?.verdict)
+}
+
+/// Whether an operation has ended with the error of this name.
+fn says(operation: &Operation, name: &str) -> bool {
+    let error = operation.details.as_ref().and_then(|it| it.error.as_ref());
+    error.is_some_and(|error| error.starts_with(name))
+}
+
+/// A client repeats a final read until it is answered, or gives up.
+pub(super) fn answers_again(history: &History) -> Verdict {
+    let reads =
+        || history.operations().iter().filter(|it| it.f() == FINAL_READ && it.completion.is_some());
+    let lasts: Map<_, _> = reads().map(|it| (it.node(), it)).collect();
+    let Some(last) = lasts.values().find(|it| !it.is_ok() && !says(it, KEY_DOES_NOT_EXIST)) else {
+        return Verdict::Holds;
+    };
+    let first = reads().find(|it| it.node() == last.node() && it.key == last.key).unwrap_or(last);
+    let (from, to) = (seconds(first.invocation.time), time(last));
+    let why = format!(
+        "{} answered no read from {from} to {to}, although all faults had ended",
+        node(last)
+    );
+    Verdict::Violated(history.evidence(why, [first, last]))
 }

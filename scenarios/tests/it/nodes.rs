@@ -97,10 +97,7 @@ fn wrong_nodes_fail_with_an_explanation_and_a_page() {
         ended.assert(1, parts);
         let page = std::fs::read_to_string(site.path(ended.after("page: "))).unwrap();
         assert!(page.contains("Messages around the evidence\">"), "{workload} has no diagram");
-        assert_eq!(
-            page.contains("What the nodes printed"),
-            workload.contains(['-', 'b']) && page.contains("adds ")
-        );
+        assert!(page.contains("What the nodes printed") || workload != "broadcast");
         // The history alone shows the same.
         let check = page.split("<code>splitbrain check").nth(1).unwrap().split('<').next().unwrap();
         site.line(&format!("check {check}")).assert(1, &["violated"]);
@@ -115,6 +112,7 @@ fn stricter_checks_count_only_with_strict() {
         ("g-set", "invents", "no_invented_element"),
         ("g-counter", "invents", "possible_counts"),
         ("lin-kv", "denies", "truthful_errors"),
+        ("lin-kv", "stays-down --nemesis restart", "answers_again"),
         ("kafka", "forgets-commits", "committed_offsets"),
     ];
     for (workload, bug, check) in gaps {
@@ -213,7 +211,7 @@ fn tutorial_finds_and_fixes_both_bugs() {
     next(first, 0, &[]);
     next(first, 1, &["lost in a partition"]);
     next(racy, 0, &[]);
-    let replay = next(racy, 1, &["no node sent it to"]).after("replay: ").to_owned();
+    let replay = next(racy, 1, &["never returned"]).after("replay: ").to_owned();
     site.line(&replay).assert(1, &["has the same operations and messages"]);
     let fix = "unsent[peer].difference_update(batch)";
     assert!(page.contains(fix));

@@ -62,6 +62,8 @@ updates = {}
 @node.on
 def init(request):
     updates[node.id] = []
+    node.was_restarted = node.load() != []
+    node.save("started")
     if bug != "sends-once" and workload in ("broadcast", "g-set", "g-counter", "pn-counter"):
         node.every(0.5, lambda: tell(updates))
 
@@ -113,6 +115,8 @@ def proxy(request):
             body = {"type": "error", "code": 20}
         node.reply(request, **body)
 
+    if bug == "stays-down" and node.was_restarted:
+        return node.reply(request, type="error", code=11)
     operation = {name: it for name, it in request.items() if name not in ("src", "msg_id")}
     node.send("seq-kv" if bug == "seq-kv" else "lin-kv", on_reply, **operation)
 
