@@ -55,11 +55,13 @@ pub enum Promise {
     ConsistentLog,
     /// Of the same, strict.
     CommittedOffsets,
+    /// Of transactions, strict.
+    ReadsOwnWrites,
 }
 
 impl Promise {
     /// All promises.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Echo,
         Self::UniqueIds,
         Self::NoLostElement,
@@ -71,6 +73,7 @@ impl Promise {
         Self::AnswersAgain,
         Self::ConsistentLog,
         Self::CommittedOffsets,
+        Self::ReadsOwnWrites,
     ];
 
     /// Name in files and verdicts.
@@ -85,6 +88,7 @@ impl Promise {
             Self::PossibleCounts => "possible_counts",
             Self::TruthfulErrors => "truthful_errors",
             Self::AnswersAgain => "answers_again",
+            Self::ReadsOwnWrites => "reads_own_writes",
             Self::ConsistentLog => "consistent_log",
             Self::CommittedOffsets => "committed_offsets",
         }
@@ -111,6 +115,9 @@ impl Promise {
                 "\"No such key\" and \"precondition failed\" are true at some moment of their request."
             }
             Self::AnswersAgain => "After all faults have ended, every node answers reads again.",
+            Self::ReadsOwnWrites => {
+                "A transaction reads what it has written, at any level of isolation."
+            }
             Self::ConsistentLog => {
                 "Each acknowledged message has one offset of its own, and polls return all in order."
             }
@@ -150,6 +157,7 @@ impl Check for Promise {
             Self::PossibleCounts => counter::possible_counts(history)?,
             Self::TruthfulErrors => replies::truthful_errors(history, limits)?,
             Self::AnswersAgain => replies::answers_again(history),
+            Self::ReadsOwnWrites => replies::reads_own_writes(history),
             Self::ConsistentLog => return kafka::consistent_log(history),
             Self::CommittedOffsets => kafka::committed_offsets(history)?,
         };

@@ -69,7 +69,7 @@ class Node:
         elif body["type"] == "init":
             self.id, self.dir = body["node_id"], body.get("data_dir")
             self.peers = [it for it in body["node_ids"] if it != self.id]
-            self.started = time.time_ns() // 1000
+            self.started = time.time_ns() // 10**6 * 1000
             self.handlers.get("init", lambda _: None)(body)
             self.reply(body)
         else:

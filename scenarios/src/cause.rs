@@ -1,8 +1,8 @@
 //! Looks in the messages of programs for the cause of a missing value: who sent it to the node that
 //! lacks it, and what became of those messages.
 //!
-//! The protocol between the nodes is unknown, so a message *carries* a value if it has that number in
-//! a field that never held a number before a client had sent it. That excludes counters and ids.
+//! The protocol between the nodes is unknown, so a message *carries* a value if it has that number
+//! in a field that never held a number before a client had sent it. That excludes counters and ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -49,7 +49,8 @@ mod tests {
 
     fn recorded(sent: Option<u64>, received: Option<u64>, upto: u64) -> Message {
         let text = format!("Prepared {upto}").into();
-        Message { sent, received, from: 1, to: 2, epoch: 2, text, entries: Some((1, upto)) }
+        let (from, to, entries) = (Party::Node(1), Party::Node(2), Some((1, upto)));
+        Message { sent, received, from, to, epoch: 2, text, entries, ..Message::default() }
     }
 
     #[test]

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::thread;
 
+use checker::maelstrom::Promise;
 use checker::{Analysis, Event, EventKind, History, Verdict};
 
 use crate::backend::Backend;
@@ -117,7 +118,14 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
         let analysis = Analysis::new(history, None, &options).map_err(|it| it.to_string())?;
         Vec::from_iter(analysis.verdicts.into_iter().map(|it| it.checked.verdict))
     };
-    report.statistics = result.traffic.map(|it| Statistics::new(scenario, history, it.sent));
+    if scenario.checks().contains(&Check::Promise(Promise::ReadsOwnWrites)) {
+        verdicts.push(
+            checker::Check::check(&Promise::ReadsOwnWrites, history)
+                .map_err(|it| it.to_string())?,
+        );
+    }
+    report.statistics =
+        result.traffic.map(|it| Statistics::new(scenario, history, it.sent, &result.printed));
     if let Some(statistics) = &report.statistics {
         verdicts.extend(
             scenario.limits.checks().map(|it| statistics.check(it, scenario.limits, history)),

@@ -28,6 +28,7 @@ mod write;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use checker::maelstrom::Promise;
 use checker::{Consistency, Guarantee, ModelName};
 use clap::ValueEnum;
 use serde::Deserialize;
@@ -138,6 +139,15 @@ impl WorkloadKind {
         })
     }
 
+    /// What programs promise, besides linearizability and isolation.
+    #[must_use]
+    pub fn promises(self) -> &'static [Promise] {
+        match self {
+            Self::TxnListAppend | Self::TxnRwRegister => &[Promise::ReadsOwnWrites],
+            _ => self.model().map_or(&[], ModelName::promises),
+        }
+    }
+
     /// The workload of Maelstrom that programs run in its place.
     #[must_use]
     pub fn for_programs(self) -> Self {
@@ -183,6 +193,9 @@ pub struct Workload {
     pub levels: Levels,
     /// Time for which the clients send requests.
     pub duration: Duration,
+    /// Time before which the clients leave out their random operations. The later ones stay the
+    /// same.
+    pub skip: Duration,
     /// Maximum rate of each client.
     pub ops_per_second: f64,
     /// Time for which a client waits for a reply.
@@ -394,9 +407,10 @@ impl Scenario {
             WorkloadKind::LinKv => vec![Guarantee::Linearizable.into()],
             _ => Vec::new(),
         };
-        let promises = self.workload.kind.model().map_or(&[][..], ModelName::promises);
-        checks.extend(promises.iter().copied().map(Check::Promise));
-        checks.extend(self.limits.checks().filter(|_| self.is_of_programs()).map(Check::Limit));
+        if self.is_of_programs() {
+            checks.extend(self.workload.kind.promises().iter().copied().map(Check::Promise));
+            checks.extend(self.limits.checks().map(Check::Limit));
+        }
         checks
     }
 }

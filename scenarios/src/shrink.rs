@@ -101,7 +101,10 @@ pub fn shrink(
         });
     };
     let mut best = scenario.clone();
-    best.expect = symptom.expected(scenario.variant);
+    // The file of programs keeps its expectations: it fails until their bug is fixed.
+    if !scenario.is_of_programs() {
+        best.expect = symptom.expected(scenario.variant);
+    }
     best.workload.min_ok = 0; // Fewer operations are the goal.
     let mut shrinker = Shrinker {
         backend,
@@ -184,6 +187,12 @@ impl Shrinker<'_> {
             let mut ends = candidates::ends(&self.best, &self.last.0).into_iter();
             ends.any(|end| self.attempt_with(&candidates::cut(&self.best, end), 1));
             self.drop_faults();
+            let mut skips = candidates::skips(&self.best, &self.last.0).into_iter().rev();
+            skips.any(|skip| {
+                let mut candidate = self.best.clone();
+                candidate.workload.skip = skip;
+                self.attempt_with(&candidate, 1)
+            });
             for reduce in candidates::FEWER {
                 while let Some(candidate) = reduce(&self.best)
                     && self.attempt(&candidate)
@@ -351,7 +360,11 @@ impl Shrinker<'_> {
         let why = why.expect("only what shows the symptom is taken over");
         let mut scenario = self.best;
         scenario.seed = Some(self.seed);
-        for (guarantee, _) in self.last.0.verdicts.iter().filter(|(_, it)| !it.holds()) {
+        for (guarantee, _) in self.last.0.verdicts.iter().filter(|(check, it)| {
+            !it.holds()
+                && self.symptom != Symptom::Violated(*check)
+                && self.symptom != Symptom::Unknown(*check)
+        }) {
             scenario
                 .expect
                 .entry(from.variant)

@@ -1,10 +1,11 @@
 //! The statistics of a run of programs, as Maelstrom defines them, and the limits on them.
 
 use checker::maelstrom::{KEY_DOES_NOT_EXIST, PRECONDITION_FAILED, stable_latencies};
-use checker::text::{counted, printable};
+use checker::text::{counted, printable, seconds, shortened};
 use checker::{History, Operation, Verdict};
 use serde::{Deserialize, Serialize};
 
+use crate::messages::Printed;
 use crate::scenario::{Function, Scenario, WorkloadKind};
 use crate::units::{HumanDuration, nanoseconds};
 
@@ -14,6 +15,15 @@ const QUANTILES: [(f64, &str); 5] =
 
 /// Number of refusals that may all be right, such as those of a `cas` that finds another value.
 const REFUSALS_MAX: usize = 10;
+
+/// What Python, Java, Ruby and Rust print when a thread dies.
+const CRASHES: [&str; 5] = [
+    "Traceback (most",
+    "Exception in thread",
+    "never retrieved",
+    "terminated with exception",
+    "panicked at",
+];
 
 /// A check of the statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,10 +91,17 @@ pub struct Statistics {
     /// Of a set: the milliseconds until every read has an element, at the quantiles 0, 0.5, 0.95,
     /// 0.99 and 1.
     pub stable_latencies_ms: Option<[u64; 5]>,
+    /// If operations were not `ok`: the first line on stderr that looks like a crash of a thread.
+    pub crash: Option<String>,
 }
 
 impl Statistics {
-    pub(crate) fn new(scenario: &Scenario, history: &History, messages: u64) -> Self {
+    pub(crate) fn new(
+        scenario: &Scenario,
+        history: &History,
+        messages: u64,
+        printed: &[Printed],
+    ) -> Self {
         let all = || counted_operations(history);
         let operations = all().filter(|it| it.f() != Function::CommitOffsets.name()).count();
         let ok = operations.saturating_sub(all().filter(|it| !it.is_ok()).count());
@@ -94,7 +111,12 @@ impl Statistics {
             let index = |share: f64| ((all.len() as f64 * share) as usize).min(all.len() - 1);
             QUANTILES.map(|(share, _)| all[index(share)] / 1_000_000)
         };
+        let is_crash = |it: &&Printed| CRASHES.iter().any(|word| it.text.contains(word));
+        let crash = printed.iter().filter(|_| ok < operations).find(is_crash);
         Self {
+            crash: crash.map(|it| {
+                format!("n{} at {}: {}", it.node, seconds(it.time), shortened(&it.text, 120))
+            }),
             operations,
             ok,
             availability: ok as f64 / operations.max(1) as f64,
@@ -123,7 +145,11 @@ impl Statistics {
                 counted(*messages as usize, "message")
             ),
         ];
-        lines.into_iter().chain(latencies).collect()
+        lines
+            .into_iter()
+            .chain(latencies)
+            .chain(self.crash.iter().map(|it| format!("see the stderr of {it}")))
+            .collect()
     }
 
     pub(crate) fn check(&self, limit: Limit, limits: Limits, history: &History) -> Verdict {

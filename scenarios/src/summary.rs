@@ -470,7 +470,7 @@ mod tests {
             ok_writes: 1,
             failures: Vec::new(),
             verdicts: violated.iter().map(verdict).collect(),
-            longest_gap: None,
+            ..SeedReport::default()
         }
     }
 

@@ -43,6 +43,17 @@ pub fn render_around(
     result: &RunResult,
 ) -> Option<String> {
     let evidence = evidence(report);
+    if scenario.is_of_programs() && *around == Around::Verdict && evidence.is_empty() {
+        // A node that misbehaves ends the run.
+        let last = result.history.iter().rev().take(if report.failures.is_empty() { 0 } else { 4 });
+        return Some(render_kept(
+            scenario,
+            report,
+            result,
+            Some(last.filter_map(|it| it.index).collect()),
+            true,
+        ));
+    }
     let mut kept = around::cut(around, result, &evidence)?;
     let is_brief = *around == Around::Verdict;
     if is_brief {

@@ -186,6 +186,9 @@ impl Session {
                 return;
             }
             let invocation = self.generator.next(&mut self.rng);
+            if self.record.now() < self.scenario.workload.skip {
+                continue;
+            }
             self.perform(&invocation).await;
             if let Some(invocation) = self.generator.follow_up() {
                 self.perform(&invocation).await;

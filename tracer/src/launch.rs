@@ -194,7 +194,8 @@ pub(crate) fn launch(
         libc::syscall(libc::SYS_clone, flags, 0_usize, 0_usize, 0_usize, 0_usize)
     } {
         -1 => return Err(failed("clone")(io::Error::last_os_error())),
-        // SAFETY: This is the new process, and the strings of the plan live until the end of `launch`.
+        // SAFETY: This is the new process, and the strings of the plan live until the end of
+        // `launch`.
         0 => unsafe { init(&plan) },
         id => Pid::from_raw(id as i32),
     };

@@ -125,8 +125,8 @@ pub(crate) struct Signals {
     pub(crate) effective: u64,
 }
 
-/// The signals that stop a process. They are dropped, since a stop would take real time.
-pub(crate) const STOPS: [i32; 4] = [libc::SIGSTOP, libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU];
+/// The signals with which a terminal stops a process. Without one, the kernel drops them, too.
+pub(crate) const STOPS: [i32; 3] = [libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU];
 
 pub(crate) fn signals(thread: Pid) -> Signals {
     let status = std::fs::read_to_string(format!("/proc/{thread}/status")).unwrap_or_default();
@@ -134,11 +134,11 @@ pub(crate) fn signals(thread: Pid) -> Signals {
         let digits = status.lines().find_map(|line| line.strip_prefix(name));
         digits.and_then(|it| u64::from_str_radix(it.trim(), 16).ok()).unwrap_or(0)
     };
-    let bits = |signals: [i32; 4]| signals.iter().map(|signal| 1_u64 << (signal - 1)).sum::<u64>();
-    let harmless = bits([libc::SIGCHLD, libc::SIGCONT, libc::SIGURG, libc::SIGWINCH]);
+    let bits = |signals: &[i32]| signals.iter().map(|signal| 1_u64 << (signal - 1)).sum::<u64>();
+    let harmless = bits(&[libc::SIGCHLD, libc::SIGCONT, libc::SIGURG, libc::SIGWINCH]);
     Signals {
         pending: set("SigPnd:") | set("ShdPnd:"),
         blocked: set("SigBlk:"),
-        effective: (set("SigCgt:") | !(set("SigIgn:") | harmless)) & !bits(STOPS),
+        effective: (set("SigCgt:") | !(set("SigIgn:") | harmless)) & !bits(&STOPS),
     }
 }

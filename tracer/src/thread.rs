@@ -28,6 +28,8 @@ pub(crate) struct Thread {
     pub(crate) signal: i32,
     /// What is left to do at the end of its system call.
     pub(crate) after: Option<After>,
+    /// Whether it has lost its turn at the entry of a call, which is not handled yet.
+    pub(crate) is_preempted: bool,
     /// Whether its last call has found that no child has ended.
     pub(crate) has_no_child: bool,
     /// Bytes of a long write that are in the pipe already.
@@ -41,7 +43,7 @@ pub(crate) enum Wait {
     Sleep,
     /// Nothing, not even a signal. Its call has its result.
     Delay,
-    /// The end of the turns of all other threads. Its call has its result.
+    /// The end of the turns of all other threads.
     Yield,
     Futex(Futex),
     /// An event of one of these copies of its files.
@@ -77,6 +79,7 @@ impl Thread {
             mask: None,
             signal: 0,
             after: None,
+            is_preempted: false,
             has_no_child: false,
             written: 0,
             spin: Spin::default(),

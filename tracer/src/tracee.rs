@@ -1,9 +1,9 @@
 //! A program with all its processes and threads, of which one runs at a time.
 //!
-//! A thread keeps its turn until it waits. The next one is that with the highest priority, as in
-//! Burckhardt et al., "A randomized scheduler with probabilistic guarantees of finding bugs"
-//! (ASPLOS 2010). Priorities are a hash of the seed, the time and the thread, not draws from a
-//! stream. So a further call, such as a debug print, changes no later choice.
+//! A thread keeps its turn until it waits, or has made many calls. The next one is that with the
+//! highest priority, as in Burckhardt et al., "A randomized scheduler with probabilistic guarantees
+//! of finding bugs" (ASPLOS 2010). Priorities are a hash of the seed, the time and the thread, not
+//! draws from a stream. So a further call, such as a debug print, changes no later choice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -31,8 +31,11 @@ use crate::{Command, Error, State, Streams, failed, sys, vdso};
 const PROCESSES_MAX: usize = 200;
 const THREADS_MAX: usize = 5000;
 
+/// Number of stops after which a thread loses its turn.
+const TURN_MAX: u32 = 1000;
+
 /// Number of stops, and bytes of output, after which a run ends although threads are ready. The
-/// program continues a millisecond later.
+/// program continues a millisecond later, and twice as late after each further such run.
 const STOPS_MAX: u32 = 20_000;
 const OUTPUT_MAX: usize = 16 << 20;
 
@@ -172,7 +175,8 @@ impl Tracee {
             {
                 let has_read = self.unread() + (streams.stdin.len() as u64) < unread;
                 self.busy_runs = if has_read { 1 } else { self.busy_runs + 1 };
-                let soon = Duration::from_nanos(self.clock.now() + MILLISECOND);
+                let soon =
+                    Duration::from_nanos(self.clock.now() + (MILLISECOND << (self.busy_runs - 1)));
                 return if self.busy_runs > BUSY_RUNS_MAX {
                     Err(Error::Loop)
                 } else {
@@ -224,16 +228,22 @@ impl Tracee {
         indexes.max_by_key(|index| self.draw((self.clock.now(), self.threads[*index].number)))
     }
 
-    /// Finds a thread that can run. Files and signals are looked at only if none is ready, so that
-    /// no other thread can take what a call is about to return.
+    /// Finds a thread that can run. One that is woken for a file or a signal runs at once, so that
+    /// no other can take what its call is about to return.
     fn next(&mut self, streams: &mut Streams) -> Result<Option<usize>, Error> {
+        // Busy threads must not keep the others waiting for ever.
+        if self.stops >= TURN_MAX
+            && let Some(index) = self.wake_for_file(streams)?
+        {
+            return Ok(Some(index));
+        }
         loop {
             let all = || 0..self.threads.len();
             let ready = self.first(all().filter(|it| self.threads[*it].wait.is_none()));
             if ready.is_some() {
                 return Ok(ready);
             }
-            if self.wake_for_file(streams)? || self.wake_for_signal() {
+            if self.wake_for_file(streams)?.is_some() || self.wake_for_signal() {
                 continue;
             }
             let mut yielded = self
@@ -251,10 +261,11 @@ impl Tracee {
     /// Runs a thread until it waits or ends.
     fn give_turn(&mut self, mut index: usize, streams: &mut Streams) -> Result<(), Error> {
         let mut id = self.threads[index].id;
-        while self.threads[index].wait.is_none() && self.stops < STOPS_MAX && self.ended.is_none() {
-            if streams.stdout.len() + streams.stderr.len() >= OUTPUT_MAX {
-                break;
-            }
+        let last = self.stops + TURN_MAX;
+        if std::mem::take(&mut self.threads[index].is_preempted) {
+            self.on_call(index, streams)?;
+        }
+        while self.threads[index].wait.is_none() && self.ended.is_none() {
             let thread = &mut self.threads[index];
             let (process, ends_alone) = (thread.process, thread.call().0 == libc::SYS_exit);
             self.clock.lend(thread);
@@ -272,15 +283,17 @@ impl Tracee {
             }
             let find = |threads: &[Thread]| threads.iter().position(|it| it.id == id);
             let Some(stopped) = find(&self.threads) else { break };
-            self.on_stop(stopped, status, streams)?;
+            let is_over =
+                self.stops >= last || streams.stdout.len() + streams.stderr.len() >= OUTPUT_MAX;
+            self.on_stop(stopped, (status, is_over), streams)?;
             let Some(still) = find(&self.threads) else { break };
             index = still;
         }
         Ok(())
     }
 
-    /// Waits until a thread stops or ends, and returns its status. Threads that have been killed may
-    /// end before.
+    /// Waits until a thread stops or ends, and returns its status. Threads that have been killed
+    /// may end before.
     fn wait_for(&mut self, id: Pid) -> Result<i32, Error> {
         // The first thread of a process ends after the others, and an `exec` changes the id.
         let is_tied = |it: &Thread| match it.id == id {
@@ -333,12 +346,22 @@ impl Tracee {
         self.threads.iter_mut().filter(is_parent).for_each(Thread::wake);
     }
 
-    fn on_stop(&mut self, index: usize, status: i32, streams: &mut Streams) -> Result<(), Error> {
+    /// If the turn of the thread is over, a call is left for its next one.
+    fn on_stop(
+        &mut self,
+        index: usize,
+        (status, is_over): (i32, bool),
+        streams: &mut Streams,
+    ) -> Result<(), Error> {
         let thread = &mut self.threads[index];
         match (status >> 16, libc::WSTOPSIG(status)) {
             (libc::PTRACE_EVENT_SECCOMP, _) => {
                 thread.registers = ptrace::getregs(thread.id).ok();
-                return self.on_call(index, streams);
+                if !is_over {
+                    return self.on_call(index, streams);
+                }
+                thread.is_preempted = true;
+                thread.park(Wait::Yield, None);
             }
             (libc::PTRACE_EVENT_EXEC, _) => self.on_exec(index),
             (libc::PTRACE_EVENT_STOP, _) => {}
@@ -346,6 +369,9 @@ impl Tracee {
             (_, signal) if signal == libc::SIGTRAP | 0x80 => return self.after_call(index),
             (_, libc::SIGSEGV) if self.clock.emulate_rdtsc(thread) => {
                 self.slow_down_clock_reads(index)
+            }
+            (_, libc::SIGSTOP) => {
+                return Err(Error::Unsupported("stops a process with SIGSTOP".to_owned()));
             }
             (_, signal) if sys::STOPS.contains(&signal) => {}
             (_, signal) => (thread.signal, thread.has_no_child) = (signal, false),

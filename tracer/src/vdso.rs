@@ -1,9 +1,10 @@
 //! A vDSO whose clock is virtual. It replaces that of the kernel in each new program.
 //!
-//! Most system calls of a runtime only read the clock. This `clock_gettime` needs no stop: it counts
-//! up one word in the memory of the process. When the count reaches a multiple of [`BLOCK`], it
-//! makes the real call. So the tracer lends a block of nanoseconds by writing that word, and never has
-//! to read it. Other functions of the kernel's vDSO are missing, so programs make their calls.
+//! Most system calls of a runtime only read the clock. This `clock_gettime` needs no stop: it
+//! counts up one word in the memory of the process. When the count reaches a multiple of [`BLOCK`],
+//! it makes the real call. So the tracer lends a block of nanoseconds by writing that word, and
+//! never has to read it. Other functions of the kernel's vDSO are missing, so programs make their
+//! calls.
 
 use nix::libc;
 use nix::sys::ptrace;
@@ -56,8 +57,8 @@ fn code(word: u64) -> Vec<u8> {
     parts.concat()
 }
 
-/// A shared object with that one function, as `elf(5)` describes it. Fields of less than eight bytes
-/// share a word.
+/// A shared object with that one function, as `elf(5)` describes it. Fields of less than eight
+/// bytes share a word.
 #[rustfmt::skip]
 fn image(word: u64) -> Vec<u8> {
     let (load, dynamic) = (u64::from(libc::PT_LOAD), u64::from(libc::PT_DYNAMIC));

@@ -23,6 +23,8 @@
 static volatile int flag;
 static void on_signal(int signal) { flag = signal; }
 static void *set_flag(void *_) { return sleep(3), flag = 1, NULL; }
+static int ends[2];
+static void *read_and_set_flag(void *_) { return flag = read(ends[0], &(char){0}, 1), NULL; }
 static void *replace_process(void *_) { return execl("/bin/sleep", "sleep", "3", NULL), NULL; }
 
 int main(int count, char **arguments) {
@@ -71,6 +73,12 @@ int main(int count, char **arguments) {
         pthread_create(&thread, NULL, set_flag, NULL);
         while (!flag) sched_yield();
         pthread_join(thread, NULL);
+    } else if (!strcmp(name, "spin-on-ready-file")) {
+        // Regression: the spinning thread kept the reader from its turn.
+        assert(pipe(ends) == 0 && write(ends[1], "x", 1) == 1);
+        pthread_create(&thread, NULL, read_and_set_flag, NULL);
+        while (!flag) poll(&(struct pollfd){ends[1], POLLOUT}, 1, -1);
+        sleep(3);
     } else if (!strcmp(name, "kill-child")) {
         pid_t child = fork();
         if (child == 0) pause();

@@ -1,4 +1,4 @@
-//! Promises about what single replies say: echoes, ids and errors.
+//! Promises about what single replies say: echoes, ids, errors and transactions.
 
 use super::{FINAL_READ, KEY_DOES_NOT_EXIST, PRECONDITION_FAILED, in_all, node, time};
 use crate::{
@@ -9,6 +9,7 @@ use crate::{
     linearizable::Registers,
     map::Map,
     text::seconds,
+    value::Value,
     verdict::Verdict,
 };
 
@@ -87,4 +88,33 @@ pub(super) fn answers_again(history: &History) -> Verdict {
         node(last)
     );
     Verdict::Violated(history.evidence(why, [first, last]))
+}
+
+/// The weak levels let a read see a later write of another transaction. So a read of a register
+/// only must not be empty, or older than the transaction's own last write.
+pub(super) fn reads_own_writes(history: &History) -> Verdict {
+    for operation in history.operations() {
+        let mut written: Vec<(&Value, &Value)> = Vec::new();
+        for step in operation.output().and_then(Value::as_list).unwrap_or_default() {
+            let Some([f, key, value]) = step.as_list() else { continue };
+            if f.as_str() != Some("r") {
+                written.push((key, value));
+                continue;
+            }
+            let mut own = written.iter().filter(|it| it.0 == key).map(|it| it.1);
+            let Some(last) = own.next_back() else { continue };
+            let is_missed = value
+                .as_list()
+                .map_or(value.is_null() || own.any(|it| it == value), |all| !all.contains(last));
+            if is_missed {
+                let (last, key, value) = (last.brief(), key.brief(), value.brief());
+                let why =
+                    format!("a transaction wrote {last} to key {key}, and then read {value} there");
+                let why =
+                    format!("{why}; {} acknowledged it at {}", node(operation), time(operation));
+                return Verdict::Violated(history.evidence(why, [operation]));
+            }
+        }
+    }
+    Verdict::Holds
 }

@@ -87,8 +87,10 @@ impl<'h> Elements<'h> {
         let how = if is_read(known) { "returned" } else { "acknowledged" };
         let (reader, value) = (node(read), value.brief());
         let what = match had {
-            Some((had, _)) => format!("{reader} has lost {value} since {}", time(had)),
-            None if known.node() == read.node() => format!("{reader} has lost {value}"),
+            Some((had, _)) => {
+                format!("{reader} has lost a value that it still had at {}: {value}", time(had))
+            }
+            None if known.node() == read.node() => format!("{reader} has lost the value {value}"),
             None => format!("{reader} never returned {value}"),
         };
         let more = match missing.count() {

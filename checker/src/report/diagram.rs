@@ -32,6 +32,9 @@ const TOP: f64 = 40.0;
 const ROW: f64 = 19.0;
 /// Additional height of a pause.
 const PAUSE: f64 = 20.0;
+/// Minimum time that is marked as a pause between the messages of programs.
+const PAUSE_MIN_NS: u64 = 50_000_000;
+
 /// Maximum number of messages of one kind in a diagram.
 const MESSAGES_MAX: usize = 24;
 /// Text of a heartbeat.
@@ -261,7 +264,7 @@ impl<'r> Layout<'r> {
         let mut y = TOP;
         for (time, index, is_end) in ends {
             let pause = time - axis.last().map_or(time, |(last, _)| *last);
-            if pause > length / 20 {
+            if pause > (length / 20).max(if run.is_of_programs() { PAUSE_MIN_NS } else { 0 }) {
                 pauses.push((y + ROW / 2.0 + PAUSE / 2.0, pause));
                 y += PAUSE;
             }
@@ -314,7 +317,7 @@ impl<'r> Layout<'r> {
             self.lifeline(&mut drawing, column, lanes, shard);
         }
         for (y, pause) in &self.pauses {
-            let text = format!("⋮ {}", self.run.clock.text(*pause));
+            let text = format!("⋮ +{}", self.run.clock.text(*pause));
             drawing.text((LEFT - 8.0, *y), Anchor::End, Colour::Muted, &text);
         }
         for (arrow, place) in self.arrows.iter().zip(&self.places) {

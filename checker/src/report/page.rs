@@ -45,7 +45,7 @@ const CYCLE: &str = "A cycle of dependencies between transactions";
 const ORDER_SHOWN_MAX: usize = 12;
 
 /// Maximum number of lines of stderr that are shown.
-const PRINTED_MAX: usize = 200;
+const PRINTED_MAX: usize = 50;
 
 /// Writes the page of a run.
 pub fn page(run: &Run) -> String {

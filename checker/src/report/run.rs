@@ -269,7 +269,7 @@ impl Judged {
 
 /// Whether only the runner checks a guarantee.
 fn is_of_runner(guarantee: &str) -> bool {
-    guarantee == "progress" || guarantee.ends_with("_limit")
+    ["progress", "reads_own_writes"].contains(&guarantee) || guarantee.ends_with("_limit")
 }
 
 impl Recorded {

@@ -5,6 +5,7 @@ mod browser;
 mod brute_force;
 mod garbage;
 mod known;
+mod maelstrom;
 mod report;
 mod simulation;
 mod transactions;

@@ -1,4 +1,5 @@
-//! The backend `stdio`: each node is a program that reads and writes lines of JSON, as in Maelstrom.
+//! The backend `stdio`: each node is a program that reads and writes lines of JSON, as in
+//! Maelstrom.
 //!
 //! ```text
 //!  sessions ── requests ──►┌───────────┐── stdin ──►┌──────┐
@@ -7,9 +8,9 @@
 //!                          └───────────┘
 //! ```
 //!
-//! A run has one thread. The world is a state machine with a queue of events, and knows the time only
-//! as an argument. In virtual time the clock of the runtime is paused, so it jumps to the next timer
-//! whenever all tasks wait. Nothing else differs.
+//! A run has one thread. The world is a state machine with a queue of events, and knows the time
+//! only as an argument. In virtual time the clock of the runtime is paused, so it jumps to the next
+//! timer whenever all tasks wait. Nothing else differs.
 //!
 //! | file | content |
 //! |---|---|
@@ -44,6 +45,7 @@ use self::cluster::StdioCluster;
 use super::Backend;
 use super::real::INTERRUPTED;
 use super::real::process::Guard;
+use super::real::strays::MARK;
 use crate::repeat::Inputs;
 use crate::result::{Failure, RunResult};
 use crate::run::Run;
@@ -189,8 +191,7 @@ impl Backend for Stdio {
         LazyLock::force(&INTERRUPTED);
         let prepare = || {
             let dir = tempfile::Builder::new().prefix("splitbrain-run-").tempdir()?;
-            let guard =
-                Guard::new(&format!("sleep 1; rm -rf {}", quoted(&dir.path().to_string_lossy())))?;
+            let guard = Guard::new(&clean_up(dir.path()))?;
             let mut runtime = Builder::new_current_thread();
             if self.is_virtual {
                 runtime.enable_time().start_paused(true)
@@ -201,13 +202,30 @@ impl Backend for Stdio {
         };
         match prepare() {
             Ok((runtime, dir, _guard)) => {
-                runtime.block_on(run(*self, Arc::new(scenario.clone()), dir.path(), seed))
+                let result =
+                    runtime.block_on(run(*self, Arc::new(scenario.clone()), dir.path(), seed));
+                drop(runtime);
+                let script = clean_up(dir.path());
+                if dir.close().is_err() {
+                    let _ = std::process::Command::new("sh").args(["-c", &script]).output();
+                }
+                result
             }
             Err(error) => RunResult::failed(Failure::NotReady {
                 why: format!("cannot prepare its directory: {error}; set TMPDIR"),
             }),
         }
     }
+}
+
+/// A shell script that removes the directory of a run, whatever its permissions. Before that, it
+/// kills processes that have left the group of their node, where /proc shows them.
+fn clean_up(dir: &Path) -> String {
+    let (mark, dir) =
+        (quoted(&format!("{MARK}={}/", dir.display())), quoted(&dir.to_string_lossy()));
+    format!(
+        "kill -KILL $(grep -lsF {mark} /proc/[0-9]*/environ | cut -d/ -f3); sleep 1; chmod -R u+rwx {dir}; rm -rf {dir}"
+    )
 }
 
 async fn run(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> RunResult {

@@ -159,10 +159,7 @@ impl Flags {
             }
             _ => (Duration::from_secs(5), 10),
         };
-        let mut text = format!(
-            "name = \"the workload {kind} on {}\"\n",
-            checker::text::counted(nodes.into(), "node")
-        );
+        let mut text = format!("name = \"the workload {kind}\"\n");
         if !self.nemesis.is_empty() {
             text += &(Periodic { faults: self.nemesis.clone(), interval: self.nemesis_interval }
                 .to_toml()
@@ -194,7 +191,7 @@ impl Flags {
             };
             text += &format!("{} = \"holds\"\n", strongest.ok_or_else(several)?);
         }
-        let promises = kind.model().into_iter().flat_map(|it| it.promises());
+        let promises = kind.promises().iter();
         text.extend(
             promises
                 .filter(|it| it.is_strict() && !self.strict)

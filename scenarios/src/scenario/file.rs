@@ -69,6 +69,8 @@ pub(super) struct Workload {
     pub(super) levels: Option<Spanned<Levels>>,
     /// Time for which the clients send requests; default 30 s.
     pub(super) duration: Option<Spanned<HumanDuration>>,
+    /// Time before which the clients leave out their random operations; default 0 s.
+    pub(super) skip: Option<Spanned<HumanDuration>>,
     /// Maximum rate of each client, which pauses between its operations; default 2.
     pub(super) ops_per_second: Option<Spanned<f64>>,
     /// Time for which a client waits for a reply; default 2 s.

@@ -1,8 +1,8 @@
-//! `nemesis = { faults = ["partition"], interval = "10s" }`: faults come and go during the whole run,
-//! as with the flag `--nemesis` of Jepsen and Maelstrom.
+//! `nemesis = { faults = ["partition"], interval = "10s" }`: faults come and go during the whole
+//! run, as with the flag `--nemesis` of Jepsen and Maelstrom.
 //!
-//! Each type has its own schedule. A fault lasts between zero and twice the interval, and so does the
-//! time until the next. The first comes early, so that a short run has one, too.
+//! Each type has its own schedule. A fault lasts between zero and twice the interval, and so does
+//! the time until the next. The first comes early, so that a short run has one, too.
 
 use std::time::Duration;
 

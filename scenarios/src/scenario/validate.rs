@@ -194,6 +194,7 @@ impl Workload {
             mix: Mix { get: 50, set: 40, delete, cas },
             levels: client.levels.unwrap_or_default(),
             duration: Duration::from_secs(30),
+            skip: Duration::ZERO,
             ops_per_second: 2.0,
             deadline: Duration::from_secs(2),
             min_ok: 0,
@@ -284,6 +285,7 @@ fn workload(
         mix: written.mix.map_or(Ok(default.mix), |written| mix(&written, client))?,
         levels: written.levels.map_or(Ok(default.levels), |written| levels(&written, client))?,
         duration: length_in_range(written.duration, "duration", (second, hour), default.duration)?,
+        skip: length_in_range(written.skip, "skip", (Duration::ZERO, hour), default.skip)?,
         ops_per_second: in_range(
             written.ops_per_second,
             "ops_per_second",

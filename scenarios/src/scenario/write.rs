@@ -67,6 +67,9 @@ fn workload(text: &mut String, workload: &Workload) -> std::fmt::Result {
     writeln!(text, "duration = \"{}\"", HumanDuration(workload.duration))?;
     writeln!(text, "deadline = \"{}\"", HumanDuration(workload.deadline))?;
     writeln!(text, "min_ok = {}", workload.min_ok)?;
+    if !workload.skip.is_zero() {
+        writeln!(text, "skip = \"{}\"", HumanDuration(workload.skip))?;
+    }
     if workload.readers > 0 {
         writeln!(text, "readers = {}", workload.readers)?;
     }

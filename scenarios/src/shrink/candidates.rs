@@ -64,7 +64,8 @@ pub(super) fn pinned(scenario: &Scenario, result: &RunResult, unit: Duration) ->
     smaller
 }
 
-/// Lets every fault name the nodes that it has hit in a run. It then keeps them if others are removed.
+/// Lets every fault name the nodes that it has hit in a run. It then keeps them if others are
+/// removed.
 pub(super) fn aimed(scenario: &Scenario, result: &RunResult) -> Scenario {
     let mut smaller = pinned(scenario, result, Duration::from_millis(1));
     for event in &result.events {
@@ -86,9 +87,8 @@ pub(super) fn aimed(scenario: &Scenario, result: &RunResult) -> Scenario {
     smaller
 }
 
-/// Times at which to end a run of programs, the earliest first: soon after the evidence of a
-/// violation begins or ends, or after a part of the run.
-pub(super) fn ends(scenario: &Scenario, report: &SeedReport) -> BTreeSet<Duration> {
+/// The times of the first and the last operation in the evidence of each violation.
+fn times_of_evidence(report: &SeedReport) -> Vec<Duration> {
     let mut times = Vec::new();
     for (_, verdict) in &report.verdicts {
         let Verdict::Violated(evidence) = verdict else { continue };
@@ -98,8 +98,25 @@ pub(super) fn ends(scenario: &Scenario, report: &SeedReport) -> BTreeSet<Duratio
             }
         }
     }
+    times
+}
+
+/// Times before which to leave out the operations of programs: shortly before some evidence, or a
+/// part of the way to the end.
+pub(super) fn skips(scenario: &Scenario, report: &SeedReport) -> BTreeSet<Duration> {
+    let Workload { skip, duration, .. } = scenario.workload;
+    let first = times_of_evidence(report).into_iter().min().unwrap_or(duration).min(duration);
+    let times = [100, 500, 2000]
+        .map(|ms| first.saturating_sub(Duration::from_millis(ms)))
+        .into_iter()
+        .chain([(skip + first) / 2]);
+    times.map(|time| nearest(time, Duration::from_millis(100))).filter(|it| *it > skip).collect()
+}
+
+/// Times at which to end a run of programs: soon after some evidence, or after a part of the run.
+pub(super) fn ends(scenario: &Scenario, report: &SeedReport) -> BTreeSet<Duration> {
     let now = scenario.workload.duration;
-    let times = times.into_iter().chain([now / 4, now / 2, now * 3 / 4]);
+    let times = times_of_evidence(report).into_iter().chain([now / 4, now / 2, now * 3 / 4]);
     times.map(|time| Duration::from_secs(time.as_secs() + 1)).filter(|it| *it < now).collect()
 }
 

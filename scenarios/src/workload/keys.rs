@@ -1,5 +1,6 @@
 //! The numbered keys of transactions, `lin-kv` and `kafka`, as in Elle: a few are in use, some of
-//! them much more than others. A key is replaced after a number of writes, so its history stays short.
+//! them much more than others. A key is replaced after a number of writes, so its history stays
+//! short.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! The workload `lin-kv`: reads, writes and compare-and-sets of numbered keys.
 //!
-//! Maelstrom draws values from 0 to 4. Here each value is written to a key once, so that a read shows
-//! which write it saw.
+//! Maelstrom draws values from 0 to 4. Here each value is written to a key once, so that a read
+//! shows which write it saw.
 //!
 //! After faults, the nodes share out the keys and read each once more, so that a lost write shows.
 
@@ -46,7 +46,8 @@ impl Generator for LinKv {
                 0 => (Function::Read, rng.random_range(0..keys.count), Value::Null),
                 1..10 => (Function::Read, keys.at(place).0, Value::Null),
                 choice => match keys.write(place) {
-                    // Most expect the newest value. The others must be refused, unless that write failed.
+                    // Most expect the newest value. The others must be refused, unless that write
+                    // failed.
                     (key, to @ 2..) if choice >= 15 => {
                         let from =
                             if rng.random_ratio(2, 3) { to - 1 } else { rng.random_range(0..to) };

@@ -113,6 +113,11 @@ fn stricter_checks_count_only_with_strict() {
         ("g-counter", "invents", "possible_counts"),
         ("lin-kv", "denies", "truthful_errors"),
         ("lin-kv", "stays-down --nemesis restart", "answers_again"),
+        (
+            "txn-rw-register",
+            "reads-nothing --consistency-models read-committed",
+            "reads_own_writes",
+        ),
         ("kafka", "forgets-commits", "committed_offsets"),
     ];
     for (workload, bug, check) in gaps {
@@ -216,5 +221,6 @@ fn tutorial_finds_and_fixes_both_bugs() {
     let fix = "unsent[peer].difference_update(batch)";
     assert!(page.contains(fix));
     site.script("mine.py", &racy.replace("unsent[peer].clear()", fix));
-    site.line(&replay).assert(0, &["other inputs", "mine.py", "diverges at"]);
+    site.line(&format!("{replay} --around verdict"))
+        .assert(0, &["other inputs", "mine.py", "diverges at"]);
 }

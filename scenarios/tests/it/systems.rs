@@ -7,8 +7,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::program::{Site, processes, violates, wait_until};
 
-/// Lets one test at a time run its clusters. Some guarantees have time limits, which six clusters on
-/// two cores do not keep.
+/// Lets one test at a time run its clusters. Some guarantees have time limits, which six clusters
+/// on two cores do not keep.
 fn alone() -> MutexGuard<'static, ()> {
     static MACHINE: Mutex<()> = Mutex::new(());
     MACHINE.lock().unwrap_or_else(PoisonError::into_inner)

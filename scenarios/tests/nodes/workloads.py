@@ -165,7 +165,7 @@ def txn(request):
             old = database.get(str(key))
             if kind != "r":
                 database[str(key)] = (old or []) + [value] if kind == "append" else value
-            steps.append([kind, key, old if kind == "r" else value])
+            steps.append([kind, key, old if kind == "r" and bug != "reads-nothing" else value])
         return database, steps
 
     update("database", run, lambda steps: node.reply(request, txn=steps))

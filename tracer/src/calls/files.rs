@@ -195,8 +195,8 @@ impl Tracee {
         }
     }
 
-    /// Wakes one thread that has a ready file, or whose poll is over. Returns whether there is one.
-    pub(crate) fn wake_for_file(&mut self, streams: &mut Streams) -> Result<bool, Error> {
+    /// Wakes one thread that has a ready file, or whose poll is over. Returns its index.
+    pub(crate) fn wake_for_file(&mut self, streams: &mut Streams) -> Result<Option<usize>, Error> {
         let waiting = || {
             self.threads.iter().enumerate().filter_map(|(index, thread)| match &thread.wait {
                 Some(Wait::Files(files)) => Some((index, files)),
@@ -208,7 +208,8 @@ impl Tracee {
         let ready = self.first(owners.zip(events).filter(|(_, it)| !it.is_empty()).map(|it| it.0));
         let late =
             waiting().map(|it| it.0).filter(|it| self.clock.has_passed(self.threads[*it].deadline));
-        match (ready, self.first(late)) {
+        let late = self.first(late);
+        match (ready, late) {
             (Some(index), _) => {
                 self.threads[index].wake();
                 if matches!(self.threads[index].call().0, libc::SYS_write | libc::SYS_writev) {
@@ -216,9 +217,9 @@ impl Tracee {
                 }
             }
             (None, Some(index)) => time_out(&mut self.threads[index]),
-            (None, None) => return Ok(false),
+            (None, None) => {}
         }
-        Ok(true)
+        Ok(ready.or(late))
     }
 
     /// `flags` are those of `recv`.

@@ -107,7 +107,8 @@ impl Tracee {
         Ok(())
     }
 
-    /// Wakes one thread that has a signal, or whose wait for one is over. Returns whether there is one.
+    /// Wakes one thread that has a signal, or whose wait for one is over. Returns whether there is
+    /// one.
     pub(crate) fn wake_for_signal(&mut self) -> bool {
         let interrupted =
             self.threads.iter().position(|it| self.may_have_signals && is_interrupted(it));

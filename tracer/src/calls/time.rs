@@ -164,8 +164,8 @@ pub(super) fn length(thread: Pid, address: u64, unit: u64) -> Option<u64> {
     (address != 0).then(|| join(sys::words(thread, address), unit))
 }
 
-/// Counts the calls with which a thread has only asked whether something has happened. A thread that
-/// keeps asking is made to wait, since no time would pass otherwise.
+/// Counts the calls with which a thread has only asked whether something has happened. A thread
+/// that keeps asking is made to wait, since no time would pass otherwise.
 #[derive(Default)]
 pub(crate) struct Spin {
     polls: u32,

@@ -51,14 +51,19 @@ pub(super) fn arrows(run: &Run, finding: &Finding) -> Vec<Arrow> {
         };
         moments.iter().any(is_at)
     });
-    arrows.extend(lines.into_iter().map(|line| Arrow {
-        from: Column::Node(line.node),
-        to: Column::Node(line.node),
-        start: line.time,
-        end: Some(line.time),
-        text: label(&line.text),
-        is_evidence: false,
-    }));
+    // Of a line and a message at the same time, the line usually comes first.
+    let first = 2 * operations.len();
+    arrows.splice(
+        first..first,
+        lines.into_iter().map(|line| Arrow {
+            from: Column::Node(line.node),
+            to: Column::Node(line.node),
+            start: line.time,
+            end: Some(line.time),
+            text: label(&line.text),
+            is_evidence: false,
+        }),
+    );
     arrows
 }
 
@@ -68,7 +73,14 @@ fn messages<'r>(
     run: &'r Run,
     operations: &[(&Recorded, u64)],
 ) -> impl Iterator<Item = &'r Message> + use<'r> {
-    let all = || run.messages.iter().flatten().enumerate();
+    // Some are still on their way when the run ends.
+    let all = || {
+        run.messages
+            .iter()
+            .flatten()
+            .filter(|it| it.received.is_some() || it.lost.is_some())
+            .enumerate()
+    };
     let first = operations.iter().map(|it| it.0.start).min();
     let last = operations.iter().map(|it| it.0.end).max();
     let meanwhile = || all().filter(|(_, it)| first <= it.sent && it.sent <= last);

@@ -108,7 +108,7 @@ impl StdioCluster {
     /// Injects or heals a fault, except the wait for a node that is asked to stop.
     fn change(&self, fault: &Fault<Endpoint>, is_active: bool) {
         let world = &mut *self.world();
-        let (now, clients) = (world.now, 1..=self.scenario.sessions());
+        let (now, clients) = (world.now, 0..self.scenario.sessions());
         let addresses = |endpoint: Endpoint| match endpoint.node() {
             Some(id) => vec![Address::Node(id)],
             None => clients.clone().map(Address::Client).collect(),
@@ -202,7 +202,7 @@ impl Cluster for StdioCluster {
     /// The sessions are bound to the nodes in turn. So are those of the final reads.
     fn client(&self, session: u64) -> Box<dyn Client> {
         let node = self.scenario.nodes().start() + session % u64::from(self.scenario.cluster.nodes);
-        Box::new(Session { cluster: self.clone(), client: session + 1, node })
+        Box::new(Session { cluster: self.clone(), client: session, node })
     }
 
     async fn inject(&self, fault: &Fault<Endpoint>) {
@@ -254,7 +254,7 @@ impl Session {
             }
             let requests = world.clients.entry(self.client).or_default();
             (requests.node, requests.last, requests.reply) =
-                (self.node, requests.last + 1, Some(reply));
+                (Some(self.node), requests.last + 1, Some(reply));
             request["msg_id"] = requests.last.into();
             let (src, dest) = (Address::Client(self.client), Address::Node(self.node));
             world.send(Packet { from: src, src, dest, body: request.to_string().into() });

@@ -1,21 +1,22 @@
 //! The links between nodes, services and clients: how long a message takes, and whether it arrives.
 //!
-//! Latency applies to nodes and services, never to clients. Faults apply to the links between nodes.
-//! Each link has its own random stream, so that a change on one does not change the others.
+//! Latency applies to nodes and services, never to clients. Faults apply to the links between
+//! nodes. What is drawn for a message depends only on the seed, its link and its time. So a run
+//! keeps the rest of its course if some messages are left out, as in shrinking.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use rand::Rng as _;
-use rand::rngs::StdRng;
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
 
 use super::services;
 use crate::messages::{Loss, Party};
 use crate::scenario::{LinkConditions, Scenario};
 use crate::seed::stream;
 use crate::system::text;
-use crate::units::HumanDuration;
+use crate::units::{HumanDuration, nanoseconds};
 
 /// The microseconds that a message takes in virtual time besides its latency. They stand for the
 /// pipes and the computing. Without them, no two operations would overlap.
@@ -29,7 +30,7 @@ const REORDER_MAX: Duration = Duration::from_millis(200);
 pub(super) enum Address {
     Node(u64),
     Service(&'static str),
-    /// Client 0 sets the nodes up. The others are the sessions.
+    /// A session. The client after the last one sets the nodes up.
     Client(u64),
 }
 
@@ -70,7 +71,9 @@ pub(super) struct Link {
     pub(super) conditions: LinkConditions,
     /// Time at which its last message arrives.
     busy_until: Duration,
-    rng: StdRng,
+    /// The seed of the link, and the stream for the time of its last message.
+    seed: u64,
+    rng: Option<(Duration, SmallRng)>,
 }
 
 pub(super) struct Network {
@@ -99,7 +102,8 @@ impl Network {
             is_cut: false,
             conditions: LinkConditions::default(),
             busy_until: Duration::ZERO,
-            rng: stream(self.seed, &format!("link {from} {to}"), 0),
+            seed: stream(self.seed, &format!("link {from} {to}"), 0).random(),
+            rng: None,
         })
     }
 
@@ -116,9 +120,12 @@ impl Network {
         );
         let (is_constant, is_uniform) =
             (self.distribution == "constant", self.distribution == "uniform");
-        let Link { is_cut, conditions, busy_until, rng } = self.link(from, to);
+        let Link { is_cut, conditions, busy_until, seed, rng } = self.link(from, to);
+        rng.take_if(|(time, _)| *time != now);
+        let (_, rng) =
+            rng.get_or_insert_with(|| (now, SmallRng::seed_from_u64(*seed ^ nanoseconds(now))));
         let LinkConditions { loss, duplicate, reorder, delay } = *conditions;
-        let happens = |share: f64, rng: &mut StdRng| share > 0.0 && rng.random_bool(share);
+        let happens = |share: f64, rng: &mut SmallRng| share > 0.0 && rng.random_bool(share);
         if *is_cut || happens(loss, rng) {
             return Err(if *is_cut { Loss::Partition } else { Loss::Network });
         }
@@ -126,7 +133,7 @@ impl Network {
         let share = |of: Duration, share: f64| {
             Duration::from_micros((of.as_micros() as f64 * share) as u64)
         };
-        let mut arrival = |rng: &mut StdRng| {
+        let mut arrival = |rng: &mut SmallRng| {
             let hop = Duration::from_micros(if is_virtual { rng.random_range(HOP_US) } else { 0 });
             // Only a latency that varies, and `reorder`, change the order of a link.
             *busy_until = (*busy_until).max(now + hop + share(delay, rng.random()));

@@ -1,5 +1,5 @@
-//! What a line on the stdout of a node means. An error continues a sentence that begins with the name
-//! of the node: it shows the line, and says what to change.
+//! What a line on the stdout of a node means. An error continues a sentence that begins with the
+//! name of the node: it shows the line, and says what to change.
 
 use std::borrow::Cow;
 
@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use super::network::Address;
 use super::services;
 use super::world::{Packet, World};
-use crate::protocol::field;
+use crate::protocol::{exact, field};
 
 /// The name to which a node reports its role.
 const RUNNER: &str = "splitbrain";
@@ -88,15 +88,16 @@ impl World {
         let (from, src, dest, body) =
             (Address::Node(id), known(&envelope.src), known(&envelope.dest), envelope.body.get());
         let parsed = || {
-            serde_json::from_str::<Value>(body)
+            serde_json::from_str::<Value>(&exact(body))
                 .map_err(|error| format!("Its body is invalid: {error}"))
         };
         let src = match (src, dest) {
             (Some(src), _) if src == from => src,
-            // A node may pass the request of a client on as it is, and answer for the node that was asked.
+            // A node may pass the request of a client on as it is, and answer for the node that was
+            // asked.
             (Some(src @ Address::Client(_)), Some(dest @ Address::Node(_))) if dest != from => src,
-            (Some(Address::Node(asked)), Some(Address::Client(client @ 1..)))
-                if self.clients[&client].node == asked =>
+            (Some(Address::Node(asked)), Some(Address::Client(client)))
+                if self.clients[&client].node == Some(asked) =>
             {
                 from
             }
@@ -156,7 +157,7 @@ impl World {
                 "c{client} has sent no request with the msg_id {answered}. Set in_reply_to to the msg_id of the request"
             ));
         }
-        if client > 0 {
+        if requests.node.is_some() {
             if let Some(waiting) = requests.reply.take_if(|_| answered == requests.last) {
                 let _ = waiting.send(reply); // The client may have given up.
             }

@@ -135,9 +135,9 @@ impl Services {
 }
 
 impl Sequential {
-    /// A request is tried on a random state that is no older than the node's last one. If it changes
-    /// nothing there, that is the answer, even for a write. Otherwise it runs on the newest state.
-    /// Returns the reply, and the old and the new value if there is a change.
+    /// A request is tried on a random state that is no older than the node's last one. If it
+    /// changes nothing there, that is the answer, even for a write. Otherwise it runs on the newest
+    /// state. Returns the reply, and the old and the new value if there is a change.
     fn serve(
         &mut self,
         node: u64,

@@ -19,6 +19,7 @@ use super::transcript::Transcript;
 use super::{Fatal, Instance, Start, State, Stdio, Streams};
 use crate::backend::real::process::ending;
 use crate::messages::Loss;
+use crate::protocol::{exact, plain};
 use crate::repeat::Inputs;
 use crate::result::{Failure, RunResult};
 use crate::scenario::{Scenario, WorkloadKind};
@@ -43,7 +44,8 @@ const UNFINISHED_MAX: Duration = Duration::from_secs(2);
 const LINE_MAX: usize = 32 << 20;
 const STDERR_LINE_MAX: usize = 64 << 10;
 
-/// Maximum bytes of the messages that are on their way or unread, and of the stores of the services.
+/// Maximum bytes of the messages that are on their way or unread, and of the stores of the
+/// services.
 const BACKLOG_MAX: usize = 256 << 20;
 const MESSAGE_OVERHEAD: usize = 300;
 
@@ -123,8 +125,8 @@ pub(super) struct Running {
 /// The requests of a client.
 #[derive(Default)]
 pub(super) struct Requests {
-    /// The node that it asks.
-    pub(super) node: u64,
+    /// The node that it asks, if it is a session.
+    pub(super) node: Option<u64>,
     /// The `msg_id` of the last one.
     pub(super) last: u64,
     pub(super) reply: Option<oneshot::Sender<Reply>>,
@@ -329,11 +331,14 @@ impl World {
         running.waits[0] = Duration::ZERO;
         match running.setup.front_mut() {
             Some(request) => {
-                let client = self.clients.entry(0).or_default();
+                let client = self.clients.entry(self.scenario.sessions()).or_default();
                 client.last += 1;
                 request["msg_id"] = client.last.into();
-                let (src, dest, body) =
-                    (Address::Client(0), Address::Node(id), request.to_string().into());
+                let (src, dest, body) = (
+                    Address::Client(self.scenario.sessions()),
+                    Address::Node(id),
+                    request.to_string().into(),
+                );
                 self.send(Packet { from: src, src, dest, body });
             }
             None => {
@@ -509,9 +514,11 @@ impl World {
                     "{{\"id\":{},\"src\":\"{src}\",\"dest\":\"{dest}\",\"body\":{body}}}\n",
                     self.scheduled
                 );
+                let is_setup = from == Address::Client(self.scenario.sessions());
                 let Node { process: Some(running), is_paused, .. } = self.node(id) else { return };
                 // Few nodes can handle a message before `init`, unless they have asked for it.
-                let is_awaited = matches!(from, Address::Service(_) | Address::Client(0))
+                let is_awaited = is_setup
+                    || matches!(from, Address::Service(_))
                     || (running.has_spoken && matches!(src, Address::Node(_)));
                 if running.setup.is_empty() || is_awaited {
                     running.given += line.len() as u64;
@@ -532,7 +539,7 @@ impl World {
     }
 
     fn serve(&mut self, id: u64, service: &'static str, body: &str) {
-        let request: Value = serde_json::from_str(body).unwrap_or_default();
+        let request: Value = serde_json::from_str(&exact(body)).unwrap_or_default();
         if request["in_reply_to"].as_u64().is_some_and(|it| it > 0) && request["key"].is_null() {
             return; // An answer to it might go back and forth for ever.
         }
@@ -543,7 +550,7 @@ impl World {
             from: src,
             src,
             dest: Address::Node(id),
-            body: reply.to_string().into(),
+            body: plain(&reply.to_string()).into(),
         });
         if self.services.bytes > BACKLOG_MAX {
             let what = format!(

@@ -111,7 +111,7 @@ fn no_process_outlives_the_runner() {
     ];
     for (time, signal) in ways {
         let mark = format!("9{}.{}", std::process::id(), signal as i32);
-        site.script("wrapper", &format!("#!/bin/sh\nsleep {mark} &\n./raft.py {mark}\n"));
+        site.script("wrapper", &format!("#!/bin/sh\nsetsid sleep {mark} &\n./raft.py {mark}\n"));
         let count = || {
             processes(|it| {
                 it.ends_with(&format!("\0{mark}\0"))

@@ -3,8 +3,8 @@
 use super::{RAFT, site};
 use crate::program::Site;
 
-/// Plants a bug in Raft, which must pass the scenario without it. Finds the bug, shrinks its run, and
-/// replays the result.
+/// Plants a bug in Raft, which must pass the scenario without it. Finds the bug, shrinks its run,
+/// and replays the result.
 fn find(scenario: &str, changes: &[(&str, &str)], seeds: &str) {
     let site = site();
     site.write("x.toml", scenario);
@@ -95,8 +95,8 @@ fn replay_names_a_changed_import_and_a_changed_variable() {
     );
 }
 
-/// Runs a node whose ids are the times on its clock. Returns for each the node, the time of the run,
-/// and how far its clock is ahead, both in seconds.
+/// Runs a node whose ids are the times on its clock. Returns for each the node, the time of the
+/// run, and how far its clock is ahead, both in seconds.
 fn clocks(site: &Site, faults: &str) -> Vec<(u64, f64, f64)> {
     let node = "#!/usr/bin/env python3\nimport time\nfrom node import Node\nnode, began = Node(), time.time()\n\
                 node.handlers['generate'] = lambda it: node.reply(it, id=[node.id, time.time() - began])\nnode.run()\n";
