@@ -18,6 +18,8 @@ pub struct Limits {
     pub memory: usize,
     /// Maximum number of keys that are searched at once. The default is the number of cores.
     pub threads: Option<NonZero<usize>>,
+    /// Whether to leave out the search for cycles of transactions that the level allows.
+    pub is_verdict_enough: bool,
     /// Where the check reports what it is doing.
     pub progress: Progress,
 }
@@ -25,7 +27,13 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         let time = Duration::from_secs(60);
-        Self { time, memory: 1 << 30, threads: None, progress: Progress::default() }
+        Self {
+            time,
+            memory: 1 << 30,
+            threads: None,
+            is_verdict_enough: false,
+            progress: Progress::default(),
+        }
     }
 }
 

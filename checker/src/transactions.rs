@@ -78,7 +78,9 @@ fn conclude(mut analysis: Analysis<'_>, level: Consistency, limits: &Limits) -> 
     analysis.add_client_orders();
     let has_invocations = analysis.history.source.has_invocations;
     let mut found = std::mem::take(&mut analysis.found);
-    for ((order, cycle), links) in cycles::find(&analysis.graph) {
+    let is_wanted =
+        |order, cycle| !limits.is_verdict_enough || level.forbids(Kind::Cycle(order, cycle));
+    for ((order, cycle), links) in cycles::find(&analysis.graph, is_wanted) {
         found.insert(Kind::Cycle(order, cycle), explanation::evidence(&analysis, cycle, links));
     }
     // Without a cycle there is a serial order, which also orders those appends.

@@ -110,7 +110,8 @@ fn never_works(history: &[Event]) -> Option<Failure> {
 
 fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Result<(), String> {
     let history = &History::from_events(&result.history).map_err(|it| it.to_string())?;
-    let options = run_dir::checker_options(scenario);
+    let mut options = run_dir::checker_options(scenario);
+    options.limits.is_verdict_enough = true;
     let mut verdicts: Vec<Verdict> = if scenario.workload.kind == WorkloadKind::Register {
         let all = checker::check_all(history, &result.events, &options.guarantees, &options.limits);
         all.into_iter().map(|(_, verdict)| verdict).collect()

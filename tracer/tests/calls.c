@@ -58,7 +58,8 @@ int main(int count, char **arguments) {
         assert(sigtimedwait(&set, NULL, &three) == SIGALRM);
     } else if (!strcmp(name, "select")) {
         fd_set set;
-        FD_ZERO(&set), FD_SET(0, &set);
+        FD_ZERO(&set);
+        FD_SET(0, &set);
         assert(select(1, &set, NULL, NULL, &(struct timeval){3, 0}) == 0 && !FD_ISSET(0, &set));
     } else if (!strcmp(name, "wall-clock")) {
         sem_t never;

@@ -30,7 +30,7 @@ pub(super) struct Link {
 /// The shortest cycle that was found of each kind.
 pub(super) type Cycles = BTreeMap<(Order, Cycle), Vec<Link>>;
 
-pub(super) fn find(graph: &Graph) -> Cycles {
+pub(super) fn find(graph: &Graph, is_wanted: impl Fn(Order, Cycle) -> bool) -> Cycles {
     let link = |it: petgraph::graph::EdgeReference<'_, Edge>| Link {
         from: it.source().index() as u32,
         to: it.target().index() as u32,
@@ -47,6 +47,9 @@ pub(super) fn find(graph: &Graph) -> Cycles {
         // Each kind uses a part of the edges of the one before.
         for cycle in [Cycle::G2, Cycle::GNonadjacent, Cycle::GSingle, Cycle::G1c, Cycle::G0] {
             links.retain(|link| may_use(cycle, link.edge));
+            if !is_wanted(order, cycle) {
+                continue;
+            }
             let mut search = Search::new(&links, cycle);
             search.run(order, &mut cycles);
             links = search.cyclic_links();

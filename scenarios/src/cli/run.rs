@@ -345,7 +345,7 @@ fn run_on(
 
     let summary = run_with_progress(backend, &batches, &config)?;
     let mut matrix = Matrix::new(&summary, backend.name(), dir);
-    let first = write_pages(&config, &batches, &summary)?;
+
     if flags.run.json {
         print(&format!("{:#}\n", json!(summary)));
     } else if flags.matrix || (is_suite && host.is_some()) {
@@ -353,6 +353,7 @@ fn run_on(
     } else {
         print(&summary.text());
     }
+    let first = write_pages(&config, &batches, &summary)?;
     matrix.rows.extend(left_out);
     let index = matrix.write(&root)?;
     if let Some(page) =

@@ -231,7 +231,7 @@ pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
         eprintln!("note: a single node has no links, so the faults of the network do nothing");
     }
     // The name depends on the flags, so that the replay command of an earlier test stays valid.
-    let name = format!("{}-{}.toml", scenario.workload.kind, &hash(&text)[..6]);
+    let name = format!("{}-{}.toml", scenario.workload.kind, &hash((&text, &flags.arguments))[..6]);
     let path = flags.run.out.clone().unwrap_or_else(runs_dir).join(name);
     write_file(&path, &text)?;
     let mut run = flags.run;

@@ -72,10 +72,10 @@ impl System {
     pub fn of_program(address: &str, program: Program) -> Self {
         let text = DeTable::parse(include_str!("../../systems/stdio.toml"));
         let description = deserialize(text.expect("the file is TOML")).expect("the file is valid");
-        // `python3 raft.py` is called raft.
+        // `python3 raft.py` is called raft.py.
         let script = program.arguments.iter().map(Path::new).find(|it| it.is_file());
         let script = script.filter(|_| !Path::new(address).is_file());
-        let name = script.unwrap_or(&program.path).file_stem().unwrap_or_default();
+        let name = script.unwrap_or(&program.path).file_name().unwrap_or_default();
         Self {
             name: name.to_string_lossy().into_owned(),
             address: address.to_owned(),

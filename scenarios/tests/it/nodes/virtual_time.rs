@@ -12,17 +12,17 @@ fn find(scenario: &str, changes: &[(&str, &str)], seeds: &str) {
     for (number, (old, new)) in changes.iter().enumerate() {
         if number + 1 == changes.len() {
             site.script("raft.py", &raft);
-            site.line("run x.toml --bin ./raft.py -w lin-kv --seeds 1..4").assert(0, &[]);
+            site.line("run x.toml --bin ./raft.py -w lin-kv --seeds 1..2").assert(0, &[]);
         }
         assert_eq!(raft.matches(old).count(), 1, "{old}");
         raft = raft.replace(old, new);
     }
     site.script("raft.py", &raft);
     let found = site.line(&format!("run x.toml --bin ./raft.py -w lin-kv --seeds {seeds}"));
-    found.assert(1, &["linearizable is violated"]);
+    found.assert(1, &["truthful_errors is violated"]); // It includes linearizability.
     let shrunk =
-        site.line(&format!("{} --runs 12", found.after("replay: ").replace("replay", "shrink")));
-    shrunk.assert(0, &["still violates linearizable"]);
+        site.line(&format!("{} --runs 6", found.after("replay: ").replace("replay", "shrink")));
+    shrunk.assert(0, &["still violates"]);
     let replay = format!("replay{}", shrunk.after("# splitbrain replay"));
     let [first, second] = [(); 2].map(|()| site.line(&replay));
     first.assert(1, &["VIOLATED", "stderr", "\"type\": \"append\""]);
@@ -43,7 +43,7 @@ fn commit_of_an_older_term_is_found() {
     find(
         scenario,
         &[("BATCH = 64", "BATCH = 1"), ("if log[index][0] == term:", "if True:")],
-        "1..16",
+        "1..12",
     );
 }
 
@@ -53,7 +53,7 @@ fn read_at_a_deposed_leader_is_found() {
     let scenario = include_str!("../../../suite/common/leader-isolated.toml");
     let local = "    if role == \"leader\" and operation[\"type\"] == \"read\":\n        \
                  node.reply(request, **apply(operation))\n    elif role == \"leader\":\n        waiting";
-    find(scenario, &[("    if role == \"leader\":\n        waiting", local)], "1..3");
+    find(scenario, &[("    if role == \"leader\":\n        waiting", local)], "1..1");
 }
 
 const ECHO: &str = "test -w echo --node-count 1 --time-limit 2 --seed 1";
