@@ -22,11 +22,13 @@ const ENTRY_BYTES: usize = 100;
 /// A key or a value, as JSON with sorted fields.
 type Json = Arc<str>;
 
+/// A replica of `lww-kv`: its Lamport clock, and the values with their timestamps.
+type Replica = (u64, BTreeMap<Json, (u64, Json)>);
+
 pub(super) struct Services {
     linearizable: BTreeMap<Json, Json>,
     sequential: Sequential,
-    /// The two replicas of `lww-kv`: each has a Lamport clock, and values with their timestamps.
-    replicas: [(u64, BTreeMap<Json, (u64, Json)>); 2],
+    replicas: [Replica; 2],
     timestamp: u64,
     rng: StdRng,
     /// About the memory that the stores need.
