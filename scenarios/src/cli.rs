@@ -98,6 +98,10 @@ enum Command {
     #[cfg(not(madsim))]
     #[command(after_help = EXIT_CODES)]
     Test(Box<test::Flags>),
+    /// Say where the pages are. Maelstrom needs a server for them
+    #[cfg(not(madsim))]
+    #[command(hide = true)]
+    Serve,
     /// List the shipped scenarios and systems
     List {
         /// List this suite [default: common; kv in the simulator]
@@ -170,6 +174,11 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
         Some(Command::Run { scenarios, flags }) => run::run(host, &scenarios, &flags),
         #[cfg(not(madsim))]
         Some(Command::Test(flags)) => test::run(*flags),
+        #[cfg(not(madsim))]
+        Some(Command::Serve) => {
+            print("The pages need no server: open runs/index.html in a browser.\n");
+            Ok(ExitCode::SUCCESS)
+        }
         Some(Command::List { suite, json }) => list(host, suite, json),
         Some(Command::Show { name }) => show(&name),
         #[cfg(not(madsim))]

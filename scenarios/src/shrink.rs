@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use crate::backend::Backend;
 use crate::error::Error;
+use crate::repeat::divergence;
 use crate::result::SeedReport;
 use crate::result::{Failure, RunResult};
 use crate::run_dir::command;
@@ -100,6 +101,7 @@ pub fn shrink(
             guarantee: wanted.unwrap_or_else(|| "anything".to_owned()),
         });
     };
+    confirm(backend, scenario, seed, &run.1)?;
     let mut best = scenario.clone();
     // The file of programs keeps its expectations: it fails until their bug is fixed.
     if !scenario.is_of_programs() {
@@ -120,7 +122,29 @@ pub fn shrink(
     };
     let before = shrinker.size();
     shrinker.reduce();
+    if !shrinker.is_stopped {
+        confirm(backend, &shrinker.best, shrinker.seed, &shrinker.last.1)?;
+    }
     Ok(shrinker.finish(scenario, seed, before))
+}
+
+/// Fails if a second run of programs differs. A file could not reproduce their failure then.
+fn confirm(
+    backend: &dyn Backend,
+    scenario: &Scenario,
+    seed: u64,
+    first: &RunResult,
+) -> Result<(), Error> {
+    if first.inputs.is_none() {
+        return Ok(());
+    }
+    let (report, second) = run_seed(backend, &Arc::new(scenario.clone()), seed);
+    can_go_on(&report)?;
+    divergence(first, &second).map_or(Ok(()), |it| {
+        Err(Error::Usage(format!(
+            "the run does not repeat, so it cannot be shrunk: a second run of seed {seed} {it}"
+        )))
+    })
 }
 
 struct Shrinker<'a> {

@@ -51,7 +51,7 @@ const BUGS: [(&str, &str, &str, &[&str]); 12] = [
     (
         "txn-rw-register",
         "blind-write",
-        "--consistency-models serializable",
+        "--consistency-models serializable --key-count 1 --latency 10",
         &["serializable is violated"],
     ),
 ];

@@ -87,7 +87,7 @@ fn debug_print_changes_nothing() {
 }
 
 #[test]
-#[ignore = "long, needs Go, Node.js and Java"]
+#[ignore = "long, needs Go and Node.js and Java"]
 fn go_node_js_and_java_repeat() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().to_str().unwrap();

@@ -49,7 +49,7 @@ const TOOLS: [Tool; 12] = [
         packages: None,
     },
     Tool {
-        name: "Go, Node.js and Java",
+        name: "Go and Node.js and Java",
         probe: "test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpf true && \
                 command -v go && command -v node && command -v javac",
         packages: None,

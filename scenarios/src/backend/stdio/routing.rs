@@ -19,6 +19,9 @@ const RUNNER: &str = "splitbrain";
 /// Maximum number of characters of a line in an error.
 const SHOWN_MAX: usize = 300;
 
+/// Maximum bytes of all replies to clients. The history keeps them in memory.
+const REPLY_BYTES_MAX: usize = 1 << 30;
+
 /// The reply to the request of a client.
 pub(super) struct Reply {
     /// The node that has printed it.
@@ -125,6 +128,10 @@ impl World {
                     if is_logged {
                         self.log(format_args!("{what} {src} -> {dest}: {body}"));
                     }
+                }
+                self.reply_bytes += body.len();
+                if self.reply_bytes > REPLY_BYTES_MAX {
+                    return Err("The replies to the clients have more than 1 GiB by now. Look for a list that grows without end".to_owned());
                 }
                 if self.network.link(from, dest).is_cut {
                     return Ok(());

@@ -65,6 +65,7 @@ pub(super) struct World {
     pub(super) nodes: BTreeMap<u64, Node>,
     pub(super) network: Network,
     pub(super) clients: BTreeMap<u64, Requests>,
+    pub(super) reply_bytes: usize,
     /// The node that has last reported to lead, unless it is down or has stepped down, and the
     /// highest term so far.
     pub(super) leader: (Option<u64>, u64),
@@ -191,6 +192,7 @@ impl World {
             nodes: scenario.nodes().map(|id| (id, Node::default())).collect(),
             network: Network::new(&scenario, backend.is_virtual, seed),
             clients: BTreeMap::new(),
+            reply_bytes: 0,
             leader: (None, 0),
             elected: Duration::ZERO,
             transcript: Transcript::default(),

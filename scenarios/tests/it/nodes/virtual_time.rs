@@ -61,7 +61,9 @@ const ECHO: &str = "test -w echo --node-count 1 --time-limit 2 --seed 1";
 #[test]
 #[ignore = "needs virtual time"]
 fn run_that_does_not_repeat_gets_no_replay() {
-    let ended = site().line(&format!("{ECHO} --bin ./bad.py outside"));
+    let site = site();
+    site.line("shrink no-faults -w echo --bin ./bad.py -- outside").assert(2, &["does not repeat"]);
+    let ended = site.line(&format!("{ECHO} --bin ./bad.py outside"));
     ended.assert(1, &["no replay", "diverges at"]);
     assert!(!ended.text.contains("splitbrain replay"));
 }
