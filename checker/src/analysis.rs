@@ -23,9 +23,9 @@ use crate::{
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum ModelName {
-    /// Linearizable registers: read, write, delete.
+    /// Linearizable registers: read, write, delete, scan.
     Register,
-    /// Linearizable registers with compare-and-set: read, write, delete, cas.
+    /// Linearizable registers with compare-and-set: read, write, delete, cas, scan.
     CasRegister,
     /// A linearizable key-value store: get, put, append, delete.
     Kv,
@@ -250,6 +250,11 @@ fn reading(history: &History, model: ModelName, is_register: bool) -> Vec<String
     }
     if history.has("cas") {
         lines.push(match history.failed_cas() {
+            FailedCas::DidNotHappen
+                if history.operations().iter().any(|it| it.is_failed() && it.has_observed()) =>
+            {
+                "a failed cas with a token found another value; any other did not happen".to_owned()
+            }
             FailedCas::DidNotHappen => {
                 "a failed cas did not happen (--failed-cas did-not-happen)".to_owned()
             }
@@ -313,8 +318,8 @@ impl ModelName {
     /// The names of its operations.
     fn functions(self) -> &'static [&'static str] {
         match self {
-            Self::Register => &["read", "write", "delete", "get", "put"],
-            Self::CasRegister => &["read", "write", "delete", "cas", "get", "put"],
+            Self::Register => &["read", "write", "delete", "scan", "get", "put"],
+            Self::CasRegister => &["read", "write", "delete", "cas", "scan", "get", "put"],
             Self::Kv => &["get", "put", "append", "delete", "read", "write"],
             Self::Mutex => &["acquire", "release"],
             Self::Set | Self::Counter => &["add", "read"],
@@ -367,7 +372,9 @@ impl ModelName {
         let result = results().find(|value| !value.is_null());
         let has_steps =
             |it: &Operation| it.input().is_transaction() && it.input().as_list() != Some(&[]);
-        let Some(first) = operations().find(|it| it.f() != "read" || has_steps(it)) else {
+        let Some(first) =
+            operations().find(|it| !matches!(it.f(), "read" | "scan") || has_steps(it))
+        else {
             return Ok(if matches!(result, Some(Value::Map(_))) {
                 Self::Bank
             } else {

@@ -177,7 +177,8 @@ impl Guarantee {
                 definition: "For each key, the operations can be put in one order that respects real time and in which \
                     every read returns the last written value. The check covers all writes, and reads of level lease \
                     and quorum or without a level. Info writes stay open permanently; failed ones are left out. A \
-                    cas is a read and a write at one moment.",
+                    cas is a read and a write at one moment. A scan is a read of each key with its prefix, so it \
+                    returns every key that exists from its start to its end.",
                 source: "Herlihy and Wing, Linearizability: a correctness condition for concurrent objects (TOPLAS 1990); \
                     the search is that of Wing and Gong (1993), key by key after Horn and Kroening (2015).",
                 needs: "A history. The verdict is unknown if the search exceeds its limits.",

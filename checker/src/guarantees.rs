@@ -46,11 +46,12 @@ pub(crate) fn check_valid(
     let (recorded, registers) = (history, history.registers());
     let history = &*registers;
     // A loss changes what was written, not when the store answered.
-    let (answered, remains) = (history, accepted_loss::remains(history, events));
-    let (history, events) = remains.as_ref().map_or((history, events), |(it, of)| (it, of));
+    let (answered, remains) = (history.without_scans(), accepted_loss::remains(history, events));
+    let (scanned, events) = remains.as_ref().map_or((history, events), |(it, of)| (it, of));
+    let (history, answered) = (&*scanned.without_scans(), &*answered);
     let records = NodeEventIndex::new(events);
     let versions = VersionIndex::new(history);
-    let linearizable = LazyCell::new(|| linearizable::register::check(history, limits));
+    let linearizable = LazyCell::new(|| linearizable::register::check(scanned, limits));
     // Without versions and weaker reads, linearizability implies the guarantees of sessions.
     let is_implied = LazyCell::new(|| {
         let is_plain = |it: &Operation| it.version().is_none() && it.level().is_none();

@@ -13,15 +13,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_core::{Epoch, Level, NodeId, OwnedSlots, Refusal, ShardId, Slot, Version, slot_of};
+use kv_core::{
+    Condition, Epoch, Level, NodeId, OwnedSlots, Refusal, ShardId, Slot, Version, slot_of,
+};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use crate::credentials::Credentials;
 use crate::error::{ClientError, Indeterminate, Outcome};
 use crate::request::{Reply, Request};
+use crate::scan::{Page, Scan};
 use crate::status::{ClusterMap, Status};
-use crate::wire::{Info, check_key, check_value};
+use crate::wire::{Info, check_request};
 
 mod admin;
 mod pool;
@@ -192,15 +195,44 @@ impl Client {
 
     /// Sets a key to a value.
     pub async fn set(&mut self, key: Bytes, value: Bytes) -> Outcome<Reply> {
-        match check_value(&value) {
-            Ok(()) => self.perform(Request::Set { key, value }).await,
-            Err(error) => Outcome::Fail(error.into()),
-        }
+        self.perform(Request::Set { key, value }).await
     }
 
     /// Deletes a key. Deleting an absent key is a write, too.
     pub async fn delete(&mut self, key: Bytes) -> Outcome<Reply> {
         self.perform(Request::Delete { key }).await
+    }
+
+    /// Sets a key to a value if a condition holds, atomically. Otherwise it fails with
+    /// [`ClientError::Mismatch`], which has the present version.
+    pub async fn set_if(
+        &mut self,
+        key: Bytes,
+        value: Bytes,
+        condition: Condition,
+    ) -> Outcome<Reply> {
+        self.perform(Request::WriteIf { key, value: Some(value), condition }).await
+    }
+
+    /// Deletes a key if a condition holds, as [`Client::set_if`] sets one.
+    pub async fn delete_if(&mut self, key: Bytes, condition: Condition) -> Outcome<Reply> {
+        self.perform(Request::WriteIf { key, value: None, condition }).await
+    }
+
+    /// Reads one page of a scan. For the next one, pass the same scan with the page's cursor, until
+    /// a page has none.
+    ///
+    /// A key that exists during the whole scan is returned once, also across failovers and moves of
+    /// slots. A key that is added or deleted meanwhile may be returned or not.
+    ///
+    /// # Errors
+    /// If the scan is invalid, or no node answers in time. The same page may be requested again.
+    pub async fn scan(&mut self, scan: &Scan) -> Result<Page, ClientError> {
+        match self.perform(Request::Scan(Box::new(scan.clone()))).await {
+            Outcome::Ok(reply) => Ok(reply.into_page().expect("a scan returns a page")),
+            Outcome::Fail(error) => Err(error),
+            Outcome::Info(_) => unreachable!("a read has no effect"),
+        }
     }
 
     /// Returns the cluster map that this client has now, without a request.
@@ -256,8 +288,8 @@ impl Client {
     }
 
     /// Runs one operation: makes attempts until one decides the outcome or the deadline has passed.
-    async fn perform(&mut self, request: Request) -> Outcome<Reply> {
-        if let Err(error) = check_key(request.key()) {
+    pub async fn perform(&mut self, request: Request) -> Outcome<Reply> {
+        if let Err(error) = check_request(&request) {
             return Outcome::Fail(error.into());
         }
         let mut retry = RetryState::new(&self.config);
@@ -276,21 +308,15 @@ impl Client {
 
     /// Sends a request to the node that should serve it. Updates the session and the routes.
     async fn attempt(&mut self, request: &Request, retry: &mut RetryState) -> Outcome<Reply> {
-        let slot = slot_of(request.key());
+        let slot = request.slot();
         let Some(address) = self.route(slot, request, retry) else {
             return Outcome::Fail(self.nowhere(slot, request, retry));
         };
         let request = self.in_session(slot, request);
         let outcome = self.pool.attempt(&address, &request, retry).await;
         match outcome {
-            Outcome::Ok(ref reply) => {
-                self.remember(reply.shard, reply.token);
-                self.routes.served(slot, reply.shard, &address);
-                if reply.since > OwnedSlots::FIRST {
-                    let known = self.owners.entry(slot).or_default();
-                    *known = reply.since.max(*known);
-                }
-            }
+            Outcome::Ok(ref reply) => self.learn(slot, &address, reply),
+            Outcome::Fail(ClientError::Mismatch(ref reply)) => self.learn(slot, &address, reply),
             Outcome::Info(Indeterminate::Undecided) => {}
             Outcome::Info(_) => self.silent = Some(address),
             Outcome::Fail(error) => {
@@ -306,6 +332,16 @@ impl Client {
             }
         }
         outcome
+    }
+
+    /// Updates the session and the routes with the reply of a node that serves a slot.
+    fn learn(&mut self, slot: Slot, address: &str, reply: &Reply) {
+        self.remember(reply.shard, reply.token);
+        self.routes.served(slot, reply.shard, address);
+        if reply.since > OwnedSlots::FIRST {
+            let known = self.owners.entry(slot).or_default();
+            *known = reply.since.max(*known);
+        }
     }
 
     /// Adds what this session has seen to a read of level `replica` (R30). The token is that of the
@@ -376,7 +412,8 @@ impl Client {
             // It would fail again. After a rollback, the shard has just used its whole timeout for
             // the write, so the caller decides.
             Outcome::Fail(
-                ClientError::Rejected(_)
+                ClientError::Mismatch(_)
+                | ClientError::Rejected(_)
                 | ClientError::PlainToken { .. }
                 | ClientError::Refused(Refusal::DiskFull | Refusal::RolledBack),
             ) => return false,

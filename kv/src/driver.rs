@@ -6,6 +6,7 @@
 //! append, one sync and two messages, whatever its size. The driver never waits for a disk or a
 //! peer: the log task, the agent and the transport do.
 
+mod conditions;
 mod copies;
 mod elections;
 mod imports;
@@ -129,7 +130,7 @@ pub(crate) struct Driver {
     timers: BTreeMap<Timer, Instant>,
     elections: ElectionRate,
     /// The clients that wait for a reply, and their deadlines.
-    waiting: BTreeMap<RequestId, Waiting>,
+    waiting: BTreeMap<RequestId, Box<Waiting>>,
     deadlines: BTreeSet<(Instant, RequestId)>,
     /// The writes that wait for the log, oldest first.
     held: Vec<(RequestId, Operation)>,
@@ -143,6 +144,8 @@ pub(crate) struct Driver {
     follow_ups: VecDeque<Input>,
     /// Shard that this node is a member of, once it is known.
     shard: Option<ShardId>,
+    /// Id of the cluster. It is known before the shard is.
+    cluster_id: watch::Receiver<Option<u64>>,
     /// Newest revision of the shard's record that was logged as an event.
     recorded_revision: Option<u64>,
     phases: Phases,
@@ -177,6 +180,7 @@ impl Driver {
             clock: environment.clock.clone(),
             events: environment.events.clone(),
             cluster: agent.cluster(),
+            cluster_id: agent.joined(),
             agent,
             timers: BTreeMap::new(),
             elections: ElectionRate::default(),

@@ -8,6 +8,7 @@ use kv_core::{Fencing, NodeId, Refusal, ShardId, Slot};
 
 use crate::coordination::CoordinationError;
 use crate::data_dir::DataDirError;
+use crate::request::{Reply, ReplyKind};
 use crate::store::StoreError;
 use crate::wal::WalError;
 use crate::wire::WireError;
@@ -17,8 +18,11 @@ use crate::wire::WireError;
 pub type Outcome<T> = kv_core::Outcome<T, ClientError, Indeterminate>;
 
 /// Returns the outcome for the client of a node that replied with this one.
-pub fn client_outcome<T>(outcome: kv_core::Outcome<T>) -> Outcome<T> {
+pub fn client_outcome(outcome: kv_core::Outcome<Reply>) -> Outcome<Reply> {
     match outcome {
+        kv_core::Outcome::Ok(reply) if reply.kind == ReplyKind::Mismatch => {
+            Outcome::Fail(ClientError::Mismatch(Box::new(reply)))
+        }
         kv_core::Outcome::Ok(result) => Outcome::Ok(result),
         kv_core::Outcome::Fail(refusal) => Outcome::Fail(refusal.into()),
         kv_core::Outcome::Info(()) => Outcome::Info(Indeterminate::Undecided),
@@ -38,6 +42,12 @@ pub fn reason<T>(outcome: &Outcome<T>) -> Option<&'static str> {
 /// Reason why an operation definitely did not happen.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ClientError {
+    /// The condition of a write does not hold. The reply has the present version as `etag`.
+    #[error("the condition does not hold: {}", match .0.etag {
+        Some(etag) => format!("the key has the version {etag}"),
+        None => "the key does not exist".to_owned(),
+    })]
+    Mismatch(Box<Reply>),
     /// A node refused the request, and no other one served it before the deadline.
     #[error(transparent)]
     Refused(#[from] Refusal),
@@ -113,6 +123,7 @@ impl ClientError {
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
+            Self::Mismatch(_) => "mismatch",
             Self::Refused(refusal) => refusal.name(),
             Self::Limits(_) => "limits",
             Self::Unreachable { .. } => "unreachable",

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kv_core::{NodeId, Outcome, Refusal, Version};
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::admission::{ReplyPermit, RequestLimiter, RequestPermit};
@@ -21,6 +21,10 @@ use crate::store::View;
 
 /// Maximum number of attempts to compute a digest. A checkpoint ends an attempt.
 const DIGEST_ATTEMPTS_MAX: u32 = 3;
+
+/// Maximum number of pages of scans that the driver has at a time. Others wait before its queue, so
+/// that a write never waits for more than these.
+const PAGES_MAX: usize = 2;
 
 /// Timeout of a status report. A node that exceeds it is not healthy.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,6 +57,7 @@ pub struct ReplyTo {
     sender: oneshot::Sender<(Outcome<Reply>, Option<ReplyPermit>)>,
     limiter: RequestLimiter,
     _permit: RequestPermit,
+    _page: Option<OwnedSemaphorePermit>,
 }
 
 impl ReplyTo {
@@ -93,6 +98,8 @@ pub struct NodeHandle {
     limiter: RequestLimiter,
     /// Allows one digest computation at a time.
     digest: Arc<Semaphore>,
+    /// Allows [`PAGES_MAX`] pages at a time.
+    pages: Arc<Semaphore>,
     /// Carries out the commands of operators.
     commands: Option<Commands>,
 }
@@ -115,6 +122,7 @@ impl NodeHandle {
             cluster_id: watch::channel(None).1,
             limiter: RequestLimiter::default(),
             digest: Arc::new(Semaphore::new(1)),
+            pages: Arc::new(Semaphore::new(PAGES_MAX)),
             commands: None,
         }
     }
@@ -179,8 +187,17 @@ impl NodeHandle {
         let Some(permit) = self.limiter.request(&request) else {
             return (Outcome::Fail(Refusal::Busy), None);
         };
+        let (mut page, mut deadline) = (None, deadline);
+        if let Request::Scan(_) = request {
+            let asked = Instant::now();
+            match tokio::time::timeout(deadline, self.pages.clone().acquire_owned()).await {
+                Ok(Ok(permit)) => page = Some(permit),
+                Ok(Err(_)) | Err(_) => return (Outcome::Fail(Refusal::Busy), None),
+            }
+            deadline = deadline.saturating_sub(asked.elapsed());
+        }
         let (sender, replied) = oneshot::channel();
-        let reply = ReplyTo { sender, limiter: self.limiter.clone(), _permit: permit };
+        let reply = ReplyTo { sender, limiter: self.limiter.clone(), _permit: permit, _page: page };
         match self.requests.try_send(DriverRequest::Request(request, deadline, reply)) {
             Ok(()) => {}
             Err(TrySendError::Full(_)) => return (Outcome::Fail(Refusal::Busy), None),

@@ -21,6 +21,7 @@
 //! | `client.rs` | slot map, redirects, retries, sessions, outcomes |
 //! | `units.rs` | durations and byte sizes with units, for config files |
 //! | `handle.rs`, `request.rs`, `status.rs` | the interface of a running node; requests of clients; status reports |
+//! | `scan.rs` | pages of keys, and the cursors between them |
 //! | `events.rs`, `config.rs`, `error.rs` | events, config, errors |
 
 pub mod admission;
@@ -45,6 +46,7 @@ pub mod metrics;
 pub mod node;
 pub mod operator;
 pub mod request;
+pub mod scan;
 pub mod server;
 pub mod status;
 pub mod store;

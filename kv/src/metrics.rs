@@ -273,6 +273,8 @@ pub(crate) fn operation(request: &Request) -> &'static str {
         Request::Get { .. } => "get",
         Request::Set { .. } => "set",
         Request::Delete { .. } => "delete",
+        Request::WriteIf { .. } => "write_if",
+        Request::Scan(_) => "scan",
     }
 }
 

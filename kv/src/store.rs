@@ -37,6 +37,7 @@ mod generation;
 mod loading;
 mod memtable;
 mod rows;
+mod scan;
 pub mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -183,6 +184,9 @@ impl Store {
                 return Ok(None);
             }
         }
+        if memtable::is_in(&self.durable.stale, &row) {
+            return Ok(None);
+        }
         rows::read(self.engine.as_ref(), &row)
     }
 
@@ -271,7 +275,7 @@ impl Store {
     /// Whether a checkpoint is due and none is running.
     #[must_use]
     pub fn wants_checkpoint(&self) -> bool {
-        self.is_kept && self.frozen.is_none() && self.is_heavy(1)
+        self.is_kept && self.frozen.is_none() && (self.is_heavy(1) || self.has_stale_rows())
     }
 
     /// Whether the node must apply no further entries until the next checkpoint begins. It must
@@ -295,6 +299,11 @@ impl Store {
         self.active.log_bytes() + frozen.map_or(0, |frozen| frozen.log_bytes())
     }
 
+    /// Whether the engine may have rows of slots that were cleared. Checkpoints remove them.
+    fn has_stale_rows(&self) -> bool {
+        !self.durable.stale.is_empty() || !self.active.cleared().is_empty()
+    }
+
     fn is_heavy(&self, times: u64) -> bool {
         self.active.log_bytes() >= times * self.config.checkpoint_bytes
             || self.active.memory_bytes() >= times * MEMTABLE_BYTES_MAX
@@ -307,7 +316,8 @@ impl Store {
     /// If `names` do not end at the last applied entry.
     pub fn begin_checkpoint(&mut self, names: LogEpochs) -> Option<Flush> {
         assert!(names.end() == self.applied.version, "the versions end at the last applied entry");
-        if !self.is_kept || self.frozen.is_some() || names.end() == self.durable.names.end() {
+        let is_idle = names.end() == self.durable.names.end() && !self.has_stale_rows();
+        if !self.is_kept || self.frozen.is_some() || is_idle {
             return None;
         }
         let frozen = std::mem::take(&mut self.active);
@@ -322,6 +332,7 @@ impl Store {
                 chain,
                 tombstones: self.durable.tombstones,
                 slots: self.slots.clone(),
+                stale: self.durable.stale.clone(),
             },
             tombstones_max: self.config.tombstones_max,
         })
@@ -371,6 +382,7 @@ impl Store {
             engine: Arc::clone(&self.engine),
             frozen: self.frozen.clone(),
             active: Arc::clone(&self.active),
+            stale: self.durable.stale.clone(),
             changes: Arc::clone(&self.changes),
             at_change: self.changes.load(Ordering::Acquire),
         })

@@ -6,10 +6,11 @@
 
 use bytes::Bytes;
 use kv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use kv_core::{Epoch, NodeId, Offset, Version};
+use kv_core::{Condition, Epoch, NodeId, Offset, Version};
 use prost::Message as _;
 
 use crate::message::PeerMessage;
+use crate::request::Request;
 
 mod change;
 mod cluster;
@@ -17,6 +18,7 @@ mod copy;
 mod many;
 mod peer;
 mod request;
+mod scan;
 
 #[cfg(test)]
 mod tests;
@@ -30,9 +32,10 @@ pub use many::{
 pub use peer::{chunk_from_proto, chunk_to_proto, envelope_from_proto, envelope_to_proto};
 pub use request::{
     delete_from_proto, delete_to_proto, get_from_proto, get_to_proto, read_reply_from_proto,
-    read_reply_to_proto, set_from_proto, set_to_proto, write_reply_from_proto,
-    write_reply_to_proto,
+    read_reply_to_proto, set_from_proto, set_to_proto, write_if_from_proto, write_if_to_proto,
+    write_reply_from_proto, write_reply_to_proto,
 };
+pub use scan::{scan_from_proto, scan_reply_from_proto, scan_reply_to_proto, scan_to_proto};
 
 /// The messages and services of `proto/kv.proto`, generated.
 #[allow(
@@ -53,9 +56,9 @@ pub const DESCRIPTORS: &[u8] = include_bytes!("../proto/kv.descriptors");
 /// Maximum size of a gRPC message that a node or a client accepts, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Maximum size of a request of a client, in bytes: the largest key and value, and the fields
-/// around them.
-pub const REQUEST_MESSAGE_BYTES_MAX: usize = KEY_BYTES_MAX + VALUE_BYTES_MAX + 1024;
+/// Maximum size of a request of a client, in bytes: the largest key and value, the value
+/// of a condition, and the fields around them.
+pub const REQUEST_MESSAGE_BYTES_MAX: usize = KEY_BYTES_MAX + 2 * VALUE_BYTES_MAX + 1024;
 
 /// Maximum epoch and offset in a message. Additions to it cannot overflow.
 pub const NUMBER_MAX: u64 = 1 << 62;
@@ -89,6 +92,15 @@ pub enum WireError {
     /// The value is too long.
     #[error("the value has {0} bytes; allowed: up to {VALUE_BYTES_MAX}")]
     ValueLength(usize),
+    /// A conditional write has no condition, or several.
+    #[error("the write has {0} conditions; state exactly one")]
+    Conditions(usize),
+    /// A version is malformed.
+    #[error(transparent)]
+    Etag(#[from] kv_core::MalformedEtag),
+    /// The request for a page is invalid.
+    #[error(transparent)]
+    Scan(#[from] crate::scan::ScanError),
     /// The reply does not match the request.
     #[error("the answer does not belong to the request")]
     Mismatch,
@@ -112,6 +124,20 @@ pub fn check_key(key: &[u8]) -> Result<(), WireError> {
 /// Names the length and the limit.
 pub fn check_value(value: &[u8]) -> Result<(), WireError> {
     if value.len() <= VALUE_BYTES_MAX { Ok(()) } else { Err(WireError::ValueLength(value.len())) }
+}
+
+/// Checks a request against the limits.
+///
+/// # Errors
+/// Names the field that exceeds them.
+pub fn check_request(request: &Request) -> Result<(), WireError> {
+    match request {
+        Request::Scan(scan) => return Ok(scan.check(None)?),
+        Request::WriteIf { condition: Condition::Value(expected), .. } => check_value(expected)?,
+        _ => {}
+    }
+    request.value().map_or(Ok(()), |value| check_value(value))?;
+    check_key(request.key())
 }
 
 /// Copies a key and a value into separate memory. A received field is a slice of its network

@@ -19,6 +19,8 @@ pub enum Check {
     Register(Guarantee),
     /// A set loses no element, and has none that was not added.
     Set,
+    /// A counter has all acknowledged increments, and none that has failed.
+    Counter,
     /// Transactions have this level of isolation.
     Isolation(Consistency),
     /// A promise of a workload of Maelstrom.
@@ -44,7 +46,7 @@ impl Check {
         Guarantee::ALL
             .into_iter()
             .map(Self::Register)
-            .chain([Self::Set])
+            .chain([Self::Set, Self::Counter])
             .chain(levels)
             .chain(of_programs)
     }
@@ -70,6 +72,7 @@ impl Check {
         match self {
             Self::Register(guarantee) => guarantee.name(),
             Self::Set => "set",
+            Self::Counter => "counter",
             Self::Isolation(level) => level.name(),
             Self::Promise(promise) => promise.name(),
             Self::Limit(limit) => limit.name(),

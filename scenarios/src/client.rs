@@ -78,7 +78,12 @@ enum Request<'a> {
     Read(&'a str),
     Write(&'a str, String),
     Delete(&'a str),
-    Cas { key: &'a str, from: String, to: String },
+    /// An empty `from` stands for no value.
+    Cas {
+        key: &'a str,
+        from: String,
+        to: String,
+    },
     Add(String),
     ReadSet,
 }
@@ -94,7 +99,8 @@ impl Config {
             (Function::Write, Some(key), _) => Request::Write(key, text(&invocation.value)),
             (Function::Delete, Some(key), _) => Request::Delete(key),
             (Function::Cas, Some(key), Some((from, to))) => {
-                Request::Cas { key, from: text(from), to: text(to) }
+                let from = if from.is_null() { String::new() } else { text(from) };
+                Request::Cas { key, from, to: text(to) }
             }
             (Function::Add, ..) => Request::Add(invocation.value.to_string()),
             (Function::Read, None, _) => Request::ReadSet,

@@ -44,7 +44,11 @@ pub(crate) fn request(workload: WorkloadKind, invocation: &Invocation) -> serde_
     let mut request = json!({ "type": kind, "key": key, "level": level, "token": token });
     request.as_object_mut().into_iter().for_each(|it| it.retain(|_, field| !field.is_null()));
     let fields: &[&str] = match function {
-        Function::Read | Function::FinalRead | Function::Delete | Function::Generate => &[],
+        Function::Read
+        | Function::FinalRead
+        | Function::Delete
+        | Function::Scan
+        | Function::Generate => &[],
         Function::Write => &["value"],
         Function::Cas => &["from", "to"],
         Function::Add if is_counter(workload) => &["delta"],

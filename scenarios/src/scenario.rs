@@ -95,10 +95,12 @@ pub struct Cluster {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum WorkloadKind {
-    /// Read, write, delete and compare-and-set a few keys
+    /// Read, write, delete, compare-and-set and scan a few keys
     Register,
     /// Add elements to one set, and read it
     Set,
+    /// Increment one key by compare-and-set, and read it
+    Counter,
     /// Run transactions that append to lists and read them
     TxnListAppend,
     /// Run transactions that write registers and read them
@@ -128,6 +130,7 @@ impl WorkloadKind {
         Some(match self {
             Self::Register => return None,
             Self::Set => ModelName::Set,
+            Self::Counter => ModelName::Counter,
             Self::TxnListAppend => ModelName::ListAppend,
             Self::TxnRwRegister => ModelName::RwRegister,
             Self::Echo => ModelName::Echo,
@@ -154,6 +157,7 @@ impl WorkloadKind {
         match self {
             Self::Register => Self::LinKv,
             Self::Set => Self::GSet,
+            Self::Counter => Self::GCounter,
             other => other,
         }
     }
@@ -237,6 +241,8 @@ pub struct Mix {
     pub delete: u32,
     /// Compare-and-sets.
     pub cas: u32,
+    /// Scans of all keys, or of those with a prefix.
+    pub scan: u32,
 }
 
 /// A key of random operations. Most are short. The others are what clients also use: capitals,
@@ -398,6 +404,7 @@ impl Scenario {
             }
             WorkloadKind::Register => Check::WITHOUT_EVENTS.map(Check::from).into(),
             WorkloadKind::Set => vec![Check::Set],
+            WorkloadKind::Counter => vec![Check::Counter],
             WorkloadKind::TxnListAppend | WorkloadKind::TxnRwRegister => {
                 let stated = self.expect.get(self.variant).into_iter().flat_map(|it| it.keys());
                 let promised = system.promises.iter().flatten().map(|it| it.get_ref());

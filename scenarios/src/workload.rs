@@ -14,6 +14,7 @@ mod echo;
 mod kafka;
 mod keys;
 mod lin_kv;
+mod pn_counter;
 mod register;
 mod set;
 mod transactions;
@@ -130,6 +131,10 @@ impl Session {
                 }
                 Box::new(set::Set { record: record.clone(), reads: has_sets })
             }
+            WorkloadKind::Counter => {
+                client = Box::new(counter::InRegister::new(client, &scenario));
+                Box::new(counter::Counter)
+            }
             WorkloadKind::TxnListAppend | WorkloadKind::TxnRwRegister => {
                 Box::new(transactions::Transactions::new(&scenario, record.clone()))
             }
@@ -139,8 +144,8 @@ impl Session {
                 Box::new(broadcast::Spread(record.clone(), Function::Broadcast))
             }
             WorkloadKind::GSet => Box::new(broadcast::Spread(record.clone(), Function::Add)),
-            WorkloadKind::GCounter => Box::new(counter::Counter(0..=4)),
-            WorkloadKind::PnCounter => Box::new(counter::Counter(-5..=4)),
+            WorkloadKind::GCounter => Box::new(pn_counter::Counter(0..=4)),
+            WorkloadKind::PnCounter => Box::new(pn_counter::Counter(-5..=4)),
             WorkloadKind::LinKv => Box::new(lin_kv::LinKv::new(&scenario, record.clone(), session)),
             WorkloadKind::Kafka => Box::new(kafka::Kafka::new(record.clone())),
         };

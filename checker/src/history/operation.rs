@@ -39,6 +39,8 @@ pub(crate) enum Access {
     Compare,
     /// A failed compare-and-set. It is neither a write nor a read of a known value.
     FailedCas,
+    /// A list of the keys with a prefix, and their values.
+    Scan,
     /// No operation of a register.
     Other,
 }
@@ -50,6 +52,7 @@ impl Access {
             "write" | "put" => Self::Write,
             "delete" => Self::Delete,
             "cas" => Self::Cas,
+            "scan" => Self::Scan,
             _ => Self::Other,
         }
     }
@@ -220,6 +223,11 @@ impl Operation {
     /// Whether the invocation carried a session token.
     pub(crate) fn has_token(&self) -> bool {
         self.details.as_ref().is_some_and(|details| details.token.is_some())
+    }
+
+    /// Whether the completion has a token. A failed compare-and-set has then found another value.
+    pub(crate) fn has_observed(&self) -> bool {
+        self.details.as_ref().is_some_and(|details| details.reply_token.is_some())
     }
 
     /// Whether it is an `ok` read of a level that is to be linearizable.

@@ -2,9 +2,13 @@
 //!
 //! A successful compare-and-set appears twice, with the same invocation and completion: as a read
 //! of the value that it expected, and as a write. One with an unknown outcome is only a write, and
-//! a failed one is neither.
+//! a failed one is neither, unless it reports the version that it found.
+//!
+//! A scan appears as a read of each key with its prefix: of the value that it returned, or of none.
+//! That is the promise of Redis's `SCAN`: a key that exists during the whole scan is returned, and
+//! one that is absent all the time is not.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, cell::LazyCell};
 
 use super::{Access, EventKind, History, KeyId, NEVER, NilRead, Operation, ValueId, Version};
 use crate::{
@@ -15,6 +19,39 @@ use crate::{
 
 /// A version, and the shard whose log has it.
 type Entry = (Version, Option<u32>);
+
+type Sources<'h> = Map<(KeyId, Version), Option<&'h Operation>>;
+
+/// Name of the operation that lists the keys with a prefix.
+const SCAN: &str = "scan";
+
+/// The values that a scan has returned for each key.
+fn rows(result: &Value) -> Option<Map<&Value, Vec<&Value>>> {
+    let mut rows: Map<_, Vec<_>> = Map::default();
+    for row in result.as_list()? {
+        let (key, value) = row.as_pair()?;
+        rows.entry(key).or_default().push(value);
+    }
+    Some(rows)
+}
+
+/// The read that a failed compare-and-set is, if the value of the version that it found is known.
+/// If that differs from the expected one, the read says everything, and the failure nothing more.
+fn take_observation(failed: &mut Operation, sources: &Sources<'_>) -> Option<Operation> {
+    let (value, output) = match failed.version() {
+        Some(version) => {
+            let source = (*sources.get(&(failed.key, version))?)?;
+            (source.value, source.register_value().clone())
+        }
+        None => (ValueId::INITIAL, Value::Null),
+    };
+    let (access, outcome) = (Access::Read, EventKind::Ok);
+    let read = Operation { access, outcome, value, output, ..failed.clone() };
+    if let Some(details) = failed.details.as_mut().filter(|_| value != failed.expected) {
+        details.reply_token = None;
+    }
+    Some(read)
+}
 
 impl History {
     /// Numbers the values of each register.
@@ -46,6 +83,9 @@ impl History {
                 Access::Other => {
                     return Err(operation.unknown_function("read, write, delete or cas"));
                 }
+                Access::Scan if operation.output().is_some_and(|it| rows(it).is_none()) => {
+                    return Err(operation.invalid_output("a list of [key, value]"));
+                }
                 Access::Cas if operation.input.as_pair().is_none() => {
                     return Err(operation.invalid_input("[from, to]"));
                 }
@@ -70,6 +110,53 @@ impl History {
 
     /// The history as reads and writes.
     pub(crate) fn registers(&self) -> Cow<'_, Self> {
+        if self.has(SCAN) {
+            Cow::Owned(self.with_scans_as_reads().without_cas().into_owned())
+        } else {
+            self.without_cas()
+        }
+    }
+
+    /// The history without what scans have read. Only linearizability covers them.
+    pub(crate) fn without_scans(&self) -> Cow<'_, Self> {
+        let others = self.operations.iter().filter(|it| it.f() != SCAN).cloned();
+        if self.has(SCAN) {
+            Cow::Owned(self.with_operations(others.collect()))
+        } else {
+            Cow::Borrowed(self)
+        }
+    }
+
+    fn with_scans_as_reads(&self) -> Self {
+        let first_write = |key| self.on_key(key).find(|it| it.is_write());
+        let written: Vec<&Operation> = self.key_ids().filter_map(first_write).collect();
+        let mut operations = Vec::with_capacity(self.operations.len());
+        for operation in &self.operations {
+            if operation.access != Access::Scan {
+                operations.push(operation.clone());
+                continue;
+            }
+            let Some(rows) = operation.output().and_then(rows) else { continue };
+            let prefix = self.key(operation).as_str().unwrap_or_default();
+            for write in written.iter().filter(|it| self.key(it).name().starts_with(prefix)) {
+                let mut details = operation.details.clone().unwrap_or_default();
+                details.slot = write.slot();
+                let values = rows.get(self.key(write)).map_or(&[&Value::Null][..], Vec::as_slice);
+                operations.extend(values.iter().map(|value| Operation {
+                    key: write.key,
+                    access: Access::Read,
+                    output: (*value).clone(),
+                    details: Some(details.clone()),
+                    ..operation.clone()
+                }));
+            }
+        }
+        let mut history = self.with_operations(operations);
+        history.intern_values();
+        history
+    }
+
+    fn without_cas(&self) -> Cow<'_, Self> {
         let has_blind = || {
             self.nil_read() == NilRead::Any && self.operations.iter().any(|it| self.is_blind(it))
         };
@@ -77,11 +164,17 @@ impl History {
             return Cow::Borrowed(self);
         }
         let versions = self.versions_of_unique_values();
+        let sources = LazyCell::new(|| self.sources_of_versions());
         let mut operations = Vec::with_capacity(self.operations.len());
         for operation in self.operations.iter().filter(|it| !self.is_blind(it)) {
             let mut operation = operation.clone();
             match (operation.access, operation.outcome) {
-                (Access::Cas, EventKind::Fail) => operation.access = Access::FailedCas,
+                (Access::Cas, EventKind::Fail) => {
+                    operation.access = Access::FailedCas;
+                    if operation.has_observed() {
+                        operations.extend(take_observation(&mut operation, &sources));
+                    }
+                }
                 (Access::Cas, EventKind::Ok) => {
                     let mut read = operation.clone();
                     (read.access, read.value) = (Access::Compare, read.expected);
@@ -99,6 +192,17 @@ impl History {
             operations.push(operation);
         }
         Cow::Owned(self.with_operations(operations))
+    }
+
+    /// An `ok` operation with each version of a key; `None` if they disagree on its value.
+    fn sources_of_versions(&self) -> Sources<'_> {
+        let mut sources = Sources::default();
+        for operation in self.operations.iter().filter(|it| it.is_ok()) {
+            let Some(version) = operation.version() else { continue };
+            let known = sources.entry((operation.key, version)).or_insert(Some(operation));
+            known.take_if(|known| known.value != operation.value);
+        }
+        sources
     }
 
     /// The version of each value that only one operation can have written.
@@ -150,7 +254,11 @@ impl History {
     pub(crate) fn observation(&self, read: &Operation) -> String {
         let (key, value) = (self.key_name(read.key), read.value_text());
         match read.access {
-            Access::Compare => format!("a cas of {key} found {value}"),
+            _ if read.f() == "cas" => format!("a cas of {key} found {value}"),
+            _ if read.f() == SCAN && read.output.is_null() => {
+                format!("a scan did not return {key}")
+            }
+            _ if read.f() == SCAN => format!("a scan returned {key} = {value}"),
             _ => format!("a read of {key} returned {value}"),
         }
     }

@@ -66,7 +66,7 @@ pub(crate) fn check(history: &History, limits: &Limits) -> Verdict {
 /// a reason in place of its value is none.
 fn is_mismatch(history: &History, operation: &Operation) -> bool {
     operation.access == Access::FailedCas
-        && history.failed_cas() == FailedCas::Mismatch
+        && (history.failed_cas() == FailedCas::Mismatch || operation.has_observed())
         && (operation.output.is_null() || operation.output == operation.input)
 }
 

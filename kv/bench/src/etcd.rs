@@ -9,7 +9,7 @@ use splitbrain::servers::Servers;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::NODES;
-use crate::load::Store;
+use crate::load::{Operation, Store};
 
 /// Messages and services generated from `proto/etcd.proto`.
 #[allow(
@@ -82,8 +82,14 @@ async fn status(address: &str) -> Option<proto::StatusResponse> {
 pub(crate) struct EtcdClient(KvClient<Channel>);
 
 impl Store for EtcdClient {
-    async fn put(&mut self, key: Bytes, value: Bytes) -> bool {
-        let put = self.0.put(proto::PutRequest { key, value });
-        put.await.is_ok()
+    async fn perform(&mut self, operation: Operation, key: Bytes, value: Bytes) -> bool {
+        match operation {
+            Operation::Write => self.0.put(proto::PutRequest { key, value }).await.is_ok(),
+            Operation::Read => {
+                let found = self.0.range(proto::RangeRequest { key }).await;
+                found.is_ok_and(|found| !found.get_ref().kvs.is_empty())
+            }
+            Operation::WriteIf => unreachable!("it is compared with our own writes"),
+        }
     }
 }

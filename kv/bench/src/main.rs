@@ -4,30 +4,32 @@
 mod etcd;
 mod load;
 mod machine;
-
+mod redis;
 mod store;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use clap::Parser;
 use hdrhistogram::Histogram;
 use splitbrain::servers::Servers;
 
 use etcd::Etcd;
-use load::Load;
+use load::{Load, Operation};
 use store::SplitbrainCluster;
 
-/// Number of servers of each store.
+/// Number of servers of each store, or of each shard.
 const NODES: u64 = 3;
+
+/// Number of clients that fill the stores, and that measure the cost of shards.
+const CLIENTS: usize = 64;
 
 /// The same allocator as in Splitbrain's own program.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Compare writes to three Splitbrain nodes, over streams and by unary calls, with writes to three
-/// etcd members.
+/// Compare three Splitbrain nodes, over streams and by unary calls, with three members of etcd and
+/// three servers of Redis.
 #[derive(Parser)]
 struct Compare {
     /// Run this `kv` program; build it in release mode.
@@ -36,7 +38,7 @@ struct Compare {
     /// Create the stores' directories in this one, which determines the measured disk.
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// Set the number of clients that write at the same time.
+    /// Set the number of concurrent clients.
     #[arg(long, value_name = "NUMBER", value_delimiter = ',', default_values_t = [1, 64, 256])]
     clients: Vec<usize>,
     /// Set the number of rounds for each store.
@@ -51,6 +53,9 @@ struct Compare {
     /// Set the size of a value, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 128)]
     value_bytes: usize,
+    /// Compare a cluster of this many shards with one shard, in the end; 1 leaves that out.
+    #[arg(long, value_name = "NUMBER", default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=32))]
+    shards: u64,
 }
 
 #[tokio::main]
@@ -58,46 +63,114 @@ async fn main() -> anyhow::Result<()> {
     Compare::parse().run().await
 }
 
+/// A store, and the way in which its clients talk to it.
+#[derive(Clone, Copy)]
+enum Subject<'a> {
+    Streams(&'a SplitbrainCluster),
+    Calls(&'a SplitbrainCluster),
+    Etcd(&'a Etcd),
+    Redis(&'a Servers),
+}
+
+/// A row of the table: its name, and what it measures.
+type Row<'a> = (&'a str, Subject<'a>, Operation);
+
 impl Compare {
     async fn run(self) -> anyhow::Result<()> {
+        use Operation::{Read, Write, WriteIf};
         std::fs::create_dir_all(&self.dir)?;
-
-        let splitbrain = SplitbrainCluster::start(&self.kv, &self.dir)?;
-        let etcd = Etcd::start(&self.dir).await?;
+        let kv = SplitbrainCluster::start(&self.kv, &self.dir, 1)?;
+        let (etcd, redis) = (Etcd::start(&self.dir).await?, redis::start(&self.dir)?);
         println!("{}", machine::describe(&etcd.members.data(1))?);
         println!(
-            "three processes each: kv serve (N = 3, Q = 2), etcd {}; {} bytes a value, {} rounds of {} s in turn, {} connection(s)\n",
+            "three processes each: kv serve (N = 3, Q = 2), etcd {}, Redis (appendfsync always, WAIT 1); {} bytes a value, {} rounds of {} s in turn, {} connection(s)\n",
             etcd.version, self.value_bytes, self.rounds, self.seconds, self.connections
         );
-        println!("clients                   writes/s    p50 ms    p99 ms   cpu us");
+        load::fill(kv.clients(CLIENTS, 1, false).await?, self.value_bytes).await?;
+        load::fill(etcd.clients(CLIENTS, 1).await?, self.value_bytes).await?;
+        println!("clients{:<32}    per second    p50 ms    p99 ms   cpu us", "");
+        let rows = [
+            ("kv write", Subject::Streams(&kv), Write),
+            ("kv write, calls", Subject::Calls(&kv), Write),
+            ("kv write if", Subject::Streams(&kv), WriteIf),
+            ("etcd write", Subject::Etcd(&etcd), Write),
+            ("Redis write", Subject::Redis(&redis), Write),
+            ("kv read", Subject::Streams(&kv), Read),
+            ("kv read, calls", Subject::Calls(&kv), Read),
+            ("etcd read", Subject::Etcd(&etcd), Read),
+        ];
         for &clients in &self.clients {
-            let (mut kv, mut calls, mut peer) = (Rounds::new()?, Rounds::new()?, Rounds::new()?);
-            for _ in 0..self.rounds {
-                for (rounds, unary) in [(&mut kv, false), (&mut calls, true)] {
-                    let writers = splitbrain.clients(clients, self.connections, unary);
-                    rounds.add(self.measure(writers.await?, &splitbrain.nodes).await?)?;
-                }
-                let writers = etcd.clients(clients, self.connections).await?;
-                peer.add(self.measure(writers, &etcd.members).await?)?;
-            }
-            println!("{clients:>7}  kv          {}", kv.row());
-            println!("{clients:>7}  kv, calls   {}", calls.row());
-            println!("{clients:>7}  etcd        {}", peer.row());
-            println!("{clients:>7}  kv / etcd   {}", kv.over(&peer));
-            println!("{clients:>7}  calls / etcd{}\n", calls.over(&peer));
+            self.table(clients, &rows, &[(0, 4), (0, 3), (1, 3), (2, 0), (5, 7), (6, 7)]).await?;
+        }
+        drop((etcd, redis));
+        if self.shards > 1 {
+            let sharded = SplitbrainCluster::start(&self.kv, &self.dir, self.shards)?;
+            let name = format!("{} shards", self.shards);
+            let rows = [
+                ("1 shard", Subject::Streams(&kv), Write),
+                (&name, Subject::Streams(&sharded), Write),
+            ];
+            self.table(CLIENTS, &rows, &[(1, 0)]).await?;
         }
         Ok(())
+    }
+
+    /// Measures rows in turn, and prints them with the ratios between the rows of these numbers.
+    async fn table(
+        &self,
+        clients: usize,
+        rows: &[Row<'_>],
+        ratios: &[(usize, usize)],
+    ) -> anyhow::Result<()> {
+        let mut all = rows.iter().map(|_| Rounds::new()).collect::<Result<Vec<_>, _>>()?;
+        for _ in 0..self.rounds {
+            for (rounds, &(_, subject, operation)) in all.iter_mut().zip(rows) {
+                rounds.add(self.round(subject, operation, clients).await?)?;
+            }
+        }
+        for (rounds, (name, ..)) in all.iter().zip(rows) {
+            println!("{clients:>7}  {name:<32}{}", rounds.row());
+        }
+        for &(mine, other) in ratios {
+            let name = format!("{} / {}", rows[mine].0, rows[other].0);
+            println!("{clients:>7}  {name:<32}{}", all[mine].over(&all[other]));
+        }
+        println!();
+        Ok(())
+    }
+
+    async fn round(
+        &self,
+        subject: Subject<'_>,
+        operation: Operation,
+        count: usize,
+    ) -> anyhow::Result<Measured> {
+        match subject {
+            Subject::Streams(kv) | Subject::Calls(kv) => {
+                let unary = matches!(subject, Subject::Calls(_));
+                let clients = kv.clients(count, self.connections, unary).await?;
+                self.measure(clients, operation, &kv.nodes).await
+            }
+            Subject::Etcd(etcd) => {
+                let clients = etcd.clients(count, self.connections).await?;
+                self.measure(clients, operation, &etcd.members).await
+            }
+            Subject::Redis(servers) => {
+                self.measure(redis::clients(servers, count).await?, operation, servers).await
+            }
+        }
     }
 
     async fn measure<S: load::Store>(
         &self,
         clients: Vec<S>,
+        operation: Operation,
         servers: &Servers,
     ) -> anyhow::Result<Measured> {
         let duration = Duration::from_secs_f64(self.seconds);
         let before = cpu_time(servers)?;
-        let load = load::run(clients, duration / 4, duration, self.value_bytes).await?;
-        let cpu_micros = (cpu_time(servers)? - before).as_micros() as f64 / load.writes as f64;
+        let load = load::run(clients, operation, duration / 4, duration, self.value_bytes).await?;
+        let cpu_micros = (cpu_time(servers)? - before).as_micros() as f64 / load.operations as f64;
         Ok(Measured { load, cpu_micros })
     }
 }
@@ -105,15 +178,14 @@ impl Compare {
 /// Result of one round.
 struct Measured {
     load: Load,
-    /// Processor time of all servers per write, in microseconds.
+    /// Processor time of all servers per operation, in microseconds.
     cpu_micros: f64,
 }
 
 /// Processor time that the nodes have used so far. The kernel counts it in hundredths of a second.
 fn cpu_time(servers: &Servers) -> anyhow::Result<Duration> {
     let mut ticks = 0;
-    for node in 1..=NODES {
-        let id = servers.process_id(node).context("a server has ended")?;
+    for id in (1..).map_while(|node| servers.process_id(node)) {
         let stat = std::fs::read_to_string(format!("/proc/{id}/stat"))?;
         // The name, in brackets, may hold anything; user and system time are the 12th and 13th
         // field after it.
@@ -187,8 +259,7 @@ mod tests {
             for &rate in rates {
                 let mut latencies = Histogram::new(3).unwrap();
                 latencies.record(rate as u64).unwrap();
-                let writes = rate as u64;
-                let load = Load { rate, writes, latencies };
+                let load = Load { rate, operations: rate as u64, latencies };
                 rounds.add(Measured { load, cpu_micros: 50.0 }).unwrap();
             }
             rounds

@@ -1,15 +1,16 @@
-//! A Splitbrain cluster of one shard on three nodes, N = 3 and Q = 2, each a process of its own,
-//! coordinated by a ZooKeeper server; and clients of it.
+//! A Splitbrain cluster with three nodes for each shard, N = 3 and Q = 2, each a process of its
+//! own, coordinated by a ZooKeeper server; and clients of it.
 
 use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kv::client::{Client, ClientConfig};
+use kv_core::{Condition, Level};
 use splitbrain::servers::Servers;
 
 use crate::NODES;
-use crate::load::Store;
+use crate::load::{Operation, Store};
 
 /// The running nodes.
 pub(crate) struct SplitbrainCluster {
@@ -20,18 +21,20 @@ pub(crate) struct SplitbrainCluster {
 
 impl SplitbrainCluster {
     /// Starts the nodes, and waits until they have a writer.
-    pub(crate) fn start(program: &Path, dir: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn start(program: &Path, dir: &Path, shards: u64) -> anyhow::Result<Self> {
         let program = std::path::absolute(program)?.display().to_string();
         let settings = [
             ("program", &*program),
-            ("shards", "1"),
-            ("nodes", &NODES.to_string()),
+            ("shards", &shards.to_string()),
+            ("nodes", &(shards * NODES).to_string()),
+            ("engine", "redb"),
             ("session_timeout", "20s"), // The load must not make a busy node lose its session.
             ("recording", ""),
             ("preallocation", ""),
         ];
         let nodes = Servers::start("kv", &settings, Some(dir)).map_err(anyhow::Error::msg)?;
-        let addresses = (1..=NODES).map(|node| format!("{}:7001", nodes.ip(node))).collect();
+        let addresses =
+            (1..=shards * NODES).map(|node| format!("{}:7001", nodes.ip(node))).collect();
         Ok(Self { nodes, addresses })
     }
 
@@ -57,7 +60,12 @@ impl SplitbrainCluster {
 }
 
 impl Store for Client {
-    async fn put(&mut self, key: Bytes, value: Bytes) -> bool {
-        self.set(key, value).await.ok().is_some()
+    async fn perform(&mut self, operation: Operation, key: Bytes, value: Bytes) -> bool {
+        let outcome = match operation {
+            Operation::Write => self.set(key, value).await,
+            Operation::WriteIf => self.set_if(key, value.clone(), Condition::Value(value)).await,
+            Operation::Read => self.get(key, Level::Lease).await,
+        };
+        outcome.ok().is_some_and(|reply| reply.etag.is_some())
     }
 }

@@ -36,9 +36,12 @@
 //!     [`Replica::slot_state`] allows that at that moment (R23).
 //! 11. **Pace.** The driver passes [`Input::TooSlow`] if another voter would be a much faster
 //!     writer (R36).
+//! 12. **Conditions.** The driver passes writes with conditions through [`Replica::compare`], and
+//!     compares again when it reads for one of them (R37).
 
 #![warn(missing_docs)]
 
+mod condition;
 mod event;
 pub mod limits;
 mod log;
@@ -52,6 +55,7 @@ mod slots;
 mod step;
 mod types;
 
+pub use condition::{Condition, Etag, MalformedEtag, Versioned};
 pub use event::{Configuration, RecordedEvent, RecordedMessage, ShardEvent};
 pub use log::{LogEpochs, follows};
 pub use message::{Body, Message};
@@ -59,7 +63,7 @@ pub use outcome::{Outcome, Refusal};
 pub use record::{
     Membership, ObservedRecord, OwnedSlots, QuorumError, ShardRecord, WriterRecord, election_quorum,
 };
-pub use replica::{Recovered, Renaming, Replica};
+pub use replica::{Recovered, Renaming, Replica, Write};
 pub use slots::{SLOT_COUNT, Slot, SlotRange, slot_of};
 pub use step::{Effect, Event, Input, SetResult, Timer};
 pub use types::{

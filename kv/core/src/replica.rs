@@ -13,6 +13,7 @@
 //! | `writer.rs`, `progress.rs` | the writer's part of a write (R1, R2, R6, R8) |
 //! | `rollback.rs` | writes that do not reach Q voters (R9, R10) |
 //! | `read.rs` | reads (R16) |
+//! | `compare.rs` | conditional writes (R37) |
 //! | `membership.rs` | changes of the voters (R18) |
 //! | `migration.rs` | migrations of slots between shards (R23 to R29) |
 //! | `catch_up.rs` | snapshots, and repair of disks that have lost data (R18, R22) |
@@ -22,6 +23,7 @@
 
 mod accessors;
 mod catch_up;
+mod compare;
 mod durability;
 mod election;
 mod fencing;
@@ -48,6 +50,7 @@ use crate::{
     RequestId, SessionId, ShardRecord, Version,
 };
 use catch_up::Repair;
+pub use compare::Write;
 use durability::Durability;
 use election::Election;
 use follower::Follower;
@@ -162,6 +165,9 @@ impl Replica {
     pub fn step(&mut self, input: Input, effects: &mut Vec<Effect>) {
         let (promised_before, committed_before) = (self.member.promised, self.member.committed);
         self.on_input(input, effects);
+        if let Role::Writer(writer) = &mut self.role {
+            writer.resume_reads(&self.member, effects);
+        }
         self.move_slots(effects);
         self.step_down_when_idle(effects);
         let member = &self.member;
@@ -211,11 +217,11 @@ impl Replica {
             Input::Read { request, level: Level::Replica, token } => {
                 member.on_replica_read(request, token, effects)
             }
-            Input::Read { request, level, .. } => match role {
+            Input::Read { request, level, token } => match role {
                 Role::Follower(follower) => {
                     effects.push(refuse(request, follower.redirect(member)));
                 }
-                Role::Writer(writer) => writer.on_read(member, request, level, effects),
+                Role::Writer(writer) => writer.read_after(member, request, level, token, effects),
             },
             Input::DeadlineExceeded(request) => {
                 if member.waiting_reads.remove(&request).is_some() {

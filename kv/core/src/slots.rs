@@ -12,6 +12,9 @@ pub const SLOT_COUNT: u16 = 1024;
 pub struct Slot(u16);
 
 impl Slot {
+    /// The slot with the number 0.
+    pub const FIRST: Self = Self(0);
+
     /// The slot with that number, or `None` above 1023.
     #[must_use]
     pub fn new(number: u16) -> Option<Self> {

@@ -28,7 +28,7 @@ pub enum Input {
         request: RequestId,
         /// The consistency level.
         level: Level,
-        /// For [`Level::Replica`]: answer only after this entry has been applied.
+        /// Answer only after this entry, or a later one, has been applied.
         token: Option<Version>,
     },
     /// The deadline of a request has passed. If it is still waiting, it is answered at once.

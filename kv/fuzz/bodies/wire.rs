@@ -13,7 +13,7 @@ pub fn message(bytes: &[u8]) {
     let Some((&kind, bytes)) = bytes.split_first() else {
         return;
     };
-    match kind % 9 {
+    match kind % 12 {
         0 => request(bytes, wire::get_from_proto),
         1 => request(bytes, wire::set_from_proto),
         2 => request(bytes, wire::delete_from_proto),
@@ -32,6 +32,9 @@ pub fn message(bytes: &[u8]) {
         5 => drop(read(bytes, wire::read_reply_from_proto)),
         6 => drop(read(bytes, wire::write_reply_from_proto)),
         7 => drop(read(bytes, wire::info_from_proto)),
+        9 => request(bytes, wire::write_if_from_proto),
+        10 => request(bytes, |scan| wire::scan_from_proto(scan, None)),
+        11 => drop(read(bytes, wire::scan_reply_from_proto)),
         _ => drop(read(bytes, |reply: proto::KillReply| Ok(wire::kill_from_proto(&reply)))),
     }
 }
@@ -50,12 +53,5 @@ fn request<M: Message + Default>(
     let Some((request, _)) = read(bytes, from_proto) else {
         return;
     };
-    let (key, value) = match &request {
-        Request::Get { key, .. } | Request::Delete { key } => (key, None),
-        Request::Set { key, value } => (key, Some(value)),
-    };
-    wire::check_key(key).expect("a key that was read is within the limits");
-    if let Some(value) = value {
-        wire::check_value(value).expect("so is a value");
-    }
+    wire::check_request(&request).expect("a request that was read is within the limits");
 }

@@ -7,12 +7,13 @@ use std::fmt::Display;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 use kv::credentials::error_chain;
 use tokio::signal::unix::{SignalKind, signal};
 
 mod admin;
 mod arguments;
+mod backup;
 mod certs;
 mod cluster;
 mod cluster_flags;
@@ -27,10 +28,10 @@ mod output;
 mod process;
 mod repl;
 mod requests;
+mod scan;
 mod serve;
 mod testbed;
 mod wal;
-mod watch;
 
 /// Distributed key-value store: server, client, and tools for operators.
 #[derive(Debug, Parser)]
@@ -53,18 +54,40 @@ pub(crate) struct Arguments {
     command: Command,
 }
 
+/// A node uses one thread on a machine with up to this many cores. Threads that pass each request
+/// to one another cost more than they gain there (`docs/performance.md`).
+const ONE_THREAD_CORES: usize = 4;
+
+impl Arguments {
+    /// Number of threads for the tasks of the command. Syncs and checkpoints have their own.
+    pub(crate) fn threads(&self) -> usize {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        match &self.command {
+            Command::Serve(serve) => {
+                serve.threads.map_or(if cores <= ONE_THREAD_CORES { 1 } else { cores }, usize::from)
+            }
+            _ => cores.max(2), // Some commands block while they read stdin.
+        }
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum Command {
     Serve(serve::Serve),
     Cluster(cluster::Cluster),
     Get(requests::Get),
+    #[command(visible_alias = "put")]
     Set(requests::Set),
+    #[command(visible_alias = "del")]
     Delete(requests::Delete),
+    Scan(scan::Scan),
     Slot(inspect::Slot),
     Info(inspect::Info),
-    Watch(watch::Watch),
+
     Kill(inspect::Kill),
+    #[command(visible_alias = "shell")]
     Repl(repl::Repl),
+    Backup(backup::Backup),
     Load(load::Load),
     Wal(wal::Wal),
     Data(data::Data),
@@ -72,6 +95,15 @@ enum Command {
     Admin(admin::Admin),
     Certs(certs::Certs),
     Testbed(testbed::Testbed),
+    /// Print the script that completes these commands in a shell.
+    #[command(after_help = "\
+Examples:
+  source <(kv completions bash)
+  kv completions fish > ~/.config/fish/completions/kv.fish")]
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
 }
 
 /// Runs a command to its end.
@@ -84,7 +116,8 @@ pub(crate) async fn run(arguments: Arguments) -> ExitCode {
         Command::Delete(delete) => delete.run().await,
         Command::Slot(slot) => slot.run().await,
         Command::Info(info) => info.run().await,
-        Command::Watch(watch) => watch.run().await,
+        Command::Scan(scan) => scan.run().await,
+        Command::Backup(backup) => backup.run().await,
         Command::Kill(kill) => kill.run().await,
         Command::Repl(repl) => repl.run().await,
         Command::Load(load) => load.run().await,
@@ -94,6 +127,12 @@ pub(crate) async fn run(arguments: Arguments) -> ExitCode {
         Command::Admin(admin) => admin.run().await,
         Command::Certs(certs) => certs.run(),
         Command::Testbed(testbed) => testbed.run().await,
+        Command::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Arguments::command(), "kv", &mut script);
+            print(String::from_utf8_lossy(&script).trim_end());
+            Ok(Exit::Done)
+        }
     };
     ended
         .unwrap_or_else(|error| {

@@ -3,6 +3,7 @@
 //! | request | result |
 //! |---|---|
 //! | `GET`, `PUT`, `DELETE /kv/{key}` | reads, writes or deletes a key; forwards what another node serves (`keys.rs`) |
+//! | `GET /kv` | one page of keys (`scan.rs`) |
 //! | `GET /info` | the cluster as this node knows it, and the node's status, as JSON |
 //! | `GET /placement` | the shards, the migrations and the idle nodes, as JSON; for operators (`placement.rs`) |
 //! | `POST /placement` | changes them; for operators |
@@ -19,6 +20,8 @@ mod hosts;
 mod keys;
 mod listener;
 mod placement;
+mod query;
+mod scan;
 
 pub use hosts::KnownHosts;
 
@@ -148,6 +151,7 @@ fn routes(state: HttpState, admission: Admission, hosts: KnownHosts) -> Router {
     let keys = get(keys::read).put(keys::write).delete(keys::delete);
     Router::new()
         .route("/kv/{*key}", keys)
+        .route("/kv", get(scan::page))
         .route("/info", get(health::info))
         .route("/metrics", get(health::metrics))
         .route("/placement", get(placement::read).post(placement::change))
@@ -209,7 +213,7 @@ async fn count_bytes(
     count_reply(reply, &admission, Some(&info), Body::new)
 }
 
-const PATHS: &str = "the API has GET, PUT and DELETE /kv/KEY, GET /info, /healthz, /readyz and /metrics, and GET and POST /placement";
+const PATHS: &str = "the API has GET, PUT and DELETE /kv/KEY, GET /kv, /info, /healthz, /readyz and /metrics, and GET and POST /placement";
 
 /// Reply to a request that had no effect.
 fn refused(status: StatusCode, error: &str, message: &str) -> Response {

@@ -10,13 +10,17 @@
 //! | `security.rs` | certificates, tokens and permissions |
 //! | `zookeeper.rs` | coordination by a real ZooKeeper |
 //! | `repair.rs` | copies the data of a member to one with a damaged directory |
+//! | `backup.rs` | backups of a running cluster, and restores |
+//! | `json.rs` | keys and values in JSON |
 //! | `main.rs`, `cli.rs` | the program |
 
 #![allow(missing_docs, reason = "only the program uses this library; many names say enough")]
 
 pub mod admission;
+pub mod backup;
 pub mod grpc;
 pub mod http;
+pub mod json;
 pub mod net;
 pub mod repair;
 pub mod security;

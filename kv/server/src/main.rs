@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::Parser as _;
+use tokio::runtime::Builder;
 
 /// The system's allocator does not reuse memory that another thread has freed. With a large store,
 /// this costs some hundred megabytes.
@@ -25,9 +26,11 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: cli::Arguments) -> anyhow::Result<ExitCode> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .context("cannot start the threads that the program needs")?;
+    let mut runtime = match arguments.threads() {
+        1 => Builder::new_current_thread(),
+        _ => Builder::new_multi_thread(),
+    };
+    let runtime = runtime.worker_threads(arguments.threads()).enable_all().build();
+    let runtime = runtime.context("cannot start the threads that the program needs")?;
     Ok(runtime.block_on(cli::run(arguments)))
 }

@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use kv_core::{Outcome, Refusal};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -88,10 +87,7 @@ impl RequestLimiter {
 
     /// Takes a permit for a request. Returns nothing if a limit is reached.
     pub(crate) fn request(&self, request: &Request) -> Option<RequestPermit> {
-        let bytes = match request {
-            Request::Get { key, .. } | Request::Delete { key } => key.len(),
-            Request::Set { key, value } => key.len() + value.len(),
-        };
+        let bytes = request.bytes();
         let Ok(request) = self.requests.clone().try_acquire_owned() else {
             self.count(AdmissionResult::Busy);
             return None;
@@ -105,11 +101,11 @@ impl RequestLimiter {
         &self,
         outcome: Outcome<Reply, F, I>,
     ) -> (Outcome<Reply, F, I>, Option<ReplyPermit>) {
-        let value = match &outcome {
-            Outcome::Ok(reply) => reply.value.as_ref(),
-            Outcome::Fail(_) | Outcome::Info(_) => None,
+        let bytes = match &outcome {
+            Outcome::Ok(reply) => reply.bytes(),
+            Outcome::Fail(_) | Outcome::Info(_) => 0,
         };
-        match self.reply(value.map_or(0, Bytes::len)) {
+        match self.reply(bytes) {
             Some(permit) => (outcome, permit),
             None => (Outcome::Fail(Refusal::Busy.into()), None),
         }
@@ -258,6 +254,8 @@ impl Drop for ByteShare {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
 
     fn set(bytes: usize) -> Request {

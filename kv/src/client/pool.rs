@@ -84,17 +84,20 @@ impl ConnectionPool {
         };
         let sent = async {
             match &connection.stream {
-                Some(stream) => send_over(stream, address, request, time).await,
-                None => {
+                Some(stream) if !matches!(request, Request::Scan(_)) => {
+                    send_over(stream, address, request, time).await
+                }
+                _ => {
                     let client = &mut connection.client;
                     call(client, &self.access, address, request, time).await
                 }
             }
         };
         let replied = tokio::time::timeout(time, sent).await;
-        let outcome = match replied.unwrap_or_else(|_| Err(unanswered(address))) {
-            Ok(replied) => return client_outcome(replied),
-            Err(outcome) => outcome,
+        let outcome = match replied {
+            Ok(Ok(replied)) => return client_outcome(replied),
+            Ok(Err(outcome)) => outcome,
+            Err(_) => unanswered(address),
         };
         self.drop_failed(address, &connection).await;
         match outcome {
@@ -277,6 +280,15 @@ async fn call(
             let request = wire::delete_to_proto(key, deadline);
             let reply = client.delete(access.request(request)).await;
             reply.map(|reply| wire::write_reply_from_proto(reply.into_inner()))
+        }
+        Request::WriteIf { key, value, condition } => {
+            let request = wire::write_if_to_proto(key, value, condition, deadline);
+            let reply = client.write_if(access.request(request)).await;
+            reply.map(|reply| wire::write_reply_from_proto(reply.into_inner()))
+        }
+        Request::Scan(scan) => {
+            let reply = client.scan(access.request(wire::scan_to_proto(*scan, deadline))).await;
+            reply.map(|reply| wire::scan_reply_from_proto(reply.into_inner()))
         }
     };
     match replied {

@@ -1,9 +1,9 @@
 //! Clients' requests: from the queue to the replica, and from its reply back to the client.
 
-use bytes::Bytes;
 use kv_core::migration::SlotState;
 use kv_core::{
-    Epoch, Input, Level, Operation, Outcome, Refusal, RequestId, Slot, SlotRange, Version, slot_of,
+    Condition, Epoch, Input, Level, Operation, Outcome, Refusal, RequestId, Slot, SlotRange,
+    Version,
 };
 use tokio::time::Instant;
 
@@ -11,17 +11,34 @@ use super::Driver;
 use super::space::Space;
 use crate::error::NodeError;
 use crate::handle::{DriverRequest, ReplyTo};
-use crate::request::{Reply, Request};
+use crate::request::{Reply, ReplyKind, Request};
+use crate::scan::{Page, Row, Scan};
 use crate::status::{NodeStats, ReplicaProgress, Status};
 
 /// A client that waits for a reply.
 #[derive(Debug)]
 pub(super) struct Waiting {
-    key: Bytes,
-    /// The latest owner of the key's slot that the session has seen (R30).
-    since: Epoch,
+    request: Request,
+    slot: Slot,
     deadline: Instant,
     reply: ReplyTo,
+}
+
+impl Waiting {
+    pub(super) fn condition(&self) -> Option<&Condition> {
+        match &self.request {
+            Request::WriteIf { condition, .. } => Some(condition),
+            _ => None,
+        }
+    }
+
+    /// The latest owner of the key's slot that the session has seen (R30).
+    fn since(&self) -> Epoch {
+        match self.request {
+            Request::Get { since, .. } => since,
+            _ => Epoch(0),
+        }
+    }
 }
 
 impl Driver {
@@ -38,31 +55,41 @@ impl Driver {
                 // The caller may have stopped waiting.
                 DriverRequest::Status(reply) => drop(reply.send(self.status())),
                 DriverRequest::View(reply) => drop(reply.send((self.status(), self.store.view()?))),
-                DriverRequest::Request(
-                    Request::Get { key, level, token, since },
-                    deadline,
-                    reply,
-                ) => {
-                    if let Some(request) = self.wait(key, since, deadline, reply) {
-                        let holds = self.lease_holds();
-                        self.step(Input::Lease(holds))?;
-                        self.step(Input::Read { request, level, token })?;
-                    }
-                }
-                DriverRequest::Request(Request::Set { .. }, _, reply) if !has_space => {
+                DriverRequest::Request(request, _, reply)
+                    if !has_space && request.value().is_some() =>
+                {
                     reply.send(Outcome::Fail(Refusal::DiskFull));
                 }
-                DriverRequest::Request(Request::Set { key, value }, deadline, reply) => {
-                    let request = self.wait(key.clone(), Epoch(0), deadline, reply);
-                    self.held.extend(request.map(|each| (each, Operation::Set { key, value })));
-                }
-                DriverRequest::Request(Request::Delete { key }, deadline, reply) => {
-                    let request = self.wait(key.clone(), Epoch(0), deadline, reply);
-                    self.held.extend(request.map(|each| (each, Operation::Delete { key })));
+                DriverRequest::Request(request, deadline, reply) => {
+                    let Some(id) = self.wait(request.clone(), deadline, reply) else { continue };
+                    match request {
+                        Request::Get { level, token, .. } => {
+                            self.read(id, level, token.filter(|_| level == Level::Replica))?;
+                        }
+                        Request::Scan(scan) => self.read(id, scan.level, None)?,
+                        Request::Set { key, value }
+                        | Request::WriteIf { key, value: Some(value), .. } => {
+                            self.held.push((id, Operation::Set { key, value }));
+                        }
+                        Request::Delete { key } | Request::WriteIf { key, value: None, .. } => {
+                            self.held.push((id, Operation::Delete { key }));
+                        }
+                    }
                 }
             }
         }
         Ok(())
+    }
+
+    fn read(
+        &mut self,
+        request: RequestId,
+        level: Level,
+        token: Option<Version>,
+    ) -> Result<(), NodeError> {
+        let holds = self.lease_holds();
+        self.step(Input::Lease(holds))?;
+        self.step(Input::Read { request, level, token })
     }
 
     /// Proposes the held writes as one batch, unless a writer's log is being synced. A node that is
@@ -73,7 +100,7 @@ impl Driver {
             return Ok(());
         }
         let writes = std::mem::take(&mut self.held);
-        self.step(Input::Write(writes))
+        self.propose(writes)
     }
 
     /// Refuses a held write whose deadline has passed. It was never proposed, so it has not
@@ -90,12 +117,11 @@ impl Driver {
     /// when the value is read (R23).
     fn wait(
         &mut self,
-        key: Bytes,
-        since: Epoch,
+        asked: Request,
         deadline: std::time::Duration,
         reply: ReplyTo,
     ) -> Option<RequestId> {
-        let slot = slot_of(&key);
+        let slot = asked.slot();
         if self.replica.slot_state(slot) == SlotState::Absent {
             reply.send(Outcome::Fail(self.redirect(slot)));
             return None;
@@ -104,7 +130,7 @@ impl Driver {
         let request = self.last_request;
         let deadline = Instant::now() + deadline;
         self.deadlines.insert((deadline, request));
-        self.waiting.insert(request, Waiting { key, since, deadline, reply });
+        self.waiting.insert(request, Box::new(Waiting { request: asked, slot, deadline, reply }));
         Some(request)
     }
 
@@ -120,11 +146,11 @@ impl Driver {
     /// R23, R30: the refusal of a read, by the state of the slot at the moment at which the value
     /// is read.
     fn read_refusal(&self, waiting: &Waiting, level: Level) -> Option<Refusal> {
-        let slot = slot_of(&waiting.key);
+        let slot = waiting.slot;
         let state = self.replica.slot_state(slot);
         match (level, state) {
             (_, SlotState::Absent) => Some(self.redirect(slot)),
-            (Level::Replica, _) if state.admits_replica_read(waiting.since) => None,
+            (Level::Replica, _) if state.admits_replica_read(waiting.since()) => None,
             (Level::Replica, _) => Some(Refusal::Behind),
             _ if state.admits_read() => None,
             _ => Some(state.refusal()),
@@ -132,7 +158,7 @@ impl Driver {
     }
 
     /// Removes a waiting client.
-    fn answered(&mut self, request: RequestId) -> Option<Waiting> {
+    fn answered(&mut self, request: RequestId) -> Option<Box<Waiting>> {
         let waiting = self.waiting.remove(&request)?;
         self.deadlines.remove(&(waiting.deadline, request));
         Some(waiting)
@@ -153,7 +179,10 @@ impl Driver {
             self.perform_reply(request, Outcome::Fail(refusal));
             return Ok(());
         }
-        let found = self.store.get(&waiting.key)?;
+        let (found, mut kind) = match &waiting.request {
+            Request::Scan(scan) => (None, ReplyKind::Page(Box::new(self.page(scan)?))),
+            other => (self.store.get(other.key())?, ReplyKind::Key),
+        };
         if level == Level::Lease && !self.lease_holds() {
             self.follow_ups.push_back(Input::Lease(false));
             self.follow_ups.push_back(Input::Read { request, level: Level::Quorum, token: None });
@@ -164,24 +193,47 @@ impl Driver {
         };
         let version = found.as_ref().map(|found| found.version);
         let version_shard = found.as_ref().and_then(|found| found.shard);
-        let value = found.and_then(|found| found.value);
+        let present = self.versioned(found);
+        let (etag, mut value) = present.clone().unzip();
+        if let Some(condition) = waiting.condition() {
+            if condition.holds(present.as_ref()) {
+                // The key has changed since the comparison. The client tries again.
+                waiting.reply.send(Outcome::Fail(Refusal::NotReady));
+                return Ok(());
+            }
+            (kind, value) = (ReplyKind::Mismatch, None);
+        }
         let token = self.store.applied().version;
         waiting.reply.send(Outcome::Ok(Reply {
+            kind,
+            etag,
             value,
             version,
             token,
             shard,
             version_shard: version_shard.unwrap_or(shard),
-            since: self.since(&waiting.key),
+            since: self.since(waiting.slot),
             node: self.config.id,
         }));
         Ok(())
     }
 
-    /// The epoch in which the shard got the slot of a key.
-    fn since(&self, key: &Bytes) -> Epoch {
-        let state = self.replica.slot_state(slot_of(key));
-        state.since().unwrap_or_default()
+    /// Reads a page. It ends before the first slot that this shard does not serve now (R38).
+    fn page(&self, scan: &Scan) -> Result<Page, NodeError> {
+        let (found, next) =
+            self.store.scan(scan, |slot| self.replica.slot_state(slot).admits_read())?;
+        let rows = found.into_iter().map(|(key, version, value)| Row {
+            key,
+            value: scan.values.then_some(value),
+            etag: self.etag(version),
+        });
+        let cursor = next.map(|(slot, after)| scan.cursor_at(self.cluster_id(), slot, after));
+        Ok(Page { rows: rows.collect(), cursor })
+    }
+
+    /// The epoch in which the shard got a slot.
+    fn since(&self, slot: Slot) -> Epoch {
+        self.replica.slot_state(slot).since().unwrap_or_default()
     }
 
     pub(super) fn perform_reply(&mut self, request: RequestId, outcome: Outcome<Version>) {
@@ -189,17 +241,18 @@ impl Driver {
             return;
         };
         let outcome = match outcome {
-            Outcome::Fail(Refusal::NotWriter(None)) => {
-                Outcome::Fail(self.redirect(slot_of(&waiting.key)))
-            }
+            Outcome::Fail(Refusal::NotWriter(None)) => Outcome::Fail(self.redirect(waiting.slot)),
             outcome => outcome,
         };
         if let Outcome::Ok(version) = outcome {
             self.phases.on_acknowledged(version.offset);
         }
         let node = self.config.id;
-        let since = self.since(&waiting.key);
-        let outcome = outcome.map(|version| Reply::written(version, shard, since, node));
+        let since = self.since(waiting.slot);
+        let outcome = outcome.map(|version| Reply {
+            etag: waiting.request.value().map(|_| self.etag(version)),
+            ..Reply::written(version, shard, since, node)
+        });
         waiting.reply.send(outcome);
     }
 

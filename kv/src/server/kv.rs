@@ -1,10 +1,12 @@
 //! The gRPC service for clients.
 
+use std::future::ready;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::BoxStream;
 use kv_core::placement::Accepted;
-use kv_core::{Outcome, Slot, slot_of};
+use kv_core::{Outcome, Slot};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -34,21 +36,17 @@ pub struct KvService {
 
 impl KvService {
     /// Answers one request of a stream.
-    fn answer_streamed(&self, request: proto::PipelineRequest) -> pipeline::Answer {
-        let service = self.clone();
-        Box::pin(async move {
-            let number = request.number;
-            match wire::pipeline_request_from_proto(request) {
-                Ok((request, deadline)) => {
-                    let is_read = request.is_read();
-                    let (slot, outcome, permit) = service.request(request, deadline).await;
-                    let node = &service.handle;
-                    let reply = wire::pipeline_reply_to_proto(number, is_read, node, slot, outcome);
-                    (reply, permit)
-                }
-                Err(error) => (wire::pipeline_rejected_to_proto(number, &error), None),
-            }
-        })
+    fn answer_streamed(self: Arc<Self>, request: proto::PipelineRequest) -> pipeline::Answer {
+        let number = request.number;
+        // The future is copied into its box, so it holds as little as possible.
+        match wire::pipeline_request_from_proto(request) {
+            Ok((request, deadline)) => Box::pin(async move {
+                let (is_read, slot, node) = (request.is_read(), request.slot(), &self.handle);
+                let (outcome, permit) = node.request(request, limited(deadline)).await;
+                (wire::pipeline_reply_to_proto(number, is_read, node, slot, outcome), permit)
+            }),
+            Err(error) => Box::pin(ready((wire::pipeline_rejected_to_proto(number, &error), None))),
+        }
     }
 
     pub(super) fn new(
@@ -61,30 +59,19 @@ impl KvService {
     }
 
     /// Passes a valid request to the node and waits for the outcome, unless the server stops first.
+    /// Also returns the slot of the key, and the permit of a large reply.
     async fn perform(
         &self,
         request: Result<(request::Request, Option<Duration>), WireError>,
     ) -> Result<(Slot, Outcome<Reply>, Option<ReplyPermit>), Status> {
         let (request, deadline) =
             request.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let slot = request.slot();
         tokio::select! {
             biased;
-            replied = self.request(request, deadline) => Ok(replied),
+            (outcome, permit) = self.handle.request(request, limited(deadline)) => Ok((slot, outcome, permit)),
             () = self.stopped() => Err(stopping()),
         }
-    }
-
-    /// Passes a request to the node and waits for the outcome. Also returns the slot of the key,
-    /// and the permit of a large reply, which must be held until the reply has been sent.
-    pub(super) async fn request(
-        &self,
-        request: request::Request,
-        deadline: Option<Duration>,
-    ) -> (Slot, Outcome<Reply>, Option<ReplyPermit>) {
-        let slot = slot_of(request.key());
-        let deadline = deadline.unwrap_or(DEADLINE_DEFAULT).min(DEADLINE_MAX);
-        let (outcome, permit) = self.handle.request(request, deadline).await;
-        (slot, outcome, permit)
     }
 
     async fn write(
@@ -110,8 +97,8 @@ impl Kv for KvService {
         &self,
         request: Request<Streaming<proto::PipelineRequest>>,
     ) -> Result<Response<Self::PipelineStream>, Status> {
-        let service = self.clone();
-        let answer = move |request| service.answer_streamed(request);
+        let service = Arc::new(self.clone());
+        let answer = move |request| Arc::clone(&service).answer_streamed(request);
         let replies = pipeline::replies(request.into_inner(), Box::pin(self.stopped()), answer);
         Ok(Response::new(Box::pin(replies)))
     }
@@ -122,13 +109,23 @@ impl Kv for KvService {
     ) -> Result<Response<proto::ReadReply>, Status> {
         let (slot, outcome, permit) =
             self.perform(wire::get_from_proto(request.into_inner())).await?;
-        let reply = wire::read_reply_to_proto(&self.handle, slot, outcome);
-        let mut response = Response::new(reply);
-        if let Some(permit) = permit {
-            // `net/auth.rs` holds it until the reply has been sent.
-            response.extensions_mut().insert(permit);
-        }
-        Ok(response)
+        Ok(respond(wire::read_reply_to_proto(&self.handle, slot, outcome), permit))
+    }
+
+    async fn scan(
+        &self,
+        request: Request<proto::ScanRequest>,
+    ) -> Result<Response<proto::ScanReply>, Status> {
+        let request = wire::scan_from_proto(request.into_inner(), self.handle.cluster_id());
+        let (slot, outcome, permit) = self.perform(request).await?;
+        Ok(respond(wire::scan_reply_to_proto(&self.handle, slot, outcome), permit))
+    }
+
+    async fn write_if(
+        &self,
+        request: Request<proto::WriteIfRequest>,
+    ) -> Result<Response<proto::WriteReply>, Status> {
+        self.write(wire::write_if_from_proto(request.into_inner())).await
     }
 
     async fn set(
@@ -225,6 +222,20 @@ impl From<CommandError> for Status {
             CommandError::Unknown => Self::deadline_exceeded(error.to_string()),
         }
     }
+}
+
+/// The time limit of a request that asks for this one.
+fn limited(deadline: Option<Duration>) -> Duration {
+    deadline.unwrap_or(DEADLINE_DEFAULT).min(DEADLINE_MAX)
+}
+
+/// A reply with its permit. `net/auth.rs` holds that until the reply has been sent.
+fn respond<T>(reply: T, permit: Option<ReplyPermit>) -> Response<T> {
+    let mut response = Response::new(reply);
+    if let Some(permit) = permit {
+        response.extensions_mut().insert(permit);
+    }
+    response
 }
 
 /// Whether the caller may do what only operators may. Without admission control, any caller may.

@@ -36,9 +36,10 @@ impl Store {
             let end = rows::first_row(range.end());
             let mut from = rows::first_row(range.start()).max(rows::after(&last));
             while from < end {
-                let (found, read_upto) = self.next_rows(&from, &end)?;
+                let (found, read_upto) = self.next_rows(&from, &end, self.config.part_bytes)?;
                 from = read_upto;
                 for (row, found) in found {
+                    let Some(found) = found else { continue };
                     let shard = found.shard.or(Some(shard));
                     rows::encode_copied(&row, &StoredValue { shard, ..found }, &mut copied);
                     last = row;
@@ -49,27 +50,6 @@ impl Store {
             }
         }
         Ok(CopiedRows { rows: copied.freeze(), last, is_last: true })
-    }
-
-    /// Some rows from `from` on, and the key up to which there are no others.
-    fn next_rows(
-        &self,
-        from: &Bytes,
-        end: &Bytes,
-    ) -> Result<(Vec<(Bytes, StoredValue)>, Bytes), StoreError> {
-        let stored = self.engine.scan(from..end, self.config.part_bytes)?;
-        let upto = stored.last().map_or_else(|| end.clone(), |(row, _)| rows::after(row));
-        let mut found = std::collections::BTreeMap::new();
-        for (row, value) in stored {
-            let value = rows::decode_row(&row, value)?;
-            found.insert(row, value);
-        }
-        for table in self.frozen.iter().chain([&self.active]) {
-            found.retain(|row, _| !table.hides(row));
-            let recent = table.rows().range(from.clone()..upto.clone());
-            found.extend(recent.map(|(row, found)| (row.clone(), found.clone())));
-        }
-        Ok((found.into_iter().collect(), upto))
     }
 }
 

@@ -2,19 +2,27 @@
 //!
 //! The number of tombstones is limited. Which ones are kept depends only on the log. A tombstone is
 //! removed together with its row, unless the row was written again since.
+//!
+//! The rows of a slot that has moved away are *stale*. A batch that removed all of them would keep
+//! the disk from the log for seconds. So each checkpoint removes a part, and the position lists the
+//! slots that are left.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_core::Offset;
+use kv_core::{Offset, Slot, SlotRange};
 
-use super::memtable::MemTable;
+use super::memtable::{MemTable, is_in};
 use super::rows::{
     self, Position, TOMBSTONES, TOMBSTONES_END, decode_tombstone, encode_row, tombstone_key,
 };
 use super::{SCAN_BYTES, StoreError};
 use crate::engine::{Change, Engine};
+
+/// Size in bytes of the stale rows that one checkpoint removes, apart from those of slots that have
+/// new rows.
+const STALE_BYTES: usize = 2 * 1024 * 1024;
 
 /// A running checkpoint.
 pub struct Flush {
@@ -31,7 +39,7 @@ impl Flush {
     /// If the engine fails. The node must stop then.
     pub fn run(self) -> Result<Position, StoreError> {
         let mut position = self.position.clone();
-        let rows = self.changes.rows();
+        let rows: Vec<_> = self.changes.rows().collect();
         let mut tombstones = BTreeMap::new();
         for (row, found) in rows.iter().filter(|(_, found)| found.value.is_none()) {
             let key = tombstone_key(found.version.offset, row);
@@ -41,7 +49,7 @@ impl Flush {
         let mut changes = Vec::with_capacity(rows.len() + tombstones.len() + 1);
         self.remove_cleared(&mut changes, &mut tombstones, &mut position)?;
         changes.extend(
-            rows.iter()
+            rows.into_iter()
                 .map(|(row, found)| Change { key: row.clone(), value: Some(encode_row(found)) }),
         );
         while position.tombstones > self.tombstones_max {
@@ -70,24 +78,33 @@ impl Flush {
         Ok(position)
     }
 
-    /// Removes the rows of the cleared slots from the engine, and their tombstones from the index.
-    /// The engine applies the later of two changes of a key, so new rows are not affected.
+    /// Removes stale rows from the engine, and their tombstones from the index: all of a slot that
+    /// gets new rows, and some of the others. The engine applies the later of two changes of a key,
+    /// so new rows are not affected.
     fn remove_cleared(
         &self,
         changes: &mut Vec<Change>,
         tombstones: &mut BTreeMap<Bytes, Option<Bytes>>,
         position: &mut Position,
     ) -> Result<(), StoreError> {
-        for range in self.changes.cleared() {
-            let end = rows::first_row(range.end());
-            let mut from = rows::first_row(range.start());
+        let stale = SlotRange::joined([&position.stale[..], self.changes.cleared()].concat());
+        let slots = stale.iter().flat_map(|range| range.start()..range.end());
+        let (mut left, mut bytes) = (Vec::new(), 0);
+        for slot in slots.filter_map(Slot::new) {
+            let (mut from, end) = rows::with_prefix(slot, &[]);
+            let is_rewritten = self.changes.range(from.clone()..end.clone()).next().is_some();
             loop {
+                if bytes >= STALE_BYTES && !is_rewritten {
+                    left.push(SlotRange::of(slot));
+                    break;
+                }
                 let stored = self.engine.scan(&from..&end, SCAN_BYTES)?;
                 let Some((last, _)) = stored.last() else {
                     break;
                 };
                 from = rows::after(last);
                 for (row, value) in stored {
+                    bytes += row.len() + value.len();
                     let found = rows::decode_row(&row, value)?;
                     if found.value.is_none() {
                         let key = tombstone_key(found.version.offset, &row);
@@ -98,6 +115,7 @@ impl Flush {
                 }
             }
         }
+        position.stale = SlotRange::joined(left);
         Ok(())
     }
 
@@ -124,7 +142,7 @@ impl Flush {
     fn is_deleted_at(&self, row: &Bytes, offset: Offset) -> Result<bool, StoreError> {
         let found = match self.changes.get(row) {
             Some(found) => Some(found.clone()),
-            None if self.changes.hides(row) => None,
+            None if self.changes.hides(row) || is_in(&self.position.stale, row) => None,
             None => rows::read(self.engine.as_ref(), row)?,
         };
         Ok(found.is_some_and(|found| found.value.is_none() && found.version.offset == offset))

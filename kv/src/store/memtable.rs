@@ -1,6 +1,7 @@
 //! The memtable: rows applied since a checkpoint, in memory, in the order of the engine's keys.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use kv_core::SlotRange;
@@ -15,7 +16,8 @@ const RECORD_OVERHEAD_BYTES: u64 = 32;
 /// Rows applied since a checkpoint.
 #[derive(Clone, Debug, Default)]
 pub(super) struct MemTable {
-    rows: BTreeMap<Bytes, StoredValue>,
+    /// The rows by slot. A search then compares few keys, each of which costs a cache miss.
+    slots: BTreeMap<u16, BTreeMap<Bytes, StoredValue>>,
     /// The slots whose older rows, here and in the engine, were removed.
     cleared: Vec<SlotRange>,
     log_bytes: u64,
@@ -24,7 +26,7 @@ pub(super) struct MemTable {
 
 impl MemTable {
     pub(super) fn get(&self, row: &[u8]) -> Option<&StoredValue> {
-        self.rows.get(row)
+        self.slots.get(&rows::slot(row))?.get(row)
     }
 
     /// Removes all rows of some slots.
@@ -32,8 +34,8 @@ impl MemTable {
         self.log_bytes += RECORD_OVERHEAD_BYTES;
         self.cleared = SlotRange::joined([&self.cleared[..], slots].concat());
         for range in slots {
-            let keys = rows::first_row(range.start())..rows::first_row(range.end());
-            let removed = self.rows.extract_if(keys, |_, _| true);
+            let removed = self.slots.extract_if(range.start()..range.end(), |_, _| true);
+            let removed = removed.flat_map(|(_, rows)| rows);
             let bytes = removed.map(|(row, found)| ROW_OVERHEAD_BYTES + size(&row, &found));
             self.memory_bytes -= bytes.sum::<u64>();
         }
@@ -46,8 +48,7 @@ impl MemTable {
 
     /// Whether a row of an older table or of the engine does not exist any more.
     pub(super) fn hides(&self, row: &[u8]) -> bool {
-        let slot = rows::slot(row);
-        self.cleared.iter().any(|range| (range.start()..range.end()).contains(&slot))
+        is_in(&self.cleared, row)
     }
 
     pub(super) fn set(&mut self, row: Bytes, found: StoredValue) {
@@ -55,7 +56,7 @@ impl MemTable {
         self.log_bytes += RECORD_OVERHEAD_BYTES + bytes;
         self.memory_bytes += ROW_OVERHEAD_BYTES + bytes;
         let key_bytes = row.len();
-        if let Some(before) = self.rows.insert(row, found) {
+        if let Some(before) = self.slots.entry(rows::slot(&row)).or_default().insert(row, found) {
             self.memory_bytes -= ROW_OVERHEAD_BYTES + key_bytes as u64 + value_bytes(&before);
         }
     }
@@ -70,9 +71,22 @@ impl MemTable {
         self.memory_bytes
     }
 
-    pub(super) fn rows(&self) -> &BTreeMap<Bytes, StoredValue> {
-        &self.rows
+    /// All rows, in order.
+    pub(super) fn rows(&self) -> impl Iterator<Item = (&Bytes, &StoredValue)> {
+        self.slots.values().flatten()
     }
+
+    /// The rows in a range that is not reversed, in order.
+    pub(super) fn range(&self, keys: Range<Bytes>) -> impl Iterator<Item = (&Bytes, &StoredValue)> {
+        let slots = self.slots.range(rows::slot(&keys.start)..=rows::slot(&keys.end));
+        slots.flat_map(move |(_, rows)| rows.range(keys.clone()))
+    }
+}
+
+/// Whether a row belongs to one of these slots.
+pub(super) fn is_in(slots: &[SlotRange], row: &[u8]) -> bool {
+    let slot = rows::slot(row);
+    slots.iter().any(|range| (range.start()..range.end()).contains(&slot))
 }
 
 fn size(row: &Bytes, found: &StoredValue) -> u64 {

@@ -21,7 +21,7 @@ use std::ops::Range;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use kv_core::limits::ROWS_BYTES_MAX;
 use kv_core::migration::SlotTable;
-use kv_core::{Epoch, LogEpochs, Offset, SLOT_COUNT, ShardId, Version, slot_of};
+use kv_core::{Epoch, LogEpochs, Offset, SLOT_COUNT, ShardId, Slot, SlotRange, Version, slot_of};
 
 use super::{Applied, SCAN_BYTES, StoreError, StoredValue};
 use crate::engine::{Engine, EngineError, Pair};
@@ -41,6 +41,8 @@ pub(super) const TOMBSTONES_END: &[u8] = b"u";
 const FORMAT: u8 = 1;
 /// A position with the states of slots before the content of format 1.
 const FORMAT_WITH_SLOTS: u8 = 2;
+/// A position with its stale slots before the content of format 1 or 2.
+const FORMAT_WITH_STALE: u8 = 3;
 /// Size in bytes of a row's key without the client's key.
 const ROW_HEAD_BYTES: usize = 3;
 /// Size in bytes of a row without the client's value.
@@ -61,6 +63,8 @@ pub struct Position {
     pub tombstones: u64,
     /// The states of the slots by that log.
     pub slots: SlotTable,
+    /// The slots whose rows do not exist any more, although the engine may still have some.
+    pub stale: Vec<SlotRange>,
 }
 
 impl Position {
@@ -73,11 +77,11 @@ impl Position {
     pub(super) fn encode(&self) -> Bytes {
         let runs = wal::encode_runs(&self.names);
         let mut bytes = BytesMut::with_capacity(POSITION_HEAD_BYTES + runs.len() + 8);
+        if !self.stale.is_empty() {
+            put_section(&mut bytes, FORMAT_WITH_STALE, &self.stale);
+        }
         if !self.slots.is_empty() {
-            let slots = serde_json::to_vec(&self.slots).expect("numbers are JSON");
-            bytes.put_u8(FORMAT_WITH_SLOTS);
-            bytes.put_u32_le(slots.len() as u32);
-            bytes.put_slice(&slots);
+            put_section(&mut bytes, FORMAT_WITH_SLOTS, &self.slots);
         }
         bytes.put_u8(FORMAT);
         bytes.put_u32_le(self.chain);
@@ -91,12 +95,8 @@ impl Position {
     /// Decodes a position; `None` if it is malformed. Never panics, and the size of `bytes` bounds
     /// the allocation.
     pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let mut slots = SlotTable::default();
-        if bytes.first() == Some(&FORMAT_WITH_SLOTS) {
-            bytes.advance(1);
-            let length = usize::try_from(bytes.try_get_u32_le().ok()?).ok()?;
-            slots = serde_json::from_slice(bytes.split_off(..length)?).ok()?;
-        }
+        let stale = take_section(&mut bytes, FORMAT_WITH_STALE)?;
+        let slots = take_section(&mut bytes, FORMAT_WITH_SLOTS)?;
         let format = bytes.try_get_u8().ok()?;
         let chain = bytes.try_get_u32_le().ok()?;
         let tombstones = bytes.try_get_u64_le().ok()?;
@@ -108,8 +108,29 @@ impl Position {
         if format != FORMAT || !is_whole || last == u64::MAX {
             return None;
         }
-        Some(Self { names: wal::decode_runs(runs, Offset(last))?, chain, tombstones, slots })
+        Some(Self { names: wal::decode_runs(runs, Offset(last))?, chain, tombstones, slots, stale })
     }
+}
+
+/// Appends a section of a position: its format, its length (u32), and JSON.
+fn put_section(bytes: &mut BytesMut, format: u8, content: &impl serde::Serialize) {
+    let json = serde_json::to_vec(content).expect("numbers are JSON");
+    bytes.put_u8(format);
+    bytes.put_u32_le(json.len() as u32);
+    bytes.put_slice(&json);
+}
+
+/// Takes the section of a format. It is empty if another one follows.
+fn take_section<T: Default + serde::de::DeserializeOwned>(
+    bytes: &mut &[u8],
+    format: u8,
+) -> Option<T> {
+    if bytes.first() != Some(&format) {
+        return Some(T::default());
+    }
+    bytes.advance(1);
+    let length = usize::try_from(bytes.try_get_u32_le().ok()?).ok()?;
+    serde_json::from_slice(bytes.split_off(..length)?).ok()
 }
 
 /// Reads the row with this key from an engine.
@@ -140,6 +161,14 @@ pub(super) fn first_row(slot: u16) -> Bytes {
     row.put_slice(ROWS);
     row.put_u16(slot);
     row.freeze()
+}
+
+/// The bounds in the engine of the rows of a slot whose keys have a prefix.
+pub(super) fn with_prefix(slot: Slot, prefix: &[u8]) -> (Bytes, Bytes) {
+    let start = [&first_row(slot.number())[..], prefix].concat();
+    let last = start.iter().rposition(|byte| *byte < u8::MAX).expect("a row begins with a letter");
+    let end = [&start[..last], &[start[last] + 1]].concat();
+    (start.into(), end.into())
 }
 
 /// The slot of a row.

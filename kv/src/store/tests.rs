@@ -7,6 +7,7 @@ use kv_core::{Epoch, Offset};
 use proptest::prelude::*;
 
 mod copies;
+mod scans;
 
 use super::*;
 use crate::fs::memory::MemoryFileSystem;
@@ -430,7 +431,8 @@ proptest! {
         if chain % 2 == 1 {
             slots.apply(Epoch(2), &copies::change(0, 9, SlotChange::Freeze, Bytes::new()));
         }
-        let position = Position { names, chain, tombstones, slots };
+        let stale = Vec::from_iter(kv_core::SlotRange::new(3, (chain % 7) as u16));
+        let position = Position { names, chain, tombstones, slots, stale };
         prop_assert_eq!(Position::decode(&position.encode()), Some(position));
     }
 

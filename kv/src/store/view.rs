@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
-use super::memtable::MemTable;
+use kv_core::SlotRange;
+
+use super::memtable::{MemTable, is_in};
 use super::{StoreError, StoredValue, rows};
 use crate::engine::Engine;
 
@@ -19,6 +21,8 @@ pub struct View {
     /// hide those in the engine.
     pub(super) frozen: Option<Arc<MemTable>>,
     pub(super) active: Arc<MemTable>,
+    /// The slots whose rows in the engine do not count.
+    pub(super) stale: Vec<SlotRange>,
     pub(super) changes: Arc<AtomicU64>,
     pub(super) at_change: u64,
 }
@@ -77,6 +81,7 @@ impl View {
                 }
                 match recent.next_if(|(key, _)| **key == row) {
                     Some((key, found)) => read(rows::user_key(key), found),
+                    None if is_in(&self.stale, &row) => {}
                     None if memtables().any(|table| table.hides(&row)) => {}
                     None => {
                         let found = rows::decode_row(&row, value)?;

@@ -6,8 +6,8 @@ use kv_core::{Outcome, Slot};
 
 use super::request::{
     delete_from_proto, delete_to_proto, get_from_proto, get_to_proto, read_reply_from_proto,
-    read_reply_to_proto, set_from_proto, set_to_proto, write_reply_from_proto,
-    write_reply_to_proto,
+    read_reply_to_proto, set_from_proto, set_to_proto, write_if_from_proto, write_if_to_proto,
+    write_reply_from_proto, write_reply_to_proto,
 };
 use super::{WireError, proto};
 use crate::handle::NodeHandle;
@@ -17,6 +17,9 @@ type ProtoRequest = proto::pipeline_request::Request;
 type ProtoReply = proto::pipeline_reply::Reply;
 
 /// Encodes a request for a stream. The sender sets its number.
+///
+/// # Panics
+/// If it is a scan, whose pages would delay the other replies.
 #[must_use]
 pub fn pipeline_request_to_proto(request: Request, deadline: Duration) -> proto::PipelineRequest {
     let request = match request {
@@ -25,6 +28,10 @@ pub fn pipeline_request_to_proto(request: Request, deadline: Duration) -> proto:
         }
         Request::Set { key, value } => ProtoRequest::Set(set_to_proto(key, value, deadline)),
         Request::Delete { key } => ProtoRequest::Delete(delete_to_proto(key, deadline)),
+        Request::WriteIf { key, value, condition } => {
+            ProtoRequest::WriteIf(write_if_to_proto(key, value, condition, deadline))
+        }
+        Request::Scan(_) => unreachable!("a scan is a call of its own"),
     };
     proto::PipelineRequest { number: 0, request: Some(request) }
 }
@@ -40,6 +47,7 @@ pub fn pipeline_request_from_proto(
         ProtoRequest::Get(get) => get_from_proto(get),
         ProtoRequest::Set(set) => set_from_proto(set),
         ProtoRequest::Delete(delete) => delete_from_proto(delete),
+        ProtoRequest::WriteIf(write) => write_if_from_proto(write),
     }
 }
 

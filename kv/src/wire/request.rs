@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_core::{Epoch, Level, NodeId, Outcome, Refusal, ShardId, Slot, Version};
+use kv_core::{Condition, Epoch, Etag, Level, NodeId, Outcome, Refusal, ShardId, Slot, Version};
 
 use super::{WireError, check_key, check_value, epoch, own, proto, version, version_to_proto};
 use crate::handle::NodeHandle;
-use crate::request::{Reply, Request};
+use crate::request::{Reply, ReplyKind, Request};
 
 type ReadResult = proto::read_reply::Result;
 type WriteResult = proto::write_reply::Result;
 type RefusalKind = proto::refusal::Kind;
+type Write = proto::write_if_request::Write;
 
 /// Encodes a read.
 #[must_use]
@@ -45,13 +46,7 @@ pub fn get_from_proto(
     request: proto::GetRequest,
 ) -> Result<(Request, Option<Duration>), WireError> {
     check_key(&request.key)?;
-    let level = match proto::Level::try_from(request.level) {
-        Ok(proto::Level::Local) => Level::Local,
-        Ok(proto::Level::Unspecified | proto::Level::Lease) => Level::Lease,
-        Ok(proto::Level::Quorum) => Level::Quorum,
-        Ok(proto::Level::Replica) => Level::Replica,
-        Err(_) => return Err(WireError::Missing("level")),
-    };
+    let level = level_from_proto(request.level)?;
     let token = match request.token {
         Some(token) => Some(version("token", Some(token))?),
         None => None,
@@ -60,6 +55,16 @@ pub fn get_from_proto(
     let get =
         Request::Get { key: request.key, level, token, since: epoch("since", request.since)? };
     Ok((get, request_deadline))
+}
+
+pub(super) fn level_from_proto(level: i32) -> Result<Level, WireError> {
+    match proto::Level::try_from(level) {
+        Ok(proto::Level::Local) => Ok(Level::Local),
+        Ok(proto::Level::Unspecified | proto::Level::Lease) => Ok(Level::Lease),
+        Ok(proto::Level::Quorum) => Ok(Level::Quorum),
+        Ok(proto::Level::Replica) => Ok(Level::Replica),
+        Err(_) => Err(WireError::Missing("level")),
+    }
 }
 
 /// Encodes a set.
@@ -101,6 +106,95 @@ pub fn delete_from_proto(
     Ok((Request::Delete { key }, deadline))
 }
 
+/// Encodes a conditional set, or without a value a conditional delete.
+#[must_use]
+pub fn write_if_to_proto(
+    key: Bytes,
+    value: Option<Bytes>,
+    condition: Condition,
+    deadline: Duration,
+) -> proto::WriteIfRequest {
+    let mut encoded = proto::Condition::default();
+    match condition {
+        Condition::Absent => encoded.absent = true,
+        Condition::Exists => encoded.exists = true,
+        Condition::Version(etag) => encoded.version = Some(etag.to_string()),
+        Condition::OtherVersion(etag) => encoded.other_version = Some(etag.to_string()),
+        Condition::Value(value) => encoded.value = Some(value),
+    }
+    let write = match value {
+        Some(value) => Write::Set(set_to_proto(key, value, deadline)),
+        None => Write::Delete(delete_to_proto(key, deadline)),
+    };
+    proto::WriteIfRequest { condition: Some(encoded), write: Some(write) }
+}
+
+/// Decodes a conditional write and its time limit.
+///
+/// # Errors
+/// Names the field that is missing, malformed or beyond the limits.
+pub fn write_if_from_proto(
+    request: proto::WriteIfRequest,
+) -> Result<(Request, Option<Duration>), WireError> {
+    let proto::Condition { absent, exists, version, other_version, value } =
+        request.condition.unwrap_or_default();
+    value.as_deref().map_or(Ok(()), check_value)?;
+    let stated = [
+        absent.then_some(Condition::Absent),
+        exists.then_some(Condition::Exists),
+        version.map(|text| text.parse()).transpose()?.map(Condition::Version),
+        other_version.map(|text| text.parse()).transpose()?.map(Condition::OtherVersion),
+        value.map(Condition::Value),
+    ];
+    let count = stated.iter().flatten().count();
+    let condition = stated.into_iter().flatten().next().filter(|_| count == 1);
+    let condition = condition.ok_or(WireError::Conditions(count))?;
+    let (write, deadline) = match request.write.ok_or(WireError::Missing("write"))? {
+        Write::Set(set) => set_from_proto(set)?,
+        Write::Delete(delete) => delete_from_proto(delete)?,
+    };
+    let (key, value) = (write.key().clone(), write.value().cloned());
+    Ok((Request::WriteIf { key, value, condition }, deadline))
+}
+
+fn etag_to_proto(etag: Option<Etag>) -> String {
+    etag.map_or_else(String::new, |etag| etag.to_string())
+}
+
+fn etag_from_proto(text: &str) -> Result<Option<Etag>, WireError> {
+    Ok((!text.is_empty()).then(|| text.parse()).transpose()?)
+}
+
+fn value_to_proto(reply: Reply) -> proto::Value {
+    proto::Value {
+        value: reply.value,
+        version: reply.version.map(version_to_proto),
+        token: Some(version_to_proto(reply.token)),
+        shard: reply.shard.0,
+        version_shard: (reply.version_shard != reply.shard).then_some(reply.version_shard.0),
+        since: reply.since.0,
+        etag: etag_to_proto(reply.etag),
+    }
+}
+
+fn value_from_proto(read: proto::Value, kind: ReplyKind, node: u64) -> Result<Reply, WireError> {
+    if let Some(value) = &read.value {
+        check_value(value)?;
+    }
+    let found = read.version.map(|found| version("version", Some(found)));
+    Ok(Reply {
+        kind,
+        etag: etag_from_proto(&read.etag)?,
+        value: read.value,
+        version: found.transpose()?,
+        token: version("token", read.token)?,
+        shard: ShardId(read.shard),
+        version_shard: ShardId(read.version_shard.unwrap_or(read.shard)),
+        since: epoch("since", read.since)?,
+        node: NodeId(node),
+    })
+}
+
 /// Encodes the outcome that a read has at a node.
 #[must_use]
 pub fn read_reply_to_proto(
@@ -110,14 +204,7 @@ pub fn read_reply_to_proto(
 ) -> proto::ReadReply {
     let refused = |refusal| ReadResult::Refusal(refusal_to_proto(node, slot, refusal));
     let result = match outcome {
-        Outcome::Ok(reply) => ReadResult::Value(proto::Value {
-            value: reply.value,
-            version: reply.version.map(version_to_proto),
-            token: Some(version_to_proto(reply.token)),
-            shard: reply.shard.0,
-            version_shard: (reply.version_shard != reply.shard).then_some(reply.version_shard.0),
-            since: reply.since.0,
-        }),
+        Outcome::Ok(reply) => ReadResult::Value(value_to_proto(reply)),
         Outcome::Fail(refusal) => refused(refusal),
         Outcome::Info(()) => refused(Refusal::NotReady), // A read has no effect.
     };
@@ -131,19 +218,7 @@ pub fn read_reply_to_proto(
 pub fn read_reply_from_proto(reply: proto::ReadReply) -> Result<Outcome<Reply>, WireError> {
     match reply.result.ok_or(WireError::Missing("result"))? {
         ReadResult::Value(read) => {
-            if let Some(value) = &read.value {
-                check_value(value)?;
-            }
-            let found = read.version.map(|found| version("version", Some(found)));
-            Ok(Outcome::Ok(Reply {
-                value: read.value,
-                version: found.transpose()?,
-                token: version("token", read.token)?,
-                shard: ShardId(read.shard),
-                version_shard: ShardId(read.version_shard.unwrap_or(read.shard)),
-                since: epoch("since", read.since)?,
-                node: NodeId(reply.node),
-            }))
+            value_from_proto(read, ReplyKind::Key, reply.node).map(Outcome::Ok)
         }
         ReadResult::Refusal(refusal) => refusal_from_proto(&refusal).map(Outcome::Fail),
     }
@@ -157,10 +232,14 @@ pub fn write_reply_to_proto(
     outcome: Outcome<Reply>,
 ) -> proto::WriteReply {
     let result = match outcome {
+        Outcome::Ok(reply) if reply.kind == ReplyKind::Mismatch => {
+            WriteResult::Mismatch(value_to_proto(reply))
+        }
         Outcome::Ok(reply) => WriteResult::Written(proto::Written {
             version: Some(version_to_proto(reply.token)),
             shard: reply.shard.0,
             since: reply.since.0,
+            etag: etag_to_proto(reply.etag),
         }),
         Outcome::Fail(refusal) => WriteResult::Refusal(refusal_to_proto(node, slot, refusal)),
         Outcome::Info(()) => WriteResult::Unknown(proto::Unknown {}),
@@ -174,12 +253,18 @@ pub fn write_reply_to_proto(
 /// Names the field that is missing or exceeds the limits.
 pub fn write_reply_from_proto(reply: proto::WriteReply) -> Result<Outcome<Reply>, WireError> {
     match reply.result.ok_or(WireError::Missing("result"))? {
-        WriteResult::Written(written) => Ok(Outcome::Ok(Reply::written(
-            version("version", written.version)?,
-            ShardId(written.shard),
-            epoch("since", written.since)?,
-            NodeId(reply.node),
-        ))),
+        WriteResult::Written(written) => Ok(Outcome::Ok(Reply {
+            etag: etag_from_proto(&written.etag)?,
+            ..Reply::written(
+                version("version", written.version)?,
+                ShardId(written.shard),
+                epoch("since", written.since)?,
+                NodeId(reply.node),
+            )
+        })),
+        WriteResult::Mismatch(present) => {
+            value_from_proto(present, ReplyKind::Mismatch, reply.node).map(Outcome::Ok)
+        }
         WriteResult::Refusal(refusal) => refusal_from_proto(&refusal).map(Outcome::Fail),
         WriteResult::Unknown(proto::Unknown {}) => Ok(Outcome::Info(())),
     }
@@ -187,7 +272,7 @@ pub fn write_reply_from_proto(reply: proto::WriteReply) -> Result<Outcome<Reply>
 
 /// Encodes a refusal. A redirect also contains what the node knows about the slot, so that a client
 /// need not look it up.
-fn refusal_to_proto(node: &NodeHandle, slot: Slot, refusal: Refusal) -> proto::Refusal {
+pub(super) fn refusal_to_proto(node: &NodeHandle, slot: Slot, refusal: Refusal) -> proto::Refusal {
     let reason = match refusal {
         Refusal::NotWriter(writer) => {
             let cluster = node.cluster.borrow();
@@ -210,7 +295,7 @@ fn refusal_to_proto(node: &NodeHandle, slot: Slot, refusal: Refusal) -> proto::R
     proto::Refusal { kind: Some(RefusalKind::Reason(reason.into())) }
 }
 
-fn refusal_from_proto(refusal: &proto::Refusal) -> Result<Refusal, WireError> {
+pub(super) fn refusal_from_proto(refusal: &proto::Refusal) -> Result<Refusal, WireError> {
     let reason = match refusal.kind.as_ref().ok_or(WireError::Missing("kind"))? {
         RefusalKind::Moved(moved) => return Ok(Refusal::NotWriter(moved.writer.map(NodeId))),
         RefusalKind::Reason(reason) => proto::Reason::try_from(*reason),
@@ -227,10 +312,10 @@ fn refusal_from_proto(refusal: &proto::Refusal) -> Result<Refusal, WireError> {
 }
 
 /// Returns whole milliseconds, at least one: with 0, the node would choose the limit.
-fn deadline_to_proto(deadline: Duration) -> u64 {
+pub(super) fn deadline_to_proto(deadline: Duration) -> u64 {
     u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX).max(1)
 }
 
-fn deadline_from_proto(deadline_ms: u64) -> Option<Duration> {
+pub(super) fn deadline_from_proto(deadline_ms: u64) -> Option<Duration> {
     (deadline_ms > 0).then(|| Duration::from_millis(deadline_ms))
 }

@@ -178,6 +178,8 @@ fn any_read_outcome() -> impl Strategy<Value = Outcome<Reply>> {
     let value = (option::of(any_value()), option::of(any_version()), any_version(), any::<u64>());
     let value = value.prop_map(|(value, version, token, shard)| {
         Outcome::Ok(Reply {
+            kind: crate::request::ReplyKind::Key,
+            etag: version.map(|version| kv_core::Etag { cluster: shard, version }),
             value,
             version,
             token,

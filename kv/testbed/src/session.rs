@@ -5,12 +5,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv::client::Client;
-use kv::error::Outcome;
+use kv::error::{ClientError, Outcome};
 use kv::request::Reply;
-use kv_core::{Level, slot_of};
+use kv::scan::{Row, Scan};
+use kv_core::{Condition, Etag, Level, slot_of};
 use serde::Serialize;
 
 use crate::number;
+
+/// The most rows of a page of a scan.
+const PAGE_ROWS: u32 = 5;
 
 /// An operation on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +25,10 @@ pub enum Operation {
     Write(i64),
     /// Removes it.
     Delete,
+    /// Sets it to the second number if it has the first, or if it has no value.
+    Cas(Option<i64>, i64),
+    /// Returns all keys that begin with it, and their values.
+    Scan(Level),
 }
 
 /// Result of an operation. Its fields are those of a client's reply (`docs/systems.md`).
@@ -34,6 +42,9 @@ pub struct Answer {
     pub is_unknown: bool,
     /// Value that a read returned.
     pub value: Option<i64>,
+    /// Keys and values that a scan returned.
+    #[serde(skip)]
+    pub rows: Option<Vec<(String, i64)>>,
     /// Epoch and offset of the entry that wrote the value.
     pub version: Option<(u64, u64)>,
     /// Shard whose log has that version, if the key has moved since.
@@ -57,6 +68,9 @@ pub struct Session {
     value_bytes: usize,
     /// The bytes of each key that was used.
     keys: BTreeMap<String, Bytes>,
+    /// The last value that was read or written, with its version.
+    seen: Option<(i64, Etag)>,
+    deadline: Duration,
 }
 
 impl Session {
@@ -66,7 +80,7 @@ impl Session {
     pub fn new(base: &Client, seed: u64, deadline: Duration, value_bytes: usize) -> Self {
         let mut client = base.new_session(seed);
         client.set_timeout(deadline);
-        Self { client, value_bytes, keys: BTreeMap::new() }
+        Self { client, value_bytes, keys: BTreeMap::new(), seen: None, deadline }
     }
 
     /// Checks that the session token of a reply is not older than the one that the client had, and
@@ -105,13 +119,59 @@ impl Session {
                 client.set(key.clone(), text(value, self.value_bytes).into()).await
             }
             Operation::Delete => client.delete(key.clone()).await,
+            Operation::Cas(from, to) => {
+                // A run writes each value once, so its version stands for it. Both are used.
+                let seen = self.seen.filter(|(value, _)| Some(*value) == from && to % 2 == 0);
+                let condition = match (from, seen) {
+                    (None, _) => Condition::Absent,
+                    (_, Some((_, etag))) => Condition::Version(etag),
+                    (Some(from), None) => Condition::Value(text(from, self.value_bytes).into()),
+                };
+                client.set_if(key.clone(), text(to, self.value_bytes).into(), condition).await
+            }
+            Operation::Scan(level) => return self.scan(key, level).await,
         };
+        if let Outcome::Ok(reply) = &outcome {
+            let value = match operation {
+                Operation::Write(value) | Operation::Cas(_, value) => Some(value),
+                _ => reply.value.as_deref().map(integer),
+            };
+            self.seen = value.zip(reply.etag);
+        }
         let had = |reply: &Reply| had.filter(|_| owner == Some(reply.shard));
         let checked = match &outcome {
             Outcome::Ok(reply) => self.check_token(&key, reply, had(reply)),
             Outcome::Fail(_) | Outcome::Info(_) => Ok(()),
         };
         Answer { violation: checked.err(), ..Answer::new(&key, outcome) }
+    }
+
+    /// Reads all pages of a scan. They are small, so that much can happen between them.
+    async fn scan(&mut self, prefix: Bytes, level: Level) -> Answer {
+        let mut scan = Scan { prefix, values: true, limit: PAGE_ROWS, level, cursor: None };
+        let mut rows = Vec::new();
+        let pages = async {
+            loop {
+                let page = self.client.scan(&scan).await.map_err(|error| error.to_string())?;
+                rows.extend(page.rows);
+                scan.cursor = page.cursor;
+                if scan.cursor.is_none() {
+                    return Ok(());
+                }
+            }
+        };
+        let ended = tokio::time::timeout(self.deadline, pages).await;
+        if let Err(error) = ended.unwrap_or_else(|_| Err("the scan took too long".to_owned())) {
+            return Answer { error: Some(error), ..Answer::default() };
+        }
+        let is_ordered =
+            rows.is_sorted_by(|a, b| (slot_of(&a.key), &a.key) < (slot_of(&b.key), &b.key));
+        let is_valid = is_ordered && rows.iter().all(|row| row.key.starts_with(&scan.prefix));
+        let violation = "scans a key twice, out of order, or without the prefix";
+        let row = |row: &Row| (key_name(&row.key), row.value.as_deref().map_or(-1, integer));
+        let (rows, violation) =
+            (Some(rows.iter().map(row).collect()), (!is_valid).then(|| violation.to_owned()));
+        Answer { rows, violation, ..Answer::default() }
     }
 }
 
@@ -132,6 +192,10 @@ impl Answer {
                 node: Some(reply.node.0),
                 ..plain
             },
+            Outcome::Fail(ClientError::Mismatch(present)) => {
+                let error = Some("the key has another value".to_owned());
+                Self { error, ..Self::new(key, Outcome::Ok(*present)) }
+            }
             Outcome::Fail(why) => Self { error: Some(why.to_string()), ..plain },
             Outcome::Info(why) => Self { error: Some(why.to_string()), is_unknown: true, ..plain },
         }
@@ -149,6 +213,16 @@ pub fn key_bytes(name: &str) -> Vec<u8> {
     let with_end = |end: u32| [start.as_bytes(), b"\0\xff\n\x80", &end.to_le_bytes()].concat();
     let bytes = (0..=u32::MAX).map(with_end).find(|key| slot_of(key) == slot);
     bytes.expect("four bytes can give any checksum")
+}
+
+/// The reverse of [`key_bytes`].
+fn key_name(key: &[u8]) -> String {
+    match key.split_last_chunk::<8>() {
+        Some((start, end)) if end.starts_with(b"\0\xff") => {
+            format!("{}longlong", String::from_utf8_lossy(start))
+        }
+        _ => String::from_utf8_lossy(key).into_owned(),
+    }
 }
 
 /// The stored value for a number. The first one is empty, and some are long.
@@ -180,5 +254,6 @@ mod tests {
         let name = format!("k7-{}", "long".repeat(20));
         assert_eq!(slot_of(&key_bytes(&name)), slot_of(name.as_bytes()));
         assert!(String::from_utf8(key_bytes(&name)).is_err());
+        assert_eq!(key_name(&key_bytes(&name)), name);
     }
 }

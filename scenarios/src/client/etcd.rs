@@ -85,8 +85,11 @@ impl Connection for Etcd {
                 )));
             }
             Request::Cas { key, from, to } => {
-                let mut compare = pair(key, &from);
-                (compare["target"], compare["result"]) = ("VALUE".into(), "EQUAL".into());
+                let (mut compare, target) = match from.as_str() {
+                    "" => (json!({ "key": encoded(key), "version": 0 }), "VERSION"),
+                    from => (pair(key, from), "VALUE"),
+                };
+                (compare["target"], compare["result"]) = (target.into(), "EQUAL".into());
                 let body =
                     json!({ "compare": [compare], "success": [{ "request_put": pair(key, &to) }] });
                 return Ok(swapped(self.call(config, "txn", body).await?["succeeded"] == true));

@@ -196,6 +196,14 @@ fn completion(invocation: &Invocation, reply: Reply) -> Result<Completion, Strin
                 reply.value.filter(|it| it.as_list().is_some_and(|it| it.iter().all(is_number)));
             (EventKind::Ok, value.ok_or("`value` must be the list of the integers in the set")?)
         }
+        (None, Function::Scan) => {
+            let is_row = |row: &Value| {
+                row.as_pair().is_some_and(|(key, it)| key.as_str().is_some() && is_number(it))
+            };
+            let rows =
+                reply.value.filter(|it| it.as_list().is_some_and(|it| it.iter().all(is_row)));
+            (EventKind::Ok, rows.ok_or("`value` must be a list of [key, integer]")?)
+        }
         (None, Function::Txn) => {
             let steps = reply.txn.filter(|steps| answers(&invocation.value, steps));
             (

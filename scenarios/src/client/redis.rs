@@ -11,7 +11,7 @@ use crate::cluster::Completion;
 
 /// Key of the set.
 const SET: &str = "set";
-const CAS: &str = "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end redis.call('SET', KEYS[1], ARGV[2]) return 1";
+const CAS: &str = "if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return 0 end redis.call('SET', KEYS[1], ARGV[2]) return 1";
 /// Errors with which a server refuses a command before it runs it.
 const REFUSALS: [&str; 6] = ["READONLY", "NOREPLICAS", "LOADING", "MASTERDOWN", "MISCONF", "OOM"];
 

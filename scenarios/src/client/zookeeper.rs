@@ -86,6 +86,13 @@ impl Connection for ZooKeeper {
                     names.iter().map(|it| value(it.as_bytes())).collect::<checker::Value>(),
                 ));
             }
+            Request::Cas { key, from, to } if from.is_empty() => {
+                let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
+                match self.0.create(&path(key), to.as_bytes(), &options).await {
+                    Err(Error::NodeExists) => return Ok(swapped(false)),
+                    created => drop(created?),
+                }
+            }
             Request::Cas { key, from, to } => {
                 let found =
                     self.read(&path(key)).await?.filter(|(data, _)| data == from.as_bytes());

@@ -42,7 +42,7 @@ pub(super) fn check(
         let mut outcomes: BTreeMap<(u32, String), Vec<EventKind>> = BTreeMap::new();
         for event in completions
             .filter(is_during)
-            .filter(|it| &*it.f != "cas")
+            .filter(|it| !matches!(&*it.f, "cas" | "scan"))
             .filter(|it| rules.is_promised(scenario, fault, it))
         {
             let shard = event.key.as_deref().and_then(|key| record.shard_of(key)).unwrap_or(0);

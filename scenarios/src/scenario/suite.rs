@@ -119,6 +119,8 @@ const KV: &[(&str, &str)] = suite!["kv":
 "reshard-bad-network",
 "reshard-members",
 "reshard-and-return",
+"counter",
+"scans",
 "reshard-under-faults",
 "members-behind",
 "members-unanswered",

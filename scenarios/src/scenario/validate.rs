@@ -169,6 +169,7 @@ impl WorkloadKind {
         match self {
             Self::Register => (!has(Function::Write)).then_some("read and write"),
             Self::Set => (!has(Function::Add) && !has(Function::Write)).then_some("read and add"),
+            Self::Counter => (!has(Function::Cas)).then_some("read and cas"),
             Self::TxnListAppend | Self::TxnRwRegister => {
                 (!client.has(Function::Txn)).then_some("txn")
             }
@@ -191,7 +192,7 @@ impl Workload {
             keys: 16,
             script: Vec::new(),
             value_bytes: 0,
-            mix: Mix { get: 50, set: 40, delete, cas },
+            mix: Mix { get: 50, set: 40, delete, cas, scan: 0 },
             levels: client.levels.unwrap_or_default(),
             duration: Duration::from_secs(30),
             skip: Duration::ZERO,
@@ -385,13 +386,15 @@ fn limits(written: Spanned<Limits>, scenario: &Scenario) -> Located<Limits> {
 }
 
 fn mix(written: &Spanned<Mix>, client: &Client) -> Located<Mix> {
-    let Mix { get, set, delete, cas } = *written.get_ref();
-    if get == 0 || set == 0 || get.max(set).max(delete).max(cas) > 1000 {
-        let given = format!("get {get}, set {set}, delete {delete}, cas {cas}");
-        let allowed = "get and set of 1 to 1000, delete and cas of 0 to 1000 (a run without reads or writes shows nothing)";
+    let Mix { get, set, delete, cas, scan } = *written.get_ref();
+    if get == 0 || set == 0 || get.max(set).max(delete).max(cas).max(scan) > 1000 {
+        let given = format!("get {get}, set {set}, delete {delete}, cas {cas}, scan {scan}");
+        let allowed = "get and set of 1 to 1000, the others of 0 to 1000 (a run without reads or writes shows nothing)";
         return Err((written.span(), Problem::range("mix", given, allowed)));
     }
-    for (share, function) in [(delete, Function::Delete), (cas, Function::Cas)] {
+    for (share, function) in
+        [(delete, Function::Delete), (cas, Function::Cas), (scan, Function::Scan)]
+    {
         if share > 0 && !client.has(function) {
             let why =
                 format!("has {}, which the system's client has not; remove it", function.name());

@@ -90,9 +90,10 @@ fn operations(text: &mut String, workload: &Workload) -> std::fmt::Result {
         return writeln!(text, "]");
     }
     if workload.kind == WorkloadKind::Register {
-        let super::Mix { get, set, delete, cas } = workload.mix;
-        let cas = if cas > 0 { format!(", cas = {cas}") } else { String::new() };
-        writeln!(text, "mix = {{ get = {get}, set = {set}, delete = {delete}{cas} }}")?;
+        let super::Mix { get, set, delete, cas, scan } = workload.mix;
+        let rare = [("cas", cas), ("scan", scan)].into_iter().filter(|(_, share)| *share > 0);
+        let rare: String = rare.map(|(name, share)| format!(", {name} = {share}")).collect();
+        writeln!(text, "mix = {{ get = {get}, set = {set}, delete = {delete}{rare} }}")?;
         let Levels { lease, quorum, local, replica } = workload.levels;
         if workload.levels != Levels::default() {
             writeln!(

@@ -24,7 +24,8 @@ fn nearest(time: Duration, unit: Duration) -> Duration {
     Duration::from_nanos(u64::try_from(units * unit).unwrap_or(u64::MAX))
 }
 
-/// Converts the operations of a run to a script, with times rounded to a unit.
+/// Converts the operations of a run to a script, with times rounded to a unit. A compare-and-set
+/// becomes a write, and scans are left out.
 pub(super) fn scripted(scenario: &Scenario, result: &RunResult, unit: Duration) -> Scenario {
     let clients = u64::from(scenario.workload.clients);
     let asked = result.history.iter().filter_map(|event| {
@@ -34,7 +35,8 @@ pub(super) fn scripted(scenario: &Scenario, result: &RunResult, unit: Duration) 
             client: u32::try_from(session).ok()?,
             function: [Function::Read, Function::Write, Function::Delete]
                 .into_iter()
-                .find(|it| *it.name() == *event.f)?,
+                .find(|it| *it.name() == *event.f)
+                .or((*event.f == *Function::Cas.name()).then_some(Function::Write))?,
             key: event.key.clone()?,
             level: event.level,
         })

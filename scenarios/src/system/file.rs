@@ -334,7 +334,7 @@ impl Client {
     pub fn has(&self, function: Function) -> bool {
         match (&self.operations, self.builtin) {
             (Some(operations), _) => operations.contains(&function),
-            (None, Some(_)) => function != Function::Txn,
+            (None, Some(_)) => !matches!(function, Function::Txn | Function::Scan),
             (None, None) => matches!(function, Function::Read | Function::Write),
         }
     }
@@ -364,6 +364,8 @@ pub enum Function {
     Delete,
     /// Sets the value of the key if it has a given one.
     Cas,
+    /// Returns the keys that begin with a prefix, and their values.
+    Scan,
     /// Adds an element to the set.
     Add,
     /// Runs a transaction.
@@ -406,6 +408,7 @@ impl Function {
             Self::Write => "write",
             Self::Delete => "delete",
             Self::Cas => "cas",
+            Self::Scan => "scan",
             Self::Add => "add",
             Self::Txn => "txn",
             Self::Echo => "echo",
@@ -426,6 +429,7 @@ impl Function {
         matches!(
             self,
             Self::Read
+                | Self::Scan
                 | Self::FinalRead
                 | Self::Poll
                 | Self::FinalPoll

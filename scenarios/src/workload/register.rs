@@ -1,4 +1,4 @@
-//! The workload `register`: reads, writes, deletes and compare-and-sets of a few keys.
+//! The workload `register`: reads, writes, deletes, compare-and-sets and scans of a few keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,19 +40,27 @@ impl Register {
 
 impl Generator for Register {
     fn next(&mut self, rng: &mut StdRng) -> Invocation {
-        let Mix { get, set, delete, cas } = self.scenario.workload.mix;
+        let Mix { get, set, delete, cas, scan } = self.scenario.workload.mix;
         let cas = if self.seen.is_some() { cas } else { 0 };
         let functions = [
             (get, Function::Read),
             (set, Function::Write),
             (delete, Function::Delete),
             (cas, Function::Cas),
+            (scan, Function::Scan),
         ];
         let function = if self.is_reader { Function::Read } else { *pick(rng, &functions) };
         if let Some((key, from)) = self.seen.take_if(|_| function == Function::Cas) {
             return Invocation::new(function, Some(&key), [from, self.record.next_value()]);
         }
         let key = self.keys[rng.random_range(0..self.keys.len())].clone();
+        if function == Function::Scan {
+            let prefix: String = key.chars().take(rng.random_range(0..=2)).collect();
+            let Levels { lease, quorum, .. } = self.scenario.workload.levels;
+            let levels = [(lease, Level::Lease), (quorum, Level::Quorum)];
+            let level = (lease + quorum > 0).then(|| *pick(rng, &levels));
+            return Invocation { level, ..Invocation::new(function, Some(&prefix), ()) };
+        }
         let shares @ Levels { lease, quorum, local, replica } = self.scenario.workload.levels;
         let levels = [
             (lease, Level::Lease),

@@ -50,6 +50,16 @@ fn our_store_keeps_its_promises_and_its_messages_are_recorded() {
 }
 
 #[test]
+#[ignore = "long, needs servers"]
+fn our_store_counts_and_scans_through_failovers_and_moves() {
+    let _alone = alone();
+    let site = Site::new();
+    site.install("kv");
+    let flags = ["--system", "kv", "--jobs", "2", "--rate-factor", "1"];
+    site.run(&[&["run", "counter", "scans"], &flags[..]].concat()).assert(0, &[]);
+}
+
+#[test]
 #[ignore = "long, needs Docker"]
 fn our_store_keeps_its_promises_in_containers() {
     let program = std::path::Path::new(env!("CARGO_BIN_EXE_splitbrain"));

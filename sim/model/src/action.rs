@@ -36,6 +36,8 @@ pub enum Event {
     Mirrored(Interned<Envelope>),
     /// A client asks for a write of the next value.
     Write,
+    /// A client asks for a write of the next value if the key has this one; 0 stands for none.
+    Cas { expected: u8 },
     /// A client asks for a `quorum` read.
     Read,
     /// The disk syncs everything that the member has requested.
@@ -92,6 +94,12 @@ impl fmt::Display for Action {
             Event::Deliver(..) => Ok(()),
             Event::Mirrored(_) => f.write_str(", and prefers the last of equal logs"),
             Event::Write => write!(f, "a client writes at {node}"),
+            Event::Cas { expected: 0 } => {
+                write!(f, "a client writes at {node} if the key has no value")
+            }
+            Event::Cas { expected } => {
+                write!(f, "a client writes at {node} if the key has the value {expected}")
+            }
             Event::Read => write!(f, "a client begins a quorum read at {node}"),
             Event::Sync => write!(f, "the disk of {node} syncs"),
             Event::LoseSession { writer } => {

@@ -34,11 +34,14 @@ pub struct Budget {
     /// `quorum` reads and `lease` reads that take time. Reads that take no time are checked in
     /// every state.
     pub reads: u8,
+    /// How many of the writes may be compare-and-sets (R37).
+    #[serde(default)]
+    pub conditions: u8,
 }
 
 impl Budget {
     /// All numbers with their names.
-    pub fn named(&self) -> [(&'static str, u8); 9] {
+    pub fn named(&self) -> [(&'static str, u8); 10] {
         [
             ("writes", self.writes),
             ("crashes", self.crashes),
@@ -49,6 +52,7 @@ impl Budget {
             ("retries", self.retries),
             ("slow-syncs", self.slow_syncs),
             ("reads", self.reads),
+            ("conditions", self.conditions),
         ]
     }
 }
@@ -102,6 +106,7 @@ impl Bounds {
             retries: 0,
             slow_syncs: 0,
             reads: 0,
+            conditions: 0,
         },
         reduces: true,
         symmetric: true,

@@ -90,8 +90,17 @@ fn keeps<const PROPERTY: usize>(checked: &CheckedSystem, state: &State) -> bool 
 
 /// One condition for each property, in order.
 const KEEPS: [Condition; Property::ALL.len()] = [
-    keeps::<0>, keeps::<1>, keeps::<2>, keeps::<3>, keeps::<4>, keeps::<5>, keeps::<6>, keeps::<7>,
-    keeps::<8>, keeps::<9>,
+    keeps::<0>,
+    keeps::<1>,
+    keeps::<2>,
+    keeps::<3>,
+    keeps::<4>,
+    keeps::<5>,
+    keeps::<6>,
+    keeps::<7>,
+    keeps::<8>,
+    keeps::<9>,
+    keeps::<10>,
 ];
 
 impl Model for CheckedSystem {

@@ -17,7 +17,9 @@ pub enum Error {
     #[error("--{bound} has no effect without {needs}")]
     Idle { bound: &'static str, needs: &'static str },
     /// Directed runs have no step for an event that may happen within these bounds.
-    #[error("--scenario cannot be used with --replaced-disks: directed runs cannot replace disks")]
+    #[error(
+        "--scenario cannot be used with --replaced-disks or --conditions: directed runs have no such steps"
+    )]
     NotDirectable,
     #[error("cannot write {}: {source}; pass a file in an existing directory", path.display())]
     Write { path: PathBuf, source: io::Error },

@@ -32,12 +32,14 @@ pub enum Property {
     NoPhantom,
     /// R15, R16.
     Linearizable,
+    /// R37.
+    Conditions,
     /// The core's own assertions.
     Assertions,
 }
 
 impl Property {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::OneWriter,
         Self::OneLog,
         Self::CommittedStays,
@@ -47,6 +49,7 @@ impl Property {
         Self::NoLostWrite,
         Self::NoPhantom,
         Self::Linearizable,
+        Self::Conditions,
         Self::Assertions,
     ];
 
@@ -83,6 +86,10 @@ impl Property {
             Self::Linearizable => (
                 "linearizable",
                 "a read at the writer shows every write that was acknowledged before it began",
+            ),
+            Self::Conditions => (
+                "conditions hold",
+                "a compare-and-set follows the value that it expected; a failed one waits for the entry that it saw",
             ),
             Self::Assertions => ("assertions of the core", "the assertions of kv_core hold"),
         }
@@ -139,6 +146,8 @@ pub struct GhostState {
     pub committed: Vec<u8>,
     /// For each waiting `quorum` read, by member and request: the oldest write that it may return.
     pub reads: Vec<(NodeId, u64, Option<Placed>)>,
+    /// For each failed compare-and-set without a reply, by request: the write that it saw.
+    pub compared: Vec<(u64, Placed)>,
 }
 
 kept!(GhostState);

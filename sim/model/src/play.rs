@@ -93,6 +93,7 @@ impl Play {
             retries: BOUND_MAX,
             slow_syncs: BOUND_MAX,
             reads: BOUND_MAX,
+            conditions: bounds.budget.conditions,
         };
         let bounds = Bounds { epochs: BOUND_MAX, symmetric: false, ..bounds.with(budget) };
         bounds.check()?;

@@ -20,8 +20,8 @@ use crate::trace::{Step, Trace};
 
 /// Checks that a trace within these bounds can be written as a scenario file.
 pub fn check(bounds: &Bounds) -> Result<(), Error> {
-    match bounds.budget.replaced_disks {
-        0 => Ok(()),
+    match (bounds.budget.replaced_disks, bounds.budget.conditions) {
+        (0, 0) => Ok(()),
         _ => Err(Error::NotDirectable),
     }
 }
@@ -62,6 +62,7 @@ pub fn guarantee(property: Property) -> Option<&'static str> {
         Property::CommittedStays
         | Property::PromisesStay
         | Property::ToldIsSynced
+        | Property::Conditions
         | Property::Assertions => None,
     }
 }
@@ -115,7 +116,9 @@ fn directed_step(text: &mut String, action: &Action, bad_clocks: bool) {
         Event::Expire => "expire",
         Event::RefreshRecord => "refresh_record",
         Event::Crash => "crash",
-        Event::ReplaceDisk { .. } => unreachable!("directed runs replace no disks"),
+        Event::ReplaceDisk { .. } | Event::Cas { .. } => {
+            unreachable!("directed runs have no such step")
+        }
         Event::Rollback => "rollback",
         Event::Set => "set",
         Event::Release => "release",

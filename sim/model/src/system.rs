@@ -92,6 +92,12 @@ impl System {
                     return None; // Refused.
                 }
             }
+            Event::Cas { expected } => {
+                spend(&mut transition.left.writes)?;
+                spend(&mut transition.left.conditions)?;
+                transition
+                    .compare_and_set(*expected, self.bounds.budget.writes - transition.left.writes);
+            }
             Event::Read => {
                 spend(&mut transition.left.reads)?;
                 let request = READS_FROM + u64::from(transition.left.reads);
@@ -240,6 +246,10 @@ impl System {
             let writes = replica.role_of().is_some();
             if writes && state.left.writes > 0 {
                 add(node, Event::Write);
+            }
+            if writes && state.left.writes > 0 && state.left.conditions > 0 {
+                let written = self.bounds.budget.writes - state.left.writes;
+                (0..=written).for_each(|expected| add(node, Event::Cas { expected }));
             }
             if writes && state.left.rollbacks > 0 {
                 add(node, Event::Rollback);

@@ -7,12 +7,14 @@
 //! delay before the set equals a delay of the message that led to it. The set of a rollback is an
 //! action of its own: the writer may commit in between (R9).
 
+mod conditions;
+
 use std::collections::VecDeque;
 
 use kv_audit::{Checked, Incarnation, chain, check_synced};
 use kv_core::{
-    Body, Effect, Epoch, Event, Input, Level, Message, NodeId, Offset, Outcome, Refusal, SetResult,
-    ShardId, Timer, Version,
+    Body, Effect, Epoch, Event, Input, Level, Message, NodeId, Offset, Outcome, Refusal, RequestId,
+    SetResult, ShardId, Timer, Version,
 };
 
 use crate::action::Sync;
@@ -253,11 +255,7 @@ impl<'a> Transition<'a> {
             Effect::ResetLog(_) | Effect::Fetch { .. } => {
                 unreachable!("the model's logs keep everything")
             }
-            Effect::Read { request, level } => {
-                if level == Level::Quorum {
-                    self.serve_quorum(request.0);
-                }
-            }
+            Effect::Read { request, level } => self.serve(request, level),
             Effect::Reply { request, outcome } => self.reply(request.0, outcome),
             Effect::SetTimer(Timer::Backoff) => {
                 if self.left.retries > 0 && !self.member.backs_off {
@@ -396,11 +394,18 @@ impl<'a> Transition<'a> {
         self.member.applied = upto;
     }
 
-    fn serve_quorum(&mut self, request: u64) {
-        let floor = self.end_read(request);
+    /// Answers a read as the driver does. Only a failed compare-and-set reads at the level `lease`.
+    fn serve(&mut self, request: RequestId, level: Level) {
+        if level == Level::Lease && !self.member.lease {
+            let again = Input::Read { request, level: Level::Quorum, token: None };
+            return self.inputs.extend([Input::Lease(false), again]);
+        }
+        self.check_seen_is_committed(request.0);
+        let floor = self.end_read(request.0);
         let is_missing = |floor: &Placed| !floor.is_in(&self.member.log, self.member.applied);
         if let Some(floor) = floor.filter(is_missing) {
-            self.break_linearizable("quorum", self.node, floor);
+            let level = if level == Level::Quorum { "quorum" } else { "lease" };
+            self.break_linearizable(level, self.node, floor);
         }
     }
 
@@ -411,6 +416,7 @@ impl<'a> Transition<'a> {
             .reads
             .iter()
             .position(|(node, id, _)| (*node, *id) == (self.node, request))?;
+        self.ghost.compared.retain(|(id, _)| *id != request);
         self.ghost.reads.remove(place).2
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use checker::EventKind;
+use checker::{EventKind, Value};
 use kv::error::client_outcome;
 use kv::handle::NodeHandle;
 use kv::request::Request;
@@ -35,19 +35,26 @@ fn operation(invocation: &Invocation) -> (&str, Operation) {
             Operation::Write(invocation.value.as_i64().expect("a value is a number"))
         }
         (Function::Delete, _) => Operation::Delete,
+        (Function::Cas, _) => {
+            let (from, to) = invocation.value.as_pair().expect("a cas has two values");
+            Operation::Cas(from.as_i64(), to.as_i64().expect("a value is a number"))
+        }
+        (Function::Scan, Some(checker::Level::Quorum)) => Operation::Scan(Level::Quorum),
+        (Function::Scan, _) => Operation::Scan(Level::Lease),
         (other, _) => unreachable!("the system file does not list {other:?}"),
     };
     (invocation.key.as_deref().expect("a register has a key"), operation)
 }
 
 fn completion(answer: Answer) -> Completion {
+    let row = |(key, value): (String, i64)| Value::from([Value::from(&*key), value.into()]);
     Completion {
         kind: match (&answer.error, answer.is_unknown) {
             (None, _) => EventKind::Ok,
             (Some(_), false) => EventKind::Fail,
             (Some(_), true) => EventKind::Info,
         },
-        value: answer.value.into(),
+        value: answer.rows.map_or(answer.value.into(), |rows| rows.into_iter().map(row).collect()),
         version: answer.version.map(Into::into),
         version_shard: answer.version_shard,
         token: answer.token.map(Into::into),
@@ -79,6 +86,9 @@ impl Client for DirectClient {
             Operation::Read(level) => Request::Get { key, level, token: None, since: Epoch(0) },
             Operation::Write(value) => Request::Set { key, value: value.to_string().into() },
             Operation::Delete => Request::Delete { key },
+            Operation::Cas(..) | Operation::Scan(_) => {
+                unreachable!("a directed run has no such step")
+            }
         };
         let (outcome, _) = node.request(request, self.deadline).await;
         completion(Answer::new(name.as_bytes(), client_outcome(outcome)))

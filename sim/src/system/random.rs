@@ -180,7 +180,8 @@ fn draw_workload(workload: &mut Workload, rng: &mut StdRng) {
         get: rng.random_range(20..=70),
         set: rng.random_range(20..=70),
         delete: rng.random_range(0..=20),
-        cas: 0,
+        cas: rng.random_range(0..=30),
+        scan: rng.random_range(0..=3),
     };
     workload.levels = Levels {
         lease: rng.random_range(1..=60),

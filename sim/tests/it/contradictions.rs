@@ -197,7 +197,7 @@ fn workloads_that_cannot_do_what_is_asked_are_refused() {
         ("clients = 0", "3: clients is 0; allowed: 1 to 1000"),
         ("keys = 0", "3: keys is 0; allowed: 1 to 10000"),
         ("duration = \"0s\"", "3: duration is 0us; allowed: 1s to 1h"),
-        ("mix = {}", "3: mix is get 0, set 0, delete 0, cas 0; allowed: get and set of 1"),
+        ("mix = {}", "3: mix is get 0, set 0, delete 0, cas 0, scan 0; allowed: get and set of 1"),
         ("levels = {}", "3: levels is lease 0, quorum 0, local 0, replica 0; allowed"),
         ("keys = 1\nkeys = 2", "4: duplicate key"),
         ("kees = 1", "3: unknown field `kees`; allowed: `kind`, `clients`"),

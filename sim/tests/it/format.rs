@@ -103,7 +103,7 @@ fn a_workload_that_shows_nothing_is_refused() {
     assert_eq!(workload("clients = 0"), "bad.toml:3: clients is 0; allowed: 1 to 1000");
     assert_eq!(
         workload("mix = { get = 1 }"),
-        "bad.toml:3: mix is get 1, set 0, delete 0, cas 0; allowed: get and set of 1 to 1000, delete and cas of 0 to 1000 \
+        "bad.toml:3: mix is get 1, set 0, delete 0, cas 0, scan 0; allowed: get and set of 1 to 1000, the others of 0 to 1000 \
          (a run without reads or writes shows nothing)"
     );
     assert_eq!(

@@ -13,8 +13,8 @@ use crate::migration::{
 };
 use crate::step::{Effect, Event, Timer};
 use crate::{
-    Entry, Epoch, ObservedRecord, Offset, Operation, RequestId, ShardRecord, Slot, SlotRange,
-    Version, slot_of,
+    Entry, Epoch, ObservedRecord, Offset, Operation, Refusal, RequestId, ShardRecord, Slot,
+    SlotRange, Version, slot_of,
 };
 
 /// State of a writer about the migrations of its shard.
@@ -338,6 +338,14 @@ impl Member {
         })
     }
 
+    /// R23: the refusal of a write to a slot that the shard does not serve by its whole log.
+    pub(super) fn refusal(&self, operation: &Operation) -> Option<Refusal> {
+        let seen = self.observed.as_ref()?;
+        let slot = slot_of(operation.key()?);
+        let state = self.slots.whole().state(slot, &seen.record);
+        (!state.admits_write()).then(|| state.refusal())
+    }
+
     /// R23: refuses the writes to slots that the shard does not serve by its whole log, and returns
     /// the others.
     pub(super) fn admit(
@@ -345,14 +353,7 @@ impl Member {
         writes: Vec<(RequestId, Operation)>,
         effects: &mut Vec<Effect>,
     ) -> Vec<(RequestId, Operation)> {
-        let Some(seen) = &self.observed else {
-            return writes;
-        };
-        let refusal = |(_, operation): &(RequestId, Operation)| {
-            let slot = slot_of(operation.key()?);
-            let state = self.slots.whole().state(slot, &seen.record);
-            (!state.admits_write()).then(|| state.refusal())
-        };
+        let refusal = |(_, operation): &(RequestId, Operation)| self.refusal(operation);
         let mut admitted = writes;
         let refused = admitted.extract_if(.., |write| refusal(write).is_some());
         let refused = refused.filter_map(|write| Some(refuse(write.0, refusal(&write)?)));

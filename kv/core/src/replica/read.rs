@@ -1,7 +1,7 @@
 //! Reads: at the writer by lease (R16) or after confirmation by Q voters, at any member by session
 //! token.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Member, Writer, refuse, send};
 use crate::step::Effect;
@@ -10,6 +10,8 @@ use crate::{Body, Epoch, Level, NodeId, Refusal, RequestId, Version};
 /// The `quorum` reads of a writer: one batch is being confirmed while the next one collects reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct QuorumReads {
+    /// Reads of any level that begin once an entry is committed (R37).
+    deferred: BTreeMap<RequestId, (Version, Level)>,
     /// Reads that arrived after the batch was sent. The confirmations of that batch do not count
     /// for them.
     next: Vec<RequestId>,
@@ -27,7 +29,7 @@ impl QuorumReads {
         let before = self.next.len() + self.batch.len();
         self.next.retain(|waiting| *waiting != request);
         self.batch.retain(|waiting| *waiting != request);
-        self.next.len() + self.batch.len() < before
+        self.deferred.remove(&request).is_some() || self.next.len() + self.batch.len() < before
     }
 
     /// A new epoch begins: confirmations of the old one no longer count (R2).
@@ -40,11 +42,35 @@ impl QuorumReads {
     pub(super) fn take_all(&mut self) -> Vec<RequestId> {
         let mut all = std::mem::take(&mut self.batch);
         all.append(&mut self.next);
+        all.extend(std::mem::take(&mut self.deferred).into_keys());
         all
     }
 }
 
 impl Writer {
+    /// A read at the writer. With a token, it begins once that entry is committed or rolled back.
+    pub(super) fn read_after(
+        &mut self,
+        member: &Member,
+        request: RequestId,
+        level: Level,
+        token: Option<Version>,
+        effects: &mut Vec<Effect>,
+    ) {
+        match token.filter(|token| *token > member.applied() && self.is_ready(member)) {
+            Some(token) => drop(self.reads.deferred.insert(request, (token, level))),
+            None => self.on_read(member, request, level, effects),
+        }
+    }
+
+    /// Begins the reads whose entries are committed now.
+    pub(super) fn resume_reads(&mut self, member: &Member, effects: &mut Vec<Effect>) {
+        let due = self.reads.deferred.extract_if(.., |_, (token, _)| *token <= member.applied());
+        for (request, (_, level)) in due.collect::<Vec<_>>() {
+            self.on_read(member, request, level, effects);
+        }
+    }
+
     pub(super) fn on_read(
         &mut self,
         member: &Member,

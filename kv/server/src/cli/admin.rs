@@ -306,7 +306,7 @@ impl Cluster {
             ));
         }
         let config = self.target.config(&self.target.credentials.load()?);
-        Ok(Client::new(self.target.nodes.clone(), config))
+        Ok(Client::new(self.target.nodes(), config))
     }
 }
 

@@ -1,6 +1,8 @@
 //! Arguments that several commands share, and their parsers.
 
 use std::hash::{BuildHasher as _, Hasher as _};
+use std::net::{Ipv4Addr, TcpStream};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -18,13 +20,24 @@ use serde::{Deserialize, Serialize};
 
 use super::usage;
 
+/// The ports on which a command looks for a node if it is given none: those of `kv cluster`.
+const DEFAULT_PORTS: RangeInclusive<u16> = 7001..=7009;
+
+/// Time for which a long command waits for a cluster.
+#[derive(Clone, Copy, Debug, Args)]
+pub(super) struct Patience {
+    /// Repeat a request for this long while a shard does not serve, as during a failover.
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30s")]
+    pub(super) retry_for: Duration,
+}
+
 /// Nodes to connect to, the timeout, and the form of the result.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Target {
     /// Connect to this node of the cluster. Repeat the option to name alternatives for when one of
-    /// them is down.
-    #[arg(long = "node", value_name = "HOST:PORT", value_parser = address, default_value = "127.0.0.1:7001")]
-    pub(super) nodes: Vec<String>,
+    /// them is down [default: the first of 127.0.0.1:7001 to 7009 that is up].
+    #[arg(long = "node", value_name = "HOST:PORT", value_parser = address)]
+    nodes: Vec<String>,
     /// Wait at most this long for the result, such as `5s` or `300ms`.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "5s")]
     pub(super) timeout: Duration,
@@ -69,6 +82,22 @@ impl CredentialFlags {
 }
 
 impl Target {
+    /// The addresses of the nodes to ask first.
+    pub(super) fn nodes(&self) -> Vec<String> {
+        if !self.nodes.is_empty() {
+            return self.nodes.clone();
+        }
+        let is_open = |port: &u16| {
+            TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, *port).into(), self.timeout).is_ok()
+        };
+        let first = *DEFAULT_PORTS.start();
+        let port = DEFAULT_PORTS.into_iter().find(is_open).unwrap_or(first);
+        if port != first {
+            eprintln!("note: 127.0.0.1:{first} is down; asking 127.0.0.1:{port}");
+        }
+        vec![format!("127.0.0.1:{port}")]
+    }
+
     /// Connects a client, which loads the cluster map.
     pub(super) async fn connect(
         &self,
@@ -76,7 +105,7 @@ impl Target {
         access: &Credentials,
     ) -> Result<Client, ClientError> {
         let config = ClientConfig { replica, ..self.config(access) };
-        Client::connect(self.nodes.clone(), config).await
+        Client::connect(self.nodes(), config).await
     }
 
     /// Config of the client. What the arguments do not set has its default.

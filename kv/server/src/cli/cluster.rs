@@ -18,12 +18,14 @@ use kv::status::{ClusterMap, ShardView};
 use kv_core::{NodeId, ShardId};
 use kv_server::admission::Admission;
 use kv_server::grpc::start_node;
+use kv_server::http::KnownHosts;
 use tokio::sync::mpsc;
 
 use super::arguments::seed;
 use super::cluster_flags::{ClusterFlags, Fencing};
 use super::environment::{Service, environment_for_serve};
 use super::inspect::shard_table;
+use super::serve::serve_http;
 use super::{Exit, print, process, usage};
 
 /// Poll interval for the state of the running cluster.
@@ -38,7 +40,8 @@ const TIMEOUT_POLLS: u32 = 100;
 Examples:
   kv cluster                                       two shards of three nodes
   kv cluster --shards 1 --replication-factor 5
-  kv cluster --data ./cluster --base-port 8001     keep the data
+  kv cluster --data ./cluster --base-port 9001     keep the data
+  kv cluster --http                                also serve HTTP, from port 8001 on
   kv cluster --fencing none                        the unfenced protocol, which can lose writes
 
 Then, in another terminal:
@@ -54,6 +57,9 @@ pub(super) struct Cluster {
     /// Serve the first node on this port, and the others on the ports after it.
     #[arg(long, value_name = "PORT", default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..))]
     base_port: u16,
+    /// Also serve HTTP: the first node on this port, and the others on the ports after it.
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "8001", value_parser = clap::value_parser!(u16).range(1..))]
+    http: Option<u16>,
     /// Keep all data in this directory [default: a temporary one, removed when the cluster stops].
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -62,6 +68,12 @@ pub(super) struct Cluster {
 impl Cluster {
     pub(super) async fn run(self) -> anyhow::Result<Exit> {
         let configs = self.configs()?;
+        let mut http_ports = self
+            .http
+            .map(|first| ports(first, configs.len(), "--http"))
+            .transpose()?
+            .into_iter()
+            .flatten();
         process::prepare();
         let temporary = match &self.data {
             Some(_) => None,
@@ -82,12 +94,22 @@ impl Cluster {
                 Arc::new(NoEvents),
                 seed(),
             )?;
-            let mut node = start_node(config.clone(), environment, Admission::default()).await?;
+            let admission = Admission::default();
+            let mut node = start_node(config.clone(), environment, admission.clone()).await?;
+            let mut http = None;
+            if let Some(port) = http_ports.next() {
+                let listen = format!("127.0.0.1:{port}");
+                let (hosts, access) = (KnownHosts::new([listen.as_str()]), Credentials::default());
+                http = Some(
+                    serve_http(&listen, &admission, &node, &config.advertise, access, hosts)
+                        .await?,
+                );
+            }
             running.insert(config.id, node.handle().clone());
             let stopped = stopped.clone();
             tokio::spawn(async move {
                 let error = node.stopped().await;
-                drop(node); // This stops the node. The others continue.
+                drop((http, node)); // This stops the node. The others continue.
                 // The receiver is gone when the program ends.
                 let _ = stopped.send((config.id, error));
             });
@@ -98,6 +120,7 @@ impl Cluster {
             stops,
             shard_count: usize::from(self.shards),
             base_port: self.base_port,
+            http: self.http,
             known: ClusterMap::default(),
         };
         tokio::select! {
@@ -113,14 +136,7 @@ impl Cluster {
         let quorum = flags.write_quorum.unwrap_or(ClusterConfig::majority(n));
         let fencing = flags.fencing.unwrap_or(Fencing::Epoch).into();
         let cluster = ClusterConfig::new(self.shards, n, quorum, None, fencing).map_err(usage)?;
-        let count = usize::from(self.shards) * n;
-        let ports: Vec<u16> = (self.base_port..=u16::MAX).take(count).collect();
-        if ports.len() < count {
-            let base_port = self.base_port;
-            return Err(usage(format!(
-                "{count} nodes need {count} ports from {base_port} on, but the last port is 65535; choose a lower --base-port"
-            )));
-        }
+        let ports = ports(self.base_port, usize::from(self.shards) * n, "--base-port")?;
         let config = |(id, port)| {
             let address = format!("127.0.0.1:{port}");
             NodeConfig {
@@ -141,12 +157,24 @@ impl Cluster {
     }
 }
 
+/// A port for each node, from the first one on. `flag` sets the first one.
+fn ports(first: u16, count: usize, flag: &str) -> anyhow::Result<Vec<u16>> {
+    let ports: Vec<u16> = (first..=u16::MAX).take(count).collect();
+    if ports.len() < count {
+        return Err(usage(format!(
+            "{count} nodes need {count} ports from {first} on, but the last port is 65535; choose a lower {flag}"
+        )));
+    }
+    Ok(ports)
+}
+
 /// Polls the running cluster and prints its changes.
 struct ClusterMonitor {
     running: BTreeMap<NodeId, NodeHandle>,
     stops: mpsc::UnboundedReceiver<(NodeId, NodeError)>,
     shard_count: usize,
     base_port: u16,
+    http: Option<u16>,
     known: ClusterMap,
 }
 
@@ -175,7 +203,7 @@ impl ClusterMonitor {
                         self.print_changes(&map);
                     } else if self.is_ready(&map) {
                         ready = true;
-                        print(&greeting(&map, self.base_port));
+                        print(&greeting(&map, self.base_port, self.http));
                     } else if poll_count == TIMEOUT_POLLS {
                         eprintln!("still waiting: not every shard has a writer yet ...");
                     }
@@ -235,19 +263,22 @@ fn change(shard: ShardId, before: Option<&ShardView>, now: &ShardView) -> Option
     }
 }
 
-fn greeting(map: &ClusterMap, base_port: u16) -> String {
+fn greeting(map: &ClusterMap, base_port: u16, http: Option<u16>) -> String {
     let addresses: Vec<&str> = map.nodes.values().map(String::as_str).collect();
     let first = addresses.first().copied().unwrap_or("127.0.0.1:7001");
     let node = match base_port {
         7001 => String::new(),
-        _ => format!(" --node {first}"),
+        // With a second node, the commands also work after the first one has stopped.
+        _ => addresses.iter().take(2).map(|address| format!(" --node {address}")).collect(),
     };
+    let curl = http.map(|port| format!("curl -i http://127.0.0.1:{port}/kv/greeting\n  "));
+    let curl = curl.unwrap_or_default();
     format!(
         "the cluster is up: {}\n\n{}\n\nTry, in another terminal:\n  \
          kv set greeting hello{node}\n  \
          kv get greeting{node}\n  \
          kv info{node}\n  \
-         kv kill --node {first}\n\n\
+         {curl}kv kill --node {first}\n\n\
          Ctrl-C stops the cluster. Changes of its writers are printed below:",
         addresses.join(" "),
         shard_table(map),

@@ -15,7 +15,12 @@ use kv_core::{NodeId, ShardId, SlotRange, slot_of};
 use serde_json::{Value, json};
 
 use super::arguments::{self, CredentialFlags, Target};
+
 use super::{Exit, output, print};
+
+mod watch;
+
+use watch::Watch;
 
 /// Show which slot, shard and node a key belongs to.
 #[derive(Debug, Args)]
@@ -26,7 +31,7 @@ Example:
 The slot is crc32(key) % 1024. A node supplies the shard and its writer; without one, only the slot is printed.")]
 pub(super) struct Slot {
     /// The key: 1 to 4096 bytes.
-    #[arg(value_parser = arguments::key)]
+    #[arg(value_parser = arguments::key, allow_negative_numbers = true)]
     key: Bytes,
     #[command(flatten)]
     target: Target,
@@ -78,6 +83,7 @@ pub(super) fn slot_line(key: &[u8], map: &ClusterMap, json: bool) -> String {
 Examples:
   kv info
   kv info --node 127.0.0.1:7004 --json
+  kv info --watch --interval 200ms
 
 The first node that answers supplies the map of the cluster. Every node in the map then reports its status.")]
 pub(super) struct Info {
@@ -87,12 +93,17 @@ pub(super) struct Info {
     /// authenticate clients require an operator's credentials.
     #[arg(long)]
     digest: bool,
+    #[command(flatten)]
+    watch: Watch,
 }
 
 impl Info {
     pub(super) async fn run(self) -> anyhow::Result<Exit> {
         let access = self.target.credentials.load()?;
         let map = match self.target.connect(ReplicaChoice::Random, &access).await {
+            Ok(client) if self.watch.watch => {
+                return Ok(self.watch.run(client, &self.target, &access).await);
+            }
             Ok(client) => client.cluster().clone(),
             Err(fail) => {
                 output::failed(&fail, self.target.json);

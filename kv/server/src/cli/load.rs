@@ -80,7 +80,8 @@ pub(super) struct Load {
     /// Set the size of a value, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 128, value_parser = value_bytes)]
     value_bytes: usize,
-    /// Set the relative frequency of each operation.
+    /// Set the relative frequency of `get`, `set`, `delete` and `cas`. A `cas` reads a key, and
+    /// sets it if it still has that version; the read counts as a `get`.
     #[arg(long, value_name = "PARTS", default_value = "get=50,set=40,delete=10")]
     mix: Mix,
     /// Choose the distribution of the keys.
@@ -168,7 +169,7 @@ impl Load {
         let mut connected = Vec::new();
         for _ in 0..self.connections.min(self.clients) {
             let config = ClientConfig { streams: !self.unary, ..self.target.config(&access) };
-            let nodes = self.target.nodes.clone();
+            let nodes = self.target.nodes();
             connected.push(Client::connect(nodes, config).await?);
         }
         let plan = Plan {

@@ -40,6 +40,7 @@ pub(super) fn read(
         let mut line = json!({ "outcome": "ok", "key": text(key), "found": found });
         put_value(&mut line, read.value.as_deref());
         line["version"] = read.version.map_or(Value::Null, version);
+        line["etag"] = etag(&read);
         line["token"] = version(read.token);
         line["shard"] = json!(read.shard.0);
         line["node"] = json!(read.node.0);
@@ -61,7 +62,7 @@ pub(super) fn read(
         eprintln!("not found: there is no key `{}`", text(key));
     }
     if verbose && !json {
-        let version = read.version.map_or("none".to_owned(), |v| v.to_string());
+        let version = version_text(&read);
         let (shard, node, token) = (read.shard, read.node, read.token);
         eprintln!("version {version}, answered by {node} of shard {shard}, applied up to {token}");
     }
@@ -77,16 +78,17 @@ pub(super) fn write(key: &[u8], outcome: Outcome<Reply>, json: bool) -> Exit {
     if json {
         print(
             &json!({
-                "outcome": "ok",
-                "key": text(key),
-                "version": version(written.token),
-                "shard": written.shard.0,
-                "node": written.node.0,
-            })
+                           "outcome": "ok",
+                           "key": text(key),
+                           "version": version(written.token),
+            "etag": etag(&written),
+                           "shard": written.shard.0,
+                           "node": written.node.0,
+                       })
             .to_string(),
         );
     } else {
-        let (version, shard, node) = (written.token, written.shard, written.node);
+        let (version, shard, node) = (version_text(&written), written.shard, written.node);
         print(&format!("ok: version {version} of shard {shard}, written by {node}"));
     }
     Exit::Done
@@ -111,7 +113,11 @@ fn settle<T>(outcome: Outcome<T>, json: bool) -> Option<T> {
 pub(super) fn failed(fail: &ClientError, json: bool) {
     let message = fail.to_string();
     if json {
-        print(&json!({ "outcome": "fail", "error": fail.name(), "message": message }).to_string());
+        let mut line = json!({ "outcome": "fail", "error": fail.name(), "message": message });
+        if let ClientError::Mismatch(present) = fail {
+            line["etag"] = etag(present);
+        }
+        print(&line.to_string());
     } else {
         print_error(&message, hint(fail));
     }
@@ -165,16 +171,21 @@ pub(super) fn version(version: Version) -> Value {
     json!({ "epoch": version.epoch.0, "offset": version.offset.0 })
 }
 
-/// Adds a value to a line. A value that is not text is added in hexadecimal under another name, to
-/// prevent confusion with text.
+/// The version as a condition names it, for machines.
+fn etag(reply: &Reply) -> Value {
+    json!(reply.etag.map(|etag| etag.to_string()))
+}
+
+/// The version of a value as a condition names it, or that of a delete.
+fn version_text(reply: &Reply) -> String {
+    let deleted = || reply.version.map_or("none".to_owned(), |version| version.to_string());
+    reply.etag.map_or_else(deleted, |etag| etag.to_string())
+}
+
 fn put_value(line: &mut Value, value: Option<&[u8]>) {
-    match value.map(|value| (value, std::str::from_utf8(value))) {
+    match value {
         None => line["value"] = Value::Null,
-        Some((_, Ok(text))) => line["value"] = json!(text),
-        Some((bytes, Err(_))) => {
-            let hex = bytes.iter().map(|byte| format!("{byte:02x}"));
-            line["value_hex"] = json!(hex.collect::<String>());
-        }
+        Some(value) => kv_server::json::put_bytes(line, "value", value),
     }
 }
 

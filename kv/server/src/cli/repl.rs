@@ -4,9 +4,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::bail;
+use bytes::Bytes;
 use clap::{Args, ValueEnum as _};
 use kv::client::{Client, ReplicaChoice};
 use kv::credentials::Credentials;
+use kv::scan::Scan;
 use rustyline::completion::{Completer, Pair};
 use rustyline::error::ReadlineError;
 use rustyline::highlight::Highlighter;
@@ -18,12 +21,15 @@ use rustyline::{Context, Editor, Helper};
 use super::arguments::{self, Level, Target};
 use super::inspect::{ask_all, describe, killed, slot_line};
 use super::output::ValueForm;
-use super::{Exit, output, print, print_error};
+use super::{Exit, output, print, print_error, scan};
+
+mod words;
 
 const HELP: &str = "\
 get KEY             read a key
-set KEY VALUE       set a key to the rest of the line
-delete KEY          delete a key
+set KEY VALUE       set a key to the rest of the line; also `put`
+delete KEY          delete a key; also `del`
+scan [PREFIX]       list the keys
 level [LEVEL]       print or set the consistency level of reads: local, lease, quorum or replica
 slot KEY            print the slot, the shard and the writer of a key
 info                print the nodes and the shards of the cluster
@@ -31,10 +37,12 @@ kill HOST:PORT      stop one node
 help                print this list
 exit                end the session, as Ctrl-D does
 
+Commands may have any case. Quote a key or a value that has spaces: \"a b\" or 'a b'. Within double
+quotes, \\n, \\t, \\\", \\\\ and \\x00 are escapes.
 Tab completes commands. The arrow keys select earlier lines, and Ctrl-R searches them.";
 
-const COMMANDS: [&str; 9] =
-    ["get", "set", "delete", "level", "slot", "info", "kill", "help", "exit"];
+const COMMANDS: [&str; 10] =
+    ["get", "set", "delete", "scan", "level", "slot", "info", "kill", "help", "exit"];
 
 /// Run commands interactively, with history and completion.
 #[derive(Debug, Args)]
@@ -117,18 +125,18 @@ impl Session {
         let line = line.trim();
         let (command, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
         let rest = rest.trim_start();
-        match command {
+        match command.to_lowercase().as_str() {
             "" => {}
             "exit" | "quit" => return None,
             "help" => print(HELP),
             "info" => self.info().await,
             "level" => self.choose_level(rest),
             "kill" => self.kill(rest).await,
-            "get" | "delete" | "slot" => self.on_key(command, rest).await,
-            "set" => match rest.split_once(char::is_whitespace) {
-                Some((key, value)) => self.set(key, value.trim_start()).await,
-                None => print_error("`set` needs a key and a value", Some("set greeting hello")),
-            },
+            known @ ("get" | "set" | "put" | "delete" | "del" | "slot" | "scan") => {
+                if let Err(error) = self.on_key(known, rest).await {
+                    print_error(&error.to_string(), Some("`help` lists the arguments"));
+                }
+            }
             _ => {
                 print_error(&format!("there is no command `{command}`"), Some("`help` lists them"))
             }
@@ -136,45 +144,38 @@ impl Session {
         Some(())
     }
 
-    async fn on_key(&mut self, command: &str, text: &str) {
-        if text.contains(char::is_whitespace) {
-            print_error("a key must not contain spaces here", Some("use `kv get` or `kv delete`"));
-            return;
-        }
-        let key = match arguments::key(text) {
-            Ok(key) => key,
-            Err(error) => {
-                return print_error(&error.to_string(), Some("`help` lists the arguments"));
-            }
-        };
+    async fn on_key(&mut self, command: &str, text: &str) -> anyhow::Result<()> {
+        let (key, rest) = words::first(text)?;
+        let key = Bytes::from(key);
         match command {
+            "set" | "put" if rest.is_empty() => bail!("`{command}` needs a key and a value"),
+            "set" | "put" => {
+                let outcome = self.client.set(key.clone(), words::value(rest)?.into()).await;
+                output::write(&key, outcome, self.json);
+            }
+            _ if !rest.is_empty() => bail!("`{command}` takes one key; quote it if it has spaces"),
+            "scan" => {
+                let all = Scan { prefix: key, ..Scan::default() };
+                scan::list(&mut self.client, all, None, self.timeout, self.json).await?;
+            }
             "get" => {
                 let outcome = self.client.get(key.clone(), self.level.into()).await;
                 let form = if self.json { ValueForm::Json } else { ValueForm::Text };
-                // It fails only if the value is written to a file.
-                let _ = output::read(&key, outcome, &form, !self.json);
+                output::read(&key, outcome, &form, !self.json)?;
             }
-            "delete" => {
+            "delete" | "del" => {
                 let outcome = self.client.delete(key.clone()).await;
                 output::write(&key, outcome, self.json);
             }
             _ => {
+                kv::wire::check_key(&key)?;
                 if let Err(fail) = self.client.refresh().await {
                     output::failed(&fail, self.json);
                 }
                 print(&slot_line(&key, self.client.cluster(), self.json));
             }
         }
-    }
-
-    async fn set(&mut self, key: &str, value: &str) {
-        match arguments::key(key).and_then(|key| Ok((key, arguments::value(value)?))) {
-            Ok((key, value)) => {
-                let outcome = self.client.set(key.clone(), value).await;
-                output::write(&key, outcome, self.json);
-            }
-            Err(error) => print_error(&error.to_string(), None),
-        }
+        Ok(())
     }
 
     async fn info(&mut self) {
@@ -236,7 +237,7 @@ impl Completer for Words {
 
 /// Completions at a position of a line: commands for the first word, levels after `level`.
 fn complete(line: &str, position: usize) -> (usize, Vec<Pair>) {
-    let before = line.get(..position).unwrap_or(line);
+    let before = line.get(..position).unwrap_or(line).to_ascii_lowercase();
     let start = before.rfind(char::is_whitespace).map_or(0, |space| space + 1);
     let (earlier, word) = before.split_at(start);
     let words: Vec<String> = match earlier.trim() {
@@ -269,7 +270,7 @@ mod tests {
     #[test]
     fn commands_and_levels_are_completed() {
         assert_eq!(candidates("de"), ["delete"]);
-        assert_eq!(candidates("  s"), ["set", "slot"]);
+        assert_eq!(candidates("  s"), ["set", "scan", "slot"]);
         assert_eq!(candidates("level l"), ["local", "lease"]);
         assert_eq!(candidates("get s"), Vec::<String>::new());
         assert_eq!(candidates("").len(), COMMANDS.len());

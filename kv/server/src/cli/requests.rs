@@ -10,8 +10,8 @@ use clap::Args;
 use kv::client::ReplicaChoice;
 use kv::error::Outcome;
 use kv::wire::check_value;
-use kv_core::NodeId;
 use kv_core::limits::VALUE_BYTES_MAX;
+use kv_core::{Condition, Etag, NodeId};
 
 use super::arguments::{self, Level, Target};
 use super::{Exit, output, usage};
@@ -30,7 +30,7 @@ On a terminal the value is printed as text. Otherwise its bytes are written unch
 Exit codes: 0 found; 1 not found, or failed; 2 wrong usage.")]
 pub(super) struct Get {
     /// The key: 1 to 4096 bytes.
-    #[arg(value_parser = arguments::key)]
+    #[arg(value_parser = arguments::key, allow_negative_numbers = true)]
     key: Bytes,
     /// Read at this consistency level [default: lease].
     #[arg(long, value_enum)]
@@ -76,6 +76,33 @@ impl Get {
     }
 }
 
+/// The condition of a write.
+#[derive(Debug, Args)]
+#[group(multiple = false)]
+struct ConditionFlags {
+    /// Write only if the key has this version, as `kv set` and `kv get --verbose` print it.
+    #[arg(long, value_name = "VERSION")]
+    if_version: Option<Etag>,
+    /// Write only if the key has this value.
+    #[arg(long, value_name = "VALUE", value_parser = arguments::value, allow_negative_numbers = true)]
+    if_value: Option<Bytes>,
+    /// Write only if the key does not exist.
+    #[arg(long)]
+    if_absent: bool,
+    /// Write only if the key exists.
+    #[arg(long)]
+    if_exists: bool,
+}
+
+impl ConditionFlags {
+    fn condition(self) -> Option<Condition> {
+        (self.if_version.map(Condition::Version))
+            .or(self.if_value.map(Condition::Value))
+            .or(self.if_absent.then_some(Condition::Absent))
+            .or(self.if_exists.then_some(Condition::Exists))
+    }
+}
+
 /// Set the value of a key.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -84,19 +111,24 @@ Examples:
   kv set greeting 'hello, world' --node 127.0.0.1:7002
   kv set picture --file cat.png
   date | kv set now --file -
+  kv set lock mine --if-absent
+  kv set counter 8 --if-value 7
 
 `ok` means that a write quorum of nodes has the value. Exit codes: 0 written; 1 definitely not
-written; 2 wrong usage; 3 unknown (read the key before you write it again).")]
+written, also if the condition does not hold; 2 wrong usage; 3 unknown (read the key before you
+write it again).")]
 pub(super) struct Set {
     /// The key: 1 to 4096 bytes.
-    #[arg(value_parser = arguments::key)]
+    #[arg(value_parser = arguments::key, allow_negative_numbers = true)]
     key: Bytes,
     /// The value: up to 1 MiB.
-    #[arg(value_parser = arguments::value, required_unless_present = "file")]
+    #[arg(value_parser = arguments::value, required_unless_present = "file", allow_negative_numbers = true)]
     value: Option<Bytes>,
     /// Read the value from this file; `-` is stdin.
     #[arg(long, value_name = "PATH", conflicts_with = "value")]
     file: Option<PathBuf>,
+    #[command(flatten)]
+    condition: ConditionFlags,
     #[command(flatten)]
     target: Target,
 }
@@ -111,7 +143,10 @@ impl Set {
         let json = self.target.json;
         let access = self.target.credentials.load()?;
         let outcome = match self.target.connect(ReplicaChoice::Random, &access).await {
-            Ok(mut client) => client.set(self.key.clone(), value).await,
+            Ok(mut client) => match self.condition.condition() {
+                Some(condition) => client.set_if(self.key.clone(), value, condition).await,
+                None => client.set(self.key.clone(), value).await,
+            },
             Err(fail) => Outcome::Fail(fail),
         };
         Ok(output::write(&self.key, outcome, json))
@@ -121,14 +156,17 @@ impl Set {
 /// Delete a key.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Example:
+Examples:
   kv delete greeting
+  kv delete lock --if-value mine
 
 Deleting a key that does not exist succeeds, too. The exit codes are those of `kv set`.")]
 pub(super) struct Delete {
     /// The key: 1 to 4096 bytes.
-    #[arg(value_parser = arguments::key)]
+    #[arg(value_parser = arguments::key, allow_negative_numbers = true)]
     key: Bytes,
+    #[command(flatten)]
+    condition: ConditionFlags,
     #[command(flatten)]
     target: Target,
 }
@@ -138,7 +176,10 @@ impl Delete {
         let json = self.target.json;
         let access = self.target.credentials.load()?;
         let outcome = match self.target.connect(ReplicaChoice::Random, &access).await {
-            Ok(mut client) => client.delete(self.key.clone()).await,
+            Ok(mut client) => match self.condition.condition() {
+                Some(condition) => client.delete_if(self.key.clone(), condition).await,
+                None => client.delete(self.key.clone()).await,
+            },
             Err(fail) => Outcome::Fail(fail),
         };
         Ok(output::write(&self.key, outcome, json))

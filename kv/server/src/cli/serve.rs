@@ -127,6 +127,10 @@ pub(super) struct Serve {
     /// Serve HTTP on this address: keys, health and metrics [default: no HTTP].
     #[arg(long, value_name = "HOST:PORT", value_parser = arguments::address)]
     http: Option<String>,
+    /// Serve requests with this many threads [default: 1 on a machine with up to 4 cores, else one
+    /// for each core].
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    pub(super) threads: Option<u16>,
     /// Write every event of the node to this file for a checker, one JSON object a line.
     #[arg(long, value_name = "FILE")]
     events: Option<PathBuf>,
@@ -370,7 +374,7 @@ fn client_flags(files: &SecurityFiles) -> String {
 }
 
 /// Starts the HTTP API of a node. It forwards requests that another node serves.
-async fn serve_http(
+pub(super) async fn serve_http(
     listen: &str,
     admission: &Admission,
     node: &Node,

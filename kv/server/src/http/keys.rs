@@ -6,47 +6,40 @@
 //! | `level`, `Kv-Level` | consistency level of a read: `writer` (the same as `lease`, the default), `quorum`, `local`, `replica` |
 //! | `token`, `Kv-Token` | session token `SHARD:EPOCH:OFFSET`; a `replica` that has not applied this entry refuses the read |
 //! | `timeout`, `Kv-Timeout` | maximum time for the request, such as `500ms`; 5 s by default |
+//! | `If-Match` | only if the key has this `ETag`; with `*`, if it exists |
+//! | `If-None-Match` | only if the key does not have this `ETag`; with `*`, if it does not exist |
+//! | `if_value` | only if the key has this value |
 //!
 //! | status | meaning |
 //! |---|---|
-//! | 200 | done; headers: `Kv-Version` (version read or written), `Kv-Token` (new session token), `Kv-Node` (node that answered) |
+//! | 200 | done; headers: `ETag`, `Kv-Version` (version read or written), `Kv-Token` (new session token), `Kv-Node` (node that answered) |
+//! | 304 | a read with `If-None-Match`: the value has not changed |
 //! | 404 | the key does not exist |
 //! | 400, 413 | the request is invalid, and had no effect |
+//! | 412 | the condition does not hold, and nothing was written; `ETag` is the present version |
 //! | 421 | the request names a host that the node does not know as its own, and had no effect |
 //! | 503 | refused: it did not happen and will not; try again, after `Retry-After` |
 //! | 504 | unknown whether the write happened or will happen |
 
-use std::str::FromStr;
 use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
-use axum::extract::{FromRequestParts, Query, State};
+use axum::extract::{FromRequestParts, State};
+use axum::http::header::{ETAG, IF_MATCH, IF_NONE_MATCH};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use kv::admission::ReplyPermit;
 use kv::error::{ClientError, Outcome, client_outcome};
 use kv::request::{Reply, Request};
-use kv::server::{DEADLINE_DEFAULT, DEADLINE_MAX};
-use kv::units::HumanDuration;
-use kv::wire::{check_key, check_value};
+use kv::wire::{WireError, check_key, check_value};
 use kv_core::limits::VALUE_BYTES_MAX;
-use kv_core::{Epoch, Level, NodeId, Offset, ShardId, Version};
-use percent_encoding::percent_decode_str;
-use serde::Deserialize;
+use kv_core::{Condition, Epoch, Etag, Level, Offset, ShardId, Version};
 use serde_json::json;
 
+use super::query::{BadRequest, Parameters, decoded};
 use super::{HttpState, as_json, ended, refused};
-
-/// Query parameters. Headers of the same names have the same meaning.
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct KeyParams {
-    level: Option<String>,
-    token: Option<String>,
-    timeout: Option<String>,
-}
 
 /// Parsed request: its path, query and headers.
 #[derive(Debug)]
@@ -55,31 +48,30 @@ pub(super) struct KeyRequest {
     level: Level,
     token: Option<(ShardId, Version)>,
     deadline: Duration,
+    condition: Option<Condition>,
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for KeyRequest {
     type Rejection = BadRequest;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, BadRequest> {
-        let key = key_of(&parts.uri)?;
-        let query = Query::from_request_parts(parts, state).await;
-        let Query(params) = query.map_err(|rejection| BadRequest(rejection.body_text()))?;
-        parse(key, params, &parts.headers)
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, BadRequest> {
+        let key = decoded(parts.uri.path().strip_prefix("/kv/").unwrap_or_default())?;
+        check_key(&key)?;
+        let parameters = Parameters::of(parts, &["level", "token", "timeout", "if_value"])?;
+        Ok(Self {
+            key,
+            level: parameters.level()?,
+            token: parameters.text("token").map(|text| token_of(&text)).transpose()?,
+            deadline: parameters.deadline()?,
+            condition: condition_of(&parts.headers, parameters.bytes("if_value"))?,
+        })
     }
 }
 
-/// Reason that a request is invalid. It had no effect.
-pub(super) struct BadRequest(String);
-
-impl IntoResponse for BadRequest {
-    fn into_response(self) -> Response {
-        refused(StatusCode::BAD_REQUEST, "bad-request", &self.0)
-    }
-}
-
-pub(super) async fn read(State(state): State<HttpState>, request: KeyRequest) -> Response {
+pub(super) async fn read(State(state): State<HttpState>, mut request: KeyRequest) -> Response {
+    let condition = request.condition.take();
     let (outcome, permit) = state.read(request).await;
-    let mut response = answered(outcome, found);
+    let mut response = answered(outcome, |reply| found(reply, condition));
     if let Some(permit) = permit {
         response.extensions_mut().insert(permit); // Held until the reply has been sent.
     }
@@ -99,7 +91,7 @@ pub(super) async fn write(
         }
         Err(rejection) => return Err(BadRequest(rejection.body_text())),
     };
-    check_value(&value).map_err(|error| BadRequest(error.to_string()))?;
+    check_value(&value)?;
     Ok(answered(state.write(request, Some(value)).await, written))
 }
 
@@ -111,7 +103,7 @@ impl HttpState {
     /// Reads from this node, or else from the node that serves the key. The reply may need a permit
     /// until it has been sent.
     async fn read(&self, request: KeyRequest) -> (Outcome<Reply>, Option<ReplyPermit>) {
-        let KeyRequest { key, level, token: session, deadline } = request;
+        let KeyRequest { key, level, token: session, deadline, .. } = request;
         let request = Request::Get {
             key: key.clone(),
             level,
@@ -144,68 +136,55 @@ impl HttpState {
 
     /// Sets or deletes a key, at this node or else at the one that serves the key.
     async fn write(&self, request: KeyRequest, value: Option<Bytes>) -> Outcome<Reply> {
-        let KeyRequest { key, deadline, .. } = request;
-        let request = match value.clone() {
-            Some(value) => Request::Set { key: key.clone(), value },
-            None => Request::Delete { key: key.clone() },
+        let KeyRequest { key, deadline, condition, .. } = request;
+        let request = match (value, condition) {
+            (value, Some(condition)) => Request::WriteIf { key, value, condition },
+            (Some(value), None) => Request::Set { key, value },
+            (None, None) => Request::Delete { key },
         };
-        let (outcome, _) = self.node.request(request, deadline).await;
+        let (outcome, _) = self.node.request(request.clone(), deadline).await;
         if !outcome.may_retry() {
             return client_outcome(outcome);
         }
-        let mut client = self.session(deadline);
-        match value {
-            Some(value) => client.set(key, value).await,
-            None => client.delete(key).await,
-        }
+        self.session(deadline).perform(request).await
     }
 }
 
-/// The key that a path names.
-fn key_of(uri: &Uri) -> Result<Bytes, BadRequest> {
-    let encoded = uri.path().strip_prefix("/kv/").unwrap_or_default();
-    let is_escape = |text: &str| {
-        let digits = text.as_bytes().get(..2);
-        digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
+/// The condition of a request (RFC 9110, 13.1). It may have one.
+fn condition_of(
+    headers: &HeaderMap,
+    value: Option<Bytes>,
+) -> Result<Option<Condition>, BadRequest> {
+    let mut stated = Vec::from_iter(value.map(Condition::Value));
+    for etag in etags(headers, &IF_MATCH)? {
+        stated.push(etag.map_or(Condition::Exists, Condition::Version));
+    }
+    for etag in etags(headers, &IF_NONE_MATCH)? {
+        stated.push(etag.map_or(Condition::Absent, Condition::OtherVersion));
+    }
+    if stated.len() > 1 {
+        return Err(WireError::Conditions(stated.len()).into());
+    }
+    Ok(stated.pop())
+}
+
+/// The entity tags in a header. `None` is `*`.
+fn etags(headers: &HeaderMap, name: &HeaderName) -> Result<Vec<Option<Etag>>, BadRequest> {
+    let parse = |text: &[u8]| {
+        let text = String::from_utf8_lossy(text.trim_ascii());
+        let quoted = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        let why = match quoted.map(str::parse) {
+            _ if text == "*" => return Ok(None),
+            Some(Ok(etag)) => return Ok(Some(etag)),
+            _ if text.starts_with("W/") => "a weak ETag, which names no exact version",
+            _ => "a malformed ETag",
+        };
+        Err(BadRequest(format!(
+            "{name} has {why}; copy the ETag of a reply with its quotes, such as \"e3.o117-5f0c91d2a7b3e468\", or use *"
+        )))
     };
-    if !encoded.split('%').skip(1).all(is_escape) {
-        let message = "the path has a `%` without two hexadecimal digits after it; write `%25` for a percent sign";
-        return Err(BadRequest(message.to_owned()));
-    }
-    let key = Bytes::from(percent_decode_str(encoded).collect::<Vec<u8>>());
-    check_key(&key).map_err(|error| BadRequest(error.to_string()))?;
-    Ok(key)
-}
-
-/// Parses the query and the headers. The query takes precedence.
-fn parse(key: Bytes, params: KeyParams, headers: &HeaderMap) -> Result<KeyRequest, BadRequest> {
-    let header = |name: &str| -> Result<Option<String>, BadRequest> {
-        let value = headers.get(name).map(|value| value.to_str());
-        let value = value.transpose();
-        let value = value.map_err(|_| BadRequest(format!("the header {name} is not text")))?;
-        Ok(value.map(str::to_owned))
-    };
-    let level = params.level.or(header("kv-level")?);
-    let token = params.token.or(header("kv-token")?);
-    let timeout = params.timeout.or(header("kv-timeout")?);
-    Ok(KeyRequest {
-        key,
-        level: level.map_or(Ok(Level::Lease), |name| level_named(&name))?,
-        token: token.map(|text| token_of(&text)).transpose()?,
-        deadline: timeout.map_or(Ok(DEADLINE_DEFAULT), |text| deadline_of(&text))?,
-    })
-}
-
-fn level_named(name: &str) -> Result<Level, BadRequest> {
-    match name {
-        "writer" | "lease" => Ok(Level::Lease),
-        "quorum" => Ok(Level::Quorum),
-        "local" => Ok(Level::Local),
-        "replica" => Ok(Level::Replica),
-        other => Err(BadRequest(format!(
-            "there is no level `{other}`; use writer (or lease), quorum, local or replica"
-        ))),
-    }
+    let lines = headers.get_all(name).into_iter();
+    lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).map(parse).collect()
 }
 
 fn token_of(text: &str) -> Result<(ShardId, Version), BadRequest> {
@@ -220,77 +199,71 @@ fn token_of(text: &str) -> Result<(ShardId, Version), BadRequest> {
     }
 }
 
-fn deadline_of(text: &str) -> Result<Duration, BadRequest> {
-    match HumanDuration::from_str(text) {
-        Ok(HumanDuration(time)) if (Duration::from_millis(1)..=DEADLINE_MAX).contains(&time) => {
-            Ok(time)
-        }
-        _ => Err(BadRequest(format!(
-            "the timeout `{text}` is invalid; expected 1ms to {} s, such as 500ms or 2s",
-            DEADLINE_MAX.as_secs()
-        ))),
-    }
-}
-
 fn token_text(shard: ShardId, token: Version) -> String {
     format!("{}:{}:{}", shard.0, token.epoch.0, token.offset.0)
 }
 
-fn answer_headers(
-    version: Option<Version>,
-    shard: ShardId,
-    token: Version,
-    node: NodeId,
-) -> [(&'static str, String); 3] {
-    let version = version.map(|version| format!("{}:{}", version.epoch.0, version.offset.0));
-    [
-        ("kv-version", version.unwrap_or_else(|| "none".to_owned())),
-        ("kv-token", token_text(shard, token)),
-        ("kv-node", node.0.to_string()),
-    ]
+/// The headers that describe a key.
+fn headers_of(reply: &Reply) -> HeaderMap {
+    let version = reply.version.map(|version| format!("{}:{}", version.epoch.0, version.offset.0));
+    let headers = [
+        (HeaderName::from_static("kv-version"), version.unwrap_or_else(|| "none".to_owned())),
+        (HeaderName::from_static("kv-token"), token_text(reply.shard, reply.token)),
+        (HeaderName::from_static("kv-node"), reply.node.0.to_string()),
+    ];
+    let headers = headers.into_iter().chain(reply.etag.map(|etag| (ETAG, format!("\"{etag}\""))));
+    headers.map(|(name, text)| (name, HeaderValue::try_from(text).expect("it is ASCII"))).collect()
 }
 
-fn found(read: Reply) -> Response {
-    let headers = answer_headers(read.version, read.shard, read.token, read.node);
-    match read.value {
-        Some(value) => {
-            let kind = [("content-type", "application/octet-stream")];
-            (StatusCode::OK, headers, kind, value).into_response()
+fn found(read: Reply, condition: Option<Condition>) -> Response {
+    let headers = headers_of(&read);
+    let Some(value) = read.value.clone() else {
+        let response = refused(StatusCode::NOT_FOUND, "not-found", "the key does not exist");
+        return (headers, response).into_response();
+    };
+    let present = read.etag.map(|etag| (etag, value.clone()));
+    match condition.filter(|condition| !condition.holds(present.as_ref())) {
+        Some(Condition::Absent | Condition::OtherVersion(_)) => {
+            (StatusCode::NOT_MODIFIED, headers).into_response()
         }
-        None => {
-            let message = "the key does not exist";
-            let response = refused(StatusCode::NOT_FOUND, "not-found", message);
-            (headers, response).into_response()
-        }
+        Some(_) => failed(&ClientError::Mismatch(Box::new(read))),
+        None => (headers, [("content-type", "application/octet-stream")], value).into_response(),
     }
 }
 
 fn written(written: Reply) -> Response {
-    let Reply { token: version, shard, node, .. } = written;
+    let Reply { token: version, shard, node, etag, .. } = written;
     let body = json!({
         "outcome": "ok",
         "version": { "epoch": version.epoch.0, "offset": version.offset.0 },
+        "etag": etag.map(|etag| etag.to_string()),
         "shard": shard.0,
         "node": node.0,
         "token": token_text(shard, version),
     });
-    let headers = answer_headers(Some(version), shard, version, node);
-    (headers, as_json(StatusCode::OK, &body)).into_response()
+    (headers_of(&written), as_json(StatusCode::OK, &body)).into_response()
+}
+
+/// Reply to a request that had no effect.
+pub(super) fn failed(error: &ClientError) -> Response {
+    let (name, message) = (error.name(), error.to_string());
+    match error {
+        ClientError::Mismatch(present) => {
+            let response = refused(StatusCode::PRECONDITION_FAILED, name, &message);
+            (headers_of(present), response).into_response()
+        }
+        ClientError::Limits(_) => refused(StatusCode::BAD_REQUEST, name, &message),
+        _ => {
+            let response = refused(StatusCode::SERVICE_UNAVAILABLE, name, &message);
+            ([("retry-after", "1")], response).into_response()
+        }
+    }
 }
 
 fn answered(outcome: Outcome<Reply>, done: impl FnOnce(Reply) -> Response) -> Response {
     match outcome {
         Outcome::Ok(reply) => done(reply),
-        Outcome::Fail(error) => {
-            let (name, message) = (error.name(), error.to_string());
-            match error {
-                ClientError::Limits(_) => refused(StatusCode::BAD_REQUEST, name, &message),
-                _ => {
-                    let response = refused(StatusCode::SERVICE_UNAVAILABLE, name, &message);
-                    ([("retry-after", "1")], response).into_response()
-                }
-            }
-        }
+        Outcome::Fail(error) => failed(&error),
         Outcome::Info(reason) => {
             let status = StatusCode::GATEWAY_TIMEOUT;
             ended(status, "info", reason.name(), &reason.to_string())

@@ -276,7 +276,7 @@ async fn too_large_message_is_refused_and_counted() {
     let (nodes, _) = lone(Limits::default()).await;
     let address = format!("http://{}", nodes[0].address);
     let mut client = KvClient::connect(address).await.unwrap();
-    let request = kv::wire::set_to_proto("k".into(), vec![0; 2 << 20].into(), TIMEOUT);
+    let request = kv::wire::set_to_proto("k".into(), vec![0; 3 << 20].into(), TIMEOUT);
     let refused = client.set(request).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::OutOfRange);
     let counters = nodes[0].admission.requests.counters();

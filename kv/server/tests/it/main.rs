@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
 
 mod admission;
+mod application;
 mod catch_up;
 mod cli;
 mod cli_data;

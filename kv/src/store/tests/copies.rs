@@ -21,7 +21,7 @@ fn key(number: u64) -> String {
 }
 
 /// The next entry of a target's log.
-fn import(store: &mut Store, moved: SlotEntry) {
+pub(super) fn import(store: &mut Store, moved: SlotEntry) {
     let offset = store.applied().version.offset.next().0;
     let operation = Operation::Slots(Box::new(moved));
     apply(store, vec![entry(1, offset, operation)], 0);
@@ -127,5 +127,41 @@ async fn dropped_slots_have_no_rows_before_and_after_the_checkpoint() {
         assert_eq!(check(&store, "after a restart"), digest);
         assert_eq!(store.durable().slots, slots);
         assert!(!slots.is_empty());
+    }
+}
+
+/// Regression test: the rows of moved slots were removed in one batch, and the log waited for the
+/// disk for seconds.
+#[tokio::test]
+async fn dropped_rows_are_removed_in_parts_and_never_return() {
+    for kind in kinds() {
+        let dir = dir(kind);
+        let mut store = open(&dir, kind).await;
+        let large = "x".repeat(100_000);
+        apply(
+            &mut store,
+            (1..=100).map(|number| set(1, number, &key(number), &large)).collect(),
+            0,
+        );
+        checkpoint(&mut store);
+        import(&mut store, change(0, 1024, SlotChange::Drop, Bytes::new()));
+        let last = (1..=100).map(key).max_by_key(|key| slot_of(key.as_bytes())).unwrap();
+        let mut checkpoints = 0;
+        while store.wants_checkpoint() {
+            checkpoint(&mut store);
+            checkpoints += 1;
+            drop(store);
+            store = open(&dir, kind).await;
+            if checkpoints == 1 {
+                // The slot returns while its old rows are still in the engine.
+                assert!(!store.durable().stale.is_empty());
+                apply(&mut store, vec![set(1, 102, &last, "new")], 0);
+            }
+            let left = (1..=100).filter_map(|number| found(&store, &key(number)));
+            assert_eq!(left.collect::<Vec<_>>(), [(1, 102, is("new"))], "{kind}");
+            assert_eq!(scans::all(&store, "", 7).len(), 1);
+        }
+        assert!(checkpoints > 2, "{checkpoints}");
+        assert_eq!(store.engine().scan(rows::ROWS..rows::ROWS_END, usize::MAX).unwrap().len(), 1);
     }
 }

@@ -60,6 +60,9 @@ pub(super) struct Flags {
     /// Limit the `quorum` reads that take time; reads that take no time are checked in every state.
     #[arg(long, value_name = "COUNT")]
     reads: Option<u8>,
+    /// Limit the writes that are compare-and-sets.
+    #[arg(long, value_name = "COUNT")]
+    conditions: Option<u8>,
     /// Allow a session to end before its lease.
     #[arg(long)]
     bad_clocks: bool,
@@ -225,6 +228,7 @@ impl Flags {
                 retries: self.retries.unwrap_or(budget.retries),
                 slow_syncs: self.slow_syncs.unwrap_or(budget.slow_syncs),
                 reads: self.reads.unwrap_or(budget.reads),
+                conditions: self.conditions.unwrap_or(budget.conditions),
             },
             reduces: preset.reduces && !self.no_reduction,
             symmetric: preset.symmetric && !self.no_symmetry,

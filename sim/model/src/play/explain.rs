@@ -231,6 +231,7 @@ impl Changes<'_> {
         match self.step.action.event {
             Event::Deliver(..) | Event::Mirrored(_) => unreachable!("messages arrive"),
             Event::Write => (format!("{node} takes the write"), 8),
+            Event::Cas { .. } => (format!("{node} compares, and writes or reads"), 37),
             Event::Read => (format!("{node} asks the voters to confirm it before it answers"), 16),
             Event::Sync => (format!("the disk of {node} holds all that it was given"), 6),
             Event::LoseSession { writer } => {

@@ -59,6 +59,7 @@ const NOTHING: Budget = Budget {
     retries: 0,
     slow_syncs: 0,
     reads: 0,
+    conditions: 0,
 };
 
 #[derive(Debug, Serialize)]

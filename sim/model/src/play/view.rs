@@ -216,6 +216,7 @@ fn label(action: &Action) -> (&'static str, String) {
         }
         Event::Deliver(..) | Event::Mirrored(_) => ("message", "deliver".to_owned()),
         Event::Write => ("client", "write".to_owned()),
+        Event::Cas { expected } => ("client", format!("cas from {expected}")),
         Event::Read => ("client", "quorum read".to_owned()),
         Event::LoseSession { writer } => ("session", format!("see the session of {writer} end")),
         Event::Expire => ("session", "lose the session".to_owned()),

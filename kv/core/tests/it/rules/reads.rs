@@ -1,4 +1,4 @@
-//! R16: the conditions for reads.
+//! R16, R37: the conditions for reads, and conditional writes.
 
 use kv_core::{Body, Epoch, Input, Level, Outcome, Refusal, Timer};
 
@@ -129,4 +129,15 @@ fn a_replica_read_with_a_token_waits_until_that_is_applied() {
     cluster.network.heal(n(1), n(3));
     cluster.settle();
     assert_eq!(cluster.served(read), Some((Level::Replica, version(1, 2))));
+}
+
+#[test]
+fn r37_a_failed_condition_waits_for_the_entry_that_it_saw() {
+    let mut cluster = cluster(3, 2);
+    cluster.set_lease(n(1), true);
+    let _ = cluster.write(n(1), "k", 1);
+    let read = cluster.read(n(1), Level::Lease, Some(version(1, 2)));
+    assert_eq!(cluster.served(read), None);
+    cluster.settle();
+    assert_eq!(cluster.served(read), Some((Level::Lease, version(1, 2))));
 }

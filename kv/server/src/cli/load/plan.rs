@@ -22,11 +22,13 @@ pub(super) enum Kind {
     Get,
     Set,
     Delete,
+    /// A set on the condition that the key still has the value that the client saw last.
+    Cas,
 }
 
 impl Kind {
     /// All of them, in the order in which they are shown.
-    pub(super) const ALL: [Self; 3] = [Self::Get, Self::Set, Self::Delete];
+    pub(super) const ALL: [Self; 4] = [Self::Get, Self::Set, Self::Delete, Self::Cas];
 
     /// Its name, in a mix and in results.
     pub(super) fn name(self) -> &'static str {
@@ -34,6 +36,7 @@ impl Kind {
             Self::Get => "get",
             Self::Set => "set",
             Self::Delete => "delete",
+            Self::Cas => "cas",
         }
     }
 }
@@ -42,7 +45,7 @@ impl Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Mix {
     /// By the order of [`Kind::ALL`].
-    weights: [u32; 3],
+    weights: [u32; 4],
 }
 
 impl Mix {
@@ -63,10 +66,13 @@ impl FromStr for Mix {
 
     /// Parses `get=50,set=40,delete=10`. A kind that is not named does not occur.
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut weights = [None; 3];
+        let mut weights = [None; 4];
         for part in text.split(',') {
-            let wrong =
-                || format!("`{part}` is invalid; expected a mix such as get=50,set=40,delete=10");
+            let wrong = || {
+                format!(
+                    "`{part}` is invalid; expected a mix such as get=50,set=40,delete=10 (there is also cas)"
+                )
+            };
             let (name, weight) = part.split_once('=').ok_or_else(wrong)?;
             let place = Kind::ALL.iter().position(|kind| kind.name() == name);
             let weight: u32 = weight.parse().map_err(|_| wrong())?;
@@ -118,6 +124,8 @@ pub(super) struct Operation {
     pub(super) key: Bytes,
     /// Number that a set writes. No two sets of a run write the same one.
     pub(super) number: u64,
+    /// Value that a `cas` expects; `None` if the key is to be absent.
+    pub(super) expected: Option<Bytes>,
 }
 
 /// Generator of one client's operations.
@@ -146,7 +154,7 @@ impl Generator {
             Some(zipf) => (zipf.sample(&mut self.rng) as u64).clamp(1, self.plan.keys) - 1,
         };
         self.next_number += 1;
-        Operation { kind, key: Plan::key(key), number: self.next_number }
+        Operation { kind, key: Plan::key(key), number: self.next_number, expected: None }
     }
 
     /// Value with this number, filled or cut to the configured size.
@@ -176,7 +184,7 @@ mod tests {
     #[test]
     fn a_mix_names_each_kind_at_most_once() {
         let mix: Mix = "delete=1,get=3".parse().unwrap();
-        assert_eq!(mix.weights, [3, 0, 1]);
+        assert_eq!(mix.weights, [3, 0, 1, 0]);
         for (bad, says) in [
             ("", "invalid"),
             ("get", "invalid"),

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use kv::error::{Outcome, reason};
+use kv::error::{ClientError, Outcome, reason};
 use kv::request::Reply;
 use kv_core::Version;
 use serde::Serialize;
@@ -74,6 +74,14 @@ enum Value {
     Number(u64),
     /// Value that no generator of this run has written.
     Text(String),
+    /// The values from and to which a `cas` changes a key.
+    Change(Option<Box<Self>>, u64),
+}
+
+impl Value {
+    fn of(value: &[u8]) -> Self {
+        number_in(value).map_or_else(|| Self::Text(value.escape_ascii().to_string()), Self::Number)
+    }
 }
 
 impl HistoryWriter {
@@ -117,12 +125,14 @@ impl HistoryWriter {
     ) -> ClientId {
         let mut line = self.line(client_id, outcome.name(), operation, level);
         line.error = reason(outcome);
-        if let Outcome::Ok(reply) = outcome {
+        let reply = match outcome {
+            Outcome::Ok(reply) => Some(reply),
+            Outcome::Fail(ClientError::Mismatch(present)) => Some(&**present),
+            Outcome::Fail(_) | Outcome::Info(_) => None,
+        };
+        if let Some(reply) = reply {
             if operation.kind == Kind::Get {
-                line.value = reply.value.as_ref().map(|value| match number_in(value) {
-                    Some(number) => Value::Number(number),
-                    None => Value::Text(value.escape_ascii().to_string()),
-                });
+                line.value = reply.value.as_deref().map(Value::of);
             }
             line.version = reply.version.map(pair);
             line.token = Some(pair(reply.token));
@@ -156,7 +166,7 @@ impl HistoryWriter {
         level: Level,
     ) -> Line<'a> {
         let is_read = operation.kind == Kind::Get;
-        let is_set = operation.kind == Kind::Set;
+        let expected = operation.expected.as_deref().map(|value| Box::new(Value::of(value)));
         let time = self.origin.elapsed().as_nanos();
         Line {
             index: 0,
@@ -167,9 +177,14 @@ impl HistoryWriter {
                 Kind::Get => "read",
                 Kind::Set => "write",
                 Kind::Delete => "delete",
+                Kind::Cas => "cas",
             },
             key: std::str::from_utf8(&operation.key).unwrap_or("not text"),
-            value: is_set.then_some(Value::Number(operation.number)),
+            value: match operation.kind {
+                Kind::Set => Some(Value::Number(operation.number)),
+                Kind::Cas => Some(Value::Change(expected, operation.number)),
+                Kind::Get | Kind::Delete => None,
+            },
             time: u64::try_from(time).unwrap_or(u64::MAX),
             shard: None,
             node: None,

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use kv::client::Client;
 use kv::error::{Outcome, reason};
 use kv::request::Reply;
+use kv_core::{Condition, Etag};
 
 use super::pace::Schedule;
 use super::plan::{Generator, Kind, Operation, Plan};
@@ -37,9 +38,18 @@ impl Session {
         schedule: Arc<Schedule>,
         mut stats: LoadStats,
     ) -> (Self, LoadStats) {
-        while let Some(begun) = schedule.next().await {
-            let operation = self.generator.next();
-            let outcome = self.perform(&operation, self.level).await;
+        while let Some(mut begun) = schedule.next().await {
+            let (mut operation, mut seen) = (self.generator.next(), None);
+            if operation.kind == Kind::Cas {
+                let read = Operation { kind: Kind::Get, ..operation.clone() };
+                let outcome = self.perform(&read, self.level, None).await;
+                let over = Instant::now();
+                stats.note(Kind::Get, std::mem::replace(&mut begun, over), over, &outcome);
+                self.progress.note(&outcome);
+                let Some(found) = outcome.ok() else { continue };
+                (operation.expected, seen) = (found.value, found.etag);
+            }
+            let outcome = self.perform(&operation, self.level, seen).await;
             stats.note(operation.kind, begun, Instant::now(), &outcome);
             self.progress.note(&outcome);
         }
@@ -54,8 +64,8 @@ impl Session {
         keys: impl Iterator<Item = u64>,
     ) -> (Self, Result<(), (Bytes, &'static str)>) {
         for number in keys {
-            let operation = Operation { kind, key: Plan::key(number), number: 0 };
-            let outcome = self.perform(&operation, Level::Quorum).await;
+            let operation = Operation { kind, key: Plan::key(number), number: 0, expected: None };
+            let outcome = self.perform(&operation, Level::Quorum, None).await;
             if let Some(reason) = reason(&outcome) {
                 return (self, Err((operation.key, reason)));
             }
@@ -63,7 +73,13 @@ impl Session {
         (self, Ok(()))
     }
 
-    async fn perform(&mut self, operation: &Operation, level: Level) -> Outcome<Reply> {
+    /// Performs an operation. `seen` is the version that a `cas` expects.
+    async fn perform(
+        &mut self,
+        operation: &Operation,
+        level: Level,
+        seen: Option<Etag>,
+    ) -> Outcome<Reply> {
         let key = operation.key.clone();
         if let Some(Recording { record, client_id }) = &self.recording {
             let is_session_read = operation.kind == Kind::Get && level == Level::Replica;
@@ -77,6 +93,12 @@ impl Session {
                 self.client.set(key, value).await
             }
             Kind::Delete => self.client.delete(key).await,
+            Kind::Cas => {
+                let value = self.generator.value(operation.number);
+                self.client
+                    .set_if(key, value, seen.map_or(Condition::Absent, Condition::Version))
+                    .await
+            }
         };
         if let Some(Recording { record, client_id }) = &mut self.recording {
             *client_id = record.complete(*client_id, operation, level, &outcome);

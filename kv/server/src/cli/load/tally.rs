@@ -54,7 +54,7 @@ impl OpStats {
 #[derive(Clone, Debug)]
 pub(super) struct LoadStats {
     /// By the order of [`Kind::ALL`].
-    by_kind: [OpStats; 3],
+    by_kind: [OpStats; Kind::ALL.len()],
     /// End of the warm-up. Operations that began earlier do not count.
     from: Instant,
     /// End of the run. Operations that complete later do not count in the rate.
@@ -63,7 +63,7 @@ pub(super) struct LoadStats {
 
 impl LoadStats {
     pub(super) fn new(from: Instant, until: Instant) -> Self {
-        Self { by_kind: [OpStats::new(), OpStats::new(), OpStats::new()], from, until }
+        Self { by_kind: Kind::ALL.map(|_| OpStats::new()), from, until }
     }
 
     /// Counts an operation.

@@ -23,6 +23,8 @@ enum Request {
     Read { key: String, level: Option<Level> },
     Write { key: String, value: i64 },
     Delete { key: String },
+    Cas { key: String, from: Option<i64>, to: i64 },
+    Scan { key: String, level: Option<Level> },
 }
 
 /// Answers the requests on stdin until it ends.
@@ -45,6 +47,10 @@ pub(super) async fn serve(base: &Client, seed: u64) -> anyhow::Result<()> {
             }
             Request::Write { key, value } => Some((key, Operation::Write(value))),
             Request::Delete { key } => Some((key, Operation::Delete)),
+            Request::Cas { key, from, to } => Some((key, Operation::Cas(from, to))),
+            Request::Scan { key, level } => {
+                Some((key, Operation::Scan(level.unwrap_or(Level::Lease).into())))
+            }
         };
         let (mut reply, mut kind) =
             (json!({}), format!("{}_ok", request["type"].as_str().unwrap_or_default()));
@@ -55,6 +61,9 @@ pub(super) async fn serve(base: &Client, seed: u64) -> anyhow::Result<()> {
                 .perform(&key, operation)
                 .await;
             reply = json!(answer);
+            if let Some(rows) = &answer.rows {
+                reply["value"] = json!(rows);
+            }
             if answer.error.is_some() {
                 (kind, reply["code"]) = (
                     "error".to_owned(),

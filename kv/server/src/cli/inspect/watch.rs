@@ -1,74 +1,67 @@
-//! `kv watch`: shows the output of `kv info` repeatedly.
+//! `kv info --watch`: shows the state of the cluster repeatedly.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use clap::Args;
-use kv::client::ReplicaChoice;
+use kv::client::Client;
+use kv::credentials::Credentials;
 use kv::error::ClientError;
 
-use super::arguments::{self, Target};
-use super::inspect::{ask_all, describe};
-use super::{Exit, output, print, shutdown_requested};
+use super::{ask_all, describe};
+use crate::cli::arguments::{self, Target};
+use crate::cli::{Exit, print, shutdown_requested};
 
 /// Clears the screen and moves the cursor to its top.
 const CLEAR: &str = "\x1b[2J\x1b[H";
 
-/// Show the nodes and the shards of a cluster repeatedly, until Ctrl-C.
+/// Flags that repeat `kv info`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Examples:
-  kv watch
-  kv watch --interval 200ms --node 127.0.0.1:7004
-  kv watch --json | jq .shards
-
-On a terminal, each update replaces the previous one. With --json, each update is one line.")]
 pub(super) struct Watch {
-    #[command(flatten)]
-    target: Target,
+    /// Repeat until Ctrl-C. On a terminal, each update replaces the previous one. With --json, each
+    /// is one line.
+    #[arg(long, conflicts_with = "digest")]
+    pub(super) watch: bool,
     /// Wait this long between two updates, such as `1s` or `200ms`.
-    #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "1s")]
+    #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "1s", requires = "watch")]
     interval: Duration,
     /// Stop after this many updates.
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..), requires = "watch")]
     count: Option<u64>,
 }
 
 impl Watch {
-    pub(super) async fn run(self) -> anyhow::Result<Exit> {
-        let access = self.target.credentials.load()?;
-        let mut client = match self.target.connect(ReplicaChoice::Random, &access).await {
-            Ok(client) => client,
-            Err(fail) => {
-                output::failed(&fail, self.target.json);
-                return Ok(Exit::Failed);
-            }
-        };
-        let clears = !self.target.json && std::io::stdout().is_terminal();
+    pub(super) async fn run(
+        self,
+        mut client: Client,
+        target: &Target,
+        access: &Credentials,
+    ) -> Exit {
+        let clears = !target.json && std::io::stdout().is_terminal();
         let mut updates = 0;
         let mut over = std::pin::pin!(shutdown_requested());
         loop {
             let update = async {
                 let refreshed = client.refresh().await;
                 let map = client.cluster().clone();
-                let timeout = self.target.timeout.min(self.interval.max(MIN_TIMEOUT));
-                (refreshed, ask_all(&map, timeout, false, &access).await)
+                let timeout = target.timeout.min(self.interval.max(MIN_TIMEOUT));
+                (refreshed, ask_all(&map, timeout, false, access).await)
             };
             let (refreshed, nodes) = tokio::select! {
                 biased;
-                () = &mut over => return Ok(Exit::Done),
+                () = &mut over => return Exit::Done,
                 update = update => update,
             };
-            let shown = describe(client.cluster(), &nodes, self.target.json);
-            let (fail, is_json) = (refreshed.err(), self.target.json);
+            let shown = describe(client.cluster(), &nodes, target.json);
+            let (fail, is_json) = (refreshed.err(), target.json);
             print(&frame(fail.as_ref(), &shown, is_json, clears));
             updates += 1;
             if self.count.is_some_and(|count| updates >= count) {
-                return Ok(Exit::Done);
+                return Exit::Done;
             }
             tokio::select! {
                 biased;
-                () = &mut over => return Ok(Exit::Done),
+                () = &mut over => return Exit::Done,
                 () = tokio::time::sleep(self.interval) => {}
             }
         }

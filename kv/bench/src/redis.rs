@@ -1,0 +1,39 @@
+//! A primary of Redis with two replicas and `appendfsync always`; and a client that follows each
+//! write with `WAIT 1`.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use redis::aio::MultiplexedConnection;
+use splitbrain::servers::Servers;
+
+use crate::load::{Operation, Store};
+
+/// Starts the servers. The first one is the primary.
+pub(crate) fn start(dir: &Path) -> anyhow::Result<Servers> {
+    // The load must not make a Sentinel take the primary for dead.
+    Servers::start("redis", &[("down_after_ms", "60000")], Some(dir)).map_err(anyhow::Error::msg)
+}
+
+/// Clients of the primary. `WAIT` blocks its connection, so each has one of its own.
+pub(crate) async fn clients(
+    servers: &Servers,
+    count: usize,
+) -> anyhow::Result<Vec<MultiplexedConnection>> {
+    let primary = redis::Client::open(format!("redis://{}", servers.ip(1)))?;
+    let mut clients = Vec::new();
+    for _ in 0..count {
+        clients.push(primary.get_multiplexed_async_connection().await?);
+    }
+    Ok(clients)
+}
+
+impl Store for MultiplexedConnection {
+    async fn perform(&mut self, operation: Operation, key: Bytes, value: Bytes) -> bool {
+        assert_eq!(operation, Operation::Write, "the reads of Redis are not linearizable");
+        // Both commands go in one round trip.
+        let mut commands = redis::pipe();
+        commands.set(&key[..], &value[..]).ignore().cmd("WAIT").arg(1).arg(0);
+        commands.query_async(self).await.is_ok_and(|(replicas,): (u32,)| replicas >= 1)
+    }
+}

@@ -1,0 +1,279 @@
+//! Backups of a running cluster, and restores into a new one.
+//!
+//! Both are clients. A backup is a scan with values (R38): each key has its state of some moment
+//! during the backup. A restore writes keys, so the shards and engines of the two clusters do not
+//! matter. `files.rs` has the format.
+//!
+//! A restore keeps no state of its own. It accepts a cluster whose keys are all in the backup, with
+//! the same values, and it never replaces another value. So it can be repeated at any time.
+
+mod files;
+
+use std::iter::Peekable;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use kv::client::Client;
+use kv::error::{ClientError, Outcome};
+use kv::scan::{LIMIT_MAX, Page, Scan};
+use kv_core::{Condition, Level, Refusal, SLOT_COUNT, Slot, slot_of};
+use tokio::sync::Semaphore;
+
+pub use files::Manifest;
+use files::{Reader, Writer};
+
+/// Maximum number of writes of a restore in flight, and their size in bytes.
+const WRITES_MAX: u64 = 256;
+const WRITE_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Wait before a request is repeated that has failed at once.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// Reason why a backup or a restore has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// The directory of a new backup has other files.
+    #[error("{} is not empty; name a new directory for the backup", .0.display())]
+    NotEmpty(PathBuf),
+    /// A file cannot be written. What was written is removed.
+    #[error("cannot write {}: {why}; no backup was made; free some space, or name another directory", path.display())]
+    Unwritable {
+        /// The file or directory.
+        path: PathBuf,
+        /// Error of the operating system.
+        why: std::io::Error,
+    },
+    /// A file cannot be read.
+    #[error("cannot read {}: {why}", path.display())]
+    Unreadable {
+        /// The file or directory.
+        path: PathBuf,
+        /// Error of the operating system.
+        why: std::io::Error,
+    },
+    /// The directory has no manifest.
+    #[error("{} is no complete backup: it has no manifest.json, which is written last; use another backup", .0.display())]
+    Incomplete(PathBuf),
+    /// A file does not have the content that was written.
+    #[error("{} is damaged: {what}; use another copy of the backup", path.display())]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        what: String,
+    },
+    /// The cluster has other data, and nothing was written.
+    #[error("the cluster has other data than the backup, such as the key `{}`; nothing was written; restore into a new cluster", .0.escape_ascii())]
+    OtherData(Bytes),
+    /// Another client has written during the restore.
+    #[error("another client has changed the key `{}` during the restore; stop it, and restore into a new cluster", .0.escape_ascii())]
+    Changed(Bytes),
+    /// The cluster has not served a request in time.
+    #[error("{0}; run the command again when the cluster serves (`kv info`)")]
+    Cluster(String),
+}
+
+/// Progress of a step: its name, and the part that is done, from 0 to 1.
+pub type Progress<'a> = &'a (dyn Fn(&'static str, f64) + Sync);
+
+/// Whether a request that has failed like this may succeed later.
+fn is_transient(error: &ClientError) -> bool {
+    !matches!(
+        error,
+        ClientError::Limits(_)
+            | ClientError::Rejected(_)
+            | ClientError::PlainToken { .. }
+            | ClientError::Refused(Refusal::DiskFull)
+    )
+}
+
+/// Reads a page, and moves the scan's cursor past it. Repeats the request for up to `patience`, so
+/// that a scan outlasts a failover.
+///
+/// # Errors
+/// The last error of the client.
+pub async fn next_page(
+    client: &mut Client,
+    scan: &mut Scan,
+    patience: Duration,
+) -> Result<Page, ClientError> {
+    let began = Instant::now();
+    loop {
+        match client.scan(scan).await {
+            Ok(page) => {
+                scan.cursor.clone_from(&page.cursor);
+                return Ok(page);
+            }
+            Err(error) if is_transient(&error) && began.elapsed() < patience => {
+                tokio::time::sleep(RETRY_AFTER).await;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Passes all keys and values of a cluster to `take`, in order.
+async fn read_all(
+    client: &mut Client,
+    patience: Duration,
+    progress: impl Fn(f64),
+    mut take: impl FnMut(Vec<(Bytes, Bytes)>) -> Result<(), BackupError>,
+) -> Result<(), BackupError> {
+    // A confirmation for each page costs little, and the result does not depend on clocks.
+    let mut scan = Scan { values: true, limit: LIMIT_MAX, level: Level::Quorum, ..Scan::default() };
+    loop {
+        let page = next_page(client, &mut scan, patience).await;
+        let page = page.map_err(|error| BackupError::Cluster(error.to_string()))?;
+        take(page.rows.into_iter().map(|it| (it.key, it.value.unwrap_or_default())).collect())?;
+        if scan.cursor.is_none() {
+            return Ok(());
+        }
+        progress(share(scan.slot()));
+    }
+}
+
+/// The share of all keys that lies before a slot.
+fn share(slot: Slot) -> f64 {
+    f64::from(slot.number()) / f64::from(SLOT_COUNT)
+}
+
+/// Copies a cluster into a new or empty directory. A request is repeated for up to `patience`. If
+/// this fails or is dropped, its files are removed.
+///
+/// # Errors
+/// If the directory has other files or cannot be written, or the cluster does not serve.
+pub async fn create(
+    client: &mut Client,
+    dir: &Path,
+    patience: Duration,
+    progress: Progress<'_>,
+) -> Result<Manifest, BackupError> {
+    let mut writer = Writer::create(dir)?;
+    read_all(client, patience, |done| progress("copying", done), |rows| writer.add(&rows)).await?;
+    writer.finish()
+}
+
+/// Reads a whole backup, and checks it.
+///
+/// # Errors
+/// If it is incomplete, damaged or unreadable.
+pub fn verify(dir: &Path, progress: Progress<'_>) -> Result<Manifest, BackupError> {
+    let mut reader = Reader::open(dir)?;
+    for row in &mut reader {
+        progress("verifying", share(slot_of(&row?.0)));
+    }
+    Ok(reader.manifest)
+}
+
+/// Fills a cluster from a backup, and compares the two afterwards. Every key gets a new version. A
+/// request is repeated for up to `patience`.
+///
+/// # Errors
+/// Before any write, if the backup is not intact or the cluster has other data. Later, if the
+/// cluster does not serve or another client writes.
+pub async fn restore(
+    client: &mut Client,
+    dir: &Path,
+    patience: Duration,
+    progress: Progress<'_>,
+) -> Result<Manifest, BackupError> {
+    let manifest = verify(dir, progress)?;
+    let before = compare(client, dir, patience, |done| progress("checking the cluster", done));
+    if let Some(key) = before.await?.other {
+        return Err(BackupError::OtherData(key));
+    }
+    let (rows, bytes) = (Mutex::new(Reader::open(dir)?), Semaphore::new(WRITE_BYTES_MAX));
+    let next = || rows.lock().unwrap_or_else(PoisonError::into_inner).next().transpose();
+    let write = async |mut session: Client| {
+        while let Some((key, value)) = next()? {
+            let _in_flight = bytes.acquire_many(value.len() as u32).await;
+            progress("writing", share(slot_of(&key)));
+            put(&mut session, key, value, patience).await?;
+        }
+        Ok::<_, BackupError>(())
+    };
+    try_join_all((0..WRITES_MAX).map(|seed| write(client.new_session(seed)))).await?;
+    let after = compare(client, dir, patience, |done| progress("comparing", done)).await?;
+    after.other.or(after.missing).map_or(Ok(manifest), |key| Err(BackupError::Changed(key)))
+}
+
+/// Writes a key that is absent, or that has this value already.
+async fn put(
+    client: &mut Client,
+    key: Bytes,
+    value: Bytes,
+    patience: Duration,
+) -> Result<(), BackupError> {
+    let (began, mut condition) = (Instant::now(), Condition::Absent);
+    loop {
+        let why = match client.set_if(key.clone(), value.clone(), condition.clone()).await {
+            Outcome::Ok(_) => return Ok(()),
+            Outcome::Fail(ClientError::Mismatch(_)) if condition == Condition::Absent => {
+                condition = Condition::Value(value.clone());
+                continue;
+            }
+            Outcome::Fail(ClientError::Mismatch(_)) => return Err(BackupError::Changed(key)),
+            Outcome::Fail(error) if !is_transient(&error) => {
+                return Err(BackupError::Cluster(error.to_string()));
+            }
+            Outcome::Fail(error) => error.to_string(),
+            // With its condition, the write does no harm if it happens twice.
+            Outcome::Info(reason) => reason.to_string(),
+        };
+        if began.elapsed() >= patience {
+            return Err(BackupError::Cluster(why));
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+}
+
+/// The first differences between a cluster and a backup.
+struct Difference {
+    /// A key of the cluster that the backup does not have with this value.
+    other: Option<Bytes>,
+    /// A key of the backup that the cluster lacks.
+    missing: Option<Bytes>,
+}
+
+/// Compares a cluster with a backup, up to the first key with other data. Both have one order.
+async fn compare(
+    client: &mut Client,
+    dir: &Path,
+    patience: Duration,
+    progress: impl Fn(f64),
+) -> Result<Difference, BackupError> {
+    let (mut saved, mut missing) = (Reader::open(dir)?.peekable(), None);
+    let take = |rows: Vec<(Bytes, Bytes)>| {
+        for row in rows {
+            while let Some((key, _)) = next_before(&mut saved, &row.0)? {
+                missing.get_or_insert(key);
+            }
+            if saved.next().transpose()?.as_ref() != Some(&row) {
+                return Err(BackupError::OtherData(row.0));
+            }
+        }
+        Ok(())
+    };
+    match read_all(client, patience, progress, take).await {
+        Err(BackupError::OtherData(key)) => Ok(Difference { other: Some(key), missing }),
+        Err(error) => Err(error),
+        Ok(()) => {
+            let rest = saved.next().transpose()?.map(|(key, _)| key);
+            Ok(Difference { other: None, missing: missing.or(rest) })
+        }
+    }
+}
+
+/// Takes the next row of a backup if it comes before a key.
+fn next_before(
+    saved: &mut Peekable<Reader>,
+    key: &[u8],
+) -> Result<Option<(Bytes, Bytes)>, BackupError> {
+    let limit = (slot_of(key), key);
+    saved
+        .next_if(|row| row.as_ref().is_ok_and(|(it, _)| (slot_of(it), &it[..]) < limit))
+        .transpose()
+}

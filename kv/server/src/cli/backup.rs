@@ -1,0 +1,122 @@
+//! `kv backup`: copies a cluster into a directory, verifies the copy, and restores it.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::bail;
+use clap::{Args, Subcommand};
+use indicatif::{ProgressBar, ProgressStyle};
+use kv::client::{Client, ClientConfig};
+use kv::units::ByteSize;
+use kv_server::backup::{self, Manifest};
+use serde_json::json;
+
+use super::arguments::{Patience, Target};
+use super::{Exit, print, shutdown_requested};
+
+/// Number of positions of the progress bar.
+const BAR_LENGTH: u64 = 1000;
+
+/// Back up a running cluster, verify a backup, or restore one.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  kv backup create /backups/monday
+  kv backup verify /backups/monday
+  kv backup restore /backups/monday --node 127.0.0.1:8001
+
+A backup has each key as it was at some moment during the backup. It is no snapshot across keys.")]
+pub(super) struct Backup {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Copy all keys of a running cluster into a new or empty directory.
+    Create(Transfer),
+    /// Check that a backup is complete and undamaged. It needs no cluster.
+    Verify {
+        /// The directory of the backup.
+        dir: PathBuf,
+        /// Print the result as one line of JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Fill a new cluster from a backup. After an interruption, run it again.
+    Restore(Transfer),
+}
+
+#[derive(Debug, Args)]
+struct Transfer {
+    /// The directory of the backup.
+    dir: PathBuf,
+    #[command(flatten)]
+    patience: Patience,
+    #[command(flatten)]
+    target: Target,
+}
+
+impl Backup {
+    pub(super) async fn run(self) -> anyhow::Result<Exit> {
+        let style = ProgressStyle::with_template("{bar:30} {percent:>3}% {msg}")?;
+        let bar = ProgressBar::new(BAR_LENGTH).with_style(style);
+        let progress = |step: &'static str, done: f64| {
+            let position = (done * BAR_LENGTH as f64) as u64;
+            if position != bar.position() {
+                bar.set_message(step);
+                bar.set_position(position);
+            }
+        };
+        let work = async {
+            anyhow::Ok(match &self.command {
+                Command::Verify { dir, json } => {
+                    report("verified", dir, &backup::verify(dir, &progress)?, *json)
+                }
+                Command::Create(it @ Transfer { dir, patience, target }) => {
+                    let client = &mut it.connect().await?;
+                    let manifest =
+                        backup::create(client, dir, patience.retry_for, &progress).await?;
+                    report("saved", dir, &manifest, target.json)
+                }
+                Command::Restore(it @ Transfer { dir, patience, target }) => {
+                    let client = &mut it.connect().await?;
+                    let manifest =
+                        backup::restore(client, dir, patience.retry_for, &progress).await?;
+                    report("restored", dir, &manifest, target.json)
+                }
+            })
+        };
+        // Only a new backup has something to remove. A signal ends the others at once.
+        let report = tokio::select! {
+            biased;
+            () = shutdown_requested(), if matches!(self.command, Command::Create(_)) => None,
+            report = work => Some(report),
+        };
+        bar.finish_and_clear();
+        let Some(report) = report else { bail!("interrupted; no backup was made") };
+        print(&report?);
+        Ok(Exit::Done)
+    }
+}
+
+impl Transfer {
+    async fn connect(&self) -> anyhow::Result<Client> {
+        let access = self.target.credentials.load()?;
+        let config = ClientConfig { streams: true, ..self.target.config(&access) };
+        Ok(Client::connect(self.target.nodes(), config).await?)
+    }
+}
+
+fn report(done: &str, dir: &Path, manifest: &Manifest, json: bool) -> String {
+    let Manifest { keys, bytes, began, ended, .. } = *manifest;
+    if json {
+        let line = json!({ "outcome": "ok", "keys": keys, "bytes": bytes, "began": began, "ended": ended });
+        return line.to_string();
+    }
+    let at = time::UtcDateTime::from_unix_timestamp(began.cast_signed());
+    let at = at.map_or(String::new(), |at| {
+        format!(", taken {} {:02}:{:02} UTC", at.date(), at.hour(), at.minute())
+    });
+    let keys = if keys == 1 { "1 key".to_owned() } else { format!("{keys} keys") };
+    format!("ok: {done} {keys} ({}, {}{at})", dir.display(), ByteSize(bytes))
+}

@@ -1,0 +1,123 @@
+//! `kv scan`: lists keys.
+
+use std::io::{BufWriter, ErrorKind, Write as _};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use clap::Args;
+use kv::client::{Client, ReplicaChoice};
+use kv::scan::{self, Cursor, LIMIT_DEFAULT, Row};
+use kv_server::backup::next_page;
+use serde_json::json;
+
+use super::arguments::{Level, Patience, Target};
+use super::{Exit, output, print, usage};
+
+/// List the keys of all shards.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  kv scan
+  kv scan --prefix user/ --values
+  kv scan --limit 100                      then: kv scan --limit 100 --cursor CURSOR
+  kv scan --values --json | jq .key
+
+A key that exists during the whole scan is listed once. A key that is added or deleted meanwhile may
+be listed or not. Keys are ordered by slot, not by name.
+
+Each key is one line, with a tab before its value. Control characters are escaped; --json is exact.")]
+pub(super) struct Scan {
+    /// List only the keys that begin with this text.
+    #[arg(
+        long,
+        value_name = "TEXT",
+        default_value = "",
+        hide_default_value = true,
+        allow_negative_numbers = true
+    )]
+    prefix: String,
+    /// Print the values, too.
+    #[arg(long)]
+    values: bool,
+    /// Stop after this many keys, and print the cursor of the rest.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
+    /// Continue an earlier scan with the same prefix.
+    #[arg(long)]
+    cursor: Option<Cursor>,
+    /// Read the pages at this consistency level: lease or quorum.
+    #[arg(long, value_enum, default_value = "lease", hide_possible_values = true)]
+    level: Level,
+    #[command(flatten)]
+    patience: Patience,
+    #[command(flatten)]
+    target: Target,
+}
+
+impl Scan {
+    pub(super) async fn run(self) -> anyhow::Result<Exit> {
+        let scan = scan::Scan {
+            prefix: Bytes::from(self.prefix),
+            cursor: self.cursor,
+            values: self.values,
+            level: self.level.into(),
+            ..scan::Scan::default()
+        };
+        scan.check(None).map_err(usage)?;
+        let (access, json) = (self.target.credentials.load()?, self.target.json);
+        match self.target.connect(ReplicaChoice::Random, &access).await {
+            Ok(mut client) => {
+                list(&mut client, scan, self.limit, self.patience.retry_for, json).await
+            }
+            Err(fail) => {
+                output::failed(&fail, json);
+                Ok(Exit::Failed)
+            }
+        }
+    }
+}
+
+/// Prints the rows of a scan, at most `limit` of them.
+pub(super) async fn list(
+    client: &mut Client,
+    mut scan: scan::Scan,
+    limit: Option<u64>,
+    patience: Duration,
+    json: bool,
+) -> anyhow::Result<Exit> {
+    let mut left = limit.unwrap_or(u64::MAX);
+    loop {
+        scan.limit = left.min(LIMIT_DEFAULT.into()) as u32;
+        let page = match next_page(client, &mut scan, patience).await {
+            Ok(page) => page,
+            Err(fail) => {
+                output::failed(&fail, json);
+                return Ok(Exit::Failed);
+            }
+        };
+        let mut out = BufWriter::new(std::io::stdout().lock());
+        let printed = page.rows.iter().try_for_each(|row| writeln!(out, "{}", line(row, json)));
+        match printed.and_then(|()| out.flush()) {
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(Exit::Done),
+            printed => printed.context("cannot print the keys")?,
+        }
+        left = left.saturating_sub(page.rows.len() as u64);
+        match page.cursor {
+            Some(_) if left > 0 => continue,
+            Some(cursor) if json => print(&json!({ "cursor": cursor.to_string() }).to_string()),
+            Some(cursor) => eprintln!("more keys may follow; continue with --cursor {cursor}"),
+            None => {}
+        }
+        return Ok(Exit::Done);
+    }
+}
+
+fn line(row: &Row, json: bool) -> String {
+    let text = |bytes: &[u8]| output::text(bytes).replace('\n', "\\n").replace('\t', "\\t");
+    match &row.value {
+        _ if json => kv_server::json::row(row).to_string(),
+        Some(value) => format!("{}\t{}", text(&row.key), text(value)),
+        None => text(&row.key),
+    }
+}

@@ -1,0 +1,197 @@
+//! Scans: the request for a page of keys, the page, and the cursor between two pages (R38).
+//!
+//! All keys have one order: by slot, and then by their bytes. A cursor is a position in this order
+//! and names no shard or node, so it stays valid across failovers and moves of slots. Each page is
+//! a linearizable read of the keys from one cursor to the next.
+
+use std::fmt;
+use std::str::FromStr;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::{Buf as _, BufMut as _, Bytes};
+use kv_core::limits::KEY_BYTES_MAX;
+use kv_core::{Etag, Level, Slot, slot_of};
+
+/// Default of the most rows of a page.
+pub const LIMIT_DEFAULT: u32 = 1000;
+/// Maximum of the most rows of a page.
+pub const LIMIT_MAX: u32 = 10_000;
+
+/// Request for one page. The default is the first page of all keys, without values.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scan {
+    /// Only keys that begin with these bytes are returned.
+    pub prefix: Bytes,
+    /// The cursor of the page before.
+    pub cursor: Option<Cursor>,
+    /// Whether the rows have values.
+    pub values: bool,
+    /// The most rows of the page, from 1 to [`LIMIT_MAX`].
+    pub limit: u32,
+    /// `Lease` or `Quorum`.
+    pub level: Level,
+}
+
+impl Default for Scan {
+    fn default() -> Self {
+        let (prefix, limit) = (Bytes::new(), LIMIT_DEFAULT);
+        Self { prefix, cursor: None, values: false, limit, level: Level::Lease }
+    }
+}
+
+/// Keys of one shard, as they were at one moment. A page may be empty although more follow.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Page {
+    /// The keys, by slot and then by their bytes.
+    pub rows: Vec<Row>,
+    /// The cursor for the next page; `None` after the last one.
+    pub cursor: Option<Cursor>,
+}
+
+impl Page {
+    /// Size of the keys and values in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.rows.iter().map(|row| row.key.len() + row.value.as_ref().map_or(0, Bytes::len)).sum()
+    }
+}
+
+/// A key in a page.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Row {
+    /// The key.
+    pub key: Bytes,
+    /// Its value, if values were requested.
+    pub value: Option<Bytes>,
+    /// The version of its value.
+    pub etag: Etag,
+}
+
+/// The position at which a scan continues. Its text is safe in a URL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cursor {
+    cluster: u64,
+    /// The CRC-32 of the scan's prefix.
+    prefix: u32,
+    slot: Slot,
+    /// The last key of the slot that was read; empty at its start.
+    after: Bytes,
+}
+
+/// Reason why a request for a page is invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ScanError {
+    /// The text is no cursor.
+    #[error("the cursor is malformed; copy it whole from the page before, or start without one")]
+    Malformed,
+    /// Another cluster has returned the cursor.
+    #[error("the cursor belongs to another cluster; start the scan again without it")]
+    OtherCluster,
+    /// A scan with another prefix has returned the cursor.
+    #[error("the cursor belongs to a scan with another prefix; use the same prefix for all pages")]
+    OtherPrefix,
+    /// No key is as long as the prefix.
+    #[error("the prefix has {0} bytes; allowed: up to {KEY_BYTES_MAX}")]
+    PrefixLength(usize),
+    /// The limit is out of its range.
+    #[error("the limit is {0}; allowed: 1 to {LIMIT_MAX}")]
+    Limit(u32),
+    /// The level could miss keys.
+    #[error("a scan at this level could miss keys; use the level lease or quorum")]
+    Level,
+}
+
+impl Scan {
+    /// Checks the request. `cluster` is the id of the cluster that is asked, if it is known.
+    ///
+    /// # Errors
+    /// Names the field that is invalid.
+    pub fn check(&self, cluster: Option<u64>) -> Result<(), ScanError> {
+        Err(match &self.cursor {
+            _ if self.prefix.len() > KEY_BYTES_MAX => ScanError::PrefixLength(self.prefix.len()),
+            _ if !(1..=LIMIT_MAX).contains(&self.limit) => ScanError::Limit(self.limit),
+            _ if !matches!(self.level, Level::Lease | Level::Quorum) => ScanError::Level,
+            Some(it) if cluster.is_some_and(|own| own != it.cluster) => ScanError::OtherCluster,
+            Some(it) if it.prefix != crc32fast::hash(&self.prefix) => ScanError::OtherPrefix,
+            _ => return Ok(()),
+        })
+    }
+
+    /// The slot in which the page begins.
+    #[must_use]
+    pub fn slot(&self) -> Slot {
+        self.cursor.as_ref().map_or(Slot::FIRST, |cursor| cursor.slot)
+    }
+
+    /// The key of that slot after which the page begins; empty at its start.
+    pub(crate) fn after(&self) -> &[u8] {
+        self.cursor.as_ref().map_or(&[], |cursor| &cursor.after)
+    }
+
+    /// The cursor of this scan after a key of a slot.
+    pub(crate) fn cursor_at(&self, cluster: u64, slot: Slot, after: Bytes) -> Cursor {
+        Cursor { cluster, prefix: crc32fast::hash(&self.prefix), slot, after }
+    }
+}
+
+impl Cursor {
+    /// The id of the cluster that has returned it.
+    #[must_use]
+    pub fn cluster(&self) -> u64 {
+        self.cluster
+    }
+}
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The format comes first. So the text never begins with a hyphen, as a flag does.
+        let mut bytes = vec![CURSOR_FORMAT];
+        bytes.put_u64(self.cluster);
+        bytes.put_u32(self.prefix);
+        bytes.put_u16(self.slot.number());
+        bytes.put_slice(&self.after);
+        bytes.put_u32(crc32fast::hash(&bytes));
+        f.write_str(&URL_SAFE_NO_PAD.encode(bytes))
+    }
+}
+
+const CURSOR_FORMAT: u8 = 1;
+
+impl FromStr for Cursor {
+    type Err = ScanError;
+
+    fn from_str(text: &str) -> Result<Self, ScanError> {
+        let decode = || {
+            let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+            let (mut rest, crc) = bytes.split_last_chunk::<4>()?;
+            let is_intact = crc32fast::hash(rest) == u32::from_be_bytes(*crc);
+            (is_intact && rest.try_get_u8().ok()? == CURSOR_FORMAT).then_some(())?;
+            let (cluster, prefix) = (rest.try_get_u64().ok()?, rest.try_get_u32().ok()?);
+            let slot = Slot::new(rest.try_get_u16().ok()?)?;
+            let is_key = rest.is_empty() || (rest.len() <= KEY_BYTES_MAX && slot_of(rest) == slot);
+            is_key.then(|| Self { cluster, prefix, slot, after: Bytes::copy_from_slice(rest) })
+        };
+        decode().ok_or(ScanError::Malformed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_is_valid_only_whole_and_in_its_own_scan() {
+        let scan = Scan { prefix: "a".into(), ..Scan::default() };
+        let cursor = scan.cursor_at(7, slot_of(b"ab"), "ab".into());
+        let text = cursor.to_string();
+        assert_eq!(text.parse(), Ok(cursor.clone()));
+        for cut in 0..text.len() {
+            assert_eq!(text[..cut].parse::<Cursor>(), Err(ScanError::Malformed));
+        }
+        let next = Scan { cursor: Some(cursor), ..scan };
+        assert_eq!(next.check(Some(7)), Ok(()));
+        assert_eq!(next.check(Some(8)), Err(ScanError::OtherCluster));
+        assert_eq!(Scan { prefix: "b".into(), ..next }.check(None), Err(ScanError::OtherPrefix));
+    }
+}
