@@ -37,7 +37,7 @@ fn unknown_fields_are_refused_with_the_allowed_ones() {
     ));
     assert_eq!(
         refusal("name = \"x\"\n[workload]\nmix = { get = 1, put = 1 }"),
-        "bad.toml:3: unknown field `put`; allowed: `get`, `set`, `delete`, `cas`"
+        "bad.toml:3: unknown field `put`; allowed: `get`, `set`, `delete`, `cas`, `scan`"
     );
     assert!(refusal(&with_fault("at = \"1s\"\nkil = \"any\"")).starts_with(
         "bad.toml:4: unknown field `kil`; allowed: `at`, `when`, `after`, `start_by`, `until`"

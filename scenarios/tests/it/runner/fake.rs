@@ -408,6 +408,14 @@ impl Client for FakeClient {
 impl FakeClient {
     fn serve(&self, invocation: &Invocation) -> Option<Completion> {
         let (key, now) = (invocation.key.clone()?, self.cluster.now());
+        if invocation.function == Function::Scan {
+            let state = self.cluster.state();
+            let rows = state.shards.values().flat_map(|shard| &shard.values);
+            let rows = rows.filter(|(name, (value, _))| name.starts_with(&key) && !value.is_null());
+            let rows =
+                rows.map(|(name, (value, _))| Value::from([Value::from(&**name), value.clone()]));
+            return Some(Completion::ok(Vec::from_iter(rows)));
+        }
         // The shard follows from the first digit of the key.
         let id =
             key.chars().find_map(|it| it.to_digit(10))? % u32::from(self.cluster.scenario.shards());
@@ -427,9 +435,16 @@ impl FakeClient {
             (completion.value, completion.version) = (value.unwrap_or(Value::Null), version);
             return Some(completion);
         }
+        let mut value = &invocation.value;
+        if let Some((from, to)) = value.as_pair() {
+            if shard.values.get(&key).is_none_or(|(present, _)| present != from) {
+                return Some(Completion::fail("the key has another value"));
+            }
+            value = to;
+        }
         let version = shard.append();
         if flaw != Flaw::LosesWrites || number % 20 != 0 {
-            shard.values.insert(key, (invocation.value.clone(), version));
+            shard.values.insert(key, (value.clone(), version));
         }
         (completion.version, completion.token) = (Some(version), Some(version));
         let members = shard.members.clone();

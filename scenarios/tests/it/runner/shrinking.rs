@@ -92,7 +92,7 @@ fn the_times_of_a_shrunk_file_are_whole_milliseconds_and_those_that_were_run() {
             assert_eq!(ns_beyond, 0, "{}", HumanDuration(time));
         }
         let file = small.file("small.toml");
-        assert!(!file.contains("us\""), "{file}");
+        assert!(!file.replace("\"0us\"", "").contains("us\""), "{file}");
         assert_eq!(again(flaw, &small), Some(small.why.clone()), "{file}");
     }
 }
