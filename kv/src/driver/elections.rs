@@ -16,16 +16,18 @@ pub(super) struct ElectionRate {
     begun: VecDeque<Instant>,
     /// Start time of a delayed election.
     pub(super) waiting: Option<Instant>,
+    /// No election begins before this time.
+    pub(super) not_before: Option<Instant>,
 }
 
 impl ElectionRate {
     /// Returns whether an election may begin now. If not, it is delayed.
     pub(super) fn begin(&mut self, now: Instant, backoff: Duration) -> bool {
-        let mut at = now;
+        let mut at = now.max(self.not_before.unwrap_or(now));
         if self.begun.len() == BURST
             && let Some(first) = self.begun.pop_front()
         {
-            at = now.max(first + backoff * BURST as u32);
+            at = at.max(first + backoff * BURST as u32);
         }
         self.begun.push_back(at);
         self.waiting = (at > now).then_some(at);

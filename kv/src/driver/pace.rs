@@ -196,6 +196,8 @@ impl Driver {
         if self.pace.replies.values().any(is_faster) && self.reaches_coordination() {
             let waited_ms = late.longest.as_millis();
             tracing::warn!(waited_ms, "commits are slow because of this node; handing over");
+            // As the elector, this member would hear few voters in time, and might choose itself.
+            self.elections.not_before = Some(Instant::now() + timeout);
             self.step(Input::TooSlow)?;
         }
         Ok(())
