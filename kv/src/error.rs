@@ -62,7 +62,7 @@ pub enum ClientError {
     },
     /// A node answered, but the nodes that it named cannot be reached.
     #[error(
-        "{answered} answers, but it sends clients to {}, which cannot be reached from here; start the nodes with an address that clients can reach (--advertise HOST:PORT)",
+        "{answered} answers, but it sends clients to {}, which cannot be reached from here; if it is not down, start the nodes with an address that clients can reach (--advertise HOST:PORT)",
         tried.join(", ")
     )]
     Unresolved {

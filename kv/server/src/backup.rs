@@ -36,7 +36,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The directory of a new backup has other files.
-    #[error("{} is not empty; name a new directory for the backup", .0.display())]
+    #[error("{} is not an empty directory; name a new directory for the backup", .0.display())]
     NotEmpty(PathBuf),
     /// A file cannot be written. What was written is removed.
     #[error("cannot write {}: {why}; no backup was made; free some space, or name another directory", path.display())]

@@ -180,6 +180,19 @@ fn print(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 
+/// Prints data that a command has read. Returns whether its reader is still there.
+///
+/// # Errors
+/// If it cannot be written, as on a full disk.
+fn print_data(data: impl AsRef<[u8]>) -> anyhow::Result<bool> {
+    let mut stdout = std::io::stdout().lock();
+    match stdout.write_all(data.as_ref()).and_then(|()| stdout.flush()) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(anyhow::Error::new(error).context("cannot write to stdout")),
+    }
+}
+
 /// Prints an error and, if there is one, a hint.
 fn print_error(error: &str, hint: Option<&str>) {
     eprintln!("error: {error}");

@@ -92,6 +92,9 @@ fn unwritable(path: &Path) -> impl Fn(io::Error) -> BackupError {
 impl Writer {
     pub(super) fn create(dir: &Path) -> Result<Self, BackupError> {
         let dir = std::path::absolute(dir).map_err(unwritable(dir))?;
+        if dir.is_file() {
+            return Err(BackupError::NotEmpty(dir));
+        }
         let mut new: Vec<_> =
             dir.ancestors().take_while(|it| !it.exists()).map(Path::to_owned).collect();
         new.reverse();

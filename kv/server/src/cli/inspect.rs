@@ -102,7 +102,7 @@ impl Info {
         let access = self.target.credentials.load()?;
         let map = match self.target.connect(ReplicaChoice::Random, &access).await {
             Ok(client) if self.watch.watch => {
-                return Ok(self.watch.run(client, &self.target, &access).await);
+                return self.watch.run(client, &self.target, &access).await;
             }
             Ok(client) => client.cluster().clone(),
             Err(fail) => {
@@ -111,7 +111,7 @@ impl Info {
             }
         };
         let nodes = ask_all(&map, self.target.timeout, self.digest, &access).await;
-        print(&describe(&map, &nodes, self.target.json));
+        super::print_data(describe(&map, &nodes, self.target.json) + "\n")?;
         Ok(Exit::Done)
     }
 }

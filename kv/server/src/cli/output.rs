@@ -1,6 +1,5 @@
 //! Output of results: short text for people, one line of JSON for machines.
 
-use std::io::Write as _;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
@@ -9,7 +8,7 @@ use kv::request::Reply;
 use kv_core::{Refusal, Version};
 use serde_json::{Value, json};
 
-use super::{Exit, print, print_error};
+use super::{Exit, print, print_data, print_error};
 
 /// Form in which a value is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,18 +43,14 @@ pub(super) fn read(
         line["token"] = version(read.token);
         line["shard"] = json!(read.shard.0);
         line["node"] = json!(read.node.0);
-        print(&line.to_string());
+        print_data(format!("{line}\n"))?;
     } else if let Some(value) = &read.value {
         match form {
             ValueForm::File(path) => {
                 std::fs::write(path, value)
                     .with_context(|| format!("cannot write {}", path.display()))?;
             }
-            ValueForm::Raw => {
-                let mut stdout = std::io::stdout().lock();
-                // A reader that has gone away is no error.
-                let _ = stdout.write_all(value).and_then(|()| stdout.flush());
-            }
+            ValueForm::Raw => drop(print_data(value)?),
             ValueForm::Text | ValueForm::Json => print(&text(value)),
         }
     } else {

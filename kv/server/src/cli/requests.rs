@@ -81,7 +81,7 @@ impl Get {
 #[group(multiple = false)]
 struct ConditionFlags {
     /// Write only if the key has this version, as `kv set` and `kv get --verbose` print it.
-    #[arg(long, value_name = "VERSION")]
+    #[arg(long, value_name = "VERSION", value_parser = |text: &str| text.trim_matches('"').parse::<Etag>())]
     if_version: Option<Etag>,
     /// Write only if the key has this value.
     #[arg(long, value_name = "VALUE", value_parser = arguments::value, allow_negative_numbers = true)]

@@ -1,9 +1,7 @@
 //! `kv scan`: lists keys.
 
-use std::io::{BufWriter, ErrorKind, Write as _};
 use std::time::Duration;
 
-use anyhow::Context as _;
 use bytes::Bytes;
 use clap::Args;
 use kv::client::{Client, ReplicaChoice};
@@ -12,7 +10,7 @@ use kv_server::backup::next_page;
 use serde_json::json;
 
 use super::arguments::{Level, Patience, Target};
-use super::{Exit, output, print, usage};
+use super::{Exit, output, print, print_data, usage};
 
 /// List the keys of all shards.
 #[derive(Debug, Args)]
@@ -26,7 +24,7 @@ Examples:
 A key that exists during the whole scan is listed once. A key that is added or deleted meanwhile may
 be listed or not. Keys are ordered by slot, not by name.
 
-Each key is one line, with a tab before its value. Control characters are escaped; --json is exact.")]
+Each key is one line, with a tab before its value. Control characters and backslashes are escaped.")]
 pub(super) struct Scan {
     /// List only the keys that begin with this text.
     #[arg(
@@ -86,7 +84,7 @@ pub(super) async fn list(
     patience: Duration,
     json: bool,
 ) -> anyhow::Result<Exit> {
-    let mut left = limit.unwrap_or(u64::MAX);
+    let (mut left, mut is_empty) = (limit.unwrap_or(u64::MAX), scan.cursor.is_none());
     loop {
         scan.limit = left.min(LIMIT_DEFAULT.into()) as u32;
         let page = match next_page(client, &mut scan, patience).await {
@@ -96,17 +94,18 @@ pub(super) async fn list(
                 return Ok(Exit::Failed);
             }
         };
-        let mut out = BufWriter::new(std::io::stdout().lock());
-        let printed = page.rows.iter().try_for_each(|row| writeln!(out, "{}", line(row, json)));
-        match printed.and_then(|()| out.flush()) {
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(Exit::Done),
-            printed => printed.context("cannot print the keys")?,
+        if !print_data(page.rows.iter().map(|row| line(row, json) + "\n").collect::<String>())? {
+            return Ok(Exit::Done);
         }
+        is_empty &= page.rows.is_empty();
         left = left.saturating_sub(page.rows.len() as u64);
         match page.cursor {
             Some(_) if left > 0 => continue,
             Some(cursor) if json => print(&json!({ "cursor": cursor.to_string() }).to_string()),
             Some(cursor) => eprintln!("more keys may follow; continue with --cursor {cursor}"),
+            None if is_empty && !scan.prefix.is_empty() => {
+                eprintln!("no key begins with `{}`", output::text(&scan.prefix))
+            }
             None => {}
         }
         return Ok(Exit::Done);
@@ -114,7 +113,10 @@ pub(super) async fn list(
 }
 
 fn line(row: &Row, json: bool) -> String {
-    let text = |bytes: &[u8]| output::text(bytes).replace('\n', "\\n").replace('\t', "\\t");
+    let text = |bytes: &[u8]| match std::str::from_utf8(bytes) {
+        Ok(text) if !text.contains(char::is_control) => text.replace('\\', r"\\"),
+        _ => bytes.escape_ascii().to_string(),
+    };
     match &row.value {
         _ if json => kv_server::json::row(row).to_string(),
         Some(value) => format!("{}\t{}", text(&row.key), text(value)),

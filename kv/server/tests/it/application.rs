@@ -216,6 +216,13 @@ fn the_shell_has_the_habits_of_other_stores() {
     let expected = [("a b", "c d"), ("e", ""), ("f", "it's so")];
     assert_eq!(cluster.contents(), expected.map(|(key, value)| (key.into(), value.into())).into());
     assert_eq!(cluster.ok("info --watch --count 2 --interval 10ms --json").lines().count(), 2);
+    let mut watch =
+        cluster.command("info --watch --interval 10ms").stdout(Stdio::piped()).spawn().unwrap();
+    drop(watch.stdout.take());
+    assert!(watch.wait().unwrap().success(), "it ends with its reader");
+    if let Ok(full) = std::fs::File::options().write(true).open("/dev/full") {
+        assert_eq!(cluster.command("get f").stdout(full).status().unwrap().code(), Some(1));
+    }
     let script = kv().args(["completions", "bash"]).output().unwrap().stdout;
     assert!(String::from_utf8(script).unwrap().contains("--if-version"));
 }

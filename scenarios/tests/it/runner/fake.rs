@@ -414,7 +414,7 @@ impl FakeClient {
             let rows = rows.filter(|(name, (value, _))| name.starts_with(&key) && !value.is_null());
             let rows =
                 rows.map(|(name, (value, _))| Value::from([Value::from(&**name), value.clone()]));
-            return Some(Completion::ok(Vec::from_iter(rows)));
+            return Some(Completion::ok(Value::from_iter(rows)));
         }
         // The shard follows from the first digit of the key.
         let id =

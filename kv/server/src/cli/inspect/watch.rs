@@ -10,7 +10,7 @@ use kv::error::ClientError;
 
 use super::{ask_all, describe};
 use crate::cli::arguments::{self, Target};
-use crate::cli::{Exit, print, shutdown_requested};
+use crate::cli::{Exit, print_data, shutdown_requested};
 
 /// Clears the screen and moves the cursor to its top.
 const CLEAR: &str = "\x1b[2J\x1b[H";
@@ -36,7 +36,7 @@ impl Watch {
         mut client: Client,
         target: &Target,
         access: &Credentials,
-    ) -> Exit {
+    ) -> anyhow::Result<Exit> {
         let clears = !target.json && std::io::stdout().is_terminal();
         let mut updates = 0;
         let mut over = std::pin::pin!(shutdown_requested());
@@ -49,19 +49,19 @@ impl Watch {
             };
             let (refreshed, nodes) = tokio::select! {
                 biased;
-                () = &mut over => return Exit::Done,
+                () = &mut over => return Ok(Exit::Done),
                 update = update => update,
             };
             let shown = describe(client.cluster(), &nodes, target.json);
             let (fail, is_json) = (refreshed.err(), target.json);
-            print(&frame(fail.as_ref(), &shown, is_json, clears));
+            let has_reader = print_data(frame(fail.as_ref(), &shown, is_json, clears) + "\n")?;
             updates += 1;
-            if self.count.is_some_and(|count| updates >= count) {
-                return Exit::Done;
+            if !has_reader || self.count.is_some_and(|count| updates >= count) {
+                return Ok(Exit::Done);
             }
             tokio::select! {
                 biased;
-                () = &mut over => return Exit::Done,
+                () = &mut over => return Ok(Exit::Done),
                 () = tokio::time::sleep(self.interval) => {}
             }
         }

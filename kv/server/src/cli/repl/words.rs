@@ -2,7 +2,10 @@
 //!
 //! A quote counts only at the start of a word, so `don't` and `{"a":1}` need none.
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
+
+/// The options of Redis's `SET`. As a part of the value, a condition would be lost unnoticed.
+const REDIS_OPTIONS: [&str; 8] = ["NX", "XX", "IFEQ", "EX", "PX", "EXAT", "PXAT", "KEEPTTL"];
 
 /// Splits the first word off a text that does not begin with a space.
 pub(super) fn first(text: &str) -> anyhow::Result<(Vec<u8>, &str)> {
@@ -45,6 +48,14 @@ fn escaped(letters: &mut std::str::Chars<'_>) -> Option<u8> {
 /// Reads a value: one quoted word, or else all of the text.
 pub(super) fn value(text: &str) -> anyhow::Result<Vec<u8>> {
     if !text.starts_with(['"', '\'']) {
+        let is_option = |word: &&str| {
+            word.starts_with("--") || REDIS_OPTIONS.iter().any(|it| it.eq_ignore_ascii_case(word))
+        };
+        if let Some(option) = text.split_whitespace().skip(1).find(is_option) {
+            bail!(
+                "the shell has no option `{option}`; quote the value, or use `kv set` for a condition"
+            );
+        }
         return Ok(text.into());
     }
     let (value, rest) = first(text)?;
@@ -66,7 +77,8 @@ mod tests {
         assert_eq!(value(r"'a\n\'b'").unwrap(), br"a\n'b");
         assert_eq!(value(r#""""#).unwrap(), b"");
         assert_eq!(value(r#"don't say "x""#).unwrap(), br#"don't say "x""#);
-        for bad in [r#""a"#, r#""a"b"#, r#""a" b"#, r#""\q""#, r#""\x1""#] {
+        for bad in [r#""a"#, r#""a"b"#, r#""a" b"#, r#""\q""#, r#""\x1""#, "a nx", "a --if-value b"]
+        {
             assert!(value(bad).is_err(), "{bad}");
         }
     }
