@@ -4,7 +4,7 @@ use super::{FINAL_READ, KEY_DOES_NOT_EXIST, PRECONDITION_FAILED, in_all, node, t
 use crate::{
     check::Check as _,
     error::Invalid,
-    history::{Access, EventKind, FailedCas, History, Operation},
+    history::{Access, EventKind, FailedCas, History, Operation, ValueId},
     limits::Limits,
     linearizable::Registers,
     map::Map,
@@ -43,8 +43,8 @@ pub(super) fn unique_ids(history: &History) -> Verdict {
     Verdict::Violated(history.evidence(why, [first, second]))
 }
 
-/// Linearizability, where a read that finds no key is a read of nothing, and a refused `cas` has
-/// found another value.
+/// Linearizability, where an operation that finds no key is a read of nothing, and a refused `cas`
+/// has found another value.
 pub(super) fn truthful_errors(history: &History, limits: &Limits) -> Result<Verdict, Invalid> {
     let without_errors = Registers.check_within(history, limits)?.verdict;
     if !without_errors.holds() {
@@ -52,14 +52,16 @@ pub(super) fn truthful_errors(history: &History, limits: &Limits) -> Result<Verd
     }
     let observed = |operation: &Operation| match operation.access {
         _ if !operation.is_failed() => Some(operation.clone()),
-        Access::Read if says(operation, KEY_DOES_NOT_EXIST) => {
-            Some(Operation { outcome: EventKind::Ok, ..operation.clone() })
-        }
-        Access::Cas
-            if says(operation, KEY_DOES_NOT_EXIST) || says(operation, PRECONDITION_FAILED) =>
-        {
-            Some(operation.clone())
-        }
+        Access::Read | Access::Cas if says(operation, KEY_DOES_NOT_EXIST) => Some(Operation {
+            outcome: EventKind::Ok,
+            access: Access::Read,
+            input: Value::Null,
+            output: Value::Null,
+            value: ValueId::INITIAL,
+            expected: ValueId::INITIAL,
+            ..operation.clone()
+        }),
+        Access::Cas if says(operation, PRECONDITION_FAILED) => Some(operation.clone()),
         _ => None,
     };
     let operations = history.operations().iter().filter_map(observed).collect();
