@@ -7,6 +7,8 @@
 mod history;
 #[cfg(not(madsim))]
 mod program;
+#[cfg(not(madsim))]
+mod project;
 mod replay;
 mod run;
 mod seeds;
@@ -98,6 +100,10 @@ enum Command {
     #[cfg(not(madsim))]
     #[command(after_help = EXIT_CODES)]
     Test(Box<test::Flags>),
+    /// Build a distributed store of your own, in six stages and in any language
+    #[cfg(not(madsim))]
+    #[command(subcommand)]
+    Project(project::Command),
     /// Say where the pages are. Maelstrom needs a server for them
     #[cfg(not(madsim))]
     #[command(hide = true)]
@@ -174,6 +180,8 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
         Some(Command::Run { scenarios, flags }) => run::run(host, &scenarios, &flags),
         #[cfg(not(madsim))]
         Some(Command::Test(flags)) => test::run(*flags),
+        #[cfg(not(madsim))]
+        Some(Command::Project(command)) => project::run(command),
         #[cfg(not(madsim))]
         Some(Command::Serve) => {
             print("The pages need no server: open runs/index.html in a browser.\n");

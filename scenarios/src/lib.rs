@@ -27,6 +27,7 @@
 //! | `runner.rs`, `run_dir.rs` | many runs at the same time, with checks; the directory of a run |
 //! | `summary.rs`, `matrix.rs` | results of many runs; the same as one page |
 //! | `timeline.rs`, `shrink.rs`, `soak.rs` | what a backend offers whose runs can be repeated |
+//! | `project.rs` | the project of the course: its stages, and the score of a student's node |
 //! | `cli.rs` | the command line |
 
 pub mod backend;
@@ -41,6 +42,8 @@ pub mod matrix;
 pub mod messages;
 pub mod nemesis;
 pub mod problem;
+#[cfg(not(madsim))]
+mod project;
 #[cfg(not(madsim))]
 mod protocol;
 pub mod record;

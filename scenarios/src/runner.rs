@@ -82,9 +82,11 @@ fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (Seed
     }
     // A history in which the test did not take place as planned shows no guarantee.
     if (backend.is_real() || scenario.is_of_programs()) && !report.failures.is_empty() {
-        report
-            .verdicts
-            .retain(|(check, verdict)| verdict.is_violated() && !matches!(check, Check::Limit(_)));
+        // A missed limit tells why too few operations were ok.
+        let is_whole = report.failures.iter().all(|it| matches!(it, Failure::TooFewOk { .. }));
+        report.verdicts.retain(|(check, verdict)| {
+            verdict.is_violated() && (is_whole || !matches!(check, Check::Limit(_)))
+        });
     }
     if report.failures.iter().any(|it| matches!(it, Failure::Misbehaved { .. })) {
         report.verdicts.clear(); // They may only be its effects.

@@ -123,6 +123,7 @@ struct Plan<'a> {
     mount_point: CString,
     directory: CString,
     seen_directory: CString,
+    has_private_tmp: bool,
     filter: &'a BpfProgram,
     arguments: Vec<*const libc::c_char>,
     environment: Vec<*const libc::c_char>,
@@ -179,6 +180,7 @@ pub(crate) fn launch(
         mount_point: c_string(MOUNT_POINT)?,
         directory: c_string(&command.directory)?,
         seen_directory: c_string(seen_directory(command, isolation))?,
+        has_private_tmp: command.has_private_tmp,
         filter: filter(),
         arguments: pointers(&arguments),
         environment: pointers(&environment),
@@ -188,7 +190,8 @@ pub(crate) fn launch(
         Isolation::User => libc::CLONE_NEWPID | libc::CLONE_NEWNS | libc::CLONE_NEWUSER,
         Isolation::None => 0,
     };
-    let flags = libc::c_long::from(namespaces | libc::SIGCHLD);
+    let ipc = if command.has_private_tmp { libc::CLONE_NEWIPC } else { 0 };
+    let flags = libc::c_long::from(namespaces | ipc | libc::SIGCHLD);
     // SAFETY: Without a stack and CLONE_VM, this is a fork. The child runs only `init`.
     let init = match unsafe {
         libc::syscall(libc::SYS_clone, flags, 0_usize, 0_usize, 0_usize, 0_usize)
@@ -263,11 +266,22 @@ unsafe fn init(plan: &Plan<'_>) -> ! {
         if plan.isolation == Isolation::User {
             plan.maps.iter().for_each(|(path, text)| check(write(path, text)));
         }
+        check(plan.isolation != Isolation::None || !plan.has_private_tmp);
         if plan.isolation != Isolation::None {
             check(mount(c"none", c"/", libc::MS_REC | libc::MS_SLAVE));
-            check(mount(c"tmpfs", &plan.mount_point, 0));
+            // The directory may be below /tmp, so it is entered before that is covered.
+            let working = libc::open(c".".as_ptr(), libc::O_PATH | libc::O_CLOEXEC);
+            check(working >= 0 && libc::chdir(plan.directory.as_ptr()) == 0);
+            if plan.has_private_tmp {
+                let (tmpfs, size) = (c"tmpfs".as_ptr(), c"size=32m".as_ptr().cast());
+                check(libc::mount(tmpfs, c"/tmp".as_ptr(), tmpfs, 0, size) == 0);
+                check(libc::mkdir(plan.mount_point.as_ptr(), 0o700) == 0);
+            } else {
+                check(mount(c"tmpfs", &plan.mount_point, 0));
+            }
             check(libc::mkdir(plan.seen_directory.as_ptr(), 0o700) == 0);
-            check(mount(&plan.directory, &plan.seen_directory, libc::MS_BIND | libc::MS_REC));
+            check(mount(c".", &plan.seen_directory, libc::MS_BIND | libc::MS_REC));
+            check(libc::fchdir(working) == 0 && libc::close(working) == 0);
             mount(c"proc", c"/proc", 0); // A container may forbid it.
             if !write(c"/proc/sys/kernel/ns_last_pid", &plan.last_pid) {
                 // Use up some ids instead.

@@ -74,6 +74,9 @@ pub struct Command {
     pub seed: u64,
     /// Programs with different numbers below 300 get different process ids.
     pub number: u32,
+    /// Whether it gets a `/tmp` and System V IPC of its own, which end with it. This needs
+    /// namespaces: with [`Isolation::None`] it does not start.
+    pub has_private_tmp: bool,
 }
 
 /// The bytes that go to a program and come from it.

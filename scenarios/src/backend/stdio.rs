@@ -184,7 +184,14 @@ impl Backend for Stdio {
     }
 
     fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {
-        (scenario.cluster.nodes > NODES_MAX).then(|| format!("it has more than {NODES_MAX} nodes"))
+        let (nodes, has_groups) = (scenario.cluster.nodes, scenario.number("groups") == Some(2));
+        Some(match scenario.actions().count() {
+            _ if nodes > NODES_MAX => format!("it has more than {NODES_MAX} nodes"),
+            _ if has_groups && nodes % 2 == 1 => "two groups need an even number of nodes".into(),
+            1.. if !has_groups => "`move` needs `groups = 2` in [cluster]".into(),
+            2.. => "the keys can move only once".into(),
+            _ => return None,
+        })
     }
 
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {

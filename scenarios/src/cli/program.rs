@@ -45,7 +45,13 @@ impl ProgramFlags {
         let (arguments, environment) = (arguments.to_vec(), self.env.clone());
         Ok(Some(System::of_program(
             name,
-            Program { path: Program::locate(name)?, arguments, environment, runs },
+            Program {
+                path: Program::locate(name)?,
+                arguments,
+                environment,
+                runs,
+                has_private_tmp: false,
+            },
         )))
     }
 

@@ -9,6 +9,7 @@ mod histories;
 mod nodes;
 mod own_system;
 mod program;
+mod project;
 mod runner;
 mod systems;
 

@@ -27,6 +27,7 @@ workload = { kind = "broadcast", clients = 3, duration = "6s", deadline = "5s", 
 fn bytes(command: &[&str], seed: u64) -> String {
     let arguments = command[1..].iter().map(|it| (*it).to_owned()).collect();
     let program = Program {
+        has_private_tmp: false,
         path: Program::locate(command[0]).unwrap(),
         arguments,
         environment: Vec::new(),

@@ -13,10 +13,12 @@ use async_trait::async_trait;
 use checker::NodeEvent;
 use rand::Rng as _;
 use rand::rngs::StdRng;
+use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::network::Address;
+use super::routing::Reply;
 use super::world::{Packet, World};
 use super::{Fatal, Stdio};
 use crate::backend::real::{INTERRUPTED, lock};
@@ -36,6 +38,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Time for which a leader has the role `new_leader`. The nemesis asks more often.
 const NEW_FOR: Duration = Duration::from_millis(20);
+
+/// Time for which the operator waits for a reply to `move`, and its pause after an error.
+const MOVE_DEADLINE: Duration = Duration::from_secs(1);
+const MOVE_RETRY_AFTER: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub(super) struct StdioCluster {
@@ -105,10 +111,15 @@ impl StdioCluster {
         result
     }
 
+    /// The client that asks for a move. The one before it sends `init`.
+    fn operator(&self) -> u64 {
+        self.scenario.sessions() + 1
+    }
+
     /// Injects or heals a fault, except the wait for a node that is asked to stop.
     fn change(&self, fault: &Fault<Endpoint>, is_active: bool) {
         let world = &mut *self.world();
-        let (now, clients) = (world.now, 0..self.scenario.sessions());
+        let (now, clients) = (world.now, (0..self.scenario.sessions()).chain([self.operator()]));
         let addresses = |endpoint: Endpoint| match endpoint.node() {
             Some(id) => vec![Address::Node(id)],
             None => clients.clone().map(Address::Client).collect(),
@@ -130,7 +141,8 @@ impl StdioCluster {
                 link.conditions = if is_active { conditions } else { LinkConditions::default() };
             }
             Fault::Kill(Endpoint::Node(id)) if is_active => world.kill(id),
-            Fault::Kill(Endpoint::Node(id)) if world.node(id).process.is_some() => {}
+            Fault::Kill(Endpoint::Node(id))
+                if world.is_retired(id) || world.node(id).process.is_some() => {}
             Fault::Kill(Endpoint::Node(id)) => {
                 world.note(id, "restarted", None);
                 world.start(id);
@@ -185,7 +197,9 @@ impl Cluster for StdioCluster {
     }
 
     async fn roles(&self, wanted: &[Target]) -> Roles {
-        let (leader, members) = (self.world().leader.0, self.scenario.nodes().collect());
+        let [first, second] = self.world().leaders.map(|(leader, _)| leader);
+        let (leader, members) =
+            (if self.world().has_moved { second } else { first }, self.scenario.nodes().collect());
         let is_new = self.now() <= self.world().elected + NEW_FOR;
         let any =
             stream(self.seed, "any", nanoseconds(self.now())).random_range(self.scenario.nodes());
@@ -193,6 +207,7 @@ impl Cluster for StdioCluster {
             Target::Role(LEADER_OR_ANY, _) => {
                 Some((*target, BTreeSet::from([leader.unwrap_or(any)])))
             }
+            Target::Role("second_leader", _) => Some((*target, BTreeSet::from([second?]))),
             Target::Role(..) => Some((*target, BTreeSet::from([leader.filter(|_| is_new)?]))),
             _ => None,
         });
@@ -229,8 +244,43 @@ impl Cluster for StdioCluster {
 
 #[async_trait]
 impl Actions for StdioCluster {
-    async fn perform(&self, _: &Nemesis, _: usize, _: Vec<Action<Endpoint>>) -> FaultResult {
-        unreachable!("programs have no actions")
+    /// Performs `move`: asks the nodes in turn until one confirms it, and then stops the first group.
+    async fn perform(
+        &self,
+        nemesis: &Nemesis,
+        _: usize,
+        actions: Vec<Action<Endpoint>>,
+    ) -> FaultResult {
+        let first = actions[0].target.and_then(Endpoint::node).expect("it takes one node");
+        let mut last = "no node was up".to_owned();
+        for node in self.scenario.nodes().cycle().skip_while(|id| *id != first) {
+            if nemesis.time_left().is_zero() {
+                break;
+            }
+            let operator = Session { cluster: self.clone(), client: self.operator(), node };
+            let Some(replied) = operator.send(&mut json!({ "type": "move" })) else {
+                sleep(MOVE_RETRY_AFTER).await;
+                continue;
+            };
+            let Ok(Ok(reply)) = timeout(MOVE_DEADLINE, replied).await else {
+                last = format!("n{node} was asked last, and did not reply");
+                continue;
+            };
+            if protocol::field(&reply.body, "type").and_then(checker::Value::as_str)
+                == Some("move_ok")
+            {
+                let mut world = self.world();
+                world.has_moved = true;
+                for id in self.scenario.nodes().take(world.group_size() as usize) {
+                    world.kill(id);
+                    world.note(id, "stopped for good", None);
+                }
+                return FaultResult::Fired;
+            }
+            last = format!("the last reply, of n{node}, is {}", reply.text);
+            sleep(MOVE_RETRY_AFTER).await;
+        }
+        FaultResult::Failed(format!("no node has replied move_ok until the workload ended; {last}"))
     }
 }
 
@@ -242,23 +292,26 @@ struct Session {
 }
 
 impl Session {
+    /// Gives a request its `msg_id`, and sends it unless the node is down.
+    fn send(&self, request: &mut Value) -> Option<oneshot::Receiver<Reply>> {
+        let (mut world, (reply, replied)) = (self.cluster.world(), oneshot::channel());
+        world.node(self.node).process.as_ref()?;
+        let requests = world.clients.entry(self.client).or_default();
+        (requests.node, requests.last, requests.reply) =
+            (Some(self.node), requests.last + 1, Some(reply));
+        request["msg_id"] = requests.last.into();
+        let (src, dest) = (Address::Client(self.client), Address::Node(self.node));
+        world.send(Packet { from: src, src, dest, body: request.to_string().into() });
+        Some(replied)
+    }
+
     async fn call(&self, invocation: &Invocation) -> Completion {
         let workload = &self.cluster.scenario.workload;
-        let (mut request, (reply, replied)) =
-            (protocol::request(workload.kind, invocation), oneshot::channel());
-        {
-            let mut world = self.cluster.world();
-            if world.node(self.node).process.is_none() {
-                // As with a refused connection, it is certain that nothing has happened.
-                return Completion::fail("the node is down");
-            }
-            let requests = world.clients.entry(self.client).or_default();
-            (requests.node, requests.last, requests.reply) =
-                (Some(self.node), requests.last + 1, Some(reply));
-            request["msg_id"] = requests.last.into();
-            let (src, dest) = (Address::Client(self.client), Address::Node(self.node));
-            world.send(Packet { from: src, src, dest, body: request.to_string().into() });
-        }
+        let mut request = protocol::request(workload.kind, invocation);
+        let Some(replied) = self.send(&mut request) else {
+            // As with a refused connection, it is certain that nothing has happened.
+            return Completion::fail("the node is down");
+        };
         let Ok(Ok(reply)) = timeout(workload.deadline, replied).await else {
             return protocol::unanswered(
                 invocation,
@@ -278,6 +331,14 @@ impl Session {
 
 #[async_trait]
 impl Client for Session {
+    /// After a move, the clients of the first group turn to the second.
+    async fn prepare(&mut self) {
+        let world = lock(&self.cluster.world);
+        if world.is_retired(self.node) {
+            self.node += world.group_size();
+        }
+    }
+
     async fn invoke(&mut self, invocation: &Invocation) -> Completion {
         Completion { node: Some(self.node), ..self.call(invocation).await }
     }

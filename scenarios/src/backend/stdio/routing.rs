@@ -141,6 +141,11 @@ impl World {
                     Reply { node: id, body: parsed()?, text: shortened(body, SHOWN_MAX) },
                 )
             }
+            Some(Address::Service(_))
+                if self.scenario.parameter("services") == Some(&false.into()) =>
+            {
+                Err("This scenario has no services. The nodes must keep the data themselves".into())
+            }
             Some(dest) => {
                 self.send(Packet { from, src, dest, body: body.into() });
                 if let Some(running) =
@@ -187,9 +192,9 @@ impl World {
         let term = field(body, "term").and_then(Value::as_u64);
         match field(body, "type").and_then(Value::as_str) {
             Some("leader") => {
-                let known = self.leader;
+                let known = &mut self.leaders[self.group_of(id)];
                 if term.is_none_or(|term| term >= known.1) {
-                    self.leader = (Some(id), term.unwrap_or(known.1));
+                    *known = (Some(id), term.unwrap_or(known.1));
                 }
                 if self.node(id).claim.replace(term) != Some(term) {
                     self.elected = self.now;
@@ -203,7 +208,7 @@ impl World {
     }
 
     pub(super) fn step_down(&mut self, id: u64) {
-        self.leader.0.take_if(|it| *it == id);
+        self.leaders[self.group_of(id)].0.take_if(|it| *it == id);
         if self.node(id).claim.take().is_some() {
             self.note(id, "follower", None);
         }

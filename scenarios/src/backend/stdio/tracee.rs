@@ -106,6 +106,7 @@ impl Virtual {
             name: start.name.to_owned(),
             seed: stream(start.seed, "node", start.number.into()).random(),
             number: start.number,
+            has_private_tmp: program.has_private_tmp,
         })?;
         let command = [&[program.path.display().to_string()], &program.arguments[..]].concat();
         Ok(Self { tracee, inputs: Inputs { command, environment, ..Inputs::default() } })

@@ -66,9 +66,11 @@ pub(super) struct World {
     pub(super) network: Network,
     pub(super) clients: BTreeMap<u64, Requests>,
     pub(super) reply_bytes: usize,
-    /// The node that has last reported to lead, unless it is down or has stepped down, and the
-    /// highest term so far.
-    pub(super) leader: (Option<u64>, u64),
+    /// Of each group: the node that has last reported to lead, unless it is down or has stepped
+    /// down, and the highest term so far.
+    pub(super) leaders: [(Option<u64>, u64); 2],
+    /// Whether the first of two groups is stopped for good.
+    pub(super) has_moved: bool,
     /// The time at which a node has last begun to lead.
     pub(super) elected: Duration,
     pub(super) transcript: Transcript,
@@ -193,7 +195,8 @@ impl World {
             network: Network::new(&scenario, backend.is_virtual, seed),
             clients: BTreeMap::new(),
             reply_bytes: 0,
-            leader: (None, 0),
+            leaders: [(None, 0); 2],
+            has_moved: false,
             elected: Duration::ZERO,
             transcript: Transcript::default(),
             events: Vec::new(),
@@ -214,6 +217,21 @@ impl World {
 
     pub(super) fn node(&mut self, id: u64) -> &mut Node {
         self.nodes.get_mut(&id).expect("the node exists")
+    }
+
+    /// Number of nodes in a group.
+    pub(super) fn group_size(&self) -> u64 {
+        self.nodes.len() as u64 / self.scenario.number("groups").unwrap_or(1).unsigned_abs()
+    }
+
+    /// The group of a node, from 0.
+    pub(super) fn group_of(&self, id: u64) -> usize {
+        usize::from(id >= self.scenario.nodes().start() + self.group_size())
+    }
+
+    /// Whether a node is stopped for good.
+    pub(super) fn is_retired(&self, id: u64) -> bool {
+        self.has_moved && self.group_of(id) == 0
     }
 
     /// Handles all events until a time. Returns the time of the next one.
@@ -304,6 +322,9 @@ impl World {
         let mut setup = VecDeque::from([
             json!({ "type": "init", "node_id": name, "node_ids": names, "data_dir": dir }),
         ]);
+        if scenario.number("groups") == Some(2) {
+            setup[0]["groups"] = json!(names.split_at(names.len() / 2));
+        }
         if scenario.workload.kind == WorkloadKind::Broadcast {
             let shape = scenario.parameter("topology").map(text).unwrap_or_default();
             setup.push_back(json!({ "type": "topology", "topology": topology(&shape, &names) }));

@@ -1,0 +1,144 @@
+//! `project`: starts the project of the course, and scores its stages.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use super::{print, runs_dir};
+use crate::backend::stdio::Stdio;
+use crate::error::Error;
+use crate::problem::listed;
+use crate::project::{self, Language, Manifest, STAGES_DIR, Scored, Scorer, Stage};
+use crate::run_dir::write_file;
+use crate::scenario::Subject;
+
+#[derive(Subcommand)]
+pub(super) enum Command {
+    /// Write a starter and the chapters into a new or empty directory
+    Start {
+        /// The directory
+        #[arg(default_value = ".")]
+        dir: PathBuf,
+        /// The language of the starter
+        #[arg(short, long)]
+        language: Language,
+    },
+    /// Build the project in the working directory, score a stage, and show its smallest failing run
+    #[command(
+        after_help = "Exit codes: 0 all points, 1 not all points, 2 the project cannot be built or run."
+    )]
+    Score(ScoreFlags),
+    /// Only build the project. A grader does this apart from the runs
+    #[command(hide = true)]
+    Build { stage: u8 },
+}
+
+#[derive(Args)]
+pub(super) struct ScoreFlags {
+    /// The number of the stage
+    stage: u8,
+    /// Score only these parts
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    part: Vec<String>,
+    /// Use the seeds from N on. Graders use others than 1
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    first_seed: u64,
+    /// Reduce the first failing run for at most this time
+    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = humantime::parse_duration)]
+    shrink_for: Duration,
+    /// Write the failing run and score.json to this directory [default: runs/stage-N]
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// For a grader's sandbox: do not build, read the first seed from stdin, and give each node a
+    /// /tmp of its own
+    #[arg(long, hide = true, conflicts_with = "first_seed")]
+    sandboxed: bool,
+}
+
+pub(super) fn run(command: Command) -> Result<ExitCode, Error> {
+    match command {
+        Command::Start { dir, language } => {
+            project::start(&dir, language)?;
+            let (chapter, dir) = (dir.join(STAGES_DIR).join("README.md"), dir.display());
+            print(&format!(
+                "Read {}. Then, in {dir}, run `splitbrain project score 1`.\n",
+                chapter.display()
+            ));
+        }
+        Command::Build { stage } => Manifest::read(&Stage::find(stage)?)?.build()?,
+        Command::Score(flags) => {
+            return score(&flags).map_err(|error| match error {
+                Error::NeedsRealTime(why) => {
+                    Error::Usage(format!("{why}. A stage is scored in virtual time only"))
+                }
+                other => other,
+            });
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
+    let mut stage = Stage::find(flags.stage)?;
+    let names = || stage.parts.iter().map(|it| &it.name);
+    if let Some(unknown) = flags.part.iter().find(|name| !names().any(|it| it == *name)) {
+        let (number, names) = (stage.number, listed(names()));
+        return Err(Error::Usage(format!(
+            "stage {number} has no part \"{unknown}\"; its parts are {names}"
+        )));
+    }
+    stage.parts.retain(|it| flags.part.is_empty() || flags.part.contains(&it.name));
+    let out =
+        flags.out.clone().unwrap_or_else(|| runs_dir().join(format!("stage-{}", stage.number)));
+    let result = out.join("score.json");
+    let _ = std::fs::remove_file(&result); // An older score must not outlast an error.
+    let manifest = Manifest::read(&stage)?;
+    if let Some(limit) = Stdio::probe_virtual_time().map_err(Error::NeedsRealTime)? {
+        eprintln!("note: {limit}");
+    }
+    let first_seed =
+        if flags.sandboxed { read_seed()? } else { manifest.build().map(|()| flags.first_seed)? };
+    let subject = Subject::new(manifest.system(flags.sandboxed)?.leak());
+    let backend = Stdio { is_virtual: true, ..Stdio::default() };
+    let scorer = Scorer { stage: &stage, subject, backend, first_seed, out: &out };
+
+    print(&format!("Stage {}: {}\n", stage.number, stage.title));
+    let mut parts = Vec::new();
+    for part in &stage.parts {
+        let scored = scorer.score(part, &parts)?;
+        print(&line(&scored.name, scored.points, scored.points_max, scored.failure.as_deref()));
+        parts.push(scored);
+    }
+    let (points, points_max) = write_total(&result, &parts)?;
+    if let Some((scenario, report)) = parts.iter().find_map(|it| it.run.as_ref()) {
+        let (text, page) = scorer.smallest(scenario, report, flags.shrink_for)?;
+        print(&format!("\n{text}    page: {}\n", page.display()));
+    }
+    Ok(ExitCode::from(u8::from(points < points_max)))
+}
+
+/// Prints the sum, and writes all results as JSON. Returns the points and their maximum.
+fn write_total(path: &Path, parts: &[Scored]) -> Result<(u32, u32), Error> {
+    let points = parts.iter().map(|it| it.points).sum();
+    let points_max = parts.iter().map(|it| it.points_max).sum();
+    print(&line("total", points, points_max, None));
+    write_file(
+        path,
+        &format!("{:#}\n", json!({ "points": points, "points_max": points_max, "parts": parts })),
+    )?;
+    Ok((points, points_max))
+}
+
+fn line(name: &str, points: u32, points_max: u32, failure: Option<&str>) -> String {
+    let line = format!("{name:<18} {points:>3}/{points_max:<3}  {}", failure.unwrap_or_default());
+    format!("{}\n", line.trim_end())
+}
+
+/// Nodes may see the arguments of this process, but not what it has read.
+fn read_seed() -> Result<u64, Error> {
+    let text = std::io::read_to_string(std::io::stdin()).unwrap_or_default();
+    text.trim().parse().map_err(|_| Error::Usage("--sandboxed needs a seed on stdin".to_owned()))
+}

@@ -1,0 +1,217 @@
+//! Scores the parts of a stage, and reduces the first failure to a small run.
+
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread::available_parallelism;
+use std::time::{Duration, Instant};
+
+use checker::Verdict;
+use checker::maelstrom::Promise;
+use serde::Serialize;
+
+use super::{Part, STAGES_DIR, Stage};
+use crate::backend::stdio::Stdio;
+use crate::check::Check;
+use crate::error::Error;
+use crate::result::SeedReport;
+use crate::run_dir::{self, Reproduction};
+use crate::runner::{Batch, MEMORY_LIMIT, RunnerConfig, fit, run_all};
+use crate::scenario::{FaultKind, Scenario, Subject, WorkloadKind};
+use crate::shrink::{Options, Symptom, shrink};
+use crate::summary::{Outcome, Summary};
+
+/// Limits of a scenario that a student writes.
+const BREAK_NODES: u16 = 3;
+const BREAK_OPERATIONS_MAX: f64 = 2000.0;
+const BREAK_DURATION_MAX: Duration = Duration::from_secs(30);
+
+/// Maximum number of characters of a failure in the table of points.
+const FAILURE_MAX: usize = 200;
+
+/// Runs the scenarios of a stage on a student's node.
+pub(crate) struct Scorer<'a> {
+    pub(crate) stage: &'a Stage,
+    pub(crate) subject: Subject,
+    pub(crate) backend: Stdio,
+    pub(crate) first_seed: u64,
+    /// The directory of the failed runs.
+    pub(crate) out: &'a Path,
+}
+
+/// Result of a part.
+#[derive(Serialize)]
+pub(crate) struct Scored {
+    pub(crate) name: String,
+    pub(crate) points: u32,
+    pub(crate) points_max: u32,
+    /// Why it has no points, in a line.
+    pub(crate) failure: Option<String>,
+    /// The scenario and the first run that is not as it expects.
+    #[serde(skip)]
+    pub(crate) run: Option<(Arc<Scenario>, SeedReport)>,
+}
+
+impl Scorer<'_> {
+    /// Scores a part. `before` are the results of the earlier parts.
+    ///
+    /// # Errors
+    /// If the node needs real time, or a run cannot be written.
+    pub(crate) fn score(&self, part: &Part, before: &[Scored]) -> Result<Scored, Error> {
+        let (failure, run) = if !part.breaks {
+            let run = self.first_failure(part)?;
+            (run.as_ref().map(|(scenario, report)| failure(scenario, report)), run)
+        } else if before.iter().any(|it| it.failure.is_some()) {
+            (Some("it counts when the other parts pass".to_owned()), None)
+        } else {
+            (self.why_unbroken(part)?, None)
+        };
+        let points = if failure.is_none() { part.points } else { 0 };
+        Ok(Scored { name: part.name.clone(), points, points_max: part.points, failure, run })
+    }
+
+    fn first_failure(&self, part: &Part) -> Result<Option<(Arc<Scenario>, SeedReport)>, Error> {
+        let text = Stage::file(self.stage.number, &part.name).expect("each part has its file");
+        let address = format!("{STAGES_DIR}/{}/{}.toml", self.stage.number, part.name);
+        let scenario = Arc::new(self.subject.parse(&part.name, &address, text)?);
+        let seeds: Vec<u64> = (0..part.seeds).map(|it| self.first_seed.wrapping_add(it)).collect();
+        for seeds in seeds.chunks(cores()) {
+            let mut reports = self.run(&scenario, seeds, None)?.into_iter();
+            if let Some(report) =
+                reports.find(|it| summary(&scenario, it).outcome != Outcome::AsExpected)
+            {
+                return Ok(Some((scenario, report)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The reason why the student's scenario does not show that partitions break the node.
+    fn why_unbroken(&self, part: &Part) -> Result<Option<String>, Error> {
+        let file = format!("{}.toml", part.name);
+        if !Path::new(&file).is_file() {
+            return Ok(Some(format!("write {file}, as the chapter describes")));
+        }
+        let loaded = self.subject.load(file.as_ref()).map_err(Error::from);
+        let mut scenario = match loaded.and_then(|it| fit(&self.backend, it, MEMORY_LIMIT)) {
+            Ok(scenario) => scenario,
+            Err(error) => return Ok(Some(error.to_string())),
+        };
+        let workload = &scenario.workload;
+        let is_allowed = scenario.faults.iter().all(|it| it.fault.kind() == FaultKind::Partition)
+            && (scenario.random.is_none() && scenario.nemesis.is_none())
+            && (workload.kind, scenario.cluster.nodes) == (WorkloadKind::LinKv, BREAK_NODES)
+            && workload.duration <= BREAK_DURATION_MAX
+            && workload.operations() <= BREAK_OPERATIONS_MAX;
+        if !is_allowed {
+            return Ok(Some(format!(
+                "{file} must have {BREAK_NODES} nodes, the workload lin-kv for at most {} s and \
+                 {BREAK_OPERATIONS_MAX} operations, and no faults but [[fault]] with `partition`",
+                BREAK_DURATION_MAX.as_secs()
+            )));
+        }
+        scenario.cluster.parameters.insert("services".into(), false.into());
+        // The student has chosen these runs, so a grader's seeds do not apply.
+        let seeds = scenario.seed.map_or_else(|| Vec::from_iter(1..=part.seeds), |it| vec![it]);
+        let is_broken = |report: &&SeedReport| {
+            // It includes linearizability.
+            report
+                .verdict(Check::Promise(Promise::TruthfulErrors))
+                .is_some_and(Verdict::is_violated)
+        };
+        let reports = self.run(&Arc::new(scenario.clone()), &seeds, None)?;
+        let Some(&SeedReport { seed, .. }) = reports.iter().find(is_broken) else {
+            let replay = run_dir::replay_command(&scenario, seeds[0]);
+            return Ok(Some(format!(
+                "no run of {file} violates linearizability; look at one with `{replay}`"
+            )));
+        };
+        scenario.faults.clear();
+        let calm = self.run(&Arc::new(scenario), &[seed], None)?;
+        Ok(calm
+            .iter()
+            .find(is_broken)
+            .map(|_| format!("{file} violates linearizability without its partitions, too")))
+    }
+
+    fn run(
+        &self,
+        scenario: &Arc<Scenario>,
+        seeds: &[u64],
+        out: Option<&Path>,
+    ) -> Result<Vec<SeedReport>, Error> {
+        let batch = Batch { scenario: scenario.clone(), seeds: seeds.to_vec() };
+        let out = out.map(Path::to_owned);
+        let config =
+            RunnerConfig { jobs: cores(), out, keep_all: true, again: Reproduction::Replayed };
+        Ok(run_all(&self.backend, &[batch], &config, &|_, _| {})?.remove(0))
+    }
+
+    /// Shrinks a failed run for at most this time, and writes the result with its page. Returns its
+    /// summary and the path of the page.
+    ///
+    /// # Errors
+    /// If a file cannot be written.
+    pub(crate) fn smallest(
+        &self,
+        scenario: &Arc<Scenario>,
+        report: &SeedReport,
+        time: Duration,
+    ) -> Result<(String, PathBuf), Error> {
+        // Every run that is small enough misses a limit.
+        let symptom = Symptom::of(scenario, report).filter(|it| {
+            !matches!(it, Symptom::Violated(Check::Limit(_)))
+                && report.divergence.is_none()
+                && !time.is_zero()
+        });
+        let (mut text, mut scenario, mut seed) = (String::new(), scenario.clone(), report.seed);
+        if symptom.is_some() {
+            let (end, options) = (Instant::now() + time, Options { symptom, runs_max: u64::MAX });
+            let go_on = |_| {
+                if Instant::now() < end {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                }
+            };
+            let shrunk = shrink(
+                &self.backend,
+                &Scenario { limits: Default::default(), ..(*scenario).clone() },
+                seed,
+                options,
+                &go_on,
+            )?;
+            let path = self.out.join(format!("{}-smallest.toml", scenario.id));
+            run_dir::write_file(&path, &shrunk.file(&path.display().to_string()))?;
+            text =
+                format!("Reduced from {} to {}: {}\n", shrunk.before, shrunk.after, path.display());
+            (scenario, seed) = (Arc::new(self.subject.load(&path)?), shrunk.seed);
+        }
+        let report = self.run(&scenario, &[seed], Some(self.out))?.remove(0);
+        text += &summary(&scenario, &report).text();
+        Ok((text, run_dir::write_page(self.out, &scenario, seed)?))
+    }
+}
+
+fn cores() -> usize {
+    available_parallelism().map_or(1, std::num::NonZero::get)
+}
+
+fn summary(scenario: &Arc<Scenario>, report: &SeedReport) -> Summary {
+    let batch = Batch { scenario: scenario.clone(), seeds: vec![report.seed] };
+    Summary::new(&[batch], &[vec![report.clone()]], &Reproduction::Replayed)
+}
+
+/// What is wrong with a run, in a line.
+fn failure(scenario: &Arc<Scenario>, report: &SeedReport) -> String {
+    let summary = summary(scenario, report);
+    let wrong = summary.batches[0].guarantees.iter().filter(|it| it.outcome != Outcome::AsExpected);
+    let (violated, unknown): (Vec<_>, Vec<_>) = wrong.partition(|it| it.violated > 0);
+    let mut reasons = (violated.iter().map(|it| format!("{} is violated", it.guarantee)))
+        .chain(report.failures.iter().map(ToString::to_string))
+        .chain(unknown.iter().map(|it| format!("{} is unknown", it.guarantee)));
+    let first = reasons.next().unwrap_or_default();
+    let line = first.lines().next().unwrap_or_default().trim_end_matches(':');
+    let line = line.trim_start_matches("vacuous: ");
+    format!("seed {}: {}", report.seed, checker::text::shortened(line, FAILURE_MAX))
+}

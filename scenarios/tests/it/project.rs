@@ -1,0 +1,129 @@
+//! The project of the course.
+//!
+//! Goal: a solution of each stage has all points, a starter has none, and each typical mistake
+//! loses the points of the scenario that is meant to show it.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use serde::Deserialize;
+
+use crate::program::Site;
+
+const SOLUTIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/project");
+
+/// A started project with the solutions in it.
+fn solved() -> Site {
+    let site = Site::new();
+    site.line("project start --language python").assert(0, &["stages/README.md"]);
+    for entry in fs::read_dir(SOLUTIONS).unwrap().map(Result::unwrap) {
+        if let Ok(text) = fs::read_to_string(entry.path()) {
+            site.write(entry.file_name().to_str().unwrap(), &text);
+        }
+    }
+    // The wrapper of a version manager takes longer than most runs.
+    if Path::new("/usr/bin/python3").exists() {
+        replace(&site, "project.toml", "python3", "/usr/bin/python3");
+    }
+    site
+}
+
+fn replace(site: &Site, file: &str, find: &str, by: &str) {
+    let text = fs::read_to_string(site.path(file)).unwrap();
+    assert_eq!(text.matches(find).count(), 1, "{file}: {find}");
+    site.write(file, &text.replace(find, by));
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn solutions_have_all_points() {
+    let site = solved();
+    for stage in 1..=6 {
+        site.line(&format!("project score {stage}")).assert(0, &["100/100"]);
+    }
+}
+
+#[derive(Deserialize)]
+struct Wrong {
+    stage: u8,
+    file: String,
+    find: String,
+    replace: String,
+    part: String,
+    shows: Option<String>,
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn typical_mistakes_lose_points() {
+    let all: BTreeMap<String, Wrong> =
+        toml::from_str(include_str!("../project/wrong.toml")).unwrap();
+    assert!((1..=6).all(|stage| all.values().filter(|it| it.stage == stage).count() >= 2));
+    for Wrong { stage, file, find, replace: by, part, shows } in all.into_values() {
+        let site = solved();
+        replace(&site, &file, &find, &by);
+        let ended = site.line(&format!("project score {stage} --part {part} --shrink-for 0s"));
+        let reasons = shows
+            .as_deref()
+            .map_or(vec!["linearizable is violated", "truthful_errors is violated"], |it| vec![it]);
+        assert!(
+            reasons.iter().any(|it| ended.after("  0/").contains(it)),
+            "{find}: {}",
+            ended.text
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn a_failure_comes_with_a_small_run_that_repeats() {
+    let site = solved();
+    replace(&site, "stage2.py", "self.file.flush()", "pass");
+    // The score does not come from these copies.
+    fs::remove_dir_all(site.path("stages")).unwrap();
+    let ended = site.line("project score 2 --part one-restart --shrink-for 3s");
+    ended.assert(1, &["0/40", "Reduced from", "is violated"]);
+    assert!(site.path(ended.after("page: ")).is_file());
+    site.line(ended.after("replay: splitbrain ")).assert(1, &["VIOLATED"]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn the_starter_runs_and_has_no_points() {
+    let site = Site::new();
+    site.line("project start --language python").assert(0, &[]);
+    site.line("project score 1").assert(1, &["  0/100", "not written yet"]);
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn shortcuts_have_no_points() {
+    let site = solved();
+    let score = "project score 3 --part break";
+    site.line(score).assert(0, &["25/25"]);
+    replace(&site, "break.toml", "partition = { isolate = \"leader\" }", "kill = \"all\"");
+    site.line(score).assert(1, &["no faults but"]);
+    replace(
+        &site,
+        "break.toml",
+        "kill = \"all\"",
+        "partition = { isolate = \"leader\" }\nfor = \"1ms\"",
+    );
+    site.line(score).assert(1, &["no run of break.toml violates"]);
+    replace(&site, "project.toml", "{stage}.py", "1.py");
+    replace(&site, "break.toml", "leader", "any");
+    site.line(score).assert(1, &["without its partitions, too"]);
+    replace(&site, "stage1.py", "self.data = {}", "self.node.send('lin-kv', type='read', key=0)");
+    site.line("project score 1").assert(1, &["  0/100", "no services"]);
+}
+
+#[test]
+fn wrong_commands_say_what_to_do() {
+    let site = Site::new();
+    site.line("project score 1").assert(2, &["project.toml", "project start"]);
+    site.line("project start --language other").assert(0, &[]);
+    site.line("project start --language rust").assert(2, &["is not empty"]);
+    site.line("project score 7").assert(2, &["the stages are 1 to 6"]);
+    site.line("project score 1 --part x").assert(2, &["one-client, many-clients"]);
+}

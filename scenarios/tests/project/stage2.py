@@ -1,0 +1,46 @@
+"""Stage 2: a log on disk."""
+import json
+import os
+
+from stage1 import Store, apply, operation_of, run
+
+
+class Journal:
+    """A file of JSON lines. `records` are those that it had when it was opened."""
+
+    def __init__(self, directory):
+        self.path = os.path.join(directory, "journal")
+        self.file = open(self.path, "ab+")
+        self.file.seek(0)
+        lines, newline, _ = self.file.read().rpartition(b"\n")
+        self.file.truncate(len(lines + newline))  # A kill may have cut the last line.
+        self.records = [json.loads(line) for line in lines.splitlines()]
+
+    def append(self, record):
+        self.file.write(json.dumps(record, separators=(",", ":")).encode() + b"\n")
+        self.file.flush()
+        os.fsync(self.file.fileno())
+
+    def replace(self, record):
+        """Replaces all records by one, atomically."""
+        self.file.close()
+        self.file = open(self.path + ".new", "wb")
+        self.append(record)
+        os.replace(self.path + ".new", self.path)
+
+
+class DurableStore(Store):
+    def init(self, request):
+        super().init(request)
+        self.journal = Journal(self.node.dir)
+        for operation in self.journal.records:
+            apply(self.data, operation)
+
+    def request(self, request):
+        if request["type"] != "read":
+            self.journal.append(operation_of(request))
+        super().request(request)
+
+
+if __name__ == "__main__":
+    run(DurableStore())
