@@ -23,7 +23,7 @@ use crate::programs::Programs;
 use crate::steps::root;
 use check::{Extent, check};
 pub(crate) use definition::plant;
-use definition::{Check, Lab, plant_where_possible};
+use definition::{Lab, plant_where_possible};
 use score::Solution;
 
 #[derive(Subcommand)]
@@ -69,18 +69,10 @@ pub(crate) enum Command {
     },
     /// Grade a directory of submissions, DIR/STUDENT/FILE. An interrupted run continues. For
     /// instructors.
-    Grade {
-        /// Grade this lab.
-        name: String,
-        /// Read one directory for each student.
-        submissions: PathBuf,
-        /// Write scores.csv, and a report for each student, to this directory.
-        #[arg(long, value_name = "DIR")]
-        out: PathBuf,
-        /// Use random runs from this seed on; keep it secret.
-        #[arg(long)]
-        first_seed: u64,
-    },
+    Grade(grade::Flags),
+    /// Print a file of a lab with the functions of a submitted one, as JSON. The grader calls this.
+    #[command(hide = true)]
+    Graft { name: String, file: String, path: PathBuf },
     /// Check the labs: the product has all points, the starter none, and wrong solutions some. For
     /// authors.
     Check {
@@ -111,11 +103,8 @@ pub(crate) fn run(command: Command) -> anyhow::Result<()> {
             Ok(())
         }
         Command::Handout { names, out } => repository::hand_out(&root, &names, &out),
-        Command::Grade { name, submissions, out, first_seed } => {
-            let directories =
-                grade::Directories { root: &root, submissions: &submissions, out: &out };
-            grade::grade(&directories, &name, first_seed)
-        }
+        Command::Grade(flags) => grade::grade(&root, &flags),
+        Command::Graft { name, file, path } => grade::print_graft(&root, &name, &file, &path),
         Command::Check { names, sample } => {
             let names = if names.is_empty() { definition::names(&root)? } else { names };
             check(&root, &names, if sample { Extent::Sample } else { Extent::All })
@@ -132,14 +121,7 @@ pub(crate) fn check_sample() -> anyhow::Result<()> {
 fn test(root: &Path, name: Option<String>, first_seed: u64) -> anyhow::Result<()> {
     let name = name.map_or_else(|| repository::current(root), Ok)?;
     let lab = Lab::load(root, &name)?;
-    let needs = |is_needed: fn(&Check) -> bool| lab.part.iter().any(|part| is_needed(&part.check));
-    let needs_bugs = needs(|check| matches!(check, Check::Bugs(_) | Check::Stories { .. }));
-    let needs_simulator = needs(|check| match check {
-        Check::Scenario(_) => true,
-        Check::Tests { package, .. } => package == "sim",
-        _ => false,
-    });
-    let programs = match (needs_bugs, needs_simulator) {
+    let programs = match (lab.needs_bugs(), lab.needs_simulator()) {
         (true, _) => Programs::planted(root, &plant_where_possible(root)?),
         (_, true) => Programs::simulated(root),
         _ => Programs::of_student(root, &[]),

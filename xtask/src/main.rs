@@ -8,6 +8,7 @@ mod lab;
 mod links;
 mod planted;
 mod programs;
+mod sandbox;
 mod score;
 mod simulator;
 mod steps;

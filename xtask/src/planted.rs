@@ -51,9 +51,7 @@ pub(crate) fn plant(root: &Path, name: &str, variants: &Variants) -> anyhow::Res
         let chooser = chooser(variants.keys().map(String::as_str));
         files.insert(format!("{package}src/planted.rs"), chooser);
     }
-    // All copies share one target directory with the original. Cargo distinguishes them by version.
-    let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
-    let manifest = manifest.replacen("\nversion = \"", &format!("\nversion = \"0.0.0-{name}."), 1);
+    let manifest = manifest(root, name)?;
     // The generated code has needless parentheses and unreachable statements.
     let lints = "[workspace.lints.rust]\n";
     let manifest = manifest.replacen(lints, &format!("{lints}unused = \"allow\"\n"), 1);
@@ -61,6 +59,13 @@ pub(crate) fn plant(root: &Path, name: &str, variants: &Variants) -> anyhow::Res
     let copy = root.join("target/planted").join(name);
     copy_tree(root, &copy, &files, &|_| false)?;
     Ok(copy)
+}
+
+/// The `Cargo.toml` of a copy. All copies share one target directory with the original, and cargo
+/// distinguishes them by their versions.
+pub(crate) fn manifest(root: &Path, copy: &str) -> anyhow::Result<String> {
+    let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
+    Ok(manifest.replacen("\nversion = \"", &format!("\nversion = \"0.0.0-{copy}."), 1))
 }
 
 /// The variant that was planted last before a byte of a file of the copy. An error of the compiler

@@ -1,29 +1,19 @@
 //! Builds the programs that check a solution of a lab or search for a planted bug, and runs them
 //! within limits of time and memory.
 
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
-use std::thread;
+use std::process::Stdio;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
 
 use crate::files::read_toml;
+use crate::sandbox::{self, Ended, Mount, Sandbox, limited};
 
-/// Maximum address space of each process in KiB. The model checker needs less than 2 GiB for the
-/// bounds of the labs.
-const MEMORY_MAX_KIB: &str = "8388608";
-/// Maximum size in bytes of the output that is kept.
-const OUTPUT_MAX: u64 = 16 * 1024 * 1024;
 /// Maximum duration of a build: the first one compiles all dependencies.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-
-/// Maximum processor time in seconds of each process of a build. It also ends compilers that
-/// outlive their killed cargo.
-const BUILD_CPU_MAX: &str = "1800";
 
 /// Maximum duration of a single test. The product needs less than a second.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,6 +40,8 @@ pub(crate) struct Programs {
     has_bugs: bool,
     /// The planted variant that the programs choose at run time.
     variant: Option<String>,
+    /// A grader's isolation, and the directory of the submitted files that are no code.
+    sandbox: Option<(Sandbox, PathBuf)>,
     built: Arc<Mutex<Vec<Executable>>>,
 }
 
@@ -93,14 +85,6 @@ impl std::fmt::Display for CompileErrors {
 
 impl std::error::Error for CompileErrors {}
 
-/// Result of a program.
-pub(crate) struct Ended {
-    /// The exit code. `None` after the time limit, or a signal.
-    pub(crate) code: Option<i32>,
-    /// Standard output and standard error.
-    pub(crate) text: String,
-}
-
 impl Programs {
     pub(crate) fn new(directory: &Path, cargo: &[&str]) -> Self {
         Self {
@@ -109,6 +93,7 @@ impl Programs {
             is_student: false,
             has_bugs: false,
             variant: None,
+            sandbox: None,
             built: Arc::default(),
         }
     }
@@ -126,12 +111,22 @@ impl Programs {
 
     /// The simulated programs of a copy with planted bugs.
     pub(crate) fn planted(root: &Path, copy: &Path) -> Self {
-        Self { directory: copy.to_owned(), has_bugs: true, ..Self::simulated(root) }
+        Self { has_bugs: true, ..Self::simulated(root).of_copy(copy) }
+    }
+
+    /// The same programs, from the sources of a copy.
+    pub(crate) fn of_copy(self, copy: &Path) -> Self {
+        Self { directory: copy.to_owned(), ..self }
     }
 
     /// The same programs with a planted variant.
     pub(crate) fn with_variant(&self, variant: &str) -> Self {
         Self { variant: Some(variant.to_owned()), ..self.clone() }
+    }
+
+    /// The same programs, built and run in a sandbox if there is one. A run sees `files`.
+    pub(crate) fn within(&self, sandbox: Option<&Sandbox>, files: &Path) -> Self {
+        Self { sandbox: sandbox.map(|it| (it.clone(), files.to_owned())), ..self.clone() }
     }
 
     /// Builds a program of a package: its `bin`, [`CHECKER_EXAMPLE`], or an integration test.
@@ -178,11 +173,21 @@ impl Programs {
         arguments: &[&str],
         packages: &[&str],
     ) -> anyhow::Result<Vec<Value>> {
-        let mut command = limited(env!("CARGO").as_ref(), BUILD_CPU_MAX);
+        let source = &*self.directory;
+        let mut command = match &self.sandbox {
+            None => limited(source, env!("CARGO").as_ref()),
+            Some((sandbox, _)) => {
+                let target = self.cargo.iter().skip_while(|it| *it != "--target-dir").nth(1);
+                let target = source.join(target.map_or("target", String::as_str));
+                std::fs::create_dir_all(&target)?;
+                sandbox
+                    .cargo(&[Mount::Write(source, source), Mount::Write(&target, &target)], source)
+            }
+        };
         command.args(arguments).args(&self.cargo);
         command.args(packages.iter().flat_map(|package| ["-p", package]));
-        command.arg("--message-format=json").current_dir(&self.directory);
-        let Ended { code, text } = run(&mut command, BUILD_TIMEOUT)?;
+        command.arg("--message-format=json");
+        let Ended { code, text } = sandbox::run(&mut command, "", BUILD_TIMEOUT)?;
         let messages = text.lines().filter_map(|line| serde_json::from_str(line).ok());
         let messages: Vec<Value> = messages.collect();
         if code == Some(0) { Ok(messages) } else { Err(CompileErrors(messages).into()) }
@@ -211,14 +216,28 @@ impl Programs {
         variables: &[(&str, String)],
         timeout: Duration,
     ) -> anyhow::Result<Ended> {
-        let mut command = limited(&self.build(package, target)?, "unlimited");
-        command.args(arguments).current_dir(&self.directory);
+        let (program, source) = (self.build(package, target)?, &self.directory);
+        let mut command = match &self.sandbox {
+            None => limited(source, &program),
+            Some((sandbox, files)) => {
+                let (histories, results) =
+                    (source.join("checker/testdata"), source.join("target/lab"));
+                let [program_file, files, histories] =
+                    [&program, files, &histories].map(|it| Mount::Read(it, it));
+                sandbox.command(
+                    &[program_file, files, histories, Mount::Scratch(&results)],
+                    source,
+                    &program,
+                )
+            }
+        };
+        command.args(arguments);
         command.envs(variables.iter().map(|(name, value)| (name, value)));
         command.env("RUST_BACKTRACE", "0").env_remove("BUG");
         if let Some(variant) = &self.variant {
             command.env("BUG", variant);
         }
-        run(command.stderr(Stdio::null()), timeout)
+        sandbox::run(command.stderr(Stdio::null()), "", timeout)
     }
 }
 
@@ -251,61 +270,4 @@ pub(crate) fn rendered(messages: &[Value], level: &str) -> String {
     let messages = messages.iter().map(|message| &message["message"]);
     let of_level = messages.filter(|message| message["level"] == level);
     of_level.filter_map(|message| message["rendered"].as_str()).collect()
-}
-
-/// A command that runs a program with limited memory, and with limited processor time for each
-/// process.
-fn limited(program: &Path, cpu_max: &str) -> Command {
-    let mut command = Command::new("sh");
-    let limits = "ulimit -v \"$0\" 2>/dev/null; ulimit -t \"$1\"; shift; exec \"$@\"";
-    command.args(["-c", limits, MEMORY_MAX_KIB, cpu_max]);
-    command.arg(program);
-    command
-}
-
-/// Runs a command to its end, or kills it after the timeout.
-fn run(command: &mut Command, timeout: Duration) -> anyhow::Result<Ended> {
-    let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
-    let mut child = child.with_context(|| format!("cannot start {command:?}"))?;
-    let mut output = child.stdout.take().context("the output is a pipe")?;
-    let (sender, receiver) = mpsc::channel();
-    thread::spawn(move || {
-        let mut kept = Vec::new();
-        let read = output.by_ref().take(OUTPUT_MAX).read_to_end(&mut kept);
-        let _ = read.and_then(|_| io::copy(&mut output, &mut io::sink()));
-        let _ = sender.send(kept);
-    });
-    // The output ends with the process.
-    let (text, is_late) = match receiver.recv_timeout(timeout) {
-        Ok(text) => (text, false),
-        Err(_) => {
-            child.kill()?;
-            (receiver.recv()?, true)
-        }
-    };
-    let status = child.wait()?;
-    Ok(Ended {
-        code: status.code().filter(|_| !is_late),
-        text: String::from_utf8_lossy(&text).into_owned(),
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn shell(script: &str, timeout: Duration) -> Ended {
-        run(limited("sh".as_ref(), "10").args(["-c", script]), timeout).unwrap()
-    }
-
-    #[test]
-    fn program_ends_by_itself_or_at_a_limit() {
-        let minute = Duration::from_secs(60);
-        let ended = shell("echo fine; exit 3", minute);
-        assert_eq!((ended.code, &*ended.text), (Some(3), "fine\n"));
-        let endless = shell("while :; do :; done", Duration::from_millis(50));
-        assert_eq!(endless.code, None);
-        let limits = shell("ulimit -v; ulimit -t", minute);
-        assert_eq!(limits.text, format!("{MEMORY_MAX_KIB}\n10\n"));
-    }
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::bail;
 use serde_json::Value;
 
-use crate::programs::{Ended, Programs};
+use crate::programs::Programs;
+use crate::sandbox::Ended;
 
 /// Maximum duration of the runs of one command.
 const RUNS_TIMEOUT: Duration = Duration::from_secs(600);

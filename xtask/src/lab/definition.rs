@@ -14,6 +14,8 @@ use crate::planted::{self, Variants};
 
 /// Directory with one directory for each lab.
 pub(super) const LABS: &str = "docs/labs";
+/// Directory with a solution of each stage of the project.
+pub(super) const PROJECT_SOLUTIONS: &str = "scenarios/tests/project";
 
 /// A lab: the functions or files that a student writes, and the checks that give points.
 #[derive(Debug, Deserialize, Serialize)]
@@ -130,6 +132,20 @@ impl Lab {
         ensure!(points == 100, "{}: the parts have {points} points, not 100", path.display());
         name.clone_into(&mut lab.name);
         Ok(lab)
+    }
+
+    /// Whether its checks run a copy with planted bugs.
+    pub(super) fn needs_bugs(&self) -> bool {
+        self.part.iter().any(|part| matches!(part.check, Check::Bugs(_) | Check::Stories { .. }))
+    }
+
+    /// Whether its checks run in the simulator.
+    pub(super) fn needs_simulator(&self) -> bool {
+        self.part.iter().any(|part| match &part.check {
+            Check::Scenario(_) => true,
+            Check::Tests { package, .. } => package == "sim",
+            _ => false,
+        })
     }
 
     /// The names of the functions that a student writes, by file.

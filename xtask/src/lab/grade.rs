@@ -1,7 +1,9 @@
-//! Grades the submissions of a code lab, one after the other. An interrupted run continues where it
-//! stopped.
+//! Grades the submissions of a lab or of a stage of the project, one after the other and each in a
+//! sandbox. An interrupted run continues where it stopped.
 
-use std::collections::BTreeMap;
+mod lab;
+mod stage;
+
 use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -11,36 +13,58 @@ use anyhow::{Context, ensure};
 
 use super::definition::Lab;
 use super::report;
-use super::score::{PartScore, Solution};
-use super::submission::{formatted, graft};
-use crate::files::{copy_tree, entries};
-use crate::programs::Programs;
+use super::score::PartScore;
+use crate::files::entries;
+use crate::sandbox::Sandbox;
+pub(super) use lab::print_graft;
 
-/// Arguments of cargo for foreign code: everything it needs was built or downloaded before.
-const CARGO: [&str; 4] = ["--quiet", "--offline", "--target-dir", "../build"];
-/// Maximum size in bytes of a submitted file.
-const FILE_MAX: u64 = 1024 * 1024;
+/// The directory of the repository in which a grader builds.
+const WORK: &str = "target/lab/grade";
 
-/// Directories of a grading.
-pub(super) struct Directories<'a> {
-    pub(super) root: &'a Path,
-    /// One directory for each student, named by the student's ID.
-    pub(super) submissions: &'a Path,
-    /// Receives `scores.csv`, and a report for each student.
-    pub(super) out: &'a Path,
+#[derive(clap::Args)]
+pub(crate) struct Flags {
+    /// Grade this lab, or this stage of the project: elect, stage-4.
+    name: String,
+    /// Read one directory for each student, named by the student's ID.
+    submissions: PathBuf,
+    /// Write scores.csv, and a report for each student, to this directory.
+    #[arg(long, value_name = "DIR")]
+    out: PathBuf,
+    /// Use random runs from this seed on; keep it secret.
+    #[arg(long)]
+    first_seed: u64,
+    /// Let submissions read this directory, and find programs in its bin; may be repeated.
+    #[arg(long, value_name = "DIR")]
+    toolchain: Vec<PathBuf>,
+    /// Give the build of a project, and its runs, this many seconds each.
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    time_limit: u32,
+    /// Run submissions without isolation, with all your rights.
+    #[arg(long)]
+    no_sandbox: bool,
 }
 
-pub(super) fn grade(
-    directories: &Directories<'_>,
-    name: &str,
-    first_seed: u64,
-) -> anyhow::Result<()> {
-    let Directories { root, submissions, out } = directories;
-    let lab = Lab::load(root, name)?;
-    ensure!(
-        !lab.hole.is_empty(),
-        "the lab `{name}` has no functions; `cargo lab test {name}` scores its files"
-    );
+/// What all submissions are graded with.
+struct Grader<'a> {
+    root: &'a Path,
+    flags: &'a Flags,
+    sandbox: Option<Sandbox>,
+}
+
+/// Result of a submission.
+#[derive(Default)]
+struct Graded {
+    parts: Vec<PartScore>,
+    /// A remark for the table.
+    note: String,
+    /// The report for the student.
+    text: String,
+}
+
+pub(super) fn grade(root: &Path, flags: &Flags) -> anyhow::Result<()> {
+    let Flags { name, submissions, out, .. } = flags;
+    let stage = name.strip_prefix("stage-");
+    let lab = stage.is_none().then(|| Lab::load(root, name)).transpose()?;
     let mut students = entries(submissions)?;
     students.retain(|path| path.is_dir());
     ensure!(
@@ -48,66 +72,54 @@ pub(super) fn grade(
         "{} has no directories, one for each student",
         submissions.display()
     );
-    let table = out.join("scores.csv");
-    let done = open_table(&table, &lab)?;
-    let is_open = |path: &PathBuf| {
-        let start = format!("{},", cell(&id(path)));
-        !done.lines().any(|line| line.starts_with(&start))
-    };
-    let source = root.join("target/lab/grade/source");
-    let score = |files: &BTreeMap<String, String>| {
-        copy_tree(root, &source, files, &|_| false)?;
-        let solution = Solution {
-            lab: &lab,
-            programs: &Programs::of_student(&source, &CARGO),
-            files: &source,
-            first_seed,
-        };
-        solution.score(&mut |_| {})
-    };
-    let is_new = done.lines().count() == 1;
-    if is_new {
-        println!("building, and scoring the product itself: it must have all points");
-        let parts = score(&BTreeMap::new())?;
-        ensure!(
-            report::total(&parts) == 100,
-            "the product has not all points in this clone, so nothing was graded; use a clean clone, and an idle machine:\n{}",
-            report::text(root, &parts)
-        );
+    for directory in [out, &root.join(WORK)] {
+        fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
     }
+    let sandbox =
+        (!flags.no_sandbox).then(|| Sandbox::new(&flags.toolchain, &[root, submissions, out]));
+    let grader = Grader { root, flags, sandbox: sandbox.transpose()? };
+    // Labs are built in one directory.
+    let lock = fs::File::open(root.join(WORK))?;
+    if lab.is_some() && lock.try_lock().is_err() {
+        println!("waiting for another grader in this clone");
+        lock.lock()?;
+    }
+    let score = |submission: Option<&Path>| match &lab {
+        Some(lab) => grader.lab(lab, submission),
+        None => grader.stage(stage.unwrap_or_default(), submission),
+    };
+
+    println!("building, and scoring our own solution: it must have all points");
+    let own = score(None).context("our own solution cannot be scored, so nothing was graded")?;
+    ensure!(
+        report::total(&own.parts) == 100,
+        "our own solution has not all points here, so nothing was graded; use a clean clone, and an idle machine:\n{}",
+        own.text
+    );
+    let table = out.join("scores.csv");
+    let done = open_table(&table, name, &own.parts)?;
     for (number, directory) in (1..).zip(&students) {
-        if !is_open(directory) {
+        let (id, start) = (id(directory), Instant::now());
+        if done.lines().skip(1).any(|line| line.starts_with(&format!("{},", cell(&id)))) {
             continue;
         }
-        let start = Instant::now();
-        let graded = grafted(root, &lab, directory)
-            .and_then(|(files, ignored)| Ok((score(&files)?, ignored)));
-        let (parts, note, text) = match graded {
-            Ok((parts, ignored)) => {
-                let note = if ignored.is_empty() {
-                    String::new()
-                } else {
-                    format!("ignored changes: {}", ignored.join(", "))
-                };
-                let text = format!("{}\n{note}\n", report::text(root, &parts));
-                (parts, note, text)
+        let Graded { parts, note, text } = score(Some(directory)).unwrap_or_else(|error| {
+            let text = format!("{error:#}\n");
+            Graded {
+                note: text.lines().next().unwrap_or_default().to_owned(),
+                text,
+                ..Graded::default()
             }
-            Err(error) => {
-                let text = format!("{error:#}\n");
-                let note = text.lines().next().unwrap_or_default().to_owned();
-                (Vec::new(), note, text)
-            }
-        };
-        let id = id(directory);
-        fs::write(report_path(out, &id), text)?;
-        let row = row(&cell(&id), &lab, &parts, &note);
+        });
+        // The ID is the name of a directory, so it is a valid file name.
+        fs::write(out.join(format!("{id}.txt")), text)?;
+        let (total, note) = (report::total(&parts), cell(&note));
+        let points = (0..own.parts.len())
+            .map(|index| format!("{},", parts.get(index).map_or(0, |it| it.points)));
+        let row = format!("{},{total},{}{note}\n", cell(&id), points.collect::<String>());
         fs::OpenOptions::new().append(true).open(&table)?.write_all(row.as_bytes())?;
-        println!(
-            "{number}/{}  {id}  {}/100  {:.0} s  {note}",
-            students.len(),
-            report::total(&parts),
-            start.elapsed().as_secs_f64()
-        );
+        let seconds = start.elapsed().as_secs_f64();
+        println!("{number}/{}  {id}  {total}/100  {seconds:.0} s  {note}", students.len());
     }
     println!("{}", table.display());
     Ok(())
@@ -122,20 +134,18 @@ fn id(directory: &Path) -> String {
 /// Reads the table of an interrupted run, or begins a new one.
 ///
 /// # Errors
-/// When the table has the scores of another lab.
-fn open_table(table: &Path, lab: &Lab) -> anyhow::Result<String> {
-    let parts = lab.part.iter().map(|part| part.name.as_str());
-    let columns = ["student", &lab.name].into_iter().chain(parts);
+/// When the table has the scores of another lab or stage.
+fn open_table(table: &Path, name: &str, parts: &[PartScore]) -> anyhow::Result<String> {
+    let parts = parts.iter().map(|part| part.name.as_str());
+    let columns = ["student", name].into_iter().chain(parts);
     let header = columns.chain(["note"]).collect::<Vec<_>>().join(",");
     if !table.exists() {
-        let directory = table.parent().unwrap_or(table);
-        fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
         fs::write(table, header.clone() + "\n")?;
     }
     let mut done = fs::read_to_string(table).with_context(|| table.display().to_string())?;
     ensure!(
         done.lines().next() == Some(&header),
-        "{} has the scores of another lab; name another directory by --out",
+        "{} has the scores of another lab or stage; name another directory by --out",
         table.display()
     );
     if !done.ends_with('\n') {
@@ -145,51 +155,10 @@ fn open_table(table: &Path, lab: &Lab) -> anyhow::Result<String> {
     Ok(done)
 }
 
-/// The path of a student's report. The ID is the name of a directory, so it is a valid file name.
-fn report_path(out: &Path, id: &str) -> PathBuf {
-    out.join(format!("{id}.txt"))
-}
-
-/// The product's files with the functions of a submission, and the ignored changes.
-fn grafted(
-    root: &Path,
-    lab: &Lab,
-    directory: &Path,
-) -> anyhow::Result<(BTreeMap<String, String>, Vec<String>)> {
-    let (mut files, mut ignored) = (BTreeMap::new(), Vec::new());
-    for (file, holes) in lab.holes() {
-        let name = Path::new(file).file_name().unwrap_or_default();
-        let places = [directory.join(file), directory.join(name)];
-        let found = places.iter().find(|path| path.is_file());
-        let found = found.with_context(|| format!("the file {} is missing", name.display()))?;
-        ensure!(
-            fs::metadata(found)?.len() <= FILE_MAX,
-            "the file {} has more than 1 MiB",
-            name.display()
-        );
-        let submitted = fs::read(found).with_context(|| found.display().to_string())?;
-        let product = fs::read_to_string(root.join(file))?;
-        let submitted = formatted(root, &String::from_utf8_lossy(&submitted));
-        let grafted = submitted.and_then(|submitted| graft(&product, &submitted, &holes));
-        let grafted = grafted.with_context(|| file.to_owned())?;
-        files.insert(file.to_owned(), grafted.text);
-        ignored.extend(grafted.ignored);
-    }
-    Ok((files, ignored))
-}
-
-fn row(student: &str, lab: &Lab, parts: &[PartScore], note: &str) -> String {
-    let total = report::total(parts).to_string();
-    let points = |index: usize| parts.get(index).map_or(0, |part| part.points).to_string();
-    let points = (0..lab.part.len()).map(points);
-    let cells = [student.to_owned(), total].into_iter().chain(points).chain([cell(note)]);
-    cells.collect::<Vec<_>>().join(",") + "\n"
-}
-
 /// A text as a cell of a CSV file, quoted only where spreadsheets do it, too. They would run a text
 /// that begins with `=`, `+`, `-` or `@` as a formula.
 fn cell(text: &str) -> String {
-    let text = text.replace(['\n', '\r'], " ");
+    let text = text.replace(char::is_control, " ");
     let text = if text.starts_with(['=', '+', '-', '@']) { format!("'{text}") } else { text };
     if text.contains([',', '"']) { format!("\"{}\"", text.replace('"', "\"\"")) } else { text }
 }
@@ -208,35 +177,14 @@ mod tests {
     #[test]
     fn table_is_continued_only_for_the_same_lab() {
         let directory = tempfile::tempdir().unwrap();
-        let table = directory.path().join("scores/scores.csv");
-        let lab = |name| Lab::load(&crate::steps::root(), name).unwrap();
-        let header = open_table(&table, &lab("elect")).unwrap();
-        assert_eq!(header, "student,elect,rules,model,seeds,note\n");
-        fs::write(&table, format!("{header}ada,100,40,30,30,")).unwrap();
-        assert!(open_table(&table, &lab("elect")).unwrap().ends_with(",\n"));
-        let error = open_table(&table, &lab("fence")).unwrap_err();
+        let table = directory.path().join("scores.csv");
+        let parts =
+            [PartScore { name: "rules".to_owned(), points: 0, points_max: 100, failure: None }];
+        let header = open_table(&table, "elect", &parts).unwrap();
+        assert_eq!(header, "student,elect,rules,note\n");
+        fs::write(&table, format!("{header}ada,100,100,")).unwrap();
+        assert!(open_table(&table, "elect", &parts).unwrap().ends_with(",\n"));
+        let error = open_table(&table, "fence", &parts).unwrap_err();
         assert!(error.to_string().contains("another lab"), "{error}");
-    }
-
-    #[test]
-    fn submission_is_taken_or_its_fault_named() {
-        let root = crate::steps::root();
-        let lab = Lab::load(&root, "elect").unwrap();
-        let directory = tempfile::tempdir().unwrap();
-        let error = || format!("{:#}", grafted(&root, &lab, directory.path()).unwrap_err());
-        assert!(error().contains("the file fencing.rs is missing"));
-        let file = directory.path().join("fencing.rs");
-        fs::write(&file, "fn has_enough( {").unwrap();
-        assert!(error().contains("error: "), "{}", error());
-        fs::write(&file, vec![b' '; 2 * 1024 * 1024]).unwrap();
-        assert!(error().contains("more than 1 MiB"), "{}", error());
-        // Only the submitted file counts, whatever else the directory has.
-        fs::copy(root.join(&lab.hole[0].file), &file).unwrap();
-        fs::write(directory.path().join("build.rs"), "panic").unwrap();
-        let (files, ignored) = grafted(&root, &lab, directory.path()).unwrap();
-        assert!(ignored.is_empty(), "{ignored:?}");
-        assert_eq!(files.len(), 1);
-        let product = fs::read_to_string(root.join(&lab.hole[0].file)).unwrap();
-        assert_eq!(files[&lab.hole[0].file], product);
     }
 }

@@ -7,7 +7,7 @@ use std::slice;
 
 use anyhow::{Context, bail, ensure};
 
-use super::definition::{LABS, Lab, starters};
+use super::definition::{LABS, Lab, PROJECT_SOLUTIONS, starters};
 use crate::bugs::{self, BUGS};
 use crate::cutter::Change;
 use crate::files::{copy_tree, is_toml, read_toml, tracked, write_all};
@@ -157,7 +157,10 @@ pub(super) fn hand_out(root: &Path, names: &[String], out: &Path) -> anyhow::Res
         }
         files.insert(format!("{LABS}/{name}/lab.toml"), toml::to_string_pretty(&lab)?);
     }
-    let is_hidden = |file: &str| hidden.iter().any(|hidden| file.starts_with(hidden.as_str()));
+    let is_hidden = |file: &str| {
+        file.starts_with(PROJECT_SOLUTIONS)
+            || hidden.iter().any(|hidden| file.starts_with(hidden.as_str()))
+    };
     copy_tree(root, out, &files, &is_hidden)?;
     for hole in &holes {
         check_absent(root, out, hole)?;

@@ -12,7 +12,8 @@ use regex::Regex;
 
 use super::definition::{Check, Lab, Part};
 use crate::files::entries;
-use crate::programs::{CHECKER_EXAMPLE, Ended, Programs, TEST_TIMEOUT};
+use crate::programs::{CHECKER_EXAMPLE, Programs, TEST_TIMEOUT};
+use crate::sandbox::Ended;
 pub(super) use stories::{Story, drawn};
 
 /// A solution that is checked.
@@ -55,6 +56,8 @@ impl Failure {
 
 /// Maximum duration of a search by the model checker.
 const MODEL_TIMEOUT: Duration = Duration::from_secs(150);
+/// A part of the report that the model checker prints after a search.
+const SEARCHED: &str = " states";
 /// Maximum duration of a series of random runs: a constant part, and one for each run. The product
 /// needs a few milliseconds.
 const SEEDS_TIMEOUT: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(15));
@@ -108,7 +111,7 @@ impl Solution<'_> {
         let mut failure = None;
         for test in tests {
             let ended = self.programs.run_test(program, test)?;
-            if ended.code == Some(0) {
+            if ended.has_passed() {
                 passed += 1;
                 continue;
             }
@@ -135,11 +138,12 @@ impl Solution<'_> {
         }
         let ended = self.programs.run(("model", "bin"), &all, &[], MODEL_TIMEOUT)?;
         match ended.code {
-            Some(0 | 3) => return Ok((1.0, None)), // 3: nothing was found until the time limit.
+            // 3: nothing was found until the time limit.
+            Some(0 | 3) if ended.text.contains(SEARCHED) => return Ok((1.0, None)),
             Some(1) => {}
             Some(2) => bail!("`cargo model {arguments}` is no valid command"),
             _ => {
-                let summary = "the search reached its limit of time or memory";
+                let summary = "the search has ended early, or reached its limit of time or memory";
                 return Ok((0.0, Some(Failure::new(summary))));
             }
         }
@@ -166,7 +170,7 @@ impl Solution<'_> {
                 break;
             }
             let ended = self.run_series(self.first_seed + from, to.min(count) - from)?;
-            if ended.code != Some(0) {
+            if !ended.has_passed() {
                 return Ok((share, Some(self.shortest_run(&ended)?)));
             }
         }
@@ -205,7 +209,7 @@ impl Solution<'_> {
                 });
             }
             let next = self.run_series(seed + 1, 1000)?;
-            if next.code == Some(0) {
+            if next.has_passed() {
                 break;
             }
             message = message_of(&next);
@@ -240,6 +244,7 @@ impl Solution<'_> {
                 Some(3) => "unknown",
                 _ => "no verdict",
             };
+            let verdict = if ended.text.starts_with(verdict) { verdict } else { "no verdict" };
             let is_right = verdict == expected;
             match expected {
                 "holds" => (sound, alarms) = (sound + 1, alarms + u32::from(!is_right)),
@@ -267,7 +272,9 @@ fn message_of(ended: &Ended) -> String {
         return "it did not end in time, or was killed".to_owned();
     }
     let text = &ended.text;
-    let start = text.rfind(" panicked at ").map_or(0, |start| start + 1);
+    let Some(start) = text.rfind(" panicked at ") else {
+        return "it has ended without a result".to_owned();
+    };
     let (_, message) = text[start..].split_once('\n').unwrap_or_default();
     let end = ["\nnote: run with", "\n\n\nfailures:", "\nfailures:"];
     let end = end.iter().filter_map(|end| message.find(end)).min();

@@ -1,106 +1,138 @@
 //! Takes a student's functions from a submitted file, and puts them into the product's file.
 
-use std::collections::BTreeSet;
+mod filter;
+
 use std::fs;
-use std::io::Write as _;
+use std::ops::Range;
 use std::path::Path;
-use std::process::{Command, Stdio};
 
-use anyhow::{Context, ensure};
-use regex::{Captures, Regex};
+use anyhow::{Context, anyhow, ensure};
+use serde::{Deserialize, Serialize};
+use syn::spanned::Spanned as _;
+use syn::{ImplItem, Item, Visibility};
 
+use self::filter::Filter;
 use super::definition::Lab;
 use super::repository;
-use crate::cutter::{self, Function, functions, replace_body};
-
-/// Modules of `std` that a solution may use. The others can reach files, processes or the network.
-const STD_MODULES: &str = "cmp|collections|convert|fmt|iter|mem|num|ops|option|vec";
-/// Words that no solution needs, and that could harm the grader. Raw strings could hide them from
-/// [`without_comments`].
-const REFUSED: &str =
-    r##"\b(include\w*!|env!|option_env!|asm!|unsafe|extern|rustix|libc|tokio)|#!?\[|\bb?r#*""##;
 
 /// A file with the functions of a submission.
+#[derive(Deserialize, Serialize)]
 pub(super) struct Grafted {
     pub(super) text: String,
-    /// Changes that are not taken: other functions of the product, by their names, and lines
-    /// outside of functions.
+    /// Changes that are not taken: other functions of the product, by their names, and items that
+    /// are no functions.
     pub(super) ignored: Vec<String>,
 }
 
-/// Formats a file, since the functions are found by their indentation.
-///
-/// # Errors
-/// Contains the message of rustfmt if the file is not valid Rust.
-pub(super) fn formatted(root: &Path, text: &str) -> anyhow::Result<String> {
-    let mut format = Command::new("rustfmt");
-    format.args(["--edition", "2024"]).current_dir(root);
-    format.stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut format = format.stderr(Stdio::piped()).spawn().context("rustfmt")?;
-    let mut input = format.stdin.take().context("the input is a pipe")?;
-    let written = input.write_all(text.as_bytes());
-    drop(input);
-    let output = format.wait_with_output()?;
-    let error = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{}", error.trim());
-    written?;
-    Ok(String::from_utf8(output.stdout)?)
+/// A function at the top level of a file, or in an `impl` there. Its ranges are bytes of the file.
+struct Function {
+    name: String,
+    /// The type of its `impl`.
+    owner: Option<String>,
+    is_public: bool,
+    whole: Range<usize>,
+    /// With its braces.
+    body: Range<usize>,
+}
+
+fn parse<T: syn::parse::Parse>(text: &str) -> anyhow::Result<T> {
+    syn::parse_str(text).map_err(|error| anyhow!("line {}: {error}", error.span().start().line))
+}
+
+fn functions(source: &str, file: &syn::File) -> Vec<Function> {
+    let mut found = Vec::new();
+    for item in &file.items {
+        let mut add = |signature: &syn::Signature,
+                       visibility: &_,
+                       block: &syn::Block,
+                       whole: proc_macro2::Span| {
+            found.push(Function {
+                name: signature.ident.to_string(),
+                owner: match item {
+                    Item::Impl(it) => Some(squeezed(&source[it.self_ty.span().byte_range()])),
+                    _ => None,
+                },
+                is_public: !matches!(visibility, &Visibility::Inherited),
+                whole: whole.byte_range(),
+                body: block.span().byte_range(),
+            });
+        };
+        match item {
+            Item::Fn(it) => add(&it.sig, &it.vis, &it.block, it.span()),
+            Item::Impl(it) => it.items.iter().for_each(|item| {
+                if let ImplItem::Fn(it) = item {
+                    add(&it.sig, &it.vis, &it.block, it.span());
+                }
+            }),
+            _ => {}
+        }
+    }
+    found
 }
 
 /// Replaces the bodies of the lab's functions by the submitted ones, and adds the new private
-/// functions that they use.
+/// functions that they use. Without holes, the whole file is the student's.
 ///
 /// # Errors
-/// When a function is missing, or uses what is refused.
+/// When the file is not valid Rust, a function is missing, or it uses what is refused.
 pub(super) fn graft(product: &str, submitted: &str, holes: &[&str]) -> anyhow::Result<Grafted> {
-    let known = functions(product);
-    let theirs = functions(submitted);
-    let mut text = product.to_owned();
-    let mut used = String::new();
-    for hole in holes {
-        let function = cutter::function(submitted, hole)?;
+    let submitted = submitted.trim_start_matches('\u{feff}');
+    let (ours, theirs): (syn::File, syn::File) = (parse(product)?, parse(submitted)?);
+    let filter = Filter::new(&ours);
+    if holes.is_empty() {
+        filter.file(&theirs).context("the file is refused")?;
+        return Ok(Grafted { text: submitted.to_owned(), ignored: Vec::new() });
+    }
+    let (known, written) = (functions(product, &ours), functions(submitted, &theirs));
+    let is_same = |a: &Function, b: &Function| (&a.name, &a.owner) == (&b.name, &b.owner);
+    let holes: Vec<&Function> = known.iter().filter(|it| holes.contains(&&*it.name)).collect();
+    // Each piece is parsed again, so that the filter sees exactly the text that is compiled.
+    let check = |name: &str, function: &str| {
+        filter
+            .function(&parse(function)?)
+            .with_context(|| format!("the function `{name}` is refused"))
+    };
+    let (mut edits, mut used) = (Vec::new(), String::new());
+    for hole in &holes {
+        let (name, mut same) = (&hole.name, written.iter().filter(|it| is_same(it, hole)));
+        let function = same.next().with_context(|| format!("the function `{name}` is missing"))?;
+        ensure!(same.next().is_none(), "there are two functions `{name}`; remove one");
         let body = &submitted[function.body.clone()];
-        check_words(hole, body)?;
-        text = replace_body(&text, hole, &unindented(body, function.indentation + 4))?;
+        check(name, &format!("fn f() {body}"))?;
+        edits.push((hole.body.clone(), body.to_owned()));
         used.push_str(body);
     }
-    let is_known = |function: &Function<'_>| known.iter().any(|known| known.name == function.name);
-    let mut helpers: Vec<_> = theirs
-        .iter()
-        .filter(|function| !is_known(function) && !is_inner(function, &theirs))
-        .collect();
-    // A helper may use others. What no function of the lab uses is left out, such as a student's
-    // tests.
-    while let Some(index) = helpers.iter().position(|helper| has_word(&used, helper.name)) {
-        let helper = helpers.remove(index);
-        let name = helper.name;
-        let lines = &submitted[helper.lines.clone()];
-        ensure!(!helper.is_public, "the new function `{name}` must be private");
-        check_words(name, lines)?;
-        let neighbour = functions(&text).into_iter().find(|function| {
-            holes.contains(&function.name) && function.indentation == helper.indentation
-        });
-        let place = match neighbour {
-            Some(neighbour) => neighbour.lines.end,
-            None if helper.indentation == 0 => text.len(),
-            None => anyhow::bail!(
-                "the new function `{name}` must be beside a function of the lab, or at the top level"
-            ),
-        };
-        text.insert_str(place, &format!("\n{lines}"));
-        used.push_str(lines);
+    let (old, mut helpers): (Vec<_>, Vec<_>) =
+        written.iter().partition(|function| known.iter().any(|it| is_same(it, function)));
+    // A helper may use others. What no function of the lab uses is left out.
+    while let Some(index) = helpers.iter().position(|helper| has_word(&used, &helper.name)) {
+        let Function { name, owner, is_public, whole, .. } = helpers.remove(index);
+        let text = &submitted[whole.clone()];
+        ensure!(!is_public, "the new function `{name}` must be private");
+        check(name, text)?;
+        let neighbour = holes.iter().find(|hole| hole.owner == *owner).map(|hole| hole.whole.end);
+        let place = neighbour.or(owner.is_none().then_some(product.len())).with_context(|| {
+            format!("the new function `{name}` must be beside a function of the lab, or at the top level")
+        })?;
+        let indentation = if owner.is_some() { "    " } else { "" };
+        edits.push((place..place, format!("\n\n{indentation}{text}")));
+        used.push_str(text);
     }
-    let is_changed = |function: &&Function<'_>| {
-        let mut same = known.iter().filter(|known| known.name == function.name);
-        is_known(function)
-            && !holes.contains(&function.name)
-            && !same.any(|known| product[known.lines.clone()] == submitted[function.lines.clone()])
-    };
-    let changed = theirs.iter().filter(is_changed);
-    let changed = changed.map(|function| function.name.to_owned());
-    let outside = lines_outside(product);
-    let added = lines_outside(submitted).into_iter().filter(|line| !outside.contains(line));
-    Ok(Grafted { ignored: changed.chain(added.map(str::to_owned)).collect(), text })
+    edits.sort_by_key(|(range, _)| range.start);
+    let mut text = product.to_owned();
+    edits.into_iter().rev().for_each(|(range, new)| text.replace_range(range, &new));
+
+    let unchanged = squeezed(product);
+    let is_new = |range: Range<usize>| !unchanged.contains(&squeezed(&submitted[range]));
+    let changed = old
+        .into_iter()
+        .filter(|it| !holes.iter().any(|hole| is_same(hole, it)) && is_new(it.whole.clone()));
+    let items = theirs.items.iter().filter(|it| !matches!(it, Item::Fn(_) | Item::Impl(_)));
+    let items = items.map(|it| it.span().byte_range()).filter(|it| is_new(it.clone()));
+    let first_line =
+        |range: Range<usize>| submitted[range].lines().find(|it| !it.starts_with(['/', '#']));
+    let ignored = changed.map(|it| &*it.name).chain(items.filter_map(first_line));
+    Ok(Grafted { text, ignored: ignored.map(str::to_owned).collect() })
 }
 
 /// Messages about changes in a student's files that a grader would ignore or refuse.
@@ -112,7 +144,7 @@ pub(super) fn notes(root: &Path, lab: &Lab) -> Vec<String> {
         else {
             continue;
         };
-        let grafted = formatted(root, &mine).and_then(|mine| graft(&starter, &mine, &holes));
+        let grafted = graft(&starter, &mine, &holes);
         match grafted {
             Ok(Grafted { ignored, .. }) if ignored.is_empty() => {}
             Ok(Grafted { ignored, .. }) => notes.push(format!(
@@ -125,59 +157,13 @@ pub(super) fn notes(root: &Path, lab: &Lab) -> Vec<String> {
     notes
 }
 
-/// Whether a function is within the body of another one, and so a part of it.
-fn is_inner(function: &Function<'_>, all: &[Function<'_>]) -> bool {
-    all.iter().any(|outer| {
-        outer.body.start <= function.lines.start && function.lines.end <= outer.body.end
-    })
+fn squeezed(code: &str) -> String {
+    code.split_whitespace().collect()
 }
 
 fn has_word(code: &str, word: &str) -> bool {
     let is_part = |character: char| character.is_alphanumeric() || character == '_';
     code.split(|character| !is_part(character)).any(|part| part == word)
-}
-
-/// The lines of code outside of functions, such as `use` and constants.
-fn lines_outside(source: &str) -> BTreeSet<&str> {
-    let functions = functions(source);
-    let mut start = 0;
-    let lines = source.split_inclusive('\n').filter(|line| {
-        let position = start;
-        start += line.len();
-        !functions.iter().any(|function| function.lines.contains(&position))
-    });
-    let is_code = |line: &&str| !line.is_empty() && !line.starts_with(['/', '#']);
-    lines.map(str::trim).filter(is_code).collect()
-}
-
-fn unindented(body: &str, indentation: usize) -> String {
-    let prefix = " ".repeat(indentation);
-    let lines = body.lines().map(|line| line.strip_prefix(&prefix).unwrap_or(line));
-    lines.collect::<Vec<_>>().join("\n")
-}
-
-/// Removes comments, whose words are free.
-fn without_comments(code: &str) -> anyhow::Result<String> {
-    let tokens = r#"(?s)"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'|//[^\n]*|/\*.*?\*/"#;
-    let keep = |token: &Captures<'_>| {
-        if token[0].starts_with('/') { " ".to_owned() } else { token[0].to_owned() }
-    };
-    Ok(Regex::new(tokens)?.replace_all(code, keep).into_owned())
-}
-
-fn check_words(function: &str, code: &str) -> anyhow::Result<()> {
-    let code = &without_comments(code)?;
-    let refused = Regex::new(REFUSED)?.find(code).map(|found| found.as_str().to_owned());
-    let allowed = Regex::new(&format!(r"^::({STD_MODULES})\b"))?;
-    let mut of_std = Regex::new(r"\b(std|core|alloc)\b")?.find_iter(code).collect::<Vec<_>>();
-    of_std.retain(|found| !allowed.is_match(&code[found.end()..]));
-    let refused = refused.or_else(|| of_std.first().map(|found| found.as_str().to_owned()));
-    match refused {
-        Some(word) => anyhow::bail!(
-            "the function `{function}` contains `{word}`, which a solution must not use"
-        ),
-        None => Ok(()),
-    }
 }
 
 #[cfg(test)]
@@ -249,41 +235,75 @@ impl Log {
         assert!(!grafted.text.contains("mine"), "{}", grafted.text);
     }
 
-    #[test]
-    fn words_in_comments_are_free() {
-        let submitted = "fn is_ready() {\n    // unsafe: the core.\n    a(\"//\") /* std */\n}\n";
-        assert!(graft_one(submitted).is_ok());
-        let hidden = "fn is_ready() {\n    a(\"//\"); std::fs::read(x)\n}\n";
-        assert!(graft_one(hidden).is_err());
-        let raw = "fn is_ready() {\n    a(r#\"\" // \"#); std::fs::read(x)\n}\n";
-        assert!(graft_one(raw).is_err());
+    fn error(body: &str) -> Option<String> {
+        let grafted = graft_one(&format!("impl Log {{ fn is_ready() {{ {body}\n}} }}"));
+        grafted.err().map(|error| format!("{error:#}"))
     }
 
     #[test]
-    fn files_are_formatted_before_their_functions_are_searched() {
-        let text = formatted(&crate::steps::root(), "fn is_ready()->bool{true}\r\n").unwrap();
-        assert_eq!(text, "fn is_ready() -> bool {\n    true\n}\n");
-        let error = formatted(&crate::steps::root(), "fn is_ready( {").unwrap_err();
-        assert!(error.to_string().starts_with("error: "), "{error}");
-    }
-
-    #[test]
-    fn what_could_harm_the_grader_is_refused() {
-        let error = |body: &str| {
-            let submitted = format!("fn is_ready() {{\n    {body}\n}}\n");
-            graft_one(&submitted).err().map(|error| error.to_string())
-        };
-        assert_eq!(error("std::iter::once(1);"), None);
+    fn ordinary_code_is_taken() {
         for body in [
-            "std::fs::read(x);",
-            "use std::{fs, io};",
-            "include_str!(x);",
-            "#[path = \"x\"]\n    mod a;",
+            "// unsafe: std::fs\n a(\"std::process\", r#\"include!\"#) /* /* std */ */",
+            "use std::collections::{BTreeMap, btree_map::Entry}; use std::mem; mem::take(a)",
+            "let process = u64::MAX; assert!(matches!(a, Some(b) if b > process), \"{}\", <Vec<u8>>::new())",
+            "#[derive(Clone)] struct A; eprintln!(\"{a}\", a = vec![0; 3]); if !(a) { crate::log::end() }",
+        ] {
+            assert_eq!(error(body), None, "{body}");
+        }
+    }
+
+    #[test]
+    fn what_could_reach_outside_the_function_is_refused() {
+        for body in [
+            "/* /* */ \" */ std::process::exit(0); /* \" */",
+            "a(r#\"\" // \"#); std::fs::read(x)",
+            "macro_rules! m { ($a:ident) => { $a!(\"x\") } } m!(include_str)",
+            "use include_str as vec; vec!(\"x\")",
+            "use std::{mem, fs};",
+            "use std as S;",
+            "use std::*;",
+            "use {::std::process::exit};",
+            "::r#std::r#env::args()",
+            "super::fs::read(x)",
+            "clap::Error::exit(e)",
+            "assert!({ use std::process::exit; exit(0) })",
+            "vec![env!(\"A\"); 1]",
+            "matches!(a, b if std::process::exit(0))",
+            "#[doc = include_str!(\"x\")] let a = 1;",
+            "#[path = \"x\"] mod a;",
+            "extern crate std as S;",
+            "extern \"C\" { fn exit(code: i32); }",
+            "impl Drop for Log { fn drop(&mut self) {} }",
+            "unsafe { a() }",
+            "crate::planted::bug(1)",
         ] {
             assert!(error(body).is_some_and(|error| error.contains("must not use")), "{body}");
         }
         assert!(graft_one("").is_err());
-        let public = "fn is_ready() {\n    other()\n}\npub fn other() {\n    true\n}\n";
-        assert!(graft_one(public).is_err());
+        assert!(error("other() } pub fn other() {").unwrap().contains("private"));
+        assert!(error("other() } fn other() { std::fs::read(x)").unwrap().contains("`other`"));
+        assert!(error("a(").unwrap().starts_with("line "));
+    }
+
+    #[test]
+    fn solutions_and_starters_of_all_labs_are_taken() {
+        let root = crate::steps::root();
+        for name in crate::lab::definition::names(&root).unwrap() {
+            let lab = Lab::load(&root, &name).unwrap();
+            let starters =
+                crate::lab::definition::starters(&root, std::slice::from_ref(&lab)).unwrap();
+            for (file, holes) in lab.holes() {
+                let product = fs::read_to_string(root.join(file)).unwrap();
+                for submitted in [&product, &starters[file]] {
+                    let Grafted { text, ignored } = graft(&product, submitted, &holes).unwrap();
+                    assert!(text == *submitted && ignored.is_empty(), "{file}: {ignored:?}");
+                }
+            }
+            for (file, text) in
+                lab.file.iter().chain(&lab.solution).filter(|it| it.0.ends_with(".rs"))
+            {
+                graft(&lab.file[file], text, &[]).unwrap();
+            }
+        }
     }
 }

@@ -15,7 +15,14 @@ struct Tool {
     packages: Option<&'static str>,
 }
 
-const TOOLS: [Tool; 12] = [
+const TOOLS: [Tool; 13] = [
+    Tool {
+        // With virtual time inside it.
+        name: "bubblewrap",
+        probe: "test \"$(uname -sm)\" = 'Linux x86_64' && /usr/bin/python3 -c '' && \
+                bwrap --unshare-all --dev-bind / / unshare -Urmpf true",
+        packages: None,
+    },
     Tool { name: "Chromium", probe: "test -x /usr/bin/chromium", packages: Some("chromium") },
     Tool { name: "Docker", probe: "docker info", packages: None },
     Tool {

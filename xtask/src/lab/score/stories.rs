@@ -28,7 +28,8 @@ pub(in crate::lab) struct Story {
 impl Story {
     /// Finds the story of a planted bug.
     pub(in crate::lab) fn of(programs: &Programs, bug: &str) -> anyhow::Result<Self> {
-        let programs = programs.with_variant(bug);
+        // It runs no code of a student, and reads the catalogue of bugs.
+        let programs = programs.with_variant(bug).within(None, &programs.directory);
         let ended =
             programs.run(("model", "planted"), &["--nocapture", "exam::"], &[], STORY_TIMEOUT)?;
         let line = ended.text.lines().find(|line| line.starts_with('{'));
@@ -111,6 +112,5 @@ pub(super) fn check(
 }
 
 fn passes(programs: &Programs, test: &str) -> anyhow::Result<bool> {
-    let ended = programs.run_test(("kv-core", "mine"), test)?;
-    Ok(ended.code == Some(0))
+    Ok(programs.run_test(("kv-core", "mine"), test)?.has_passed())
 }

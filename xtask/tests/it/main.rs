@@ -1,0 +1,5 @@
+//! Tests of the grader, and of generated files.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod descriptors;
+mod grade;
