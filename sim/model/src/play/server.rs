@@ -11,8 +11,9 @@
 //! | `POST /open` | starts a play with the trace in the body |
 //! | `GET /protocol` | the rules |
 //!
-//! Other web pages cannot drive the playground: a request must name a loopback host, and its
-//! origin, if it has one, must be the same.
+//! Other web pages cannot drive the playground: a request must name a loopback host, and come from
+//! the playground's own page or from the address bar. A link or an image sends no `Origin`, so
+//! `Sec-Fetch-Site` and `Referer` are checked, too.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,9 +21,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::extract::{DefaultBodyLimit, Path, Request, State};
-use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, ORIGIN};
+use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, ORIGIN, REFERER};
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
@@ -51,6 +52,9 @@ const FILE_BYTES_MAX: usize = 4 << 20;
 
 /// The page may load only from this server.
 const POLICY: &str = "default-src 'self'; img-src 'self' data:; style-src 'self' 'unsafe-inline'; frame-ancestors 'none'";
+
+/// Header in which a browser states who caused a request; `none` is the user.
+const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// A playground that listens, and does not serve yet.
 #[derive(Debug)]
@@ -184,7 +188,7 @@ fn routes(shared: Arc<Shared>) -> Router {
 /// Refuses requests that another web page has sent, or that name another host (DNS rebinding).
 async fn check_origin(request: Request, next: Next) -> Response {
     if !is_own(request.headers()) {
-        let message = "the playground serves only its own page, at a loopback address";
+        let message = "the playground serves only its own page; enter its loopback address by hand";
         return (StatusCode::FORBIDDEN, Json(json!({ "error": message }))).into_response();
     }
     let mut response = next.run(request).await;
@@ -202,7 +206,10 @@ fn is_own(headers: &HeaderMap) -> bool {
         name == "localhost" || address.is_ok_and(|address| address.is_loopback())
     });
     let own = format!("http://{host}");
-    is_loopback && text(ORIGIN).is_none_or(|origin| origin == own)
+    is_loopback
+        && text(ORIGIN).is_none_or(|origin| origin == own)
+        && text(REFERER).is_none_or(|page| page.starts_with(&format!("{own}/")))
+        && text(FETCH_SITE).is_none_or(|site| matches!(site, "same-origin" | "none"))
 }
 
 type Reply = Result<Json<Value>, Error>;

@@ -166,13 +166,29 @@ fn invalid_requests_change_nothing() {
         Tab::new(&playground, &json!(99)).post("go", &json!({ "position": 1 })).unwrap_err();
     assert_eq!(status, 404);
     assert!(message.contains("this play has ended"), "{message}");
-    for (host, origin) in
-        [("evil.example", None), (playground.address.as_str(), Some("http://evil.example"))]
+    for (host, header) in
+        [("evil.example", None), (playground.address.as_str(), Some("Origin: http://evil.example"))]
     {
         let path = format!("{}/state", tab.path);
-        assert_eq!(playground.request("GET", &path, host, origin, "").0, 403);
+        assert_eq!(playground.request("GET", &path, host, header, "").0, 403);
     }
     assert_eq!(tab.state(), before);
+}
+
+/// Regression: another site ended all plays by loading `/` as an image 64 times.
+#[test]
+fn other_sites_cannot_start_plays() {
+    let playground = Playground::start(&["play", "--port", "0", "--no-browser"]);
+    let address = &playground.address;
+    let status = |header: &str| playground.request("GET", "/", address, Some(header), "").0;
+    assert_eq!(status("Sec-Fetch-Site: cross-site"), 403);
+    assert_eq!(status("Sec-Fetch-Site: same-site"), 403, "another port of this host");
+    assert_eq!(status("Referer: http://evil.example/"), 403);
+    assert_eq!(status(&format!("Referer: http://{address}0/")), 403);
+    assert_eq!(playground.tab().path, "/play/1", "no play was started");
+    assert_eq!(status("Sec-Fetch-Site: none"), 303);
+    assert_eq!(status("Sec-Fetch-Site: same-origin"), 303);
+    assert_eq!(status(&format!("Referer: http://{address}/play/1")), 303);
 }
 
 #[test]

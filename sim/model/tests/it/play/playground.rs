@@ -68,10 +68,10 @@ impl Playground {
         method: &str,
         path: &str,
         host: &str,
-        origin: Option<&str>,
+        header: Option<&str>,
         body: &str,
     ) -> (u16, String) {
-        let (status, _, body) = self.exchange(method, path, host, origin, body);
+        let (status, _, body) = self.exchange(method, path, host, header, body);
         (status, body)
     }
 
@@ -80,15 +80,15 @@ impl Playground {
         method: &str,
         path: &str,
         host: &str,
-        origin: Option<&str>,
+        header: Option<&str>,
         body: &str,
     ) -> (u16, String, String) {
         let mut stream = TcpStream::connect(&self.address).expect("it listens");
-        let origin = origin.map_or(String::new(), |origin| format!("Origin: {origin}\r\n"));
+        let header = header.map_or(String::new(), |header| format!("{header}\r\n"));
         let length = body.len();
         write!(
             stream,
-            "{method} {path} HTTP/1.0\r\nHost: {host}\r\n{origin}Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
+            "{method} {path} HTTP/1.0\r\nHost: {host}\r\n{header}Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
         )
         .expect("it reads");
         let mut reply = String::new();
