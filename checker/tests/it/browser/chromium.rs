@@ -88,7 +88,8 @@ impl Chromium {
         self.events.iter().filter(is_complaint).collect()
     }
 
-    fn call(&mut self, method: &str, params: Value) -> Value {
+    /// Sends a command of the DevTools protocol, and returns its result.
+    pub(crate) fn call(&mut self, method: &str, params: Value) -> Value {
         self.last_id += 1;
         let mut command = json!({"id": self.last_id, "method": method, "params": params});
         if let Some(session) = &self.session {

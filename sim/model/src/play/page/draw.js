@@ -21,14 +21,16 @@ export function draw(view, player) {
   drawRecord(view.record, view.clients);
   const moves = view.moves.map((move, index) => ({ ...move, index })).sort((one, other) => one.is_variant - other.is_variant);
   find("cluster").style.setProperty("--members", view.nodes.length);
-  find("nodes").replaceChildren(...view.nodes.map(drawNode));
+  const at = ({ name }) => moves.filter(({ node, kind }) => node === name && kind !== "message");
+  find("nodes").replaceChildren(...view.nodes.map((node) => drawNode(node, drawEvents(at(node), player))));
+  for (const log of document.querySelectorAll(".log")) log.scrollLeft = log.scrollWidth;
   drawNetwork(view, moves, player);
-  find("events").replaceChildren(...view.nodes.map((node) => drawEvents(node, moves, player)));
+  find("others").replaceChildren(...view.nodes.map((node) => drawOthers(at(node), player)));
   drawHistory(view, player);
   drawDiagram(view);
   find("undo").disabled = view.position === 0;
   find("redo").disabled = view.position === view.history.length;
-  if (focused) [...document.querySelectorAll("#cluster button")].find(({ title }) => title === focused)?.focus();
+  if (focused) [...document.querySelectorAll("#cluster button")].find(({ title }) => title === focused)?.focus({ preventScroll: true });
 }
 
 function drawProtocol({ fencing, voters, quorum, election_quorum: election, bad_clocks: bad }) {
@@ -41,7 +43,7 @@ function drawProtocol({ fencing, voters, quorum, election_quorum: election, bad_
   );
 }
 
-function drawLast({ last, position }, player) {
+function drawLast({ last, position, protocol }, player) {
   if (!last) {
     find("last").replaceChildren(element("p", {},
       "n1 is the writer of a shard. Choose what happens next: a client writes, a message arrives or is lost, a process crashes. " +
@@ -57,14 +59,17 @@ function drawLast({ last, position }, player) {
   const number = last.number ? `${last.number}. ` : "";
   const parts = [element("p", {}, element("b", {}, `${number}${last.title}`), facts.length > 0 ? ": " : null, ...facts.flat())];
   if (last.followed.length > 0) parts.push(element("p", { className: "quiet" }, `At once: ${last.followed.join("; ")}`));
+  parts.push(...player.solved.map(({ title }) => element("p", { className: "success" }, `✓ Challenge solved: ${title}`)));
+  // Under the fenced protocol with good clocks, a violation is a bug, and no challenge asks for it.
+  const isWanted = player.solved.length > 0 && (protocol.fencing === "none" || protocol.bad_clocks);
+  document.body.classList.toggle("wanted", isWanted);
   if (last.broken.length > 0) {
     const lines = last.broken.map(({ name, meaning, how }) =>
-      element("li", {}, element("b", {}, name), `: ${how}. `, element("span", { className: "quiet" }, `Expected: ${meaning}.`)));
+      element("li", { title: `Expected: ${meaning}.` }, element("b", {}, name), `: ${how}.`));
     parts.push(element("div", { className: "violation" },
-      element("p", {}, "This step violates:"),
+      element("p", {}, isWanted ? "You made the protocol violate:" : "This step violates:"),
       element("ul", {}, lines),
       element("button", { onclick: () => player.goTo(position - 1) }, "Undo this step"),
-      element("button", { onclick: () => find("diagram").scrollIntoView({ behavior: "smooth" }) }, "Show the diagram"),
       player.isStopped ? element("button", { onclick: player.goOn }, "Go on anyway") : null));
   }
   find("last").replaceChildren(...parts);
@@ -84,9 +89,18 @@ function drawRecord({ epoch, writer, lock, sessions }, clients) {
   );
 }
 
-const GROUPS = [["client", "Client"], ["process", "Process"], ["session", "Session"], ["timer", "Timeout"]];
+/** The events that have a fixed place at each member, whether they are possible or not. */
+const EVENTS = [
+  ["Client", ["write", "quorum read"]],
+  ["Process", ["crash and restart"]],
+  ["Session", ["lose the session", "see the session of the writer end", "read the shard record"]],
+  ["Timeout", ["roll back", "step down", "end the wait for voters", "try an election again"]],
+];
 
-function drawNode(node) {
+/** The move that belongs at a place of `EVENTS`, if it is possible. */
+const moveAt = (place, moves) => moves.find(({ label }) => label.replace(/of n\d+ end$/, "of the writer end") === place);
+
+function drawNode(node, events) {
   const state = [
     `committed ${node.committed}`,
     node.promised ? `promised ${node.promised}` : null,
@@ -96,16 +110,37 @@ function drawNode(node) {
   return element("article", { className: `${node.is_writer ? "writer" : ""} ${colour(node.epoch)}` },
     element("header", {}, element("h2", {}, node.name), element("span", { className: "role" }, node.role)),
     drawLog(node),
-    element("p", { className: "quiet" }, state.filter(Boolean).join(", ")));
+    element("p", { className: "quiet state" }, state.filter(Boolean).join(", ")),
+    events);
 }
 
-/** Draws the events that can happen at a member, apart from messages. */
-function drawEvents({ name }, moves, player) {
-  const groups = GROUPS.map(([kind, title]) => {
-    const own = moves.filter((move) => move.node === name && move.kind === kind);
-    return own.length === 0 ? null : element("div", { className: "group" }, element("h3", {}, title), element("div", {}, own.map((move) => button(move, player))));
-  });
-  return element("section", {}, element("h2", {}, `At ${name}`), groups);
+function drawEvents(moves, player) {
+  const place = (label) => {
+    const move = moveAt(label, moves);
+    return move ? button({ ...move, label }, player) : element("button", { disabled: true }, label);
+  };
+  return EVENTS.map(([title, labels]) => element("div", { className: "group" }, element("h3", {}, title), labels.map(place)));
+}
+
+/** Draws the rare events at a member, which have no fixed place. */
+function drawOthers(moves, player) {
+  const placed = EVENTS.flatMap(([, labels]) => labels.map((label) => moveAt(label, moves)));
+  const others = moves.filter((move) => !placed.includes(move));
+  return element("div", { className: "group" }, others.map((move) => button({ ...move, label: `${move.node}: ${move.label}` }, player)));
+}
+
+/** The messages in flight by their rows; null is a free row. */
+let rows = [];
+
+/** Gives each message a row, which it keeps while it is in flight. */
+function arrange(messages) {
+  const key = ({ from, to, epoch, text }) => `${from} ${to} ${epoch} ${text}`;
+  rows = rows.map((old) => messages.find((message) => old && key(message) === key(old)) ?? null);
+  for (const message of messages.filter((message) => !rows.includes(message))) {
+    rows[[...rows, null].indexOf(null)] = message;
+  }
+  while (rows.at(-1) === null) rows.pop();
+  return rows;
 }
 
 /** Draws the messages as arrows between the columns of the members. */
@@ -120,7 +155,7 @@ function drawNetwork(view, moves, player) {
   const isOpen = (name) => find("network").querySelector(`details.${name}`)?.open === true;
   find("network").replaceChildren(
     element("h3", {}, inFlight.length > 0 ? "Messages in flight" : "No message in flight would change anything now"),
-    ...inFlight.map(draw),
+    ...arrange(inFlight).map((message) => (message ? draw(message) : element("div", { className: "message" }))),
     again.length > 0 ? element("details", { className: "again", open: isSuggested || isOpen("again") },
       element("summary", {}, `${again.length} may arrive again`), ...again.map(draw)) : "",
     without.length > 0 ? element("details", { className: "without", open: isOpen("without") },
@@ -143,7 +178,7 @@ function drawMessage({ from, to, epoch, title, text, fate, moves }, names, playe
   const [start, end] = [names.indexOf(from), names.indexOf(to)];
   const isRight = start < end;
   const note = fate === "in flight" ? "" : fate === "lost" ? " (was lost)" : " (has arrived)";
-  const arrow = element("div", { className: `arrow ${isRight ? "right" : "left"} ${colour(epoch)}`, title: `${text}, in epoch ${epoch}` }, `${title}${note}`);
+  const arrow = element("div", { className: `arrow ${isRight ? "right" : "left"} ${colour(epoch)}`, title: `${text}, in epoch ${epoch}` }, element("span", {}, `${title}${note}`));
   const buttons = element("div", { className: `buttons ${isRight ? "" : "end"}` }, moves.map((move) => button(move, player)));
   // The arrow begins in the column of the sender, and ends at that of the receiver.
   arrow.style.gridColumn = isRight ? `${start + 1} / ${end + 1}` : `${end + 2} / ${start + 2}`;
@@ -173,9 +208,10 @@ function drawHistory({ history, position }, player) {
   list.scrollTop = present.offsetTop - list.offsetTop - list.clientHeight / 2;
 }
 
-function drawDiagram({ position, revision }) {
-  find("diagram").hidden = position === 0;
-  if (position > 0) find("diagram").querySelector("img").src = `${location.pathname}/diagram.svg?revision=${revision}`;
+function drawDiagram({ revision }) {
+  const image = find("diagram").querySelector("img");
+  image.onload = () => { image.parentElement.scrollTop = image.height; };
+  image.src = `${location.pathname}/diagram.svg?revision=${revision}`;
 }
 
 export function drawChallenges(challenges, solved, start) {

@@ -24,7 +24,7 @@ async function request(path, body) {
   try {
     reply = await fetch(path, options);
   } catch {
-    throw new Error("The playground does not reply. Start it again with `cargo model play`.");
+    throw new Error("The playground does not reply. Start it again in the terminal.");
   }
   const content = await reply.json().catch(() => ({ error: `The request was refused (${reply.status}).` }));
   if (!reply.ok) throw new Error(content.error);
@@ -64,6 +64,7 @@ function show(next) {
   draw(view, {
     isStopped: isStopped(),
     suggested: suggested[0],
+    solved: challenges.filter(({ id }) => view.solved.includes(id)),
     move,
     goTo,
     goOn: () => { accepted = view.revision; show(view); },

@@ -4,7 +4,7 @@
 mod chromium;
 
 use chromium::Chromium;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::playground::{NINE_STEPS, Playground};
 
@@ -24,6 +24,10 @@ fn wait_for(browser: &mut Chromium, expression: &str) -> Value {
     ))
 }
 
+/// The places of the controls, and of the buttons at the members.
+const PLACES: &str = "[...document.querySelectorAll('#controls button, #nodes button')]
+    .map(({ offsetLeft, offsetTop }) => `${offsetLeft} ${offsetTop}`)";
+
 #[test]
 #[ignore = "long, needs Chromium"]
 fn nine_clicks_lose_write_in_browser() {
@@ -32,11 +36,18 @@ fn nine_clicks_lose_write_in_browser() {
     let profile = tempfile::tempdir().expect("a directory for the profile");
     let mut browser = Chromium::start(profile.path());
     browser.open(&own);
+    browser.call(
+        "Emulation.setDeviceMetricsOverride",
+        json!({ "width": 1440, "height": 900, "deviceScaleFactor": 1, "mobile": false }),
+    );
     let mut wait_for = |expression: &str| wait_for(&mut browser, expression);
+    wait_for("document.querySelector('#nodes button') !== null");
+    let places = wait_for(PLACES);
     for (number, step) in (1..).zip(NINE_STEPS) {
         let button = format!("document.querySelector('#cluster button[title=\"{step}\"]:enabled')");
         wait_for(&format!("{button} && ({button}.click(), true)"));
         wait_for(&format!("document.querySelector('#last')?.innerText.startsWith('{number}. ')"));
+        assert_eq!(wait_for(PLACES), places, "a button has moved after `{step}`");
     }
     let shown = wait_for("document.querySelector('.violation')?.innerText");
     let shown = shown.as_str().unwrap();
@@ -48,6 +59,8 @@ fn nine_clicks_lose_write_in_browser() {
     );
     wait_for("document.querySelector('#cluster button:enabled') === null || null");
     wait_for("document.querySelector('#diagram img').naturalHeight > 400");
+    wait_for("document.querySelector('#diagram').getBoundingClientRect().bottom <= innerHeight");
+    wait_for("document.querySelector('.wanted .success')?.innerText.includes('Challenge solved')");
     wait_for(
         "document.querySelector('#challenges .solved')?.innerText.startsWith('Lose an acknowledged write')",
     );
