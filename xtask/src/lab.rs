@@ -43,6 +43,13 @@ pub(crate) enum Command {
         #[arg(long, default_value_t = 0)]
         first_seed: u64,
     },
+    /// Open the playground, with your functions.
+    #[command(disable_help_flag = true)]
+    Play {
+        /// Pass these flags to `cargo model play`.
+        #[arg(allow_hyphen_values = true)]
+        flags: Vec<String>,
+    },
     /// Explain the run of a broken store that your ID selects.
     Exam {
         /// Use this ID: any text that is yours.
@@ -95,6 +102,7 @@ pub(crate) fn run(command: Command) -> anyhow::Result<()> {
         }
         Command::Start { name } => repository::start(&root, &name),
         Command::Test { name, first_seed } => test(&root, name, first_seed),
+        Command::Play { flags } => play(&root, &flags),
         Command::Exam { student, rule, step, reveal } => {
             let answer = rule.as_deref().zip(step);
             let answer = answer.map(|(rule, step)| exam::Answer { rule, step });
@@ -116,6 +124,16 @@ pub(crate) fn run(command: Command) -> anyhow::Result<()> {
 pub(crate) fn check_sample() -> anyhow::Result<()> {
     let root = root();
     check(&root, &definition::names(&root)?, Extent::Sample)
+}
+
+/// Runs the playground of the model checker that `cargo lab test` uses. Builds the tests, too, so
+/// that a student waits once.
+fn play(root: &Path, flags: &[String]) -> anyhow::Result<()> {
+    let programs = Programs::of_student(root, &[]);
+    programs.build("kv-core", "it")?;
+    let mut model = std::process::Command::new(programs.build("model", "bin")?);
+    ensure!(model.arg("play").args(flags).status()?.success(), "the playground has failed");
+    Ok(())
 }
 
 fn test(root: &Path, name: Option<String>, first_seed: u64) -> anyhow::Result<()> {
