@@ -37,7 +37,11 @@ pub(crate) fn cluster_of(voter_count: u64, write_quorum: usize, fencing: Fencing
         cluster.fire(n(1), Timer::Seal); // All nodes that can reply have replied.
         cluster.settle();
     }
-    assert_eq!(cluster.writer(), Some(n(1)));
+    if cluster.writer() != Some(n(1)) {
+        let instead = cluster.writer().map(|writer| format!("{writer} is the writer"));
+        let instead = cluster.trouble.or(instead).unwrap_or("no member serves".to_owned());
+        panic!("{voter_count} new members start, and n1 must become their writer. But\n{instead}");
+    }
     cluster
 }
 
@@ -246,7 +250,7 @@ impl Cluster {
     pub(crate) fn must_write(&mut self, id: NodeId) -> RequestId {
         let request = self.write_one(id);
         self.settle();
-        assert!(self.is_written(request), "the write is acknowledged");
+        assert!(self.is_written(request), "a client writes at {id}, and must hear `ok`");
         request
     }
 
@@ -289,6 +293,8 @@ impl Cluster {
     /// Asserts that no invariant is broken.
     #[track_caller]
     pub(crate) fn assert_fine(&self) {
-        assert_eq!(self.trouble, None);
+        if let Some(trouble) = &self.trouble {
+            panic!("an invariant is broken: {trouble}");
+        }
     }
 }

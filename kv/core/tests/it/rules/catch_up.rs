@@ -96,7 +96,10 @@ fn r18_a_suspect_answers_no_seal_until_it_holds_what_it_can_have_lost() {
     cluster.open_session(n(1));
     cluster.pass_rounds(30);
     assert_eq!(cluster.writer(), Some(n(1)));
-    assert!(!cluster.replica(n(2)).is_repairing(), "it is repaired");
+    assert!(
+        !cluster.replica(n(2)).is_repairing(),
+        "the disk of n2 has lost an entry. n2 must report the loss to the writer, and be repaired"
+    );
     assert!(cluster.has_emitted(n(2), |event| *event == Event::RepairFinished));
     assert!(!cluster.nodes[&n(2)].disk.suspect);
     assert_eq!(cluster.end_at(n(2)), cluster.end_at(n(1)));

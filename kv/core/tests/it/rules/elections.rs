@@ -1,12 +1,12 @@
 //! R11 to R15 and R17: the conditions for a writer, and the election of another one.
 
 use kv_core::limits::EPOCHS_AHEAD_MAX;
-use kv_core::{Body, Epoch, Input, NodeId, Offset, Outcome, Refusal, SetResult, Timer};
+use kv_core::{Body, Epoch, Fencing, Input, NodeId, Offset, Outcome, Refusal, SetResult, Timer};
 
 use crate::harness::Cluster;
 use crate::harness::network::Link;
 use crate::harness::service::{Fate, Question};
-use crate::harness::story::{cluster, message, n, version};
+use crate::harness::story::{cluster, cluster_of, message, n, version};
 
 fn recorded_writer(cluster: &Cluster) -> Option<NodeId> {
     cluster.service.record.writer.map(|writer| writer.node)
@@ -23,6 +23,22 @@ fn r11_another_session_of_the_same_node_is_no_writer() {
     cluster.settle();
     assert_eq!(cluster.service.record.epoch, Epoch(2));
     cluster.assert_fine();
+}
+
+#[test]
+fn r11_only_the_fenced_protocol_elects_after_a_quick_restart() {
+    for (fencing, epoch) in [(Fencing::Epoch, 2), (Fencing::None, 1)] {
+        let mut cluster = cluster_of(3, 2, fencing);
+        cluster.crash(n(1));
+        cluster.start(n(1));
+        cluster.open_session(n(1));
+        cluster.pass_rounds(20);
+        assert!(
+            cluster.writer().and_then(|writer| cluster.role_at(writer)) == Some(Epoch(epoch)),
+            "the writer n1 of epoch 1 restarts, and has a new session at once.\n\
+             Under Fencing::{fencing:?}, a writer of epoch {epoch} must serve afterwards."
+        );
+    }
 }
 
 #[test]
@@ -130,9 +146,9 @@ fn r12_an_elector_that_was_overtaken_does_not_seal_the_epoch_of_another() {
     cluster.input(elector, Input::Record(cluster.service.observe()));
     cluster.input(elector, done); // ...and the news of that overtakes the delayed reply.
     cluster.settle();
-    let writer = cluster.writer().unwrap();
+    let writer = cluster.writer().expect("n3 has set epoch 2, and n2 epoch 3: one must be elected");
     cluster.must_write(writer);
-    assert_eq!(cluster.role_at(writer), Some(Epoch(3)));
+    assert_eq!(cluster.role_at(writer), Some(Epoch(3)), "the later election must win");
     cluster.cut_off.insert(writer); // The writer does not know that its session ends.
     cluster.end_session(writer);
     cluster.cut_off.remove(&elector);
@@ -175,7 +191,7 @@ fn r14_the_highest_epoch_and_offset_wins_and_never_the_offset_alone() {
     cluster.open_session(n(1));
     cluster.settle();
     cluster.pass_rounds(20); // n1 and n3 continue without n2.
-    let old = cluster.writer().unwrap();
+    let old = cluster.writer().expect("n1 and n3 are E voters: they must elect a writer");
     let kept = [n(1), n(3)].into_iter().find(|id| *id != old).unwrap();
     assert_eq!(cluster.end_at(n(2)), version(1, 5));
     assert!(cluster.end_at(kept).offset < Offset(5));
@@ -183,7 +199,11 @@ fn r14_the_highest_epoch_and_offset_wins_and_never_the_offset_alone() {
     cluster.isolate(old, Link::Cut);
     cluster.depose(old);
     cluster.pass_rounds(20);
-    assert_eq!(cluster.writer(), Some(kept));
+    assert!(
+        cluster.writer() == Some(kept),
+        "the log of n2 ends at 1.5. That of {kept} is shorter, but ends in a later epoch.\n\
+         {kept} must be elected: its entries may be committed."
+    );
     cluster.assert_fine();
 }
 
@@ -195,11 +215,35 @@ fn r14_with_fewer_than_e_sealed_there_is_no_choice() {
     cluster.isolate(n(3), Link::Cut);
     cluster.depose(n(1));
     cluster.pass_rounds(20);
-    assert_eq!(recorded_writer(&cluster), None, "n2 alone may have missed what n1 and n3 have");
+    assert!(
+        recorded_writer(&cluster).is_none(),
+        "the election hears one of three voters, and must choose no writer: the other two may \
+         have a committed entry"
+    );
     cluster.rejoin(n(3));
     cluster.pass_rounds(20);
-    assert!(cluster.writer().is_some());
+    assert!(cluster.writer().is_some(), "n2 and n3 are E voters: they must elect a writer");
     cluster.assert_fine();
+}
+
+#[test]
+fn r14_e_voters_suffice_and_the_lowest_of_equal_ones_wins() {
+    for (write_quorum, chosen, result) in [
+        (4, Some(n(2)), "E is 2, so n2 must be chosen"),
+        (3, None, "E is 3, so none may be chosen"),
+    ] {
+        let mut cluster = cluster(5, write_quorum);
+        for id in [n(1), n(4), n(5)] {
+            cluster.isolate(id, Link::Cut);
+            cluster.end_session(id);
+        }
+        cluster.settle();
+        assert!(
+            recorded_writer(&cluster) == chosen,
+            "N is 5 and Q is {write_quorum}. Only n2 and n3 are sealed, with equal logs. {result}"
+        );
+        cluster.assert_fine();
+    }
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! R2 and R3: messages count in their epoch, and a promise is durable before another member learns
 //! of it.
 
-use kv_core::{Body, Epoch, Offset, Timer};
+use kv_core::{Body, Epoch, Event, Fencing, Offset, Timer};
 
 use crate::harness::network::Link;
-use crate::harness::story::{cluster, entry, message, n, prepare, version};
+use crate::harness::service::Question;
+use crate::harness::story::{cluster, cluster_of, entry, message, n, prepare, version};
 
 #[test]
 fn r2_an_answer_of_an_older_epoch_does_not_count() {
@@ -60,9 +61,62 @@ fn r3_what_is_below_the_promise_is_refused_even_after_a_crash() {
     cluster.start(n(2));
     cluster.settle();
     cluster.inject(n(1), n(2), prepare(1, version(1, 1), vec![entry(1, 2, "2")], 1));
-    assert_eq!(cluster.end_at(n(2)), version(1, 1));
+    let situation = "n2 has promised epoch 2, and restarted. Then a Prepare of epoch 1 arrives";
+    assert!(cluster.end_at(n(2)) == version(1, 1), "{situation}. n2 must not store its entry");
     let stale = Body::Stale { promised: Epoch(2) };
-    assert!(cluster.is_sent(n(2), n(1), |body| *body == stale));
+    assert!(cluster.is_sent(n(2), n(1), |body| *body == stale), "{situation}. n2 must reply Stale");
+}
+
+/// The lost write of `docs/tour.md`.
+#[test]
+fn r3_a_deposed_writer_gets_no_write_acknowledged() {
+    let mut cluster = cluster(3, 2);
+    cluster.isolate(n(1), Link::Cut);
+    cluster.cut_off.insert(n(1));
+    cluster.end_session(n(1));
+    while cluster.role_at(n(2)).is_none() {
+        assert!(cluster.settle_one(), "the session of n1 has ended, and n2 must be elected");
+    }
+    cluster.rejoin(n(1));
+    cluster.isolate(n(2), Link::Cut);
+    cluster.network.flights.clear();
+    let request = cluster.write_one(n(1));
+    cluster.settle();
+    assert!(
+        cluster.end_at(n(3)) == version(1, 1) && !cluster.is_written(request),
+        "n1 was paused, and n3 has helped to elect n2 in epoch 2.\n\
+         n1 resumes, and sends n3 a write of epoch 1.\n\
+         n3 must refuse the write, since n2 will overwrite it. But n3 stores it."
+    );
+    cluster.assert_fine();
+}
+
+#[test]
+fn r3_only_the_fenced_protocol_refuses_a_lower_epoch_and_reports_it() {
+    for (fencing, must) in [(Fencing::Epoch, "must"), (Fencing::None, "must not")] {
+        let mut cluster = cluster_of(3, 2, fencing);
+        let end = cluster.end_at(n(2));
+        cluster.inject(n(3), n(2), prepare(2, end, Vec::new(), 0));
+        cluster.inject(n(1), n(2), prepare(1, end, Vec::new(), 0));
+        let refusal = Event::RefusedStale { epoch: Epoch(1), from: n(1) };
+        assert!(
+            cluster.has_emitted(n(2), |event| *event == refusal) == (fencing == Fencing::Epoch),
+            "n2 receives a Prepare of epoch 2, then one of epoch 1 from n1.\n\
+             Under Fencing::{fencing:?}, n2 {must} emit RefusedStale with epoch 1 and n1."
+        );
+    }
+}
+
+#[test]
+fn r3_a_writer_that_sees_a_higher_epoch_reads_the_record() {
+    let mut cluster = cluster(3, 2);
+    cluster.inject(n(3), n(1), message(2, Body::Seal));
+    let situation = "the writer n1 of epoch 1 receives a Seal of epoch 2";
+    let mut questions = cluster.service.questions.iter();
+    let reads = questions.any(|question| matches!(question, (id, Question::Record) if *id == n(1)));
+    assert!(reads, "{situation}. It must push Effect::ReadRecord");
+    assert!(cluster.role_at(n(1)).is_none(), "{situation}. It must become a follower");
+    assert!(cluster.replica(n(1)).promised() == Epoch(2), "{situation}. It must promise epoch 2");
 }
 
 #[test]
@@ -83,7 +137,11 @@ fn r3_neither_prepared_nor_refused_nor_committed_leaves_before_the_promise_is_sy
     cluster.inject(n(3), n(2), prepare(2, version(1, 1), Vec::new(), 1));
     cluster.inject(n(3), n(2), prepare(2, version(2, 9), Vec::new(), 1));
     cluster.inject(n(3), n(2), message(2, Body::Commit { upto: Offset(1) }));
-    assert!(cluster.network.on_link(n(2), n(3)).is_empty());
+    assert!(
+        cluster.network.on_link(n(2), n(3)).is_empty(),
+        "n2 receives Prepares and a Commit of a new epoch. It must not reply before it has synced \
+         its promise"
+    );
     cluster.sync(n(2), 1);
     assert_eq!(
         cluster.network.on_link(n(2), n(3)).len(),

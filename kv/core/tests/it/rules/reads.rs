@@ -42,7 +42,10 @@ fn r16_the_lease_goes_with_the_session_under_which_the_writer_was_published() {
 fn assert_lease_is_gone(mut cluster: Cluster) {
     cluster.open_session(n(1));
     cluster.settle();
-    assert_eq!(cluster.role_at(n(1)), Some(Epoch(2)));
+    assert!(
+        cluster.role_at(n(1)) == Some(Epoch(2)),
+        "the session of the only member n1 ends, and n1 gets a new one: it must be elected again"
+    );
     let read = cluster.read(n(1), Level::Lease, None);
     assert_eq!(
         cluster.served(read),
@@ -111,7 +114,10 @@ fn r16_a_quorum_read_that_waits_through_a_rollback_is_asked_again_in_the_new_epo
     assert_eq!(cluster.served(read), None, "it was confirmed in an epoch that is over");
     cluster.rejoin(n(1));
     cluster.settle();
-    assert_eq!(cluster.served(read), Some((Level::Quorum, version(2, 2))));
+    assert!(
+        cluster.served(read) == Some((Level::Quorum, version(2, 2))),
+        "a read has waited through a rollback. The writer must confirm it as soon as it is ready"
+    );
     cluster.assert_fine();
 }
 

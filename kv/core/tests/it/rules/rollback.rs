@@ -110,7 +110,10 @@ fn r10_fail_is_told_when_the_epoch_start_of_the_rollback_is_committed_and_not_be
     cluster.rejoin(n(1));
     cluster.fire(n(1), Timer::Heartbeat);
     cluster.settle();
-    assert_eq!(cluster.reply(request), Some(Outcome::Fail(Refusal::RolledBack)));
+    assert!(
+        cluster.reply(request) == Some(Outcome::Fail(Refusal::RolledBack)),
+        "n1 has rolled a write back, and committed its next EpochStart. The client must hear `fail`"
+    );
     cluster.assert_fine();
 }
 

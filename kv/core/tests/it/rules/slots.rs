@@ -2,7 +2,9 @@
 //! tests of the rules for a single slot.
 
 use bytes::Bytes;
-use kv_core::migration::{Migration, MigrationId, SlotChange, SlotEntry, SlotState};
+use kv_core::migration::{
+    Migration, MigrationId, NextStep, SlotChange, SlotEntry, SlotRecord, SlotState,
+};
 use kv_core::{
     Entry, Epoch, Input, NodeId, Offset, Operation, Outcome, OwnedSlots, Refusal, ShardId, Slot,
     SlotRange, Timer, slot_of,
@@ -45,17 +47,32 @@ fn frozen() -> Cluster {
 fn assert_refused(cluster: &mut Cluster, node: NodeId, why: Refusal) {
     let write = cluster.write_one(node);
     cluster.settle();
-    assert_eq!(cluster.reply(write), Some(Outcome::Fail(why)));
+    let (state, reply) = (cluster.replica(node).slot_state(slot()), cluster.reply(write));
+    assert!(
+        reply == Some(Outcome::Fail(why)),
+        "a client writes to a slot that moves, and {node} must refuse with {why:?}.\n\
+         But the slot is {state:?} there, and the reply is {reply:?}."
+    );
+}
+
+#[track_caller]
+fn assert_waits_for_flip(cluster: &Cluster, node: NodeId) {
+    let state = cluster.replica(node).slot_state(slot());
+    assert!(
+        matches!(state, SlotState::Frozen { migration: M, .. }),
+        "the source has frozen a slot, and its record still names the migration.\n\
+         The slot must stay Frozen until the flip. But at {node} it is {state:?}."
+    );
 }
 
 #[test]
 fn r26_frozen_slots_refuse_writes_and_every_member_knows() {
     let mut cluster = frozen();
+    assert_waits_for_flip(&cluster, n(1));
     assert_refused(&mut cluster, n(1), Refusal::NotReady);
     cluster.pass_round();
     for node in [1, 2, 3] {
-        let state = cluster.replica(n(node)).slot_state(slot());
-        assert!(matches!(state, SlotState::Frozen { migration: M, .. }));
+        assert_waits_for_flip(&cluster, n(node));
     }
     cluster.assert_fine();
 }
@@ -97,15 +114,14 @@ fn r29_source_aborts_a_migration_that_is_frozen_for_too_long() {
 fn r28_source_drops_the_slots_only_after_the_flip() {
     let mut cluster = frozen();
     cluster.pass_rounds(3);
-    let state = cluster.replica(n(1)).slot_state(slot());
-    assert!(matches!(state, SlotState::Frozen { .. }));
+    assert_waits_for_flip(&cluster, n(1));
     cluster.change_record(|record| {
         record.migrations.clear();
         record.slots.clear();
     });
     cluster.settle();
     let state = cluster.replica(n(1)).slot_state(slot());
-    assert_eq!(state, SlotState::Absent);
+    assert_eq!(state, SlotState::Absent, "after the flip, the source must drop the slot");
     assert_refused(&mut cluster, n(1), Refusal::NotWriter(None));
     cluster.assert_fine();
 }
@@ -128,7 +144,7 @@ fn importing() -> Cluster {
 #[test]
 fn r27_r28_target_serves_after_the_flip_in_a_higher_epoch() {
     let mut cluster = importing();
-    assert_eq!(cluster.replica(n(1)).imports().len(), 1);
+    assert_eq!(cluster.replica(n(1)).imports().len(), 1, "a migration arrives: n1 must import");
     let (at, upto, is_last) = (Offset(4), Offset(9), true);
     let frozen_in = Epoch(7);
     for change in
@@ -142,13 +158,13 @@ fn r27_r28_target_serves_after_the_flip_in_a_higher_epoch() {
     cluster.settle();
     let record = &cluster.service.record;
     let since = Epoch(8);
-    assert_eq!(record.epoch, since, "above that of the freeze");
+    assert_eq!(record.epoch, since, "all data is copied: the flip must raise the target's epoch");
     let range = all()[0];
     assert_eq!(record.slots, [OwnedSlots { range, since }]);
     assert_eq!(record.migrations, []);
     assert_eq!(cluster.role_at(n(1)), Some(since));
     let owned = SlotState::Owned { since };
-    assert_eq!(cluster.replica(n(1)).slot_state(slot()), owned);
+    assert_eq!(cluster.replica(n(1)).slot_state(slot()), owned, "the target must adopt the slot");
     cluster.must_write(n(1));
     cluster.assert_fine();
 }
@@ -175,8 +191,36 @@ fn r28_target_drops_an_import_that_was_aborted() {
     cluster.change_record(|record| record.migrations.clear());
     cluster.settle();
     let state = cluster.replica(n(1)).slot_state(slot());
-    assert_eq!(state, SlotState::Absent);
+    assert_eq!(state, SlotState::Absent, "after an abort, the target must drop what it has copied");
     cluster.assert_fine();
+}
+
+/// The log may be behind the record by several migrations, and the record behind the log.
+#[test]
+fn r28_next_step_compares_the_migration_and_the_ownership() {
+    use NextStep::{Append, AwaitFlip, Flip, FreezeOnRequest, Import, Nothing};
+    let (since, later, other) = (Epoch(1), Epoch(5), MigrationId(2));
+    let owned = SlotState::Owned { since };
+    let frozen = SlotState::Frozen { migration: M, since, frozen_in: since };
+    let importing = SlotState::Importing { migration: M, copied: Offset(0), is_complete: false };
+    let imported = SlotState::Imported { migration: M, frozen_in: since };
+    for (state, since, leaving, arriving, step) in [
+        (SlotState::Absent, None, None, Some(M), Import(M)),
+        (SlotState::Absent, None, None, None, Nothing),
+        (owned, Some(since), Some(M), None, FreezeOnRequest(M)),
+        (owned, Some(later), Some(M), None, Nothing),
+        (frozen, Some(since), Some(M), None, AwaitFlip(M)),
+        (frozen, Some(since), Some(other), None, Append(SlotChange::Thaw)),
+        (frozen, Some(later), None, None, Append(SlotChange::Drop)),
+        (importing, None, None, Some(M), Import(M)),
+        (importing, None, None, Some(other), Append(SlotChange::Drop)),
+        (imported, None, None, Some(M), Flip(M)),
+        (imported, None, None, Some(other), Append(SlotChange::Drop)),
+        (imported, Some(later), None, None, Append(SlotChange::Adopt { since: later })),
+    ] {
+        let record = SlotRecord { since, leaving, arriving };
+        assert_eq!(state.next_step(record), step, "the next step of {state:?}\nwith {record:?}");
+    }
 }
 
 /// Regression: such entries crashed both other members, also after each restart.
@@ -191,7 +235,7 @@ fn r23_followers_refuse_slot_entries_that_no_writer_can_append() {
         let entry = Entry { version: version(1, end.offset.0 + 1), operation };
         for node in [n(2), n(3)] {
             cluster.inject(n(1), node, prepare(1, end, vec![entry.clone()], end.offset.0 + 1));
-            assert_eq!(cluster.end_at(node), end, "{change:?}");
+            assert_eq!(cluster.end_at(node), end, "no writer can append {change:?}: refuse it");
         }
         cluster.depose(n(1));
         cluster.pass_rounds(3);
