@@ -67,7 +67,10 @@ pub(super) fn start(root: &Path, name: &str) -> anyhow::Result<()> {
         git(root, &["branch", "--quiet", "-D", &branch])?;
         return Err(error.context(format!("the lab `{name}` was not started")));
     }
-    println!("{}\n\nThe branch is {branch}; `{back}` leads back. Write:", lab.title);
+    println!(
+        "{}\n\nThe branch is {branch}; commit your work there, and `{back}` leads back. Write:",
+        lab.title
+    );
     for Change { file, function, .. } in &lab.hole {
         println!("  {file}: fn {}", function.as_deref().unwrap_or_default());
     }

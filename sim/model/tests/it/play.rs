@@ -48,6 +48,31 @@ fn nine_steps_lose_write_and_can_be_undone() {
     assert_eq!(other["history"].as_array().map(Vec::len), Some(1), "the undone moves are gone");
 }
 
+/// Each row of the tour's table names a button: that of a message, or one at a member.
+#[test]
+fn moves_of_the_tour_lose_write() {
+    let playground = Playground::start(&["play", "--port", "0", "--no-browser"]);
+    let tab = playground.tab();
+    let mut state = tab.state();
+    let tour = document("../tour.md");
+    let clicks = tour.lines().filter_map(|row| row.split(" | ").nth(1));
+    for click in clicks.filter(|click| click.contains('`')) {
+        let is_meant = |it: &&Value| {
+            let text = |value: &Value| value.as_str().unwrap().to_owned();
+            let (node, label) = (it["node"].as_str().unwrap_or_default(), text(&it["label"]));
+            let place = it["message"].as_u64().map(|index| &state["messages"][index as usize]);
+            click
+                == match place {
+                    Some(message) => format!("{label} `{}` to {node}", text(&message["title"])),
+                    None => format!("at {node}: `{}`", label.replace("n1", "the writer")),
+                }
+        };
+        let meant = state["moves"].as_array().unwrap().iter().find(is_meant).expect(click);
+        state = tab.play(meant["text"].as_str().unwrap());
+    }
+    assert_eq!(state["solved"], json!(["lost-write"]));
+}
+
 #[test]
 fn saved_play_can_be_opened_and_simulated() {
     let playground = Playground::start(&["play", "--port", "0", "--no-browser"]);
