@@ -50,6 +50,19 @@ fn r21_offset_rises_by_one() {
 }
 
 #[test]
+fn r21_writes_and_deletes_follow_the_entry_before_them() {
+    let set = |offset| Record::Set { version: version(1, offset), key: b"k", value: b"v" };
+    let delete = |offset| Record::Delete { version: version(1, offset), key: b"k" };
+    assert_eq!(
+        accepted_count(&[set(1), delete(2)]),
+        2,
+        "a write 1.1 and a delete 1.2 are in order"
+    );
+    assert_eq!(accepted_count(&[set(1), set(3)]), 1, "entry 1.2 is missing before a write");
+    assert_eq!(accepted_count(&[set(1), delete(3)]), 1, "entry 1.2 is missing before a delete");
+}
+
+#[test]
 fn r21_epoch_never_falls() {
     let records = |epochs: [u64; 2]| [(1, epochs[0]), (2, epochs[1])];
     let records =
@@ -69,11 +82,18 @@ fn truncation_names_an_entry_of_the_log() {
     assert_eq!(accepted_count(&records(Version::ZERO)), 3);
     assert_eq!(accepted_count(&records(version(3, 1))), 2, "the entry at offset 1 is 1.1");
     assert_eq!(accepted_count(&records(version(3, 3))), 2, "the log ends at 3.2");
+    let mut records = records(version(1, 1));
+    records.push(Record::EpochStart(version(2, 2)));
+    assert_eq!(accepted_count(&records), 4, "after the truncation, entry 2.2 follows 1.1");
 }
 
 #[test]
 fn r3_promise_never_falls() {
     let records = |epochs: [u64; 2]| epochs.map(|epoch| Record::Promise(Epoch(epoch)));
-    assert_eq!(accepted_count(&records([3, 3])), 2);
-    assert_eq!(accepted_count(&records([3, 2])), 1, "a lower promise is old");
+    assert_eq!(accepted_count(&records([3, 3])), 2, "a promise may repeat the last one");
+    assert!(
+        accepted_count(&records([3, 2])) == 1,
+        "a log has a promise of epoch 3, and after it old bytes: a promise of epoch 2.\n\
+         Recovery must accept the first record and refuse the second one."
+    );
 }
