@@ -22,7 +22,10 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use checker::maelstrom::Promise;
+
 use crate::backend::Backend;
+use crate::check::Check;
 use crate::error::Error;
 use crate::repeat::divergence;
 use crate::result::SeedReport;
@@ -388,6 +391,8 @@ impl Shrinker<'_> {
             !it.holds()
                 && self.symptom != Symptom::Violated(*check)
                 && self.symptom != Symptom::Unknown(*check)
+// It includes linearizability, so one fix ends both.
+&& *check != Check::Promise(Promise::TruthfulErrors)
         }) {
             scenario
                 .expect

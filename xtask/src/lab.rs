@@ -88,6 +88,9 @@ pub(crate) enum Command {
         /// Check only the tests of the protocol core.
         #[arg(long)]
         sample: bool,
+        /// Check the grader instead: submit our own solution of each lab.
+        #[arg(long, conflicts_with = "sample")]
+        grader: bool,
     },
 }
 
@@ -113,8 +116,11 @@ pub(crate) fn run(command: Command) -> anyhow::Result<()> {
         Command::Handout { names, out } => repository::hand_out(&root, &names, &out),
         Command::Grade(flags) => grade::grade(&root, &flags),
         Command::Graft { name, file, path } => grade::print_graft(&root, &name, &file, &path),
-        Command::Check { names, sample } => {
+        Command::Check { names, sample, grader } => {
             let names = if names.is_empty() { definition::names(&root)? } else { names };
+            if grader {
+                return names.iter().try_for_each(|name| grade::check(&root, name));
+            }
             check(&root, &names, if sample { Extent::Sample } else { Extent::All })
         }
     }

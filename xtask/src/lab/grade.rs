@@ -14,7 +14,7 @@ use anyhow::{Context, ensure};
 use super::definition::Lab;
 use super::report;
 use super::score::PartScore;
-use crate::files::entries;
+use crate::files::{entries, write_all};
 use crate::sandbox::Sandbox;
 pub(super) use lab::print_graft;
 
@@ -122,6 +122,36 @@ pub(super) fn grade(root: &Path, flags: &Flags) -> anyhow::Result<()> {
         println!("{number}/{}  {id}  {total}/100  {seconds:.0} s  {note}", students.len());
     }
     println!("{}", table.display());
+    Ok(())
+}
+
+/// Submits our own solution of a lab as a student would, and fails unless it gets all points.
+pub(super) fn check(root: &Path, name: &str) -> anyhow::Result<()> {
+    let (lab, class) = (Lab::load(root, name)?, tempfile::tempdir()?);
+    let mut files = lab.solution.clone();
+    for file in lab.holes().into_keys() {
+        files.insert(file.to_owned(), fs::read_to_string(root.join(file))?);
+    }
+    // The answers of a lab may name their student.
+    let named = |text: &String| {
+        Some(text.parse::<toml::Table>().ok()?.get("student")?.as_str()?.to_owned())
+    };
+    let student = files.values().find_map(named).unwrap_or("ada".to_owned());
+    let [submissions, out] = ["submissions", "scores"].map(|it| class.path().join(it));
+    write_all(&submissions.join(&student), &files)?;
+    let (name, toolchain) = (name.to_owned(), Vec::new());
+    let flags = Flags {
+        name,
+        submissions,
+        out,
+        first_seed: 730_000,
+        toolchain,
+        time_limit: 0,
+        no_sandbox: false,
+    };
+    grade(root, &flags)?;
+    let report = fs::read_to_string(flags.out.join(format!("{student}.txt")))?;
+    ensure!(report.contains("100/100"), "{}: our own solution is graded as\n{report}", lab.name);
     Ok(())
 }
 

@@ -244,7 +244,8 @@ impl Cluster for StdioCluster {
 
 #[async_trait]
 impl Actions for StdioCluster {
-    /// Performs `move`: asks the nodes in turn until one confirms it, and then stops the first group.
+    /// Performs `move`: asks the nodes in turn until one confirms it, and then stops the first
+    /// group.
     async fn perform(
         &self,
         nemesis: &Nemesis,
