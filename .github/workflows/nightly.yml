@@ -21,6 +21,8 @@ jobs:
             task: score
           - name: all labs
             task: lab check
+          - name: the grader
+            task: lab check --grader
           - name: soak
             task: soak --for 1h
     steps:
@@ -33,6 +35,11 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ strategy.job-index }}
+      - name: Allow sandboxes
+        if: contains(matrix.task, '--grader')
+        run: |
+          sudo apt-get update && sudo apt-get install -y bubblewrap
+          sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: cargo xtask ${{ matrix.task }}
       - name: Keep the failed runs
         if: failure()

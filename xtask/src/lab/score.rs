@@ -253,7 +253,7 @@ impl Solution<'_> {
             if !is_right {
                 failure.get_or_insert_with(|| Failure {
                     summary: format!(
-                        "{name}: {verdict}\ncargo splitbrain check {path} --guarantee {guarantee}"
+                        "{name}: your function says {verdict}\ncargo splitbrain check {path} --guarantee {guarantee}"
                     ),
                     run: fs::read_to_string(directory.join(name)).ok(),
                     ..Failure::default()
