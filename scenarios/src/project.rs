@@ -101,16 +101,21 @@ impl Manifest {
         Err(Error::Usage(format!("the build command `{}` {why}", self.build.join(" "))))
     }
 
-    /// The system whose nodes are the built program.
-    pub(crate) fn system(&self, has_private_tmp: bool) -> Result<System, Error> {
+    /// The system whose nodes are the built program. Its runs are kept in `runs`.
+    pub(crate) fn system(&self, runs: &Path, has_private_tmp: bool) -> Result<System, Error> {
         let Some((name, arguments)) = self.run.split_first() else {
             return Err(Error::Usage(format!(
                 "`run` in {MANIFEST} is empty; name your program, such as run = [\"node\", \"store.js\"]"
             )));
         };
         let (path, arguments) = (Program::locate(name)?, arguments.to_vec());
-        let program =
-            Program { path, arguments, environment: Vec::new(), runs: None, has_private_tmp };
+        let program = Program {
+            path,
+            arguments,
+            environment: Vec::new(),
+            runs: Some(runs.to_owned()),
+            has_private_tmp,
+        };
         Ok(System::of_program(name, program))
     }
 }
@@ -135,6 +140,9 @@ pub(crate) struct Part {
     points: u32,
     /// Number of its runs. All must be as expected.
     seeds: u64,
+    /// Whether the later parts count only if it passes. A store without replicas would pass most.
+    #[serde(default)]
+    required: bool,
     /// Whether the student writes the scenario. It must break the node with partitions alone, in
     /// one of its runs.
     #[serde(default)]

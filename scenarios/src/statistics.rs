@@ -36,11 +36,13 @@ pub enum Limit {
     Messages,
     /// [`Limits::median_latency`] and [`Limits::max_latency`].
     Latency,
+    /// [`Limits::max_outage`].
+    Outage,
 }
 
 impl Limit {
-    pub(crate) const ALL: [Self; 4] =
-        [Self::Progress, Self::Availability, Self::Messages, Self::Latency];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Progress, Self::Availability, Self::Messages, Self::Latency, Self::Outage];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -48,6 +50,7 @@ impl Limit {
             Self::Availability => "availability_limit",
             Self::Messages => "messages_limit",
             Self::Latency => "latency_limit",
+            Self::Outage => "outage_limit",
         }
     }
 }
@@ -64,13 +67,21 @@ pub struct Limits {
     pub median_latency: Option<HumanDuration>,
     /// Maximum of every stable latency.
     pub max_latency: Option<HumanDuration>,
+    /// Maximum time of the workload in which no change is acknowledged.
+    pub max_outage: Option<HumanDuration>,
 }
 
 impl Limits {
     /// The checks that apply.
     pub(crate) fn checks(self) -> impl Iterator<Item = Limit> {
         let has_latency = self.median_latency.or(self.max_latency).is_some();
-        let applies = [true, self.availability.is_some(), self.msgs_per_op.is_some(), has_latency];
+        let applies = [
+            true,
+            self.availability.is_some(),
+            self.msgs_per_op.is_some(),
+            has_latency,
+            self.max_outage.is_some(),
+        ];
         Limit::ALL.into_iter().zip(applies).filter_map(|(limit, applies)| applies.then_some(limit))
     }
 }
@@ -211,7 +222,20 @@ impl Statistics {
                 });
                 exceeded.map_or(Verdict::Holds, |why| violated(why, None))
             }
-            Limit::Availability | Limit::Messages => Verdict::Holds,
+            Limit::Outage
+                if let Some(most) = limits.max_outage
+                    && let (from, to) = longest_outage(history)
+                    && to - from > nanoseconds(most.0) =>
+            {
+                let (from, to) = (seconds(from), seconds(to));
+                violated(
+                    format!(
+                        "no write was acknowledged from {from} to {to}, and the limit is {most}"
+                    ),
+                    None,
+                )
+            }
+            Limit::Availability | Limit::Messages | Limit::Outage => Verdict::Holds,
         }
     }
 }
@@ -222,6 +246,18 @@ fn counted_operations(history: &History) -> impl Iterator<Item = &Operation> {
         .operations()
         .iter()
         .filter(|it| it.f() != Function::FinalRead.name() || history.key(it).is_null())
+}
+
+/// Start and end of the longest time in which no change is acknowledged, until the last request of
+/// the workload.
+fn longest_outage(history: &History) -> (u64, u64) {
+    let changes =
+        counted_operations(history).filter(|it| it.is_ok() && it.f() != Function::Read.name());
+    let end = counted_operations(history).map(|it| history.events(it).0.time).max();
+    let mut times: Vec<u64> =
+        changes.filter_map(|it| Some(history.events(it).1?.time)).chain([0]).chain(end).collect();
+    times.sort_unstable();
+    times.windows(2).map(|it| (it[0], it[1])).max_by_key(|(from, to)| to - from).unwrap_or_default()
 }
 
 /// Rounded down, so that 100% means all.

@@ -101,7 +101,7 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
     }
     let first_seed =
         if flags.sandboxed { read_seed()? } else { manifest.build().map(|()| flags.first_seed)? };
-    let subject = Subject::new(manifest.system(flags.sandboxed)?.leak());
+    let subject = Subject::new(manifest.system(&out, flags.sandboxed)?.leak());
     let backend = Stdio { is_virtual: true, ..Stdio::default() };
     let scorer = Scorer { stage: &stage, subject, backend, first_seed, out: &out };
 

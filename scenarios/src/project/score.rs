@@ -58,11 +58,14 @@ impl Scorer<'_> {
     /// # Errors
     /// If the node needs real time, or a run cannot be written.
     pub(crate) fn score(&self, part: &Part, before: &[Scored]) -> Result<Scored, Error> {
-        let (failure, run) = if !part.breaks {
+        let mut earlier = self.stage.parts.iter().zip(before);
+        let missed =
+            earlier.find(|(it, scored)| (it.required || part.breaks) && scored.failure.is_some());
+        let (failure, run) = if let Some((missed, _)) = missed {
+            (Some(format!("it counts when {} passes", missed.name)), None)
+        } else if !part.breaks {
             let run = self.first_failure(part)?;
             (run.as_ref().map(|(scenario, report)| failure(scenario, report)), run)
-        } else if before.iter().any(|it| it.failure.is_some()) {
-            (Some("it counts when the other parts pass".to_owned()), None)
         } else {
             (self.why_unbroken(part)?, None)
         };
@@ -187,8 +190,10 @@ impl Scorer<'_> {
                 format!("Reduced from {} to {}: {}\n", shrunk.before, shrunk.after, path.display());
             (scenario, seed) = (Arc::new(self.subject.load(&path)?), shrunk.seed);
         }
-        let report = self.run(&scenario, &[seed], Some(self.out))?.remove(0);
-        text += &summary(&scenario, &report).text();
+        let again = self.run(&scenario, &[seed], Some(self.out))?.remove(0);
+        // The first report tells where a run that does not repeat has differed.
+        text +=
+            &summary(&scenario, if report.divergence.is_some() { report } else { &again }).text();
         Ok((text, run_dir::write_page(self.out, &scenario, seed)?))
     }
 }

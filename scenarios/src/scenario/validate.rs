@@ -379,6 +379,8 @@ fn limits(written: Spanned<Limits>, scenario: &Scenario) -> Located<Limits> {
             "a limit of the latency",
             "applies only to broadcast and g-set; remove it",
         )
+    } else if limits.max_outage.is_some() && scenario.workload.kind != WorkloadKind::LinKv {
+        Problem::contradiction("max_outage", "applies only to lin-kv; remove it")
     } else {
         return Ok(limits);
     };

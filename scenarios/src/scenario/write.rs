@@ -51,6 +51,7 @@ fn limits(text: &mut String, limits: Limits) -> std::fmt::Result {
         ("msgs_per_op", limits.msgs_per_op.map(number)),
         ("median_latency", limits.median_latency.map(length)),
         ("max_latency", limits.max_latency.map(length)),
+        ("max_outage", limits.max_outage.map(length)),
     ];
     if limits != Limits::default() {
         writeln!(text, "\n[limits]")?;

@@ -13,19 +13,31 @@ use crate::program::Site;
 
 const SOLUTIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/project");
 
-/// A started project with the solutions in it.
-fn solved() -> Site {
+/// A site whose directory is a new project.
+fn started() -> Site {
     let site = Site::new();
-    site.line("project start --language python").assert(0, &["stages/README.md"]);
-    for entry in fs::read_dir(SOLUTIONS).unwrap().map(Result::unwrap) {
-        if let Ok(text) = fs::read_to_string(entry.path()) {
-            site.write(entry.file_name().to_str().unwrap(), &text);
-        }
+    site.line("project start new --language python").assert(0, &["stages/README.md"]);
+    for entry in fs::read_dir(site.path("new")).unwrap().map(Result::unwrap) {
+        fs::rename(entry.path(), site.path("").join(entry.file_name())).unwrap();
     }
     // The wrapper of a version manager takes longer than most runs.
     if Path::new("/usr/bin/python3").exists() {
         replace(&site, "project.toml", "python3", "/usr/bin/python3");
     }
+    site
+}
+
+/// A started project with the solutions in it.
+fn solved() -> Site {
+    let site = started();
+    for entry in fs::read_dir(SOLUTIONS).unwrap().map(Result::unwrap) {
+        if entry.file_name() != "project.toml"
+            && let Ok(text) = fs::read_to_string(entry.path())
+        {
+            site.write(entry.file_name().to_str().unwrap(), &text);
+        }
+    }
+    replace(&site, "project.toml", "store.py", "stage{stage}.py");
     site
 }
 
@@ -91,9 +103,18 @@ fn a_failure_comes_with_a_small_run_that_repeats() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn the_starter_runs_and_has_no_points() {
-    let site = Site::new();
-    site.line("project start --language python").assert(0, &[]);
-    site.line("project score 1").assert(1, &["  0/100", "not written yet"]);
+    started().line("project score 1").assert(1, &["  0/100", "not written yet"]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn a_store_without_replicas_passes_only_without_faults() {
+    let site = solved();
+    replace(&site, "project.toml", "stage{stage}.py", "central.py");
+    for (stage, total) in [(3, " 10/100"), (4, " 10/100"), (5, "  0/100")] {
+        site.line(&format!("project score {stage}"))
+            .assert(1, &[total, "no write was acknowledged from"]);
+    }
 }
 
 #[test]
@@ -122,7 +143,8 @@ fn shortcuts_have_no_points() {
 fn wrong_commands_say_what_to_do() {
     let site = Site::new();
     site.line("project score 1").assert(2, &["project.toml", "project start"]);
-    site.line("project start --language other").assert(0, &[]);
+    site.line("project start a --language other").assert(0, &[]);
+    site.line("project start b --language rust").assert(0, &[]);
     site.line("project start --language rust").assert(2, &["is not empty"]);
     site.line("project score 7").assert(2, &["the stages are 1 to 6"]);
     site.line("project score 1 --part x").assert(2, &["one-client, many-clients"]);
