@@ -197,6 +197,7 @@ pub(crate) fn limited(directory: &Path, program: &Path) -> Command {
 
 /// Runs a command with a short input. Kills it after the timeout, or when its processes together
 /// have too much memory.
+#[expect(clippy::disallowed_methods, reason = "it waits for a real process")]
 pub(crate) fn run(command: &mut Command, input: &str, timeout: Duration) -> anyhow::Result<Ended> {
     let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     let mut child = child.with_context(|| format!("cannot start {command:?}"))?;

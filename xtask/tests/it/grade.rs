@@ -132,9 +132,8 @@ assert not found, found
 fn hostile_projects_have_no_points_and_reach_nothing() {
     let class = Class::new();
     let submit = |student: &str, build: &str, prefix: &str| {
-        let manifest =
-            format!("build = [\"python3\", \"build.py\"]\nrun = [\"python3\", \"store.py\"]");
-        class.submit(student, "project.toml", &manifest);
+        let manifest = "build = [\"python3\", \"build.py\"]\nrun = [\"python3\", \"store.py\"]";
+        class.submit(student, "project.toml", manifest);
         class.submit(student, "build.py", build);
         class.submit(student, "node.py", &text("scenarios/starters/python/node.py"));
         class.submit(
