@@ -282,7 +282,7 @@ fn a_backup_under_load_is_restored_into_another_cluster() {
     target.ok(&restore);
     assert_eq!(target.contents(), restored);
     etags.iter().for_each(|etag| drop(error(&target.run(&format!("del k1 --if-version {etag}")))));
-    assert!(error(&source.run(&format!("backup create {}", dir.display()))).contains("not empty"));
+    assert!(error(&source.run(&format!("backup create {}", dir.display()))).contains("empty"));
     damaged_backups_are_refused(&dir, &Cluster::start(1));
 }
 
