@@ -36,7 +36,8 @@ impl Grader<'_> {
         let directory = root.join(WORK).join("answers");
         let _ = fs::remove_dir_all(&directory); // Those of the last student.
         write_all(&directory, &answers)?;
-        let programs = if lab.needs_bugs() {
+        // All labs without functions share one build.
+        let programs = if lab.hole.is_empty() {
             let copy = plant(root)?;
             write_all(&copy, &code)?;
             Programs::planted(root, &copy)
