@@ -49,8 +49,7 @@ pub(crate) fn start(dir: &Path, language: Language) -> Result<(), Error> {
     let name = language.to_possible_value().expect("no language is hidden");
     let starter = STARTERS.get_dir(name.get_name()).expect("each language has a starter");
     let write = || {
-        fs::create_dir_all(dir.join(STAGES_DIR))?;
-        STAGES.extract(dir.join(STAGES_DIR))?;
+        extract(&STAGES, &dir.join(STAGES_DIR))?;
         extract(starter, dir)?;
         let ignore = dir.join(".gitignore");
         if ignore.exists() { Ok(()) } else { fs::write(ignore, "runs/\ntarget/\n__pycache__/\n") }

@@ -49,6 +49,11 @@ pub struct RunnerConfig {
     pub again: Reproduction,
 }
 
+/// Number of cores: the default number of runs at the same time in virtual time.
+pub(crate) fn cores() -> usize {
+    thread::available_parallelism().map_or(1, std::num::NonZero::get)
+}
+
 /// Runs one seed on a new thread, and checks the result.
 #[must_use]
 pub fn run_seed(

@@ -343,6 +343,11 @@ impl Scenario {
         self.parameter(parameter).filter(|_| self.is_of_programs())?.as_integer()
     }
 
+    /// Whether the nodes are programs in two groups.
+    pub(crate) fn has_groups(&self) -> bool {
+        self.number("groups") == Some(2)
+    }
+
     /// The ids of the nodes.
     #[must_use]
     pub fn nodes(&self) -> std::ops::RangeInclusive<u64> {

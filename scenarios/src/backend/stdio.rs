@@ -184,7 +184,7 @@ impl Backend for Stdio {
     }
 
     fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {
-        let (nodes, has_groups) = (scenario.cluster.nodes, scenario.number("groups") == Some(2));
+        let (nodes, has_groups) = (scenario.cluster.nodes, scenario.has_groups());
         Some(match scenario.actions().count() {
             _ if nodes > NODES_MAX => format!("it has more than {NODES_MAX} nodes"),
             _ if has_groups && nodes % 2 == 1 => "two groups need an even number of nodes".into(),

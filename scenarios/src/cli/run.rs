@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::thread::available_parallelism;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -325,7 +324,7 @@ fn run_on(
     let _locks = real
         .map(|it| run_dir::lock(&root.join(dir), &it.scenario))
         .collect::<Result<Vec<_>, _>>()?;
-    let cores = available_parallelism().map_or(1, std::num::NonZero::get);
+    let cores = crate::runner::cores();
     let config = RunnerConfig {
         jobs: flags.run.jobs.map_or(if backend.is_real() { 1 } else { cores }, usize::from),
         keep_all: flags.run.keep_all

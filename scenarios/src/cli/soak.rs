@@ -6,7 +6,6 @@ use std::process::{Command, ExitCode};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::available_parallelism;
 use std::time::Duration;
 
 use clap::Args;
@@ -122,7 +121,7 @@ pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
     }
     // Far from the small seeds that are usually tried, and short enough to type.
     let start = flags.start.unwrap_or_else(|| fresh() >> 24);
-    let cores = available_parallelism().map_or(1, std::num::NonZero::get);
+    let cores = crate::runner::cores();
     let program = selected.subject.system.program.as_ref();
     let program =
         program.map(|it| crate::repeat::hash((std::fs::read(&it.path).ok(), &it.arguments)));

@@ -3,7 +3,6 @@
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
 use checker::Verdict;
@@ -16,7 +15,7 @@ use crate::check::Check;
 use crate::error::Error;
 use crate::result::SeedReport;
 use crate::run_dir::{self, Reproduction};
-use crate::runner::{Batch, MEMORY_LIMIT, RunnerConfig, fit, run_all};
+use crate::runner::{Batch, MEMORY_LIMIT, RunnerConfig, cores, fit, run_all};
 use crate::scenario::{FaultKind, Scenario, Subject, WorkloadKind};
 use crate::shrink::{Options, Symptom, shrink};
 use crate::summary::{Outcome, Summary};
@@ -196,10 +195,6 @@ impl Scorer<'_> {
             &summary(&scenario, if report.divergence.is_some() { report } else { &again }).text();
         Ok((text, run_dir::write_page(self.out, &scenario, seed)?))
     }
-}
-
-fn cores() -> usize {
-    available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
 fn summary(scenario: &Arc<Scenario>, report: &SeedReport) -> Summary {

@@ -149,7 +149,7 @@ pub(super) const FEWER: [fn(&Scenario) -> Option<Scenario>; 4] = [
 fn without_nodes(scenario: &Scenario, count: u16) -> Option<Scenario> {
     let mut smaller = scenario.clone();
     smaller.cluster.nodes = smaller.cluster.nodes.checked_sub(count).filter(|it| *it > 0)?;
-    if scenario.number("groups") == Some(2) {
+    if scenario.has_groups() {
         return None; // The other nodes would change their groups.
     }
     let last = u16::try_from(*smaller.nodes().end()).ok()?;

@@ -322,7 +322,7 @@ impl World {
         let mut setup = VecDeque::from([
             json!({ "type": "init", "node_id": name, "node_ids": names, "data_dir": dir }),
         ]);
-        if scenario.number("groups") == Some(2) {
+        if scenario.has_groups() {
             setup[0]["groups"] = json!(names.split_at(names.len() / 2));
         }
         if scenario.workload.kind == WorkloadKind::Broadcast {
