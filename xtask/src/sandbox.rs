@@ -210,11 +210,13 @@ pub(crate) fn run(command: &mut Command, input: &str, timeout: Duration) -> anyh
         let _ = read.and_then(|_| io::copy(&mut output, &mut io::sink()));
         let _ = sender.send(kept);
     });
-    let (end, mut text) = (Instant::now() + timeout, None);
+    let (began, mut text) = (Instant::now(), None);
     let mut is_killed = false;
     // A program may close its output and go on.
     while text.is_none() || child.try_wait()?.is_none() {
-        if Instant::now() > end || memory_of(child.id()) > memory_max() {
+        // Most programs end before the first look, which reads all of `/proc`.
+        let is_watched = began.elapsed() >= WATCH_INTERVAL;
+        if began.elapsed() > timeout || (is_watched && memory_of(child.id()) > memory_max()) {
             child.kill()?;
             is_killed = true;
             break;
