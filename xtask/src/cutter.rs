@@ -62,8 +62,6 @@ pub(crate) struct Cut {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Function<'s> {
     pub(crate) name: &'s str,
-    /// Whether other modules can call it.
-    pub(crate) is_public: bool,
     /// Number of spaces before its `fn`.
     pub(crate) indentation: usize,
     /// Its lines, without attributes and comments before it.
@@ -82,8 +80,8 @@ pub(crate) fn functions(source: &str) -> Vec<Function<'_>> {
         let end = start + line.len();
         let code = line.trim();
         let indentation = line.len() - line.trim_start().len();
-        if let Some((name, is_public)) = declared(code) {
-            open.push(Function { name, is_public, indentation, lines: start..0, body: 0..0 });
+        if let Some(name) = declared(code) {
+            open.push(Function { name, indentation, lines: start..0, body: 0..0 });
         }
         if let Some(last) = open.last_mut() {
             let has_begun = last.body.start > 0;
@@ -121,15 +119,15 @@ pub(crate) fn bodies(source: &str, function: &str) -> Vec<Range<usize>> {
     of_name.map(|found| found.body).collect()
 }
 
-/// The name of the function that a line begins to declare, and whether it is public.
-fn declared(code: &str) -> Option<(&str, bool)> {
+/// The name of the function that a line begins to declare.
+fn declared(code: &str) -> Option<&str> {
     let (before, after) = code.split_once("fn ")?;
     let is_qualifier = |word: &str| {
         matches!(word, "pub" | "const" | "async" | "unsafe" | "extern") || word.starts_with("pub(")
     };
     let name_end = after.find(['(', '<'])?;
     let is_declaration = before.split_whitespace().all(is_qualifier);
-    is_declaration.then_some((&after[..name_end], before.starts_with("pub")))
+    is_declaration.then_some(&after[..name_end])
 }
 
 /// Replaces the body of a function, and keeps its indentation.

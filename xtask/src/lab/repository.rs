@@ -8,6 +8,7 @@ use std::slice;
 use anyhow::{Context, bail, ensure};
 
 use super::definition::{LABS, Lab, PROJECT_SOLUTIONS, starters};
+use super::submission::squeezed;
 use crate::bugs::{self, BUGS};
 use crate::cutter::Change;
 use crate::files::{copy_tree, is_toml, read_toml, tracked, write_all};
@@ -194,9 +195,8 @@ fn overlap(root: &Path, hole: &Change, place: &Change) -> bool {
 
 /// Checks that no file of a handout contains the body of a function.
 fn check_absent(root: &Path, out: &Path, hole: &Change) -> anyhow::Result<()> {
-    let squeeze = |text: &str| text.split_whitespace().collect::<String>();
     let source = fs::read_to_string(root.join(&hole.file))?;
-    let solution = squeeze(&source[hole.range(&source)?]);
+    let solution = squeezed(&source[hole.range(&source)?]);
     if solution.len() < SOLUTION_BYTES_MIN {
         return Ok(());
     }
@@ -206,7 +206,7 @@ fn check_absent(root: &Path, out: &Path, hole: &Change) -> anyhow::Result<()> {
         };
         let function = hole.function.as_deref().unwrap_or_default();
         ensure!(
-            !squeeze(&text).contains(&solution),
+            !squeezed(&text).contains(&solution),
             "{file} contains the solution of `{function}`"
         );
     }

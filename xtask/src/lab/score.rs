@@ -27,11 +27,12 @@ pub(super) struct Solution<'a> {
 }
 
 /// Result of a part.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, serde::Deserialize)]
 pub(super) struct PartScore {
     pub(super) name: String,
     pub(super) points: u32,
     pub(super) points_max: u32,
+    #[serde(skip)]
     pub(super) failure: Option<Failure>,
 }
 

@@ -157,7 +157,8 @@ pub(super) fn notes(root: &Path, lab: &Lab) -> Vec<String> {
     notes
 }
 
-fn squeezed(code: &str) -> String {
+/// Code without its white space.
+pub(super) fn squeezed(code: &str) -> String {
     code.split_whitespace().collect()
 }
 

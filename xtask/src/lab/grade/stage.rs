@@ -33,14 +33,7 @@ const RESULTS: &str = "/tmp/runs";
 /// `score.json`.
 #[derive(Deserialize)]
 struct Score {
-    parts: Vec<Part>,
-}
-
-#[derive(Deserialize)]
-struct Part {
-    name: String,
-    points: u32,
-    points_max: u32,
+    parts: Vec<PartScore>,
 }
 
 impl Grader<'_> {
@@ -64,22 +57,12 @@ impl Grader<'_> {
         self.create(&out)?;
         let text = self.build_and_score(stage, &project, &out)?.replace(RESULTS, &id(&out));
         let Score { parts } = serde_json::from_slice(&fs::read(out.join("score.json"))?)?;
-        let part = |Part { name, points, points_max }| PartScore {
-            name,
-            points,
-            points_max,
-            failure: None,
-        };
         let note = if ignored.is_empty() {
             String::new()
         } else {
             format!("ignored links and special files: {}", ignored.join(", "))
         };
-        Ok(Graded {
-            parts: parts.into_iter().map(part).collect(),
-            text: format!("{text}\n{note}\n"),
-            note,
-        })
+        Ok(Graded { parts, text: format!("{text}\n{note}\n"), note })
     }
 
     /// Returns the report of the scorer, if it has written a score.
