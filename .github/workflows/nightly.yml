@@ -18,13 +18,13 @@ jobs:
       matrix:
         include:
           - name: all planted bugs
-            task: score
+            task: xtask score
           - name: all labs
             task: lab check
           - name: the grader
             task: lab check --grader
           - name: soak
-            task: soak --for 1h
+            task: sim soak --for 1h
     steps:
       - uses: actions/checkout@v4
       - name: Install the oldest supported Rust
@@ -40,7 +40,7 @@ jobs:
         run: |
           sudo apt-get update && sudo apt-get install -y bubblewrap
           sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
-      - run: cargo xtask ${{ matrix.task }}
+      - run: cargo ${{ matrix.task }}
       - name: Keep the failed runs
         if: failure()
         uses: actions/upload-artifact@v4

@@ -18,7 +18,8 @@ use tokio::sync::watch;
 use tracing::field::display;
 use tracing::{Level, event, info, trace, warn};
 use tracing_appender::non_blocking::WorkerGuard;
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use super::config::LogFormat;
@@ -27,17 +28,18 @@ use super::config::LogFormat;
 ///
 /// A node does not wait for the reader of its log. Lines that do not fit into the queue are
 /// dropped.
-pub(super) fn start(filter: EnvFilter, format: LogFormat) -> WorkerGuard {
-    let filter = EnvFilter::try_from_default_env().unwrap_or(filter);
+pub(super) fn start(filter: Targets, format: LogFormat) -> WorkerGuard {
+    let from_environment = std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty());
+    let filter = from_environment.and_then(|text| text.parse().ok()).unwrap_or(filter);
     let (writer, guard) = tracing_appender::non_blocking(std::io::stderr());
     let lines = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+        .with_max_level(LevelFilter::TRACE)
         .with_ansi(std::io::stderr().is_terminal())
         .with_writer(writer);
     // A process has only one subscriber. A second start, as in a test, keeps the first one.
     let _ = match format {
-        LogFormat::Human => lines.with_target(false).finish().try_init(),
-        LogFormat::Json => lines.json().flatten_event(true).finish().try_init(),
+        LogFormat::Human => lines.with_target(false).finish().with(filter).try_init(),
+        LogFormat::Json => lines.json().flatten_event(true).finish().with(filter).try_init(),
     };
     guard
 }

@@ -13,7 +13,7 @@ use kv::wal::WalConfig;
 use kv_core::NodeId;
 use kv_core::placement::{PlacementMode, Setting};
 use kv_server::zookeeper::ZooKeeperAddress;
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::Targets;
 
 use super::{ConfigFile, CoordinationKind};
 use crate::cli::arguments;
@@ -27,7 +27,7 @@ pub(in crate::cli) struct CheckedConfig {
     /// `None` for the embedded coordination service.
     pub(in crate::cli) zookeeper: Option<ZooKeeperAddress>,
     /// Level of the log.
-    pub(in crate::cli) log: EnvFilter,
+    pub(in crate::cli) log: Targets,
 }
 
 const TIME_MIN: HumanDuration = HumanDuration(Duration::from_millis(1));
@@ -98,7 +98,7 @@ impl ConfigFile {
             migration_bytes_per_second: self.cluster.migration_rate.0.max(1),
         };
         let level = &self.log.level;
-        let log = EnvFilter::builder().parse(level).map_err(|_| {
+        let log = level.parse::<Targets>().map_err(|_| {
             anyhow!(
                 "log.level is {level}; allowed: error, warn, info, debug or trace, also by module, such as `info,kv::agent=debug`"
             )
