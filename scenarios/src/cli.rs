@@ -5,6 +5,7 @@
 //! must hold could not be checked.
 
 mod history;
+mod junit;
 #[cfg(not(madsim))]
 mod program;
 #[cfg(not(madsim))]
@@ -157,6 +158,14 @@ enum Command {
     /// Merge the findings of several soaks: one line for each type of failure
     #[command(after_help = OF_SOAKS)]
     Merge(soak::MergeFlags),
+    /// Print the completion script for a shell
+    ///
+    /// Example: source <(splitbrain completions bash)
+    #[cfg(not(madsim))]
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
 }
 
 const USAGE: u8 = 2;
@@ -203,6 +212,13 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
         Some(Command::Shrink(flags)) => shrink::run(host, &flags),
         Some(Command::Soak(flags)) => soak::run(host, &flags),
         Some(Command::Merge(flags)) => soak::merge(&flags),
+        #[cfg(not(madsim))]
+        Some(Command::Completions { shell }) => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Arguments::command(), program(host), &mut script);
+            print(&String::from_utf8_lossy(&script));
+            Ok(ExitCode::SUCCESS)
+        }
     };
     done.unwrap_or_else(|error| {
         eprintln!("error: {error}");

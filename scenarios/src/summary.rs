@@ -183,10 +183,7 @@ impl Summary {
     /// Returns the summary as text.
     #[must_use]
     pub fn text(&self) -> String {
-        let mut text = String::new();
-        for batch in &self.batches {
-            batch.write(&mut text).expect("a string takes everything");
-        }
+        let mut text: String = self.batches.iter().map(BatchSummary::text).collect();
         if self.is_one_run_of_programs() {
             return text;
         }
@@ -277,6 +274,13 @@ impl BatchSummary {
             longest_gap,
             failed,
         }
+    }
+
+    /// Returns this batch's part of [`Summary::text`].
+    pub(crate) fn text(&self) -> String {
+        let mut text = String::new();
+        self.write(&mut text).expect("writing to a string cannot fail");
+        text
     }
 
     fn write(&self, text: &mut String) -> std::fmt::Result {

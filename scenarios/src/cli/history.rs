@@ -29,17 +29,19 @@ use clap::ValueEnum;
 
 pub(super) use self::flags::Command;
 use self::flags::{Format, Input, flag};
+use super::junit::{Case, Junit};
+use crate::summary::Outcome;
 
-const EXIT_VIOLATED: u8 = 1;
 const EXIT_USAGE: u8 = 2;
-const EXIT_UNKNOWN: u8 = 3;
 
 /// Time between two lines of progress, and before the first.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn run(command: Command) -> ExitCode {
     let done = match command {
-        Command::Check { histories, input, json } => Ok(check_each(&histories, &input, json)),
+        Command::Check { histories, input, json, junit } => {
+            check_each(&histories, &input, json, &junit)
+        }
         Command::Report { history, input, output, format } => {
             write_report(&history, &input, output, format)
         }
@@ -91,9 +93,10 @@ fn with_progress<T>(progress: &Progress, work: impl FnOnce() -> T) -> T {
     })
 }
 
-fn check_each(paths: &[PathBuf], input: &Input, json: bool) -> u8 {
+fn check_each(paths: &[PathBuf], input: &Input, json: bool, junit: &Junit) -> anyhow::Result<u8> {
+    junit.begin()?;
     let options = input.options();
-    let check = |(number, path): (usize, &PathBuf)| -> anyhow::Result<u8> {
+    let check = |number: usize, path: &Path| -> anyhow::Result<(Outcome, String)> {
         let name = path.display().to_string();
         options.limits.progress.set(format!("reading {name}"));
         let history = History::parse(open(path)?, &name, &input.reading())?;
@@ -105,37 +108,41 @@ fn check_each(paths: &[PathBuf], input: &Input, json: bool) -> u8 {
             .map(|it| node_events::read(&it))
             .transpose()?;
         let analysis = Analysis::new(&history, events.as_deref(), &options)?;
-        let text = if json {
-            output::json(&name, &history, &analysis)
+        let is_default = options.guarantees.is_empty();
+        let text = output::text(&name, &history, events.as_deref(), &analysis, is_default);
+        if json {
+            print(output::json(&name, &history, &analysis).as_bytes())?;
         } else {
-            let gap = if number > 0 { "\n" } else { "" };
-            let is_default = options.guarantees.is_empty();
-            format!(
-                "{gap}{}",
-                output::text(&name, &history, events.as_deref(), &analysis, is_default)
-            )
-        };
-        print(text.as_bytes())?;
+            print(format!("{}{text}", if number > 0 { "\n" } else { "" }).as_bytes())?;
+        }
         if number + 1 == paths.len() {
             std::mem::forget(history); // The process ends, which frees it faster.
         }
         let any = |is_it: fn(&Verdict) -> bool| {
             analysis.verdicts.iter().any(|it| is_it(&it.checked.verdict))
         };
-        Ok(match (any(Verdict::is_violated), any(Verdict::is_unknown)) {
-            (true, _) => EXIT_VIOLATED,
-            (false, true) => EXIT_UNKNOWN,
-            (false, false) => 0,
-        })
+        let outcome = match (any(Verdict::is_violated), any(Verdict::is_unknown)) {
+            (true, _) => Outcome::NotAsExpected,
+            (false, true) => Outcome::Unknown,
+            (false, false) => Outcome::AsExpected,
+        };
+        Ok((outcome, text))
     };
-    let codes: Vec<u8> = with_progress(&options.limits.progress, || {
-        paths
-            .iter()
-            .enumerate()
-            .map(|it| check(it).unwrap_or_else(|error| failed(&error)))
-            .collect()
-    });
-    [EXIT_USAGE, EXIT_VIOLATED, EXIT_UNKNOWN].into_iter().find(|it| codes.contains(it)).unwrap_or(0)
+    let case = |(number, path): (usize, &PathBuf)| {
+        let (outcome, output) = check(number, path).unwrap_or_else(|error| {
+            failed(&error);
+            (Outcome::Broken, format!("{error:#}"))
+        });
+        let name = path.display().to_string();
+        Case { class: "check".to_owned(), name, outcome: Some(outcome), output }
+    };
+    let cases: Vec<Case> =
+        with_progress(&options.limits.progress, || paths.iter().enumerate().map(case).collect());
+    junit.write(&cases)?;
+    let worst = [Outcome::Broken, Outcome::NotAsExpected, Outcome::Unknown]
+        .into_iter()
+        .find(|outcome| cases.iter().any(|case| case.outcome == Some(*outcome)));
+    Ok(worst.map_or(0, Outcome::exit_code))
 }
 
 fn write_report(

@@ -8,6 +8,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 
+use super::junit::{Case, Junit};
 use super::replay::MemoryLimit;
 use super::seeds::Seeds;
 use super::selection::{Selected, Selection};
@@ -74,6 +75,8 @@ pub(super) struct RunFlags {
     /// Print the summary as JSON
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    junit: Junit,
     /// Keep the directories of repeatable runs in which nothing failed, too
     #[arg(long)]
     keep_all: bool,
@@ -253,6 +256,7 @@ fn untolerated(scenario: &Scenario) -> Option<String> {
 
 /// Runs the named scenarios, or else the suite.
 pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
+    flags.run.junit.begin()?;
     let systems = flags.selection.systems(host, &flags.system, flags.run.out.clone())?;
     #[cfg(not(madsim))]
     if flags.selection.program.bin.is_some() {
@@ -337,7 +341,10 @@ fn run_on(
             Reproduction::Replayed
         },
     };
-    let wants_details = flags.matrix || flags.run.json || !flags.selection.variant.is_empty();
+    let wants_details = flags.matrix
+        || flags.run.json
+        || flags.run.junit.is_requested()
+        || !flags.selection.variant.is_empty();
     if let Some(simulator) = host.filter(|_| is_suite && !wants_details) {
         return simulator.overview(&batches, &config).map(exit_code);
     }
@@ -352,6 +359,7 @@ fn run_on(
     } else {
         print(&summary.text());
     }
+    flags.run.junit.write(&test_cases(&summary, &left_out))?;
     let first = write_pages(&config, &batches, &summary)?;
     matrix.rows.extend(left_out);
     let index = matrix.write(&root)?;
@@ -366,6 +374,22 @@ fn run_on(
             .for_each(|page| print(&format!("The run to look at first: {}\n", page.display())));
     }
     Ok(exit_code(summary.outcome))
+}
+
+fn test_cases(summary: &Summary, left_out: &[Row]) -> Vec<Case> {
+    let ran = summary.batches.iter().map(|batch| Case {
+        class: batch.label.clone(),
+        name: batch.scenario.clone(),
+        outcome: Some(batch.outcome),
+        output: batch.text(),
+    });
+    let skipped = left_out.iter().map(|row| Case {
+        class: row.system.clone(),
+        name: row.scenario.clone(),
+        outcome: None,
+        output: row.why.clone().unwrap_or_default(),
+    });
+    ran.chain(skipped).collect()
 }
 
 fn run_with_progress(

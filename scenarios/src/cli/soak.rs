@@ -181,13 +181,13 @@ pub(super) fn fresh() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 
-/// Commit of the repository in which this program was built.
+/// Commit of the repository in which this program was built, or else the version of the program.
 fn commit() -> String {
     let mut git = Command::new("git");
     git.args(["-C", env!("CARGO_MANIFEST_DIR"), "rev-parse", "HEAD"]);
     let output = git.output().ok().filter(|output| output.status.success());
     let commit = output.and_then(|output| String::from_utf8(output.stdout).ok());
-    commit.map_or("unknown".to_owned(), |commit| commit.trim().to_owned())
+    commit.map_or(env!("CARGO_PKG_VERSION").to_owned(), |commit| commit.trim().to_owned())
 }
 
 /// Merges directories, and prints one line for each type of failure.

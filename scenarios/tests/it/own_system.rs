@@ -63,6 +63,30 @@ fn violation_names_a_command_and_a_page_that_work_with_odd_file_names() {
 }
 
 #[test]
+fn junit_report_agrees_with_exit_code_and_is_never_stale() {
+    let site = site(&format!("{SERVER}{CLIENT}"), "");
+    let report = || std::fs::read_to_string(site.path("results/junit.xml")).unwrap();
+    let junit = ["--junit", "results/junit.xml"];
+    site.run(&[&RUN[..], &junit].concat()).assert(1, &[]);
+    assert!(report().contains(r#"tests="1" failures="1" errors="0""#), "{}", report());
+    assert!(report().contains("no_lost_write"), "{}", report());
+
+    site.run(&[&["run", "--system", "unknown"], &junit[..]].concat()).assert(2, &[]);
+    assert!(report().contains(r#"tests="1" failures="0" errors="1""#), "{}", report());
+
+    let history = "{:process 0 :type :invoke :f :write :value 1}\n\
+                   {:process 0 :type :ok :f :write :value 1}\n";
+    site.write("a<\u{1}&.edn", history);
+    site.run(&[&["check", "a<\u{1}&.edn", "missing.edn"], &junit[..]].concat()).assert(2, &[]);
+    assert!(report().contains(r#"tests="2" failures="0" errors="1""#), "{}", report());
+    assert!(report().contains(r#"name="a&lt;\u{1}&amp;.edn""#), "{}", report());
+
+    // A forgotten file name must not cost a history.
+    site.run(&["check", "--junit", "a<\u{1}&.edn", "missing.edn"]).assert(2, &["not an XML"]);
+    assert_eq!(std::fs::read_to_string(site.path("a<\u{1}&.edn")).unwrap(), history);
+}
+
+#[test]
 fn wrong_file_is_refused_with_its_line() {
     for (text, parts) in [
         ("nodes = 0\n", &["toml:1: ", "nodes is 0"][..]),

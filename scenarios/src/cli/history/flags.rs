@@ -9,6 +9,8 @@ use checker::{
 };
 use clap::{Args, Subcommand, ValueEnum};
 
+use crate::cli::junit::Junit;
+
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// Check histories in JSON, EDN or Jepsen's log format.
@@ -22,6 +24,8 @@ pub(crate) enum Command {
         /// Print one JSON object for each history.
         #[arg(long)]
         json: bool,
+        #[command(flatten)]
+        junit: Junit,
         #[command(flatten)]
         input: Input,
     },
