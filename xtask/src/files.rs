@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use serde::de::DeserializeOwned;
 
 /// The sorted paths in a directory.
@@ -29,15 +29,25 @@ pub(crate) fn read_toml<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
     Ok(toml::from_str(&fs::read_to_string(path)?)?)
 }
 
-/// The files of the repository: those that git tracks, or would.
+/// The files of the repository: those that git tracks, or would. Without git, or in an unpacked
+/// source archive, all files except the outputs of builds and runs.
 pub(crate) fn tracked(root: &Path) -> anyhow::Result<BTreeSet<String>> {
-    let arguments = ["ls-files", "--cached", "--others", "--exclude-standard"];
     let mut list = Command::new("git");
-    let listed = list.args(arguments).current_dir(root).output();
-    let listed = listed.context("git ls-files")?;
-    ensure!(listed.status.success(), "git ls-files failed");
-    let listed = String::from_utf8(listed.stdout)?;
-    Ok(listed.lines().map(str::to_owned).collect())
+    list.args(["ls-files", "--cached", "--others", "--exclude-standard"]).current_dir(root);
+    if let Some(listed) = list.output().ok().filter(|it| it.status.success()) {
+        return Ok(String::from_utf8(listed.stdout)?.lines().map(str::to_owned).collect());
+    }
+    let (mut files, mut directories) = (BTreeSet::new(), vec![root.to_owned()]);
+    while let Some(directory) = directories.pop() {
+        for path in entries(&directory)? {
+            if !path.is_dir() {
+                files.insert(path.strip_prefix(root)?.to_string_lossy().into_owned());
+            } else if ![".git", "runs", "target"].iter().any(|name| path.ends_with(name)) {
+                directories.push(path);
+            }
+        }
+    }
+    Ok(files)
 }
 
 /// Writes a file unless it has this content.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use anyhow::Context;
 use regex::Regex;
@@ -10,44 +11,57 @@ use regex::Regex;
 /// Table of contents of the book that `cargo xtask book` builds.
 const CONTENTS: &str = "docs/SUMMARY.md";
 
-/// Lists the links that lead to no file, and the pages that the book lacks.
+/// The target of a Markdown link: its path, which may be empty, and its anchor.
+pub(crate) static LINK: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"\]\(([^)#\s]*)(?:#([^)]*))?\)").expect("the pattern is valid"));
+
+/// Lists the links to files or headings that do not exist, and the pages that the book lacks.
 ///
 /// # Errors
-/// When a document cannot be read.
-pub(crate) fn complaints(root: &Path, files: &BTreeSet<String>) -> anyhow::Result<Vec<String>> {
+/// If a document cannot be read.
+pub(crate) fn problems(root: &Path, files: &BTreeSet<String>) -> anyhow::Result<Vec<String>> {
     let documents = files.iter().filter(|file| file.ends_with(".md") && root.join(file).is_file());
-    let mut complaints = Vec::new();
-    let pages = root.join("docs").canonicalize()?;
+    let mut problems = Vec::new();
     for file in documents.clone() {
-        let text = fs::read_to_string(root.join(file)).with_context(|| file.clone())?;
-        let directory = root.join(file);
-        let directory = directory.parent().unwrap_or(root);
-        let is_page = file.starts_with("docs/");
-        for target in targets(&text)? {
-            let path = directory.join(&target);
+        let document = root.join(file);
+        let text = fs::read_to_string(&document).with_context(|| file.clone())?;
+        for (target, anchor) in targets(&text) {
+            let path =
+                if target.is_empty() { document.clone() } else { document.with_file_name(target) };
             if !path.exists() {
-                complaints.push(format!("{file}: the link to {target} leads nowhere"));
-            } else if is_page && !path.canonicalize()?.starts_with(&pages) {
-                complaints.push(format!(
-                    "{file}: the book does not have {target}; name the file without a link"
-                ));
+                problems.push(format!("{file}: the link to {target} is broken"));
+            } else if let Some(anchor) = anchor
+                && path.extension().is_some_and(|extension| extension == "md")
+                && !anchors(&fs::read_to_string(&path)?).any(|known| known == anchor)
+            {
+                problems.push(format!("{file}: no heading matches the link to {target}#{anchor}"));
             }
         }
     }
     if root.join(CONTENTS).is_file() {
-        let contents = targets(&fs::read_to_string(root.join(CONTENTS))?)?;
+        let contents = fs::read_to_string(root.join(CONTENTS))?;
+        let listed: BTreeSet<&str> = targets(&contents).into_iter().map(|it| it.0).collect();
         let pages = documents.filter_map(|file| file.strip_prefix("docs/"));
-        let missing = pages.filter(|page| *page != "SUMMARY.md" && !contents.contains(*page));
-        complaints.extend(missing.map(|page| format!("{CONTENTS} lacks {page}")));
+        let missing = pages.filter(|page| *page != "SUMMARY.md" && !listed.contains(page));
+        problems.extend(missing.map(|page| format!("{CONTENTS} lacks {page}")));
     }
-    Ok(complaints)
+    Ok(problems)
 }
 
-/// The files to which a text links.
-fn targets(text: &str) -> anyhow::Result<BTreeSet<String>> {
-    let link = Regex::new(r"\]\(([^)#\s]+)(#[^)]*)?\)")?;
-    let links = link.captures_iter(text).map(|found| found[1].to_owned());
-    Ok(links.filter(|target| !target.contains(':')).collect())
+/// The paths and anchors to which a text links, without URLs.
+fn targets(text: &str) -> BTreeSet<(&str, Option<&str>)> {
+    let links = LINK.captures_iter(text);
+    let links = links.filter_map(|link| Some((link.get(1)?.as_str(), link.get(2))));
+    let links = links.map(|(path, anchor)| (path, anchor.map(|it| it.as_str())));
+    links.filter(|(path, _)| !path.contains(':')).collect()
+}
+
+/// The anchors of a text's headings, as mdBook and GitHub derive them.
+fn anchors(text: &str) -> impl Iterator<Item = String> {
+    text.lines().filter(|line| line.starts_with('#')).map(|heading| {
+        let title = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        title.chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_')).collect()
+    })
 }
 
 #[cfg(test)]
@@ -62,17 +76,16 @@ mod tests {
         write("docs/SUMMARY.md", "- [A](a.md)\n");
         write(
             "docs/a.md",
-            "[b](b.md#part), [c](c.md), [d](../d.toml) and [web](https://example.org)\n",
+            "[b](b.md#1-a-part), [b](b.md#gone), [c](c.md), [d](../d.toml), [e](https://example.org)\n",
         );
         write("d.toml", "");
-        write("docs/b.md", "No links.\n");
+        write("docs/b.md", "## 1. A `part`\n\n[Up](#1-a-part)\n");
         let files = ["docs/SUMMARY.md", "docs/a.md", "docs/b.md"].map(str::to_owned);
-        let found = complaints(root.path(), &files.into_iter().collect()).unwrap();
         assert_eq!(
-            found,
+            problems(root.path(), &files.into_iter().collect()).unwrap(),
             [
-                "docs/a.md: the book does not have ../d.toml; name the file without a link",
-                "docs/a.md: the link to c.md leads nowhere",
+                "docs/a.md: no heading matches the link to b.md#gone",
+                "docs/a.md: the link to c.md is broken",
                 "docs/SUMMARY.md lacks b.md"
             ]
         );

@@ -1,8 +1,9 @@
-//! The project's own commands: `cargo xtask test` for daily use, and `cargo xtask ci` for all of
-//! CI.
+//! Development tasks: tests, CI, planted bugs, labs, the book and the release archive.
 
+mod book;
 mod bugs;
 mod cutter;
+mod dist;
 mod files;
 mod lab;
 mod links;
@@ -23,7 +24,7 @@ use clap::{Parser, Subcommand, ValueEnum};
 use crate::steps::{captured, cargo, in_parallel, root, simulated, step, timed, with_low_priority};
 
 #[derive(Parser)]
-#[command(about = "The project's own commands.")]
+#[command(about = "Development tasks of Splitbrain.")]
 struct Cli {
     #[command(subcommand)]
     task: Task,
@@ -31,16 +32,16 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Run the tests that find most mistakes within minutes.
+    /// Run the tests; by default the short size, which takes minutes.
     Test {
         /// Run the long size: also ZooKeeper, RocksDB, containers, the models, planted bugs and
         /// labs.
         #[arg(long)]
         all: bool,
     },
-    /// Run all of CI: format, lints as errors, every test, documentation.
+    /// Run what CI runs: format, lints, API documentation and the long size of the tests.
     Ci,
-    /// Check the repository's own rules.
+    /// Check file headers, file sizes, line widths and links.
     Tidy,
     /// List the planted bugs, or run the simulator or the model with one of them.
     ///
@@ -55,7 +56,7 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Search for the planted bugs, and print what finds each.
+    /// Run each planted bug, and print which check detects it.
     Score {
         /// Search only for these.
         bugs: Vec<String>,
@@ -63,17 +64,17 @@ enum Task {
         #[arg(long, default_value_t = 3)]
         seeds: u64,
     },
-    /// Run the simulator with new seeds, as `cargo soak`.
-    Soak {
-        /// Pass these arguments on.
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<String>,
-    },
-    /// Learn on the store itself: write one of its functions, and see what breaks.
+    /// Start, test or grade a lab of the course.
     #[command(subcommand)]
     Lab(lab::Command),
-    /// Build the book: `docs/` as a web site in `target/book` (needs mdbook).
-    Book,
+    /// Build `docs/` as a web site in `target/book` (needs mdbook).
+    Book {
+        /// Point links to source files at this URL [default: the files of this clone]
+        #[arg(long, value_name = "URL")]
+        source_url: Option<String>,
+    },
+    /// Build the release archive in `target/dist`: both programs, completions and the licence.
+    Dist,
     /// Benchmark the store against others.
     #[command(subcommand)]
     Bench(Bench),
@@ -90,7 +91,7 @@ enum Program {
 
 #[derive(Subcommand)]
 enum Bench {
-    /// Compare three Splitbrain nodes with three etcd members (Debian: etcd-server).
+    /// Compare the store with etcd and Redis (Debian: etcd-server, redis-server).
     Compare {
         /// Pass these options on; `cargo run --release -p bench -- --help` lists them.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -120,13 +121,9 @@ fn run(task: Task) -> anyhow::Result<ExitCode> {
             run_with_bug(&name, program, &arguments)
         }
         Task::Score { bugs, seeds } => score::score(&root(), &bugs, seeds),
-        Task::Soak { arguments } => {
-            let mut soak = cargo(&["soak"]);
-            soak.args(arguments);
-            step("soak", soak)
-        }
         Task::Lab(command) => lab::run(command),
-        Task::Book => book(),
+        Task::Book { source_url } => book::build(&root(), source_url.as_deref()),
+        Task::Dist => dist::build(&root()),
         Task::Bench(Bench::Compare { options }) => bench_compare(&options),
     }?;
     Ok(ExitCode::SUCCESS)
@@ -155,17 +152,6 @@ fn run_with_bug(name: &str, program: Program, arguments: &[String]) -> anyhow::R
     run.args(arguments).env("BUG", name);
     let status = run.status().context("cannot start the program")?;
     std::process::exit(status.code().unwrap_or(1));
-}
-
-fn book() -> anyhow::Result<()> {
-    if Command::new("mdbook").arg("--version").output().is_err() {
-        bail!("mdbook is not installed; run `cargo install mdbook`");
-    }
-    let mut build = Command::new("mdbook");
-    build.args(["build", "docs"]).current_dir(root());
-    step("book", build)?;
-    println!("{}", root().join("target/book/index.html").display());
-    Ok(())
 }
 
 /// Builds the store and the benchmark in release mode, and runs the benchmark on the disk of the

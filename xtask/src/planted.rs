@@ -150,8 +150,6 @@ pub fn bug(number: usize) -> bool {{
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
-
     use super::*;
 
     fn repository() -> tempfile::TempDir {
@@ -161,8 +159,6 @@ mod tests {
         fs::write(root.path().join("kv/core/src/lib.rs"), source).unwrap();
         let manifest = "[workspace.package]\nversion = \"1.2.3\"\n";
         fs::write(root.path().join("Cargo.toml"), manifest).unwrap();
-        let init = Command::new("git").args(["init", "-q"]).current_dir(&root).status();
-        assert!(init.unwrap().success());
         root
     }
 

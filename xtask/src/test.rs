@@ -9,9 +9,11 @@
 //! only, and `#[ignore = "needs TOOL"]` where the machine has that tool (`test/tools.rs`). A test
 //! may be both: `"long, needs ZooKeeper"`.
 
+mod pages;
 mod tally;
 pub(crate) mod tools;
 
+use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -30,8 +32,7 @@ const SIMULATED_ONLY: [&str; 2] = ["model", "sim"];
 pub(crate) fn run(is_long: bool) -> ExitCode {
     let run = Run { is_long, tally: Mutex::default() };
     run.step("tidy", || tidy::check(&root()));
-    let ended =
-        in_parallel(|| run.normal(), || if is_long { run.planted() } else { run.simulated() });
+    let ended = if is_long { run.long() } else { in_parallel(|| run.normal(), || run.simulated()) };
     let mut tally = run.tally();
     if let Err(error) = ended {
         tally.failed.push("build".to_owned());
@@ -51,6 +52,36 @@ struct Run {
 }
 
 impl Run {
+    fn long(&self) -> anyhow::Result<()> {
+        let copy = lab::plant(&root())?;
+        let programs = Programs::planted(&root(), &copy);
+        in_parallel(
+            || self.normal().and_then(|()| self.pages(&programs)),
+            || self.planted(&copy, &programs),
+        )
+    }
+
+    /// Runs the commands of the README and the tutorials. No planted bug is enabled.
+    fn pages(&self, simulated: &Programs) -> anyhow::Result<()> {
+        let xtask = std::env::current_exe()?;
+        let programs = [
+            ("splitbrain", xtask.with_file_name("splitbrain")),
+            ("kv", xtask.with_file_name("kv")),
+            ("xtask", xtask.with_file_name("xtask")),
+            ("sim", simulated.build("sim", "bin")?),
+            ("model", simulated.build("model", "bin")?),
+        ];
+        'pages: for (page, tools) in pages::PAGES {
+            for tool in tools {
+                if !self.has(tool, page)? {
+                    continue 'pages;
+                }
+            }
+            self.step(page, || pages::run(&root(), page, &programs));
+        }
+        Ok(())
+    }
+
     fn normal(&self) -> anyhow::Result<()> {
         let with_rocksdb = self.is_long && self.has("RocksDB", "tests of the engine")?;
         let test = |arguments: &[&str]| {
@@ -86,16 +117,13 @@ impl Run {
         Ok(())
     }
 
-    fn planted(&self) -> anyhow::Result<()> {
-        let root = root();
-        let copy = lab::plant(&root)?;
-        let mut test = simulated(&copy, "test", &["--no-run", "--features", "model/planted"]);
+    fn planted(&self, copy: &Path, programs: &Programs) -> anyhow::Result<()> {
+        let mut test = simulated(copy, "test", &["--no-run", "--features", "model/planted"]);
         test.args(["--test", "it", "--test", "planted"]);
         test.args(PACKAGES.iter().flat_map(|package| ["-p", package]));
         let mut tests = timed("build, simulated", || build(with_low_priority(&test)))?;
         // The normal build runs those of the other packages. Only the labs need them here.
         tests.retain(|it| SIMULATED_ONLY.contains(&&*it.package));
-        let programs = Programs::planted(&root, &copy);
         let run_tests = || {
             tests.iter().for_each(|program| self.test(program, true));
             Ok(())
@@ -103,7 +131,7 @@ impl Run {
         // Many of the tests use one core. These steps use what they leave.
         in_parallel(run_tests, || {
             self.step("labs", lab::check_sample);
-            self.step("planted bugs", || score::check(&root, &programs));
+            self.step("planted bugs", || score::check(&root(), programs));
             // It succeeds if it visits every state, every property holds, and every milestone is
             // reached.
             self.step("the model within the quick bounds", || {

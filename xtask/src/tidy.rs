@@ -20,7 +20,7 @@ const WIDTH: usize = 100;
 /// Lists the places that break a rule.
 pub(crate) fn check(root: &Path) -> anyhow::Result<()> {
     let files = tracked(root)?;
-    let mut complaints = links::complaints(root, &files)?;
+    let mut problems = links::problems(root, &files)?;
     for file in files {
         let path = root.join(&file);
         let is_rust = file.ends_with(".rs");
@@ -29,14 +29,14 @@ pub(crate) fn check(root: &Path) -> anyhow::Result<()> {
         }
         let text = fs::read_to_string(&path).with_context(|| file.clone())?;
         if is_rust {
-            complaints.extend(complaints_about(Path::new(&file), &text));
+            problems.extend(problems_about(Path::new(&file), &text));
         }
         let wide = wide_lines(&text, if is_rust { "//" } else { "" });
-        complaints
+        problems
             .extend(wide.map(|line| format!("{file}:{line}: wrap the text at {WIDTH} columns")));
     }
-    let list = complaints.join("\n  ");
-    ensure!(list.is_empty(), "the repository's rules are broken:\n  {list}");
+    let list = problems.join("\n  ");
+    ensure!(list.is_empty(), "tidy found these problems:\n  {list}");
     Ok(())
 }
 
@@ -56,40 +56,40 @@ fn wide_lines<'t>(text: &'t str, marker: &'t str) -> impl Iterator<Item = usize>
     })
 }
 
-fn complaints_about(name: &Path, text: &str) -> Vec<String> {
-    let mut complaints = Vec::new();
-    let mut complain = |line: usize, what: &str| {
-        complaints.push(format!("{}:{line}: {what}", name.display()));
+fn problems_about(name: &Path, text: &str) -> Vec<String> {
+    let mut problems = Vec::new();
+    let mut report = |line: usize, what: &str| {
+        problems.push(format!("{}:{line}: {what}", name.display()));
     };
     if !text.trim_start().starts_with("//!") && !text.starts_with("#!") {
-        complain(1, "begin the file with `//!` and its purpose");
+        report(1, "begin the file with `//!` and its purpose");
     }
     let lines = text.lines().count();
     if lines > LINES_MAX {
-        complain(lines, "the file has more than 800 lines; split it");
+        report(lines, "the file has more than 800 lines; split it");
     }
     if name.ends_with("mod.rs") || name.ends_with("util.rs") || name.ends_with("common.rs") {
-        complain(1, "name the file after its content");
+        report(1, "name the file after its content");
     }
     let in_core = name.starts_with("kv/core/src");
     let in_kv = name.starts_with("kv/src");
     for (index, line) in text.lines().enumerate() {
         // The patterns are concatenated here, so that this file does not match itself.
         if line.contains(concat!("TO", "DO")) && !line.contains('#') {
-            complain(index + 1, "add the number of the issue");
+            report(index + 1, "add the number of the issue");
         }
         if in_kv && line.contains(concat!("cfg(", "madsim)")) {
-            complain(index + 1, "`kv` must not depend on the simulator");
+            report(index + 1, "`kv` must not depend on the simulator");
         }
         let outside = ["std::net", "std::fs", "std::time", "std::thread", "HashMap", "HashSet"];
         if in_core && outside.iter().any(|needle| line.contains(needle)) {
-            complain(
+            report(
                 index + 1,
                 "the core must not use sockets, files, clocks, threads or random order",
             );
         }
     }
-    complaints
+    problems
 }
 
 #[cfg(test)]
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn each_rule_can_be_broken() {
-        let about = |name: &str, text: &str| complaints_about(Path::new(name), text).len();
+        let about = |name: &str, text: &str| problems_about(Path::new(name), text).len();
         assert_eq!(about("kv/src/a.rs", "//! Fine.\n"), 0);
         assert_eq!(about("kv/src/a.rs", "fn no_header() {}\n"), 1);
         assert_eq!(about("kv/src/util.rs", "//! x\n"), 1);

@@ -283,8 +283,8 @@ fn a_soak_that_is_told_to_stop_sums_up() {
         while code == 1 && !out.path().join("found").exists() {
             std::thread::yield_now();
         }
-        let mut kill = Command::new("kill");
-        let sent = kill.arg(signal).arg(soak.id().to_string()).status();
+        let kill = format!("kill {signal} {}", soak.id());
+        let sent = Command::new("sh").args(["-c", &kill]).status();
         assert!(sent.unwrap().success());
         let mut rest = String::new();
         printed.read_to_string(&mut rest).unwrap();

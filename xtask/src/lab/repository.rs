@@ -239,6 +239,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs git"]
     fn lab_starts_from_the_complete_product() {
         let directory = repository();
         let root = directory.path();
@@ -253,6 +254,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs git"]
     fn start_never_loses_work() {
         let directory = repository();
         let root = directory.path();

@@ -15,7 +15,7 @@ struct Tool {
     packages: Option<&'static str>,
 }
 
-const TOOLS: [Tool; 13] = [
+const TOOLS: [Tool; 14] = [
     Tool {
         // With virtual time inside it.
         name: "bubblewrap",
@@ -25,6 +25,7 @@ const TOOLS: [Tool; 13] = [
     },
     Tool { name: "Chromium", probe: "test -x /usr/bin/chromium", packages: Some("chromium") },
     Tool { name: "Docker", probe: "docker info", packages: None },
+    Tool { name: "git", probe: "command -v git", packages: Some("git") },
     Tool {
         name: "RocksDB",
         probe: "test -f /usr/include/rocksdb/c.h",

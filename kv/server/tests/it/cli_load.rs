@@ -208,8 +208,8 @@ fn ctrl_c_sums_up_what_was_done_so_far() {
         assert_eq!(load.try_wait().unwrap(), None, "it ended by itself");
         std::thread::yield_now();
     }
-    let id = load.id().to_string();
-    let sent = Command::new("kill").args(["-INT", &id]).status().unwrap();
+    let kill = format!("kill -INT {}", load.id());
+    let sent = Command::new("sh").args(["-c", &kill]).status().unwrap();
     assert!(sent.success());
     let output = load.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(0));

@@ -1,0 +1,79 @@
+//! Builds the release archive for this machine's platform.
+//!
+//! ```text
+//! splitbrain-VERSION-TARGET/
+//!   bin/            splitbrain, kv
+//!   completions/    for bash, fish and zsh
+//!   examples/       nodes, and a system file with its client
+//!   kv.example.toml, LICENSE, CHANGELOG.md
+//! ```
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Context;
+
+use crate::files::{tracked, update};
+use crate::steps::{captured, cargo, step};
+
+const PROGRAMS: [&str; 2] = ["splitbrain", "kv"];
+const FILES: [&str; 3] = ["LICENSE", "CHANGELOG.md", "kv/server/kv.example.toml"];
+
+/// Writes the archive and its SHA-256 checksum to `target/dist`, and prints the archive's path.
+///
+/// # Errors
+/// If the build fails, or `strip`, `tar` or `sha256sum` is missing.
+pub(crate) fn build(root: &Path) -> anyhow::Result<()> {
+    let target = root.join("target");
+    let mut build = cargo(&["build", "--locked", "--release", "--target-dir"]);
+    build.arg(&target).args(PROGRAMS.iter().flat_map(|program| ["--bin", program]));
+    // The default features, named so that the libraries of `cargo kv` are reused.
+    build.args(["--no-default-features", "--features", "kv-server/jemalloc"]);
+    step("build", build)?;
+
+    let cargo_version = captured(&mut cargo(&["-vV"]))?;
+    let platform = cargo_version.lines().find_map(|line| line.strip_prefix("host: "));
+    let platform = platform.context("`cargo -vV` does not name the host")?;
+    let name = format!("splitbrain-{}-{platform}", env!("CARGO_PKG_VERSION"));
+    let staging = tempfile::tempdir()?;
+    fill(&staging.path().join(&name), root, &target.join("release"))?;
+
+    let (dist, archive) = (target.join("dist"), format!("{name}.tar.gz"));
+    fs::create_dir_all(&dist)?;
+    let mut tar = Command::new("tar");
+    tar.args(["--owner=0", "--group=0", "--sort=name", "-czf"]).arg(dist.join(&archive));
+    captured(tar.arg(&name).current_dir(staging.path()))?;
+    let checksum = captured(Command::new("sha256sum").arg(&archive).current_dir(&dist))?;
+    update(&dist.join(format!("{archive}.sha256")), checksum.as_bytes())?;
+    println!("{}", dist.join(archive).display());
+    Ok(())
+}
+
+/// Writes the content of the archive to a directory. `built` has the programs.
+fn fill(directory: &Path, root: &Path, built: &Path) -> anyhow::Result<()> {
+    fs::create_dir_all(directory.join("bin"))?;
+    for name in PROGRAMS {
+        let program = directory.join("bin").join(name);
+        captured(Command::new("strip").arg("-o").arg(&program).arg(built.join(name)))?;
+        for (shell, file) in [
+            ("bash", format!("{name}.bash")),
+            ("fish", format!("{name}.fish")),
+            ("zsh", format!("_{name}")),
+        ] {
+            let script = captured(Command::new(&program).args(["completions", shell]))?;
+            update(&directory.join("completions").join(file), script.as_bytes())?;
+        }
+    }
+    let copy = |from: &str, to: &str| -> anyhow::Result<()> {
+        let to = directory.join(to);
+        fs::create_dir_all(to.parent().unwrap_or(directory))?;
+        fs::copy(root.join(from), to).map(drop).with_context(|| format!("cannot copy {from}"))
+    };
+    for file in FILES {
+        copy(file, file.rsplit('/').next().unwrap_or(file))?;
+    }
+    let mut examples = tracked(root)?;
+    examples.retain(|file| file.starts_with("examples/") && !file.ends_with(".rs"));
+    examples.iter().try_for_each(|file| copy(file, file))
+}

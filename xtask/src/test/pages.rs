@@ -1,0 +1,113 @@
+//! Runs the commands of the README and the tutorials, as a reader would type them.
+//!
+//! The `sh` blocks of a page run in order, in one shell, in a fresh copy of the repository. Every
+//! command must succeed, unless it ends with the comment `# exits with 1` or `# may exit with 1`.
+//! The programs are those of the test builds, so `cargo sim` and `cargo model` compile nothing, and
+//! `cargo install` only checks its path. `cargo lab` and `cargo xtask` only parse their arguments:
+//! other steps of the test command run the labs.
+//!
+//! `docs/your-node.md` has a test of its own in `scenarios/tests/it/nodes.rs`, because its reader
+//! edits a program between the commands.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+
+use crate::files::copy_tree;
+use crate::steps::captured;
+
+/// The pages, each with the tools that it needs (`tools.rs`).
+pub(super) const PAGES: [(&str, &[&str]); 5] = [
+    ("README.md", &["servers", "virtual time"]),
+    ("docs/store.md", &[]),
+    ("docs/tour.md", &[]),
+    ("docs/ci.md", &["servers", "virtual time"]),
+    ("docs/your-system.md", &["servers"]),
+];
+
+const PRELUDE: &str = r#"
+trap 'kill $(jobs -p) 2> /dev/null' EXIT
+cargo() {
+    case $1 in
+        sim | model) "$@" ;;
+        install) test -f "${!#}/Cargo.toml" ;;
+        xtask) "$@" --help ;;
+        *) xtask "$@" --help ;;
+    esac
+}
+# The tour commits a solution, which this copy does not have.
+git() { :; }
+expect() {
+    code=$?
+    case " $1 " in *" $code "*) ;; *) echo "line $2 exited with $code" >&2; exit 1 ;; esac
+}
+"#;
+
+/// Runs the commands of a page. `programs` are put on the `PATH`, by name.
+///
+/// # Errors
+/// Names the line of the first command that fails, and has the output up to it.
+pub(super) fn run(root: &Path, page: &str, programs: &[(&str, PathBuf)]) -> anyhow::Result<()> {
+    let script = script(&fs::read_to_string(root.join(page))?);
+    ensure!(!script.is_empty(), "{page} has no `sh` block");
+    let home = tempfile::tempdir()?;
+    let (clone, bin) = (home.path().join("splitbrain"), home.path().join("bin"));
+    copy_tree(root, &clone, &BTreeMap::new(), &|_| false)?;
+    fs::create_dir(&bin)?;
+    programs.iter().try_for_each(|(name, path)| symlink(path, bin.join(name)))?;
+    let path = std::env::var("PATH").context("PATH is not set")?;
+    captured(shell(&script).current_dir(clone).env("PATH", format!("{}:{path}", bin.display())))
+        .map(drop)
+}
+
+fn shell(script: &str) -> Command {
+    let mut shell = Command::new("timeout");
+    shell.args(["20m", "bash", "-c", &format!("{PRELUDE}{script}")]).env_remove("BUG");
+    shell
+}
+
+/// The commands of a page, each followed by the check of its exit code.
+fn script(page: &str) -> String {
+    let (mut script, mut in_block, mut in_here_document) = (String::new(), false, false);
+    for (number, line) in (1..).zip(page.lines()) {
+        if line.starts_with("```") {
+            in_block = line == "```sh";
+        } else if in_block {
+            script += line;
+            script.push('\n');
+            in_here_document = line.ends_with("<<'EOF'") || (in_here_document && line != "EOF");
+            let is_command = !line.is_empty() && !line.starts_with('#');
+            if is_command && !in_here_document && !line.ends_with('\\') {
+                let codes = match line.rsplit_once("# ").map(|(_, comment)| comment) {
+                    Some("exits with 1") => "1",
+                    Some("may exit with 1") => "0 1 3", // A real run may also be undecided.
+                    _ => "0",
+                };
+                let _ = writeln!(script, "expect '{codes}' {number}");
+            }
+        }
+    }
+    script
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn page_fails_at_the_first_unexpected_exit_code() {
+        let run = |block: &str| {
+            let page = format!("```text\nfalse\n```\n```sh\n{block}\n```\nfalse\n");
+            captured(&mut shell(&script(&page))).map_err(|error| error.to_string())
+        };
+        let passes = "cat <<'EOF'\na\nEOF\nfalse \\\n  x # exits with 1\ntrue # may exit with 1";
+        assert_eq!(run(passes).unwrap(), "a\n");
+        assert!(run("true\nfalse && true\ntrue").unwrap_err().contains("line 6 exited with 1"));
+        assert!(run("true # exits with 1").unwrap_err().contains("line 5 exited with 0"));
+    }
+}
