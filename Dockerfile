@@ -1,18 +1,18 @@
-# The program `kv` on Debian, with RocksDB, for nobody in particular and as nobody in particular.
+# Images of the store and of the simulator. Both run as an unprivileged user.
 #
-#   docker build -t splitbrain/kv .
+#   docker build -t splitbrain/kv .                    the program `kv`, with RocksDB
+#   docker build --target soak -t splitbrain/soak .    the simulator, for soaks (docs/soak.md)
 #
-# The order of the stages matters. The builder of Docker 20.10 goes through them from the top up to
-# the one that is asked for, so `--target prebuilt` neither needs the image with the compiler nor
-# runs it. docker/offline-images.sh lives on that.
+# The order of the stages matters. Docker's classic builder runs every stage above the target, so
+# `--target prebuilt` needs no image with a compiler. docker/offline-images.sh relies on that.
 
-# Where there is no registry, these name images that are there already.
+# Without a registry, set these to local images.
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 ARG BUILD_IMAGE=rust:1.95-bookworm
 
-# What the program runs in.
+# The runtime environment of `kv`.
 FROM ${RUNTIME_IMAGE} AS base
-# An image made offline brings the library: there, nothing may be asked of the network.
+# An offline image already has the library, and cannot reach a mirror.
 RUN set -eu; \
     if ! ldconfig -p | grep -q librocksdb.so.7.8; then \
         apt-get update; \
@@ -25,32 +25,48 @@ RUN set -eu; \
 COPY docker/kv-ready /usr/local/bin/
 USER kv
 WORKDIR /data
-# gRPC and HTTP, as docker-compose.yml has them for its first node.
+# gRPC and HTTP, with the ports of the first node in docker-compose.yml.
 EXPOSE 7001 8001
-# A node that gets it hands its writers' roles over first; give it more than ten seconds.
+# On SIGTERM a writer first steps down. Allow a grace period of more than ten seconds.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["kv"]
 CMD ["--help"]
 
-# The program as it was built on the host. Where this stage is not asked for, the directory is
-# empty.
+# `kv` as built on the host. The directory is empty unless this stage is the target.
 FROM base AS prebuilt
 ARG PREBUILT=docker/bin/
 COPY ${PREBUILT} /usr/local/bin/
 
-# The program, built here.
-FROM ${BUILD_IMAGE} AS build
+FROM ${BUILD_IMAGE} AS source
+WORKDIR /source
+COPY . .
+
+FROM source AS build-kv
 RUN set -eu; \
     apt-get update; \
     apt-get install -y --no-install-recommends clang g++ libclang-dev librocksdb-dev; \
     rm -rf /var/lib/apt/lists/*
-WORKDIR /source
-COPY . .
-# Debian's RocksDB: the crate's own takes a quarter of an hour to compile (kv/Cargo.toml).
+# Debian's RocksDB: the copy in the crate takes a quarter of an hour to compile (kv/Cargo.toml).
 RUN set -eu; \
     ROCKSDB_LIB_DIR="/usr/lib/$(gcc -print-multiarch)" ROCKSDB_INCLUDE_DIR=/usr/include \
         cargo build --locked --release -p kv-server --features rocksdb; \
     strip -o /kv target/release/kv
 
 FROM base AS kv
-COPY --from=build /kv /usr/local/bin/kv
+COPY --from=build-kv /kv /usr/local/bin/kv
+
+FROM source AS build-sim
+RUN set -eu; \
+    cargo sim --version; \
+    strip -o /sim target/sim/sim/sim
+
+FROM ${RUNTIME_IMAGE} AS soak
+RUN install -d -o 10001 -g 10001 /found
+COPY --from=build-sim /sim /usr/local/bin/sim
+USER 10001:10001
+WORKDIR /found
+ENTRYPOINT ["sim"]
+CMD ["soak"]
+
+# The default target.
+FROM kv
