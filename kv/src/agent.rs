@@ -86,7 +86,7 @@ pub enum Command {
 /// Messages of the agent to the driver.
 #[derive(Debug)]
 pub enum AgentEvent {
-    /// The disk may lack data that the node had synced (R18). The node registers after the driver
+    /// The disk may lack data that the node had synced (R40). The node registers after the driver
     /// has marked the log and replied.
     DataLost(oneshot::Sender<()>),
     /// An operator has accepted the loss of the data that the disk lacks.

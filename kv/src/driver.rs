@@ -355,7 +355,7 @@ impl Driver {
         self.step(Input::Synced(count))
     }
 
-    /// Closes the links to members whose disks were replaced, and opens new ones (R18). Even with
+    /// Closes the links to members whose disks were replaced, and opens new ones (R40). Even with
     /// an unchanged host name, an open connection may lead to the earlier machine.
     fn reconnect_replaced(&self, record: &ShardRecord, cluster: &ClusterMap) {
         let replaced = record.replaced_since(self.replica.observed().map(|seen| &seen.record));

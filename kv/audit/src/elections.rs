@@ -132,7 +132,7 @@ impl Elections {
     }
 
     /// E sealed voters have logs that do not end above that of the new writer. Or it is the last
-    /// writer, and disks are being repaired (R18).
+    /// writer, and disks are being repaired (R42).
     fn check_published(
         &self,
         step: &Step<'_>,
@@ -147,7 +147,7 @@ impl Elections {
             "{process} publishes {node} in a session that it knows to have ended"
         );
         require!(
-            18,
+            42,
             new.last_writer == Some(node),
             "{process} publishes {node}, and leaves another node as the last writer in the record"
         );

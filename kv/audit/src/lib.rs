@@ -28,7 +28,7 @@
 //! | `commits.rs` | commits, and the outcomes of writes (R6, R7, R10, R17) |
 //! | `elections.rs` | changes of the shard record and of the role (R11, R12, R14, R17) |
 //! | `reads.rs` | reads at the writer (R15, R16) |
-//! | `repair.rs` | members whose disks have lost data (R18) |
+//! | `repair.rs` | members whose disks have lost data (R41) |
 //! | `slots.rs` | the states of slots (R23, R26) |
 //!
 //! A rule here holds for every correct implementation of the protocol. None depends on time, on the

@@ -1,5 +1,5 @@
 //! A member whose disk may have lost data does not vote until it holds the writer's log again, and
-//! the writer no longer counts what the disk has lost (R18).
+//! the writer no longer counts what the disk has lost (R41).
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ impl Repair {
         match effect {
             Effect::Send { to, message } => match message.body {
                 Body::Confirmed { .. } | Body::Sealed { .. } | Body::Seal => require!(
-                    18,
+                    41,
                     !replica.is_repairing(),
                     "{process} votes in {} while it repairs its disk",
                     message.epoch
@@ -50,7 +50,7 @@ impl Repair {
                     check_not_counted(step, *to, Offset(1))?;
                     let committed = replica.committed();
                     require!(
-                        18,
+                        41,
                         end >= committed,
                         "{process} lets the repair of {to} end at {end}, below its commit offset"
                     );
@@ -70,7 +70,7 @@ impl Repair {
                     self.targets.get(&epoch).filter(|end| **end <= replica.synced().offset);
                 let held = target.and_then(|end| replica.log().version_at(*end));
                 require!(
-                    18,
+                    41,
                     held.is_some_and(|version| logs.has(epoch, version)),
                     "{process} finishes its repair before it has reached a target offset of {epoch}"
                 );
@@ -86,7 +86,7 @@ fn check_not_counted(step: &Step<'_>, follower: NodeId, lacked: Offset) -> Check
     let progress = step.replica.followers_known().find(|(node, ..)| *node == follower);
     let counted = progress.map_or(Offset::ZERO, |(_, matched, _)| matched);
     require!(
-        18,
+        41,
         counted < lacked,
         "{} still counts the entries up to {counted} for {follower}, which has lost data",
         step.process

@@ -76,7 +76,7 @@ pub enum Body {
         round: u64,
     },
     /// Repairing member to writer or elector: the disk has lost synced data, so earlier replies of
-    /// this member no longer count (R18).
+    /// this member no longer count (R41).
     RepairRequest {
         /// The session of the repairing member. It identifies the incarnation that reports the
         /// loss.

@@ -21,7 +21,7 @@ pub struct ShardRecord {
     /// be.
     pub released_by: Option<NodeId>,
     /// The node that was published last as the writer. Its disk has everything that is committed
-    /// (R6), even after the node has lost the role (R18).
+    /// (R6), even after the node has lost the role (R42).
     pub last_writer: Option<NodeId>,
     /// The voting members (R18).
     pub voters: BTreeSet<NodeId>,
@@ -34,12 +34,12 @@ pub struct ShardRecord {
     pub slots: Vec<OwnedSlots>,
     /// The fencing mode.
     pub fencing: Fencing,
-    /// The members that an operator has requested. The writer brings them into effect (R18).
+    /// The members that an operator has requested. The writer brings them into effect (R39).
     pub requested: Option<Membership>,
     /// The migrations that take slots from the shard, or bring some (R24).
     pub migrations: Vec<Migration>,
     /// The members whose disks were replaced, with the id of the present disk of each. The process
-    /// on the earlier disk may still run, and must get no messages of later epochs (R18).
+    /// on the earlier disk may still run, and must get no messages of later epochs (R40).
     pub replaced_disks: BTreeMap<NodeId, u64>,
     /// The epoch in which an operator last accepted a loss of data; zero if none has. What the log
     /// says about earlier ownerships of slots no longer counts (R35).
@@ -157,7 +157,7 @@ impl ShardRecord {
         replaced.map(|(node, _)| *node).collect()
     }
 
-    /// Whether a node is a member: a voter, or a node that copies the log to become one (R18).
+    /// Whether a node is a member: a voter, or a node that copies the log to become one (R39).
     #[must_use]
     pub fn has_member(&self, node: NodeId) -> bool {
         let is_joining = |requested: &Membership| requested.voters.contains(&node);

@@ -14,9 +14,9 @@
 //! | `rollback.rs` | writes that do not reach Q voters (R9, R10) |
 //! | `read.rs` | reads (R16) |
 //! | `compare.rs` | conditional writes (R37) |
-//! | `membership.rs` | changes of the voters (R18) |
+//! | `membership.rs` | changes of the voters (R39) |
 //! | `migration.rs` | migrations of slots between shards (R23 to R29) |
-//! | `catch_up.rs` | snapshots, and repair of disks that have lost data (R18, R22) |
+//! | `catch_up.rs` | snapshots, and repair of disks that have lost data (R22, R41) |
 //! | `fencing.rs` | the differences between the two protocols |
 //! | `accessors.rs` | the state that drivers and tests may read |
 //! | `reduction.rs`, `symmetry.rs` | equivalent states, for the model checker |
@@ -120,7 +120,7 @@ struct Member {
     ended: BTreeMap<NodeId, SessionId>,
     /// The conditional set of the record that is in flight.
     proposal: Option<Proposal>,
-    /// R18: new voters that were proposed on a revision of the record. They may have taken effect
+    /// R39: new voters that were proposed on a revision of the record. They may have taken effect
     /// until a newer revision is read.
     unresolved: Option<(u64, ShardRecord)>,
     /// R3: messages of lower epochs are refused. Stays zero under `Fencing::None`.
@@ -285,7 +285,7 @@ impl Replica {
             return;
         }
         if matches!(body, Body::Seal) && !self.member.is_voter(self.member.id) {
-            return; // R18: a joining member does not count.
+            return; // R39: a joining member does not count.
         }
         let epoch_max = self.member.record_epoch().0 + EPOCHS_AHEAD_MAX;
         if epoch.0 > epoch_max && self.member.fencing.has_promises() {

@@ -36,10 +36,10 @@ pub enum Input {
     /// A timer that was set has fired.
     Timer(Timer),
     /// The disk may have lost entries or promises that it had synced: it was replaced, or is an
-    /// older copy (R18). This input comes before the `Session` in which the node takes part again.
+    /// older copy (R40). This input comes before the `Session` in which the node takes part again.
     DataLost,
     /// An operator has accepted the loss of the missing data. The member counts again with the data
-    /// that it holds (R18).
+    /// that it holds (R42).
     LossAccepted,
     /// The session with the coordination service: a new one, once the node is registered under it,
     /// or `None` after the last one has expired.

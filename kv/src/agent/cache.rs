@@ -334,7 +334,7 @@ impl Content {
         };
         let known = self.records.shards.get(&shard);
         self.went_back |= known.is_some_and(|known| (record.epoch, revision) < known.position());
-        // R18: the known address may be that of the process on the earlier disk.
+        // R40: the known address may be that of the process on the earlier disk.
         for node in record.replaced_since(known.map(|it| &it.record)) {
             self.nodes.remove(&node);
             self.last_known.remove(&node);

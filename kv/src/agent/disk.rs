@@ -1,4 +1,4 @@
-//! Checks whether the disk that a node starts on holds all data that the node had synced (R18: a
+//! Checks whether the disk that a node starts on holds all data that the node had synced (R40: a
 //! member is its disk).
 //!
 //! A replaced disk and a directory restored from a backup look healthy. So the coordination service

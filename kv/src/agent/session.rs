@@ -421,7 +421,7 @@ impl<'a> SessionLoop<'a> {
         if failed {
             self.refresh_at = now + self.session.timeout() / RETRIES_PER_TIMEOUT;
         }
-        // The driver needs the addresses before the record (R18).
+        // The driver needs the addresses before the record (R40).
         let cluster = self.cache.cluster();
         self.channels.cluster.send_if_modified(|map| {
             let differs = *map != cluster;

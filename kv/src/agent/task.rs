@@ -331,7 +331,7 @@ impl Opening<'_> {
             let first = *attempts.lease_writes.entry(owner).or_insert(writes);
             if writes >= first + LEASE_WRITES_OF_LIVE_PROCESS {
                 // This disk is a copy. The other process may sync writes that it never records
-                // (R18).
+                // (R40).
                 self.mark_data_lost(session, attempts).await?;
             }
         }

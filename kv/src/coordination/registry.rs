@@ -4,7 +4,7 @@
 //! cluster           persistent   the cluster's id: a random number that the first node writes
 //! nodes/<id>        ephemeral    the node's RPC address; owned by the session under which the node is registered
 //! leases/<id>       ephemeral    written periodically by the node, and never read (R16)
-//! disks/<id>        persistent   the disk that the node used last, and the synced end of its log (R18); written with the lease
+//! disks/<id>        persistent   the disk that the node used last, and the synced end of its log (R40); written with the lease
 //! losses/<shard>    persistent   the data losses that operators have accepted
 //! placement         persistent   the desired state (`kv_core::placement`)
 //! outdated          persistent   exists once a node has found that the records went back in time (R34)
@@ -229,7 +229,7 @@ pub fn set_disk(node: NodeId, version: Option<u64>, record: &DiskRecord) -> Chan
     write(disk_path(node), version, encode(record))
 }
 
-/// The change that names a member's new disk in the record of its shard (R18). `None` if the shard
+/// The change that names a member's new disk in the record of its shard (R40). `None` if the shard
 /// is gone or unfenced.
 pub async fn replace_disk(
     session: &dyn Session,

@@ -44,7 +44,7 @@ impl Description {
         let log = inspect(files, &mut |_, _, _| {})?;
         let known = Known::read(files).map_err(DataDirError::Io)?;
         // A node stores records once it is registered. Before that, it has not compared its disk
-        // with the one that it had (R18).
+        // with the one that it had (R40).
         let is_unchecked = known == Known::default();
         let (log_names, slots) = replay(directory, &log)?;
         Ok(Self {

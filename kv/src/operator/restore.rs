@@ -351,7 +351,7 @@ impl<'a> Restore<'a> {
                 }
             }
         }
-        // Like a last writer, the best of E intact logs has every committed entry (R18).
+        // Like a last writer, the best of E intact logs has every committed entry (R42).
         let last_writer = best.filter(|_| can_elect).map(|it| it.node);
         // The reconciler repeats what is still wanted. An earlier version has no other note of it.
         let requested = newest.requested.clone().filter(|_| self.newest.desired.revision == 0);

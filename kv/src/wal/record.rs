@@ -88,7 +88,7 @@ pub enum Record<'a> {
     /// The repair has finished: the node has restored from its peers all that it may have lost in a
     /// damaged tail.
     Whole,
-    /// The disk was replaced, or is an older copy. It may lack data that the node had synced (R18).
+    /// The disk was replaced, or is an older copy. It may lack data that the node had synced (R40).
     DataLost,
 }
 

@@ -9,7 +9,7 @@ use kv_core::SlotRange;
 /// An order to the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// Replaces the member by an idle node (R18).
+    /// Replaces the member by an idle node (R39).
     ReplaceMember(u64),
     /// Drains the node: an idle one takes its place, and it gets no other role.
     Drain(u64),

@@ -53,7 +53,7 @@ pub enum Event {
     /// The member crashes, its session ends, and it starts again under a new one.
     Crash,
     /// Like `Crash`, but the member restarts on another disk with the first `kept` entries: a blank
-    /// one, or an older copy (R18).
+    /// one, or an older copy (R40).
     ReplaceDisk { kept: usize },
     /// The writer has waited too long for Q voters and asks for a rollback (R9).
     Rollback,

@@ -19,7 +19,7 @@ pub struct Budget {
     pub writes: u8,
     /// Members that crash and restart; data that was not synced is lost.
     pub crashes: u8,
-    /// Members that crash and restart on an empty disk, or on an older copy (R18).
+    /// Members that crash and restart on an empty disk, or on an older copy (R40).
     pub replaced_disks: u8,
     pub lost_sessions: u8,
     /// Rollbacks that a writer requests after waiting too long for Q voters (R9).

@@ -329,7 +329,7 @@ impl Transition<'_> {
 
     /// Restarts the member on a disk that holds at most the first `kept` entries of its log. The
     /// driver notices this, stores the mark of a disk to be repaired, and tells the core before the
-    /// node joins (R18).
+    /// node joins (R40).
     fn replace_disk(&mut self, kept: usize) {
         let node = self.member.replica.id();
         let promised = self.member.disk.promised;

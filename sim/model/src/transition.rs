@@ -456,7 +456,7 @@ impl<'a> Transition<'a> {
         let chain = chain_upto(&self.member.log, offset);
         let holds = |log: &[Item]| length(offset) <= log.len() && chain_upto(log, offset) == chain;
         // A member whose disk was replaced counts with its earlier log: it cannot take part in an
-        // election until it has those entries again (R18).
+        // election until it has those entries again (R41).
         let counts =
             |member: &ModelMember| member.replica.is_repairing() || holds(&member.disk.log);
         let others = self.before.nodes().filter(|node| *node != self.node);

@@ -66,7 +66,7 @@ pub struct Disk {
     pub promised: Epoch,
     pub log: Items,
     /// Whether the disk is to be repaired: it may lack data that an earlier disk of the member had
-    /// synced (R18).
+    /// synced (R40).
     pub repairing: bool,
 }
 

@@ -1,5 +1,5 @@
 //! Data that counts as durable is synced, stores agree on the content at each position of the log,
-//! and a node repairs its disk if, and as long as, it may have lost data (R18).
+//! and a node repairs its disk if, and as long as, it may have lost data (R41).
 
 use std::collections::BTreeMap;
 
@@ -66,7 +66,7 @@ impl Storage {
                 repairs.finished = repairs.running.take().map(|damage| (damage, end));
             }
             Event::Synced(_) if repairs.running.is_some() && !replica.is_repairing() => {
-                return Err("does not continue the repair of its disk (R18)".to_owned());
+                return Err("does not continue the repair of its disk (R41)".to_owned());
             }
             // A later entry is synced, so the end of the repair is, too.
             Event::Synced(synced) if !replica.is_repairing() => {

@@ -1,4 +1,4 @@
-//! An operator replaces members of a shard while other faults occur (R18).
+//! An operator replaces members of a shard while other faults occur (R39).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -28,7 +28,7 @@ pub struct Node {
     pub session: Option<SessionId>,
     /// The shard to which its disk belongs. It joins no other one.
     pub home: Option<ShardId>,
-    /// Whether its disk may lack data that it had synced (R18).
+    /// Whether its disk may lack data that it had synced (R40).
     pub is_repairing: bool,
     /// Number of the shard's accepted losses that the disk has survived.
     pub losses: u64,

@@ -1,7 +1,7 @@
 //! The steps towards the desired state.
 //!
 //! The reconciler only asks: it writes the requested members and the migrations into the shard
-//! records, and the writers carry them out (R18, R24). It removes what no request asks for any
+//! records, and the writers carry them out (R24, R39). It removes what no request asks for any
 //! more. Pending requests never name the same slot or the members of the same shard, so no step
 //! undoes another one.
 

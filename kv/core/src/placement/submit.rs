@@ -401,7 +401,7 @@ impl Cluster {
         }
     }
 
-    /// R18: gives up the data of the members that do not run or whose disks were replaced, so that
+    /// R42: gives up the data of the members that do not run or whose disks were replaced, so that
     /// the running ones can elect a writer. Only an operator can know that it will never return.
     fn accept_loss(
         &mut self,

@@ -57,7 +57,7 @@ impl Member {
     }
 
     /// Starts a repair: the node starts, or joins again, on a disk that lacks data that an earlier
-    /// one had synced (R18).
+    /// one had synced (R41).
     pub(super) fn on_data_lost(&mut self) {
         if self.fencing.repairs_disks() {
             self.repair = Some(Repair::default());

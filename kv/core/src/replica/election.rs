@@ -55,7 +55,7 @@ impl Replica {
             return;
         }
         if member.election != Election::Idle && !seen.record.voters.contains(&member.id) {
-            return member.end_election(effects); // R18: this member was removed.
+            return member.end_election(effects); // R39: this member was removed.
         }
         let epoch = seen.record.epoch;
         let writer_lives = member.fencing.writer_lives(seen);
@@ -157,7 +157,7 @@ impl Member {
         if self.repair.is_none() {
             return self.defer_reply(from, epoch, DeferredReply::Sealed, effects);
         }
-        // R18: the end of its log may be below the one that it reported earlier.
+        // R41: the end of its log may be below the one that it reported earlier.
         if let Some(session) = self.session {
             effects.push(send(from, epoch, Body::RepairRequest { session }));
         }
@@ -179,7 +179,7 @@ impl Member {
         }
     }
 
-    /// R18: a voter cannot be sealed, since its disk is being repaired.
+    /// R41: a voter cannot be sealed, since its disk is being repaired.
     pub(super) fn on_unsealable(&mut self, from: NodeId, epoch: Epoch, effects: &mut Vec<Effect>) {
         if let Election::Sealing(sealing) = &mut self.election
             && sealing.epoch == epoch

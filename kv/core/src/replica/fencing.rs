@@ -64,12 +64,12 @@ impl Fencing {
         }
     }
 
-    /// R18: the writer can change the voters and Q.
+    /// R39: the writer can change the voters and Q.
     pub(super) fn changes_members(self) -> bool {
         self == Self::Epoch
     }
 
-    /// R18, R22: members repair disks that have lost data, and install snapshots. The unfenced
+    /// R22, R41: members repair disks that have lost data, and install snapshots. The unfenced
     /// protocol keeps the whole log instead.
     pub(super) fn repairs_disks(self) -> bool {
         self == Self::Epoch
@@ -135,7 +135,7 @@ fn has_enough(sealed: &Ends, candidate: NodeId, election_quorum: usize) -> bool 
     below.count() >= election_quorum
 }
 
-/// R18: the last writer, if fewer than E voters are intact. This requires replies of Q voters, of
+/// R42: the last writer, if fewer than E voters are intact. This requires replies of Q voters, of
 /// which some are being repaired. No other writer was published since, and the disk of a writer
 /// holds all that it has committed (R6). So its log is complete, and no other log has to confirm
 /// that. With fewer than Q voters it could not write, and would only block other elections.

@@ -24,7 +24,7 @@ pub(super) enum ProposalKind {
     Publish,
     /// R9: a new epoch of the same writer.
     Rollback,
-    /// R18: a new epoch of the same writer with other voters or another Q.
+    /// R39: a new epoch of the same writer with other voters or another Q.
     Members,
     /// R17: no writer.
     Release,

@@ -1,4 +1,4 @@
-//! Changes of the voters and of Q while the shard serves (R18).
+//! Changes of the voters and of Q while the shard serves (R39).
 //!
 //! ```text
 //! an operator requests n1, n2, n4 instead of n1, n2, n3

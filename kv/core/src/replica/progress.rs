@@ -59,7 +59,7 @@ impl Progress {
         true
     }
 
-    /// Earlier replies no longer count, since the follower's disk has lost data (R18).
+    /// Earlier replies no longer count, since the follower's disk has lost data (R41).
     pub(super) fn forget_replies(&mut self) {
         self.matched = Offset::ZERO;
         self.committed = Offset::ZERO;

@@ -43,7 +43,7 @@ impl Writer {
     /// R9: the record has the new epoch and still names this writer. In a rollback, the entries
     /// above `committed` and above the epoch's `EpochStart` are removed. This is decided now, not
     /// when the epoch was proposed. The truncation is durable before a message of the new epoch is
-    /// sent. After a change of members (R18) all entries stay.
+    /// sent. After a change of members (R39) all entries stay.
     pub(super) fn enter_epoch(
         &mut self,
         member: &mut Member,

@@ -27,7 +27,7 @@ pub(super) struct Writer {
     pub(super) rolled_back: BTreeSet<RequestId>,
     /// Whether the writer has proposed an epoch to roll back writes (R9).
     pub(super) is_rolling_back: bool,
-    /// The commit offset at the last heartbeat, during a change of the members (R18).
+    /// The commit offset at the last heartbeat, during a change of the members (R39).
     pub(super) committed_before: Option<Offset>,
     /// The followers that have replied since the last time that Q voters had (R17).
     pub(super) replied: BTreeSet<NodeId>,

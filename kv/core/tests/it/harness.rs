@@ -254,7 +254,7 @@ impl Cluster {
 
     // Steps of the coordination service.
 
-    /// An operator requests these members (R18).
+    /// An operator requests these members (R39).
     pub(crate) fn request_members(&mut self, voters: BTreeSet<NodeId>, write_quorum: usize) {
         self.change_record(|record| {
             record.requested = Some(kv_core::Membership { voters, write_quorum });

@@ -1,4 +1,4 @@
-//! Replicas of real nodes on real disks are added, removed and replaced while clients write (R18).
+//! Replicas of real nodes on real disks are added, removed and replaced while clients write (R39).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

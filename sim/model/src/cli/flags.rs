@@ -39,7 +39,7 @@ pub(super) struct Flags {
     /// Limit the members that crash and restart.
     #[arg(long, value_name = "COUNT")]
     crashes: Option<u8>,
-    /// Limit the members that crash and restart on an empty disk, or on an older copy (R18).
+    /// Limit the members that crash and restart on an empty disk, or on an older copy (R40).
     #[arg(long, value_name = "COUNT")]
     replaced_disks: Option<u8>,
     /// Limit the sessions that the coordination service ends.

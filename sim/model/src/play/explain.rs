@@ -241,7 +241,7 @@ impl Changes<'_> {
             Event::Expire => (format!("{node} has a new session"), 11),
             Event::RefreshRecord => (format!("{node} knows the present record"), 12),
             Event::Crash => (format!("{node} restarts"), 3),
-            Event::ReplaceDisk { .. } => (format!("{node} has to repair its disk"), 18),
+            Event::ReplaceDisk { .. } => (format!("{node} has to repair its disk"), 41),
             Event::Rollback => {
                 (format!("{node} asks for a new epoch, to roll back its open writes"), 9)
             }
@@ -282,7 +282,7 @@ fn arrival(node: NodeId, from: NodeId, body: &Body) -> (String, u8) {
         Body::Confirm { .. } => (format!("{node} confirms that {from} is the writer"), 16),
         Body::Confirmed { .. } => (format!("{node} counts the confirmation of {from}"), 16),
         Body::RepairRequest { .. } | Body::RepairTarget { .. } => {
-            (format!("{node} and {from} repair a disk"), 18)
+            (format!("{node} and {from} repair a disk"), 41)
         }
         Body::SnapshotOffer { .. } => (format!("{node} is offered a snapshot"), 22),
         Body::Rollback { .. } => (format!("{node} has nothing to remove"), 9),

@@ -13,7 +13,7 @@
 //! - **A reply that has arrived** is not kept: on its second arrival the greatest numbers are
 //!   already recorded.
 //!
-//! If disks are replaced (R18), a writer that learns of the loss ignores the member's replies until
+//! If disks are replaced (R41), a writer that learns of the loss ignores the member's replies until
 //! an old one arrives again. In the model it arrives again at once: replies are kept as long as
 //! that can happen. So the writer counts as much as it can, and the member waits for the minimum:
 //! the writer's log at the time when the loss was reported.

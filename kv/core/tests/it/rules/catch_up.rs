@@ -1,4 +1,4 @@
-//! R18, R20: a member that is too far behind for the log, and one whose disk has lost synced data.
+//! R22, R41: a member that is too far behind for the log, and one whose disk has lost synced data.
 
 use kv_core::{Body, Epoch, Event, Offset};
 
@@ -82,7 +82,7 @@ fn a_snapshot_leaves_what_stands_above_it_in_a_log_that_holds_it() {
 }
 
 #[test]
-fn r18_a_suspect_answers_no_seal_until_it_holds_what_it_can_have_lost() {
+fn r41_a_suspect_answers_no_seal_until_it_holds_what_it_can_have_lost() {
     let mut cluster = cluster(3, 2);
     cluster.isolate(n(3), Link::Cut);
     cluster.must_write(n(1)); // The write is on the disks of n1 and n2.
@@ -109,7 +109,7 @@ fn r18_a_suspect_answers_no_seal_until_it_holds_what_it_can_have_lost() {
 /// Both replicas were down for so long that the writer released the role. They return with replaced
 /// disks; only the writer has all data.
 #[test]
-fn r18_released_writer_returns_where_the_other_disks_are_being_repaired() {
+fn r42_released_writer_returns_where_the_other_disks_are_being_repaired() {
     let mut cluster = cluster(3, 2);
     cluster.must_write(n(1));
     for id in [n(2), n(3)] {
@@ -131,7 +131,7 @@ fn r18_released_writer_returns_where_the_other_disks_are_being_repaired() {
 }
 
 #[test]
-fn r18_last_writer_returns_after_a_crash_where_the_other_disks_are_being_repaired() {
+fn r42_last_writer_returns_after_a_crash_where_the_other_disks_are_being_repaired() {
     let mut cluster = cluster(3, 2);
     cluster.must_write(n(1));
     for id in [n(2), n(3)] {
@@ -155,7 +155,7 @@ fn r18_last_writer_returns_after_a_crash_where_the_other_disks_are_being_repaire
 
 /// Otherwise it would take the lock again and again, although the others can elect.
 #[test]
-fn r18_released_writer_does_not_return_by_itself() {
+fn r42_released_writer_does_not_return_by_itself() {
     let mut cluster = cluster(3, 2);
     cluster.isolate(n(1), Link::Cut);
     cluster.pass_rounds(30);
@@ -164,7 +164,7 @@ fn r18_released_writer_does_not_return_by_itself() {
 }
 
 #[test]
-fn r18_a_suspect_is_repaired_by_a_writer_that_had_counted_it_in_the_same_epoch() {
+fn r41_a_suspect_is_repaired_by_a_writer_that_had_counted_it_in_the_same_epoch() {
     let mut cluster = cluster(3, 2);
     cluster.isolate(n(3), Link::Cut);
     cluster.must_write(n(1));
@@ -181,7 +181,7 @@ fn r18_a_suspect_is_repaired_by_a_writer_that_had_counted_it_in_the_same_epoch()
 }
 
 #[test]
-fn r18_a_suspect_listens_to_nobody_before_it_has_promised_what_the_record_names() {
+fn r41_a_suspect_listens_to_nobody_before_it_has_promised_what_the_record_names() {
     let mut cluster = cluster(3, 2);
     cluster.isolate(n(1), Link::Held);
     cluster.depose(n(1)); // n2 and n3 promise epoch 2; n1 does not.
@@ -206,7 +206,7 @@ fn r18_a_suspect_listens_to_nobody_before_it_has_promised_what_the_record_names(
 }
 
 #[test]
-fn r18_an_answer_to_an_earlier_life_does_not_clear_a_suspect() {
+fn r41_an_answer_to_an_earlier_life_does_not_clear_a_suspect() {
     let mut cluster = cluster(3, 2);
     cluster.must_write(n(1));
     cluster.network.set(n(1), n(2), Link::Held);

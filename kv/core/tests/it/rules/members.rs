@@ -1,4 +1,4 @@
-//! R18: changes of the voters and of Q.
+//! R39: changes of the voters and of Q.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,7 @@ fn change(cluster: &mut Cluster, voters: &[u64], write_quorum: usize) {
 }
 
 #[test]
-fn r18_dead_voter_is_replaced_even_if_every_voter_must_have_a_write() {
+fn r39_dead_voter_is_replaced_even_if_every_voter_must_have_a_write() {
     let mut cluster = with_spare(3);
     cluster.must_write(n(1));
     cluster.crash(n(3));
@@ -52,7 +52,7 @@ fn r18_dead_voter_is_replaced_even_if_every_voter_must_have_a_write() {
 }
 
 #[test]
-fn r18_joining_member_does_not_count() {
+fn r39_joining_member_does_not_count() {
     let mut cluster = with_spare(2);
     cluster.request_members(nodes(&[1, 2, 3, 4]), 2);
     cluster.settle();
@@ -71,7 +71,7 @@ fn r18_joining_member_does_not_count() {
 }
 
 #[test]
-fn r18_voters_are_proposed_only_after_they_hold_the_log() {
+fn r39_voters_are_proposed_only_after_they_hold_the_log() {
     let mut cluster = with_spare(2);
     cluster.must_write(n(1));
     cluster.isolate(n(4), Link::Cut);
@@ -86,7 +86,7 @@ fn r18_voters_are_proposed_only_after_they_hold_the_log() {
 }
 
 #[test]
-fn r18_votes_count_by_both_configurations_while_the_result_is_unknown() {
+fn r39_votes_count_by_both_configurations_while_the_result_is_unknown() {
     let mut cluster = with_spare(2);
     cluster.request_members(nodes(&[1, 4]), 2);
     cluster.settle();
@@ -110,7 +110,7 @@ fn r18_votes_count_by_both_configurations_while_the_result_is_unknown() {
 }
 
 #[test]
-fn r18_removed_voter_takes_no_part_in_elections() {
+fn r39_removed_voter_takes_no_part_in_elections() {
     let mut cluster = with_spare(2);
     change(&mut cluster, &[1, 2], 2);
     cluster.must_write(n(1));
@@ -123,7 +123,7 @@ fn r18_removed_voter_takes_no_part_in_elections() {
 }
 
 #[test]
-fn r18_writer_that_is_removed_hands_over_its_role_first() {
+fn r39_writer_that_is_removed_hands_over_its_role_first() {
     for (voters, write_quorum) in [(&[2, 3, 4][..], 2), (&[4], 1)] {
         let mut cluster = with_spare(2);
         let write = cluster.write_one(n(1));
