@@ -87,18 +87,14 @@ fn regex(pattern: &str) -> Regex {
     Regex::new(pattern).expect("the pattern is valid")
 }
 
-/// The text of a rule in `docs/protocol.md`, without the marks such as *(13)*, which only that page
-/// explains.
+/// The text of a rule in `docs/protocol.md`.
 fn rule_text(root: &Path, rule: &str) -> Option<String> {
     let text = fs::read_to_string(root.join("docs/protocol.md")).ok()?;
     let start = text.find(&format!("\n- **{rule} "))? + 1;
     let rest = &text[start + 1..];
     let ends = ["\n- **R", "\n\n## "];
     let end = ends.iter().filter_map(|end| rest.find(end)).min();
-    let rule = text[start..start + 1 + end.unwrap_or(rest.len())].trim_end();
-    // A mark at the start of a line first moves to the line before, with its punctuation.
-    let rule = regex(r"(\n +)(\*\([\d, ]+\)\*\S*) ").replace_all(rule, " $2$1");
-    Some(regex(r" \*\([\d, ]+\)\*").replace_all(&rule, "").into_owned())
+    Some(text[start..start + 1 + end.unwrap_or(rest.len())].trim_end().to_owned())
 }
 
 #[cfg(test)]
