@@ -1,7 +1,8 @@
-//! Simulator backend: real nodes inside madsim, with any fault in their environment, from one seed.
+//! Simulator backend: runs real nodes inside madsim, and injects faults into their environment. One
+//! seed determines the whole run.
 //!
-//! This is a thin adapter for [`Cluster`], which does the work. Every run has its own
-//! runtime, and every session its own machine.
+//! This is a thin adapter for [`Cluster`]. Every run has its own runtime, and every client session
+//! its own machine.
 
 mod client;
 mod directed;
@@ -57,19 +58,19 @@ use crate::system::directed::steps;
 use crate::system::{Settings, is_fenced};
 use crate::{network, watchdog};
 
-/// Time within which every shard of a new cluster must have a writer that serves.
+/// Timeout for every shard of a new cluster to have a serving writer.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Poll interval for that.
+/// Poll interval while waiting for the cluster to be ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Time for which members keep their logs for a node that fetches data. With the default, a run
-/// would have a single snapshot.
+/// How long members retain their logs for a node that is fetching data. With the default, a run
+/// would have only one snapshot.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time after which the automatic placement replaces a missing member. With the default, no run
-/// would see that.
+/// Time after which automatic placement replaces a missing member. The default is longer than a
+/// run.
 const REPLACE_AFTER: Duration = Duration::from_secs(2);
 
 /// Poll interval of the watchdog, in real time.
@@ -93,12 +94,12 @@ impl Backend for SimBackend {
         match engine {
             EngineKind::Memory | EngineKind::Redb => None,
             EngineKind::Sled | EngineKind::Rocksdb => Some(format!(
-                "the engine {engine} starts threads, which no seed determines, and writes to a real directory; use memory or redb"
+                "the engine {engine} cannot be simulated: it starts threads and writes to a real directory; use memory or redb"
             )),
         }
     }
 
-    /// The values stay in the log, the store and the disk of each member.
+    /// Estimates the bytes of the written values, which stay in memory at every member.
     fn memory(&self, scenario: &Scenario) -> u64 {
         let workload = &scenario.workload;
         let writes = workload.operations() * f64::from(workload.mix.set)
@@ -108,11 +109,11 @@ impl Backend for SimBackend {
 
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
         let run = |watched: &_| simulate(scenario, seed, watched);
-        // A thread cannot be stopped, so the program ends.
+        // A stuck thread cannot be stopped, so the process exits.
         watchdog::watch(WATCHDOG_INTERVAL, run, |last| {
             let replay = replay_command(scenario, seed);
             eprintln!(
-                "error: a run does not end, probably because of an endless loop: {last}; repeat it with \
+                "error: a run is stuck, probably in an infinite loop: {last}; reproduce it with \
                  `{replay}` in a debugger"
             );
             std::process::exit(1);
@@ -178,16 +179,16 @@ fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) 
                 ..RunResult::failed(Failure::NotReady { why })
             },
         };
-        // In a directed run, steps end sessions before their time.
+        // In a directed run, steps expire sessions early.
         let lease_holds = !is_directed
             && scenario.under("epoch").expected(Guarantee::Linearizable) == Expected::Holds;
         let violated =
             [checks.violation().filter(|_| is_fenced), checks.long_lease().filter(|_| lease_holds)];
         let causes = violated.into_iter().flatten().map(|what| Failure::Invariant { what });
         result.failures.splice(..0, causes); // A cause comes before its consequences.
-        let is_well = is_fenced && !is_directed && result.failures.is_empty();
+        let has_passed = is_fenced && !is_directed && result.failures.is_empty();
 
-        if is_well && scenario.must_recover() && seed % restart::SEEDS_ONE_IN == 1 {
+        if has_passed && scenario.must_recover() && seed % restart::SEEDS_ONE_IN == 1 {
             result.failures.extend(cluster.restart_all().await);
         }
         drop(cluster);
@@ -198,7 +199,7 @@ fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) 
     })
 }
 
-/// Takes a cluster that is ready through the phases of a run.
+/// Takes a ready cluster through the phases of a run.
 async fn run(
     cluster: &Arc<SimCluster>,
     steps: &[crate::system::directed::DirectedStep],
@@ -235,7 +236,7 @@ struct SimCluster {
     recorder: Arc<Recorder>,
     checks: Arc<Checks>,
     addresses: Vec<String>,
-    /// The first two clients. With the links of production, all sessions share their connections.
+    /// The first two clients. With `grpc_links`, all sessions share their connections.
     shared: [kv::client::Client; 2],
     coordination: CoordinationService,
     cluster: Mutex<Cluster>,
@@ -427,8 +428,8 @@ impl splitbrain::cluster::Cluster for SimCluster {
 }
 
 impl SimCluster {
-    /// Waits until every shard has a writer that serves. While messages are held, none can. It is
-    /// enough then that every node knows the shard.
+    /// Waits until every shard has a serving writer. In a directed run, messages are held and no
+    /// writer can serve, so it waits only until every node knows its shard.
     async fn ready(&self, is_directed: bool) -> Result<(), String> {
         let shards = self.scenario.shards();
         let all_serve = async {
@@ -451,7 +452,7 @@ impl SimCluster {
         let stopped =
             self.exited().await.into_iter().map(|(node, why)| format!("n{node} stopped: {why}"));
         let why = stopped.collect::<Vec<_>>().join("; ");
-        Err(if why.is_empty() { "some shard has no writer that serves".to_owned() } else { why })
+        Err(if why.is_empty() { "a shard has no serving writer".to_owned() } else { why })
     }
 
     /// A shard, from the newest published record.
@@ -498,10 +499,9 @@ fn new_client(addresses: &[String], session: u64, keeps_connections: bool) -> kv
     kv::client::Client::new(addresses.to_vec(), config)
 }
 
-/// Returns the storage config: the scenario's values. Half of the seeds have the production
-/// defaults for all others. The rest have small ones, so that the logs of short runs are trimmed,
-/// and members that were away need snapshots. Snapshots and copied slots always need several
-/// messages.
+/// Returns the storage config. If the scenario sets no sizes, half of the seeds use the production
+/// defaults. The others use small sizes, so that even short runs trim their logs and lagging
+/// members need snapshots. Snapshots and slot copies always span several messages.
 fn storage(scenario: &Scenario, stated: &Settings, seed: u64) -> Storage {
     let mut storage =
         Storage { engine: stated.engine, vary_sizes: stated.vary_sizes, ..Storage::default() };

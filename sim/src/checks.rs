@@ -1,17 +1,18 @@
-//! The white-box checks of a simulated run. They see more than a client does, so they report a
-//! mistake before a second fault makes it visible.
+//! White-box checks of a simulated run. They see more than a client does, so they detect a bug
+//! before a second fault makes it visible.
 //!
-//! The rules that need only the replicas are those of `kv_audit`. The others need the environment:
+//! `kv_audit` checks the rules that involve only the replicas. The checks here also need the
+//! environment:
 //!
 //! | file | checks |
 //! |---|---|
 //! | `leases.rs` | a lease ends before its session (R16) |
 //! | `storage.rs` | data that counts as durable is synced; stores agree; only damaged disks are repaired |
 //! | `driver.rs` | each request of a replica gets one result, and only timers that are set fire |
-//! | `rest.rs` | a cluster without faults and clients finishes what it has begun |
+//! | `rest.rs` | an idle, healthy cluster finishes all pending work |
 //!
-//! A check states what every correct implementation satisfies. None of them limits how long
-//! something takes, or how many messages it needs. They hold under `Fencing::Epoch` only.
+//! Each check is a property of every correct implementation; none limits latency or the number of
+//! messages. They hold under `Fencing::Epoch` only.
 
 mod driver;
 mod leases;
@@ -61,14 +62,14 @@ impl Checks {
         Arc::new(Self { recorder, state: Mutex::default() })
     }
 
-    /// The first check that has failed, except for those of leases.
+    /// The first failed check, excluding the lease checks.
     #[must_use]
     pub fn violation(&self) -> Option<String> {
         self.state().violation.clone()
     }
 
-    /// The first lease that was longer than its session (R16). A clock that drifts beyond the
-    /// configured bound may cause that.
+    /// The first lease that outlived its session (R16). A clock that drifts beyond the configured
+    /// bound may cause this.
     #[must_use]
     pub fn long_lease(&self) -> Option<String> {
         self.state().long_lease.clone()
@@ -86,17 +87,19 @@ impl Checks {
         Arc::new(Observer { checks, process, clock, disk, duties, sequence })
     }
 
-    /// The coordination service keeps a session for this time, even if it hears nothing more of it.
+    /// Records that the coordination service will keep a session for `time` from now, even without
+    /// further messages.
     pub fn session_kept(&self, session: SessionId, time: Duration) {
         self.state().leases.session_kept(session, self.recorder.now() + time);
     }
 
-    /// A node that stops closes its session. It answers no more reads.
+    /// Records that a stopping node has closed its session, and serves no more reads.
     pub fn session_closed(&self, session: SessionId) {
         self.state().leases.give_up(session);
     }
 
-    /// The coordination service has ended a session.
+    /// Records that the coordination service has ended a session, and checks that its lease has
+    /// expired.
     pub fn session_ended(&self, session: SessionId) {
         let mut state = self.state();
         let checked = state.leases.session_ended(session);

@@ -26,7 +26,7 @@ struct Reading {
 }
 
 impl SimClock {
-    /// Creates a clock that shows `offset` now.
+    /// Creates a clock that reads `offset` now, and drifts by `drift_ppm` parts per million.
     pub fn new(offset: Duration, drift_ppm: i32) -> Self {
         Self(Arc::new(Mutex::new(Reading {
             at: Instant::now(),
@@ -36,7 +36,7 @@ impl SimClock {
         })))
     }
 
-    /// Changes the drift from now on. The reading does not jump.
+    /// Sets the drift from now on, in parts per million. The reading does not jump.
     pub fn set_drift(&self, drift_ppm: i32) {
         self.change(|reading| reading.drift_ppm = drift_ppm);
     }

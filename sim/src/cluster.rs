@@ -36,21 +36,22 @@ use crate::network::{Endpoint, Network};
 use crate::recorder::Recorder;
 use crate::tail::Tail;
 
-/// Shortest sync on a healthy disk.
+/// Minimum fsync latency of a healthy disk.
 pub const SYNC_MIN: Duration = Duration::from_micros(500);
-/// Longest usual sync on a healthy disk.
+/// Maximum fsync latency of a healthy disk, apart from rare tail latency.
 pub const SYNC_MAX: Duration = Duration::from_millis(5);
-/// Disk space that writes of clients leave free. The clients of a run write about as much in ten
-/// seconds.
+/// Disk space, in bytes, that client writes must leave free. The clients of a run write about this
+/// much in ten seconds.
 pub const RESERVE_BYTES: u64 = 128 * 1024;
-/// Time within which another member must become the writer before a node shuts down.
+/// Time that a graceful shutdown waits for another member to become the writer.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// A varied size is not reduced below this.
+/// Lower bound, in bytes, of the sizes that `vary_sizes` picks.
 const VARIED_BYTES_MIN: u64 = 2048;
-/// Rare long delays on a healthy disk.
+/// Tail latency of a healthy disk.
 const TAILS: Tails =
     Tails { sync: Tail { one_in: 200, doublings: 10 }, job: Tail { one_in: 1, doublings: 8 } };
 
+/// Config of a simulated cluster.
 #[derive(Clone, Debug)]
 pub struct SimConfig {
     /// Seed of all random decisions.
@@ -64,22 +65,23 @@ pub struct SimConfig {
     pub storage: Storage,
     /// Whether messages between nodes are held from the start, as in a directed run.
     pub holds_messages: bool,
-    /// Whether messages between nodes go through the transport of production.
+    /// Whether messages between nodes use the production gRPC transport.
     pub grpc_links: bool,
-    /// Whether each process of a node listens on another port.
+    /// Whether a node listens on a new port after each restart.
     pub vary_addresses: bool,
 }
 
+/// Storage config of the simulated nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Storage {
     pub wal: wal::WalConfig,
-    /// Bytes of log to keep for members that lack them.
+    /// Bytes of log to retain for lagging members.
     pub log_retain_bytes: u64,
     /// Storage engine; it must start no threads.
     pub engine: EngineKind,
     pub store: store::StoreConfig,
-    /// Whether each process divides the sizes by numbers of its own, as if an operator had changed
-    /// the config before its start.
+    /// Whether each process scales the segment and checkpoint sizes down at random, as if an
+    /// operator had changed the config before the restart.
     pub vary_sizes: bool,
 }
 
@@ -279,8 +281,8 @@ impl Cluster {
         }
     }
 
-    /// Starts a copy of a node on another machine, with a copy of its disk, as an operator does who
-    /// restores a virtual machine while the original still runs. Both have the same id.
+    /// Starts a clone of a node on another machine, with a copy of its disk and the same id. This
+    /// models an operator who restores a virtual machine while the original still runs.
     pub fn start_clone(&mut self, node: NodeId) {
         let Some(original) = self.nodes.get_mut(&node) else {
             return;
@@ -298,7 +300,7 @@ impl Cluster {
         self.clones.insert(node, clone);
     }
 
-    /// Kills the copy of a node, if there is one.
+    /// Kills the clone of a node, if there is one.
     pub fn kill_clone(&mut self, node: NodeId) {
         if let Some(clone) = self.clones.remove(&node) {
             self.network.disconnect(&clone.address.to_string());
@@ -315,8 +317,8 @@ impl Cluster {
         let state = Arc::new(Mutex::new(NodeState::default()));
         machine.state = state.clone();
         let address = machine.address.to_string();
-        let life_seed = mix(seed, 4, node.0 << 32 | machine.incarnation);
-        let storage = self.config.storage.of_process(mix(life_seed, 6, 0));
+        let process_seed = mix(seed, 4, node.0 << 32 | machine.incarnation);
+        let storage = self.config.storage.of_process(mix(process_seed, 6, 0));
         let config = NodeConfig {
             id: node,
             listen: address.clone(),
@@ -343,7 +345,7 @@ impl Cluster {
         );
         lock(&state).observer = Some(observer.clone());
         let transport = if self.config.grpc_links {
-            self.network.grpc_transport(node, &address, life_seed)
+            self.network.grpc_transport(node, &address, process_seed)
         } else {
             self.network.transport(node, address)
         };
@@ -353,7 +355,7 @@ impl Cluster {
             transport: RecordingTransport::new(observer.clone(), transport),
             clock: Arc::new(machine.clock.clone()),
             events: observer,
-            seed: life_seed,
+            seed: process_seed,
         };
         let id = machine.id;
         let (sender, shutdown) = oneshot::channel();
@@ -510,7 +512,7 @@ impl Cluster {
         self.nodes.values().filter_map(of_machine).collect()
     }
 
-    /// Error with which a node stopped by itself, if it did.
+    /// The error with which a node stopped itself, if any.
     pub fn failure(&self, node: NodeId) -> Option<String> {
         lock(&self.nodes.get(&node)?.state).failure.clone()
     }
@@ -528,7 +530,7 @@ impl Cluster {
         self.on_machine(id).spawn(work)
     }
 
-    /// Handle of a node that works without the network; `None` if its process is down.
+    /// Handle for calling a node directly, bypassing the network; `None` if its process is down.
     pub fn handle(&self, node: NodeId) -> Option<NodeHandle> {
         lock(&self.nodes.get(&node)?.state).handle.clone()
     }

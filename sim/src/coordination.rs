@@ -1,5 +1,5 @@
-//! Simulated coordination service. It runs on its own node, which represents a whole ensemble.
-//! Other nodes reach it over the simulated network.
+//! Simulated coordination service, modelled on ZooKeeper. One simulated machine represents the
+//! whole ensemble, and nodes reach it over the simulated network.
 //!
 //! Faults:
 //! - Messages are lost, delayed or reordered by the network. A call without a reply returns
@@ -8,16 +8,15 @@
 //!   calls in flight return `Unknown`, new ones `Unreachable`. The service ends the session when it
 //!   has received nothing for the whole timeout. The client learns of this (`Expired`) when it
 //!   reaches the service again, or never.
-//! - A cut in one direction ends a session, too. A client that receives no replies gives up the
-//!   connection. Its later requests count only on a new connection, and opening one requires a
-//!   reply. TCP behaves the same way.
-//! - A busy service sends some replies and events late, and now and then a connection breaks
-//!   ([`CoordinationService::be_busy`]). A slow one sends all of them late
+//! - A one-way partition also ends a session. As with TCP, a client that receives no replies
+//!   abandons the connection. Its later requests count only on a new connection, and opening one
+//!   requires a reply.
+//! - A busy service delays some replies and events, and occasionally breaks a connection
+//!   ([`CoordinationService::be_busy`]). A slow one delays all of them
 //!   ([`CoordinationService::set_delay`]).
-//! - The service is killed and restarted. State for which it has replied survives, requests in
-//!   flight get no reply, and every session gets its whole timeout again, as in ZooKeeper. While
-//!   paused, the service receives nothing. When it resumes, it ends the sessions that have timed
-//!   out.
+//! - The service is killed and restarted. Acknowledged state survives, requests in flight get no
+//!   reply, and every session's timeout starts over, as in ZooKeeper. While paused, the service
+//!   receives nothing. When it resumes, it ends the sessions that have timed out.
 //! - A session may end earlier than one timeout after its last message. A client talks to a
 //!   follower. The follower reports to the leader, which ends sessions, within a quarter of the
 //!   timeout. Follower and client may fail before that report. So a message extends the session
@@ -28,9 +27,9 @@
 //!   ends it immediately, as only an administrator can. This breaks the guarantee of every lease
 //!   (R16).
 //!
-//! Except by [`CoordinationService::lose_data`], the service never loses state for which it has
-//! replied, and never shows two sessions different histories. Except on request, it never ends a
-//! session that the leader heard of within the timeout.
+//! Apart from [`CoordinationService::lose_data`], the service never loses acknowledged state, and
+//! never shows two sessions different histories. Unless a test requests it, the service never ends
+//! a session that the leader has heard from within the timeout.
 //!
 //! ```text
 //! client                                   service

@@ -1,21 +1,20 @@
 //! Disk of one simulated node, with these faults:
 //!
-//! - **power loss**: Data that was not synced is lost in any order that disks allow. Each page of
-//!   512 bytes written since the file's last sync has its content of one moment since then,
-//!   independently of every other page. It may also contain a part of the next write, torn at any
-//!   byte. The file's length is that of a moment of its own. So there may be zeros where no data
-//!   arrived, and data beyond a shorter length is hidden. A truncation takes effect with the length
-//!   that it set. In half of the cases, pages and length are of the same moment: the usual prefix
-//!   with a torn end. Names that were created, renamed or removed without a sync of the names are
-//!   restored from a random point on, since journals keep their order. A sync that had not returned
-//!   has no effect;
+//! - **power loss**: unsynced data is lost in any order that real disks allow. Each 512-byte page
+//!   written since the file's last sync independently reverts to its content at some moment since
+//!   then, possibly with a part of the next write, torn at any byte. The file's length reverts
+//!   independently too, so the file may have zeros where no data arrived, or hide data beyond a
+//!   shorter length. A truncation takes effect with the length that it set. In half of the cases,
+//!   pages and length revert to the same moment, which gives the usual prefix with a torn tail.
+//!   Unsynced directory changes (create, rename, remove) are undone from a random point on, since
+//!   journals preserve their order. A sync that had not returned has no effect;
 //! - **power loss at a chosen moment**: after a given number of operations, on all files or on
 //!   some, or in the middle of a write (`disk/power.rs`);
 //! - **kill**: the process dies and the page cache survives, so nothing is lost, and nothing
 //!   becomes durable either;
-//! - **slow**: a sync takes a configured virtual time, and rarely much longer. `sync_now` takes
-//!   none, because a blocked caller stops the clock. A job, such as a checkpoint, takes its time
-//!   before and after its work;
+//! - **slow**: a sync takes a configured virtual time, and rarely much longer. `sync_now` takes no
+//!   time, because a blocked caller stops the clock. A job, such as a checkpoint, is delayed before
+//!   and after its work;
 //! - **a failed sync**, once. The kernel may mark the pages as clean, so that they are readable
 //!   until the next power loss and gone after it (Rebello et al., "Can Applications Recover from
 //!   fsync Failures?", ATC 2020);
@@ -28,8 +27,8 @@
 //! - **a replaced disk**: empty, or with a copy of this disk's earlier files
 //!   (`disk/replacement.rs`).
 //!
-//! Limits: a page is torn at one position only, a name never survives one that was created before
-//! it, and a successful read never returns wrong data.
+//! Limits of the model: a page is torn at one position only, directory changes survive in order,
+//! and a successful read never returns wrong data.
 //!
 //! The disk outlives the node. Each incarnation of the node mounts it again, and the file systems
 //! of earlier ones fail. The simulator drops a crashed node's tasks after the crash, and their
@@ -78,7 +77,7 @@ pub struct DiskCounters {
     pub syncs: u64,
     /// Syncs that failed because of an injected fault.
     pub syncs_failed: u64,
-    /// Syncs that returned `Ok` and made nothing durable though there was data to sync.
+    /// Syncs that returned `Ok` without persisting the pending data.
     pub syncs_lied: u64,
     /// Operations that an ignored sync had reported as durable and a power loss undid.
     pub promised_lost: u64,
@@ -90,9 +89,9 @@ pub struct DiskCounters {
     pub writes_torn: u64,
     /// Files of which a power loss kept a newer page and lost an older one.
     pub files_out_of_order: u64,
-    /// Bytes at the ends of files that a power loss left without their data.
+    /// Bytes at the ends of files that a power loss left as zeros.
     pub hollow_bytes: u64,
-    /// Changes of names that a power loss undid.
+    /// Directory changes that a power loss undid.
     pub names_undone: u64,
     pub bits_flipped: u64,
     /// Checks of the free space while the disk reports it.
@@ -102,7 +101,7 @@ pub struct DiskCounters {
     pub power_losses: u64,
 }
 
-/// Rare long delays of a disk.
+/// Tail latency of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tails {
     /// Additional time of a sync.
@@ -132,6 +131,7 @@ pub enum OperationFilter {
     OfCheckpoints,
 }
 
+/// Location of a flipped bit: the file's name, and the byte offset in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flip {
     pub file: String,
@@ -166,9 +166,9 @@ struct State {
     torn: Option<usize>,
     next_sync_fails: Option<DirtyPages>,
     syncs_lie: bool,
-    /// Space for all files while another program takes all that is freed.
+    /// Capacity of a full disk, on which another program immediately takes any freed space.
     capacity_bytes: Option<u64>,
-    /// Space for all files while the disk reports its free space.
+    /// Capacity of a disk that is low on space, and reports its free space.
     reported_capacity_bytes: Option<u64>,
     /// Description of the first wrong write to the log.
     wrong_write: Option<String>,
@@ -253,7 +253,7 @@ impl SimDisk {
         self.state().sync_latency = range;
     }
 
-    /// Makes some syncs and jobs take long from now on.
+    /// Adds tail latency to syncs and jobs from now on.
     pub fn set_tails(&self, tails: Tails) {
         self.state().tails = Some(tails);
     }
@@ -268,8 +268,8 @@ impl SimDisk {
         self.state().is_strict = strict;
     }
 
-    /// Sets whether a power loss keeps the order in which the pages of a file were written. Then a
-    /// prefix of the writes survives, and the next one may be torn.
+    /// Sets whether a power loss preserves the write order within a file. If so, a prefix of the
+    /// writes survives, and the next one may be torn.
     pub fn keep_order(&self, keep: bool) {
         self.state().keeps_order = keep;
     }
@@ -289,7 +289,7 @@ impl SimDisk {
         self.state().syncs_lie = lie;
     }
 
-    /// Sets the free space, in bytes. Files that are removed later free none.
+    /// Limits the free space to `bytes_left`. Removing files does not free any more.
     pub fn set_free_space(&self, bytes_left: u64) {
         let mut state = self.state();
         state.capacity_bytes = Some(state.used_bytes() + bytes_left);
@@ -321,7 +321,7 @@ impl SimDisk {
         self.state().counters
     }
 
-    /// Subscribes to the counts. They are sent when an injected fault takes effect.
+    /// Subscribes to the counters. They are published whenever an injected fault takes effect.
     pub fn watch(&self) -> watch::Receiver<DiskCounters> {
         self.state().news.subscribe()
     }
@@ -379,7 +379,7 @@ impl State {
         Some(capacity.saturating_sub(self.used_bytes()))
     }
 
-    /// Makes a change that may free space. Another program fills that space at once.
+    /// Applies a change without gaining free space, as if another program took it immediately.
     fn free_nothing(&mut self, change: impl FnOnce(&mut Self)) {
         let free = self.capacity_bytes.map(|it| it.saturating_sub(self.used_bytes()));
         change(self);

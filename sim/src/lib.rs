@@ -14,7 +14,7 @@
 //! `watchdog.rs` detects a run that never ends.
 //!
 //! `system.rs` describes the store to the test bed, and `backend.rs` makes all this a backend of
-//! it. `overview.rs` has what only `cargo sim` prints.
+//! it. `overview.rs` prints the summary of `cargo sim` without arguments.
 //!
 //! The modules that need the simulator's runtime exist only under `--cfg madsim`, which `cargo sim`
 //! sets.
@@ -39,7 +39,7 @@ pub mod watchdog;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A fifth of a run is allocation.
+/// A faster allocator, because allocation takes about a fifth of a run's time.
 #[cfg(madsim)]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -33,15 +33,14 @@ pub use held::Held;
 use crate::lock;
 use crate::tail::Tail;
 
-/// Late messages on every link. They may arrive after an election or a rollback.
+/// Tail latency of every link. A late message may arrive after an election or a rollback.
 const LATE: Tail = Tail { one_in: 400, doublings: 13 };
 
-/// Delay of a message that is held back, so that later ones overtake it. It may arrive after
-/// several elections.
+/// Delay of a reordered message. It may arrive after several elections.
 const HELD: Tail = Tail { one_in: 1, doublings: 12 };
 
-/// Maximum number of messages of a run. A usual run has some ten thousand. With more than this, the
-/// nodes only keep each other busy, and the run would never end.
+/// Maximum number of messages in a run; a typical run has tens of thousands. More indicates a
+/// livelock, and the run would never end.
 const MESSAGES_MAX: u64 = 500_000;
 
 /// Endpoint of the simulated network.
@@ -78,6 +77,7 @@ impl Default for LinkConditions {
     }
 }
 
+/// The simulated network. Clones share one state.
 #[derive(Clone)]
 pub struct Network(Arc<Shared>);
 
@@ -136,6 +136,7 @@ impl Network {
         self.state().machines.insert(endpoint, machine);
     }
 
+    /// Cuts one direction of a link.
     pub fn cut(&self, from: Endpoint, to: Endpoint) {
         let mut state = self.state();
         if from != to
@@ -146,6 +147,7 @@ impl Network {
         }
     }
 
+    /// Restores one direction of a link.
     pub fn heal(&self, from: Endpoint, to: Endpoint) {
         let mut state = self.state();
         if state.cut.remove(&(from, to))
@@ -179,6 +181,7 @@ impl Network {
         self.state().listeners.remove(address);
     }
 
+    /// Stops all deliveries.
     pub fn end(&self) {
         let mut state = self.state();
         state.listeners.clear();
@@ -264,13 +267,13 @@ impl State {
     }
 
     fn launch(&mut self, conditions: LinkConditions, from: NodeId, to: Arc<str>, bytes: Bytes) {
-        let mut way = self.draw(conditions.latency_min, conditions.latency_max);
-        way += LATE.draw(&mut self.rng);
+        let mut latency = self.draw(conditions.latency_min, conditions.latency_max);
+        latency += LATE.draw(&mut self.rng);
         if conditions.reorder > 0.0 && self.rng.random_bool(conditions.reorder) {
-            way += HELD.draw(&mut self.rng);
+            latency += HELD.draw(&mut self.rng);
         }
-        let (arrives, sequence) = (Instant::now() + way, self.next_sequence);
-        assert!(sequence < MESSAGES_MAX, "the nodes send messages without end");
+        let (arrives, sequence) = (Instant::now() + latency, self.next_sequence);
+        assert!(sequence < MESSAGES_MAX, "livelock: the nodes exceeded the message limit of a run");
         self.next_sequence += 1;
         self.in_flight.push(Reverse(InFlight { arrives, sequence, from, to, bytes }));
     }

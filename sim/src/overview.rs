@@ -24,7 +24,7 @@ use splitbrain::{run_dir, timeline};
 use crate::backend::SimBackend;
 use crate::system::{StoreRules, store, system};
 
-/// Our store in the simulator, as the command line needs it.
+/// The simulated store, as the command line of `splitbrain` sees it.
 pub struct Store;
 
 impl Simulator for Store {
@@ -49,9 +49,9 @@ impl Simulator for Store {
     }
 }
 
-/// Scenarios with a line of their own. The page of the runs and the matrix have all of them.
+/// Maximum number of scenarios that get a line. The HTML report and `--matrix` list all of them.
 const LINES_MAX: usize = 32;
-/// Guarantees that the line of a scenario names.
+/// Maximum number of guarantees named in a scenario's line.
 const NAMED_MAX: usize = 3;
 
 /// Width of a terminal.

@@ -14,8 +14,7 @@ use tokio::time::Instant;
 
 use crate::lock;
 
-/// Recorder of a run's events. It also tracks the writer of each shard, which tests and the nemesis
-/// ask for.
+/// Records the events of a run, and tracks the writer of each shard for tests and the nemesis.
 #[derive(Debug)]
 pub struct Recorder {
     start: Instant,
@@ -43,7 +42,7 @@ impl Recorder {
         Arc::new(Self { start: Instant::now(), state: Mutex::default() })
     }
 
-    /// The workload begins now.
+    /// Marks the start of the workload.
     pub fn begin_workload(&self) {
         self.state().origin = self.now();
     }
@@ -98,7 +97,7 @@ impl Recorder {
         });
     }
 
-    /// A process is about to make a step.
+    /// Records that a process is about to take a step.
     pub(crate) fn step(&self, process: Incarnation) {
         self.state().last_step = Some(process);
     }
@@ -121,8 +120,8 @@ impl Recorder {
         let state = self.state();
         let seconds = state.last_time.saturating_sub(state.origin).as_secs_f64();
         let last = match state.last_step {
-            Some(process) => format!("{process} has made the last step, after {seconds:.3} s"),
-            None => "no node has made a step".to_owned(),
+            Some(process) => format!("{process} took the last step, after {seconds:.3} s"),
+            None => "no node has taken a step".to_owned(),
         };
         (state.next_index, last)
     }
@@ -158,14 +157,14 @@ fn nanoseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// An event of our store as the checker reads it from a file.
+/// Converts an event of the store to the checker's type.
 ///
 /// # Panics
-/// If the checker does not read what the store writes. A test keeps the two in step.
+/// If the checker cannot parse the event. `sim/tests/it/node_events.rs` keeps the two in sync.
 #[must_use]
 pub fn kind_of(recorded: kv_core::ShardEvent) -> NodeEventKind {
     let version = |it: kv_core::Version| (it.epoch.0, it.offset.0).into();
-    // The events of each entry are too many for the way through JSON.
+    // Per-entry events are too frequent to convert through JSON.
     let event = match recorded.event {
         kv_core::Event::Synced(it) => Transition::Synced(version(it)),
         kv_core::Event::Committed { version: it, chain } => {

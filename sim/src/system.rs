@@ -1,5 +1,5 @@
-//! Our store as a system of the test bed: `scenarios/systems/kv.toml`, what `system.toml` adds to
-//! it, and the rules that neither file can state.
+//! The store as a system under test: `scenarios/systems/kv.toml`, the additions in `system.toml`,
+//! and the validation rules that neither file can express.
 
 pub mod action;
 pub mod directed;
@@ -32,28 +32,28 @@ pub fn system() -> System {
     System::parse(name, name, &[file, include_str!("system.toml")]).expect("both files are valid")
 }
 
-/// The store without changed parameters, for which scenarios are read.
+/// The store with its default parameters, against which scenario files are parsed.
 #[must_use]
 pub fn store() -> Subject {
     static SYSTEM: LazyLock<System> = LazyLock::new(system);
     Subject { rules: &StoreRules, ..Subject::new(&SYSTEM) }
 }
 
-/// The parameters of a scenario, with the types of the store.
+/// The cluster parameters of a scenario, parsed into the store's types.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Shards, N, Q, E and the protocol.
     pub config: ClusterConfig,
     /// Storage engine of the nodes.
     pub engine: EngineKind,
-    /// Sizes of log segments, of the log between checkpoints, and of the log that is kept for
-    /// others. A short run never reaches the defaults.
+    /// `segment_bytes`, `checkpoint_bytes` and `log_retain_bytes`, if set. A short run never
+    /// reaches the defaults.
     pub sizes: [Option<u64>; 3],
     /// Session timeout of the coordination service.
     pub session_timeout: Duration,
     /// Whether the writer serves `lease` reads under its lease. If not, they are `quorum` reads.
     pub lease_reads: bool,
-    /// Whether the nodes use the transport of production.
+    /// Whether the nodes use the production gRPC transport.
     pub grpc_links: bool,
     /// Whether each start of a node changes the sizes of its segments and checkpoints.
     pub vary_sizes: bool,
@@ -62,7 +62,10 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The settings of a scenario of the store.
+    /// Reads the parameters of a scenario.
+    ///
+    /// # Panics
+    /// If the scenario was not validated for the store.
     #[must_use]
     pub fn of(scenario: &Scenario) -> Self {
         let value = |name| scenario.parameter(name).map(text);
@@ -102,7 +105,7 @@ fn config(scenario: &Scenario) -> Result<ClusterConfig, ConfigError> {
     ClusterConfig::new(scenario.shards(), n, q, count("election_quorum"), fencing)
 }
 
-/// The rules of the store.
+/// Validation and random generation of the store's scenarios.
 pub struct StoreRules;
 
 impl Rules for StoreRules {
@@ -135,10 +138,9 @@ impl Rules for StoreRules {
             Fault::Action(action) => action::check(scenario, scheduled, action),
             Fault::Disk { fault, .. } => {
                 let (size, without) = match fault {
-                    DiskFault::BitFlip(BitFlipTarget::Sealed) => (
-                        "segment_bytes",
-                        "no file of the log is ever full in a run, and none sealed",
-                    ),
+                    DiskFault::BitFlip(BitFlipTarget::Sealed) => {
+                        ("segment_bytes", "no log segment fills up during a run")
+                    }
                     _ if needs_checkpoints(&scheduled.fault) => {
                         ("checkpoint_bytes", "no run reaches a checkpoint")
                     }
@@ -170,8 +172,8 @@ impl Rules for StoreRules {
         format!("{shards} shards of {n} nodes; a write is acknowledged when {q} have it")
     }
 
-    /// The unfenced protocol has no checkpoints and no snapshots, because no entry is certain
-    /// enough for them. A drawn or shrunk cluster may be too small for a fault of the network.
+    /// The unfenced protocol has no checkpoints or snapshots, because even its committed entries
+    /// may be removed. A random or shrunk cluster may be too small for a network fault.
     fn may_miss(&self, scenario: &Scenario, fault: &Fault) -> bool {
         matches!(fault.kind(), FaultKind::Partition | FaultKind::Network)
             || (needs_checkpoints(fault) && !is_fenced(scenario))

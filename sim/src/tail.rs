@@ -1,22 +1,21 @@
-//! Rare long delays. A real message, sync or reply usually takes as long as the one before, and now
-//! and then a thousand times as long: it was retransmitted, a disk was busy, a process was
-//! collecting garbage.
+//! Tail latency. A real message, sync or reply occasionally takes a thousand times longer than
+//! usual, because of a retransmission, a busy disk or a garbage collection pause.
 
 use std::time::Duration;
 
 use rand::Rng;
 
-/// The delays that a few events have in addition.
+/// Distribution of the extra delay of rare slow events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tail {
     /// One event in this many is late.
     pub one_in: u32,
-    /// A late event is delayed by at least 1 ms, and at most by 1 ms doubled this many times.
+    /// The maximum delay is 2^`doublings` ms; the minimum is 1 ms.
     pub doublings: u32,
 }
 
 impl Tail {
-    /// Draws the delay of one event. Each order of magnitude is as likely as the others.
+    /// Draws the extra delay of one event: usually zero, otherwise roughly log-uniform.
     pub fn draw(self, rng: &mut impl Rng) -> Duration {
         if !rng.random_ratio(1, self.one_in) {
             return Duration::ZERO;

@@ -1,5 +1,5 @@
-//! Detects a run that never ends. An endless loop in a node stops the simulated clock, so no
-//! timeout of the simulation can end it.
+//! Detects a stuck run. An infinite loop in a node stops the simulated clock, so no simulated
+//! timeout can end it.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, OnceLock, Weak};
@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::recorder::Recorder;
 
-/// Number of poll intervals without an event after which a run is stuck. They are counted, so that
-/// a suspended machine causes no alarm.
+/// Number of poll intervals without an event after which a run is stuck. Counting intervals instead
+/// of elapsed time avoids a false alarm when the machine is suspended.
 const POLLS_MAX: u32 = 60;
 
 /// Calls `run`, which sets the recorder of its run. If the recorder gets no event for 60 poll
@@ -57,7 +57,7 @@ mod tests {
             reported.recv().unwrap()
         };
         let last = watch(POLL_INTERVAL, run, |last| sender.send(last).unwrap());
-        assert_eq!(last, "no node has made a step");
+        assert_eq!(last, "no node has taken a step");
     }
 
     #[test]

@@ -1,9 +1,8 @@
-//! The course: labs in which students write functions of the store, and the real test bed checks
-//! them.
+//! The course: labs in which students write functions of the store, and the test bed checks them.
 //!
-//! A lab is data: `docs/labs/NAME/lab.toml` names functions of the product, with the bodies from
-//! which students start. The product itself is the solution. `docs/teaching.md` describes the
-//! commands for instructors.
+//! A lab is data: `docs/labs/NAME/lab.toml` names functions of the store, and the starter code that
+//! replaces their bodies. The store itself is the reference solution. `docs/teaching.md` describes
+//! the commands for instructors.
 
 mod check;
 mod definition;
@@ -30,65 +29,64 @@ use score::Solution;
 pub(crate) enum Command {
     /// List the labs.
     List,
-    /// Start a lab: create its branch, where the functions to write have naive bodies.
+    /// Start a lab: create its branch, with starter code in the functions to write.
     Start {
-        /// Start this lab.
+        /// Name of the lab, as shown by `cargo lab list`.
         name: String,
     },
-    /// Check your solution, and show its points and one run that breaks it.
+    /// Check your solution: print its score, and a failing run if there is one.
     Test {
-        /// Check this lab [default: the one of the branch].
+        /// Name of the lab [default: the lab of the current branch].
         name: Option<String>,
-        /// Use random runs from this seed on.
+        /// Start the random runs at this seed.
         #[arg(long, default_value_t = 0)]
         first_seed: u64,
     },
-    /// Open the playground, with your functions.
+    /// Open the model checker's playground with your solution.
     #[command(disable_help_flag = true)]
     Play {
         /// Pass these flags to `cargo model play`.
         #[arg(allow_hyphen_values = true)]
         flags: Vec<String>,
     },
-    /// Explain the run of a broken store that your ID selects.
+    /// Take a personal exam: find the bug in a trace that your student ID selects.
     Exam {
-        /// Use this ID: any text that is yours.
+        /// Use this student ID (any text).
         #[arg(long)]
         student: String,
-        /// Answer: the rule that the store breaks, such as R14.
+        /// Answer with the rule that the store violates, such as R14.
         #[arg(long, requires = "step")]
         rule: Option<String>,
-        /// Answer: the first step that a correct store takes differently.
+        /// Answer with the number of the first step that differs from a correct store.
         #[arg(long, requires = "rule")]
         step: Option<usize>,
-        /// Print the solution, for instructors.
+        /// Print the solution (for instructors).
         #[arg(long, conflicts_with = "rule")]
         reveal: bool,
     },
-    /// Write the repository for students, without the solutions of some labs. For instructors.
+    /// Create a student repository without the solutions of the given labs (for instructors).
     Handout {
-        /// Leave out the solutions of these labs: elect,fence.
+        /// Names of the labs, separated by commas: elect,fence.
         #[arg(value_delimiter = ',', required = true)]
         names: Vec<String>,
-        /// Write to this new directory.
+        /// Create the repository in this new or empty directory.
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
     },
-    /// Grade a directory of submissions, DIR/STUDENT/FILE. An interrupted run continues. For
-    /// instructors.
+    /// Grade a directory of submissions, or resume an interrupted grading run (for instructors).
     Grade(grade::Flags),
-    /// Print a file of a lab with the functions of a submitted one, as JSON. The grader calls this.
+    /// Graft the submitted functions into a lab's file, and print the result as JSON (internal).
     #[command(hide = true)]
     Graft { name: String, file: String, path: PathBuf },
-    /// Check the labs: the product has all points, the starter none, and wrong solutions some. For
-    /// authors.
+    /// Verify each lab's grader against the solution, the starter and wrong solutions (for
+    /// authors).
     Check {
-        /// Check only these labs.
+        /// Names of the labs [default: all].
         names: Vec<String>,
-        /// Check only the tests of the protocol core.
+        /// Run only the parts that are tests of the protocol core.
         #[arg(long)]
         sample: bool,
-        /// Check the grader instead: submit our own solution of each lab.
+        /// Test `cargo lab grade` instead, by submitting each lab's reference solution.
         #[arg(long, conflicts_with = "sample")]
         grader: bool,
     },
@@ -110,7 +108,7 @@ pub(crate) fn run(command: Command) -> anyhow::Result<()> {
             let answer = rule.as_deref().zip(step);
             let answer = answer.map(|(rule, step)| exam::Answer { rule, step });
             let programs = Programs::planted(&root, &plant_where_possible(&root)?);
-            print!("{}", exam::hold(&root, &programs, &student, answer.as_ref(), reveal)?);
+            print!("{}", exam::run(&root, &programs, &student, answer.as_ref(), reveal)?);
             Ok(())
         }
         Command::Handout { names, out } => repository::hand_out(&root, &names, &out),
@@ -138,7 +136,10 @@ fn play(root: &Path, flags: &[String]) -> anyhow::Result<()> {
     let programs = Programs::of_student(root, &[]);
     programs.build("kv-core", "it")?;
     let mut model = std::process::Command::new(programs.build("model", "bin")?);
-    ensure!(model.arg("play").args(flags).status()?.success(), "the playground has failed");
+    ensure!(
+        model.arg("play").args(flags).status()?.success(),
+        "the playground exited with an error"
+    );
     Ok(())
 }
 
@@ -156,6 +157,6 @@ fn test(root: &Path, name: Option<String>, first_seed: u64) -> anyhow::Result<()
     for note in submission::notes(root, &lab) {
         println!("\n{note}");
     }
-    ensure!(report::total(&parts) == 100, "the solution does not have all points yet");
+    ensure!(report::total(&parts) == 100, "the solution does not have a full score yet");
     Ok(())
 }

@@ -16,37 +16,36 @@ pub struct Action {
     pub sync: Sync,
 }
 
-/// Time at which the disk syncs the data that a member wants durable.
+/// When the disk syncs the writes that an action causes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Sync {
     AtOnce,
-    /// It is synced by a separate action.
+    /// In a later action, [`Event::Sync`].
     Later,
-    /// The member crashes before the sync, after it has sent the messages that do not wait for it.
+    /// Never: the member sends the messages that do not depend on the sync, and then crashes.
     Never,
 }
 
-/// An event, apart from its member and the sync of the disk.
+/// What happens in an [`Action`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Event {
-    /// A message arrives. Of a `Prepare`, only the given number of entries arrives.
+    /// A message arrives. A `Prepare` is cut to the given number of entries.
     Deliver(Interned<Envelope>, usize),
     /// A `Sealed` arrives, and the elector breaks a tie between equal logs in the reverse order of
     /// names (`symmetry.rs`).
     Mirrored(Interned<Envelope>),
-    /// A client asks for a write of the next value.
+    /// A client writes the next value.
     Write,
-    /// A client asks for a write of the next value if the key has this one; 0 stands for none.
+    /// A client writes the next value if the key has the `expected` one; 0 means no value.
     Cas { expected: u8 },
-    /// A client asks for a `quorum` read.
+    /// A client starts a `quorum` read.
     Read,
-    /// The disk syncs everything that the member has requested.
+    /// The disk syncs all of the member's pending writes.
     Sync,
-    /// The coordination service ends the writer's session. With good clocks, the writer's lease has
-    /// ended before. The writer does not know it yet; this member is the first to see it.
+    /// The coordination service expires the writer's session, and this member is the first to see
+    /// it. The writer is not notified yet. With good clocks, its lease has already expired.
     LoseSession { writer: NodeId },
-    /// The member learns that its session has ended (it may end at this moment), and gets a new
-    /// one.
+    /// The member learns that its session has expired (possibly just now), and opens a new one.
     Expire,
     /// The member reads the current shard record and the liveness of its writer.
     RefreshRecord,
@@ -55,13 +54,13 @@ pub enum Event {
     /// Like `Crash`, but the member restarts on another disk with the first `kept` entries: a blank
     /// one, or an older copy (R18).
     ReplaceDisk { kept: usize },
-    /// The writer has waited too long for Q voters and asks for a rollback (R9).
+    /// The writer's commit timeout expires, and it proposes a rollback (R9).
     Rollback,
-    /// The member's conditional set arrives at the service, and the reply at the member.
+    /// The member's conditional set reaches the coordination service, and the reply returns.
     Set,
-    /// The writer has missed Q voters for too long and steps down (R17).
+    /// The writer's quorum timeout expires, and it steps down (R17).
     Release,
-    /// The member's backoff before its next election attempt ends (R12).
+    /// The member's election backoff expires (R12).
     Retry,
     /// The elector stops waiting for more voters than it needs.
     StopWaiting,
@@ -131,7 +130,7 @@ impl fmt::Display for Action {
     }
 }
 
-/// Text in failing tests.
+/// Uses the `Display` form, so that failing tests are readable.
 impl fmt::Debug for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

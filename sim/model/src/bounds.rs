@@ -1,38 +1,37 @@
-//! Bounds of the exploration. Every bound is a budget that a run spends; within the bounds every
-//! run is tried.
+//! Bounds of the exploration. Each bound limits how often a kind of event may occur in a run. The
+//! model checker explores every run within the bounds.
 
 use kv_core::{Fencing, election_quorum};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 
-/// Maximum number of voters. With more, no exploration is complete in reasonable time.
+/// Maximum number of voters. With more, no exploration finishes in reasonable time.
 pub const VOTERS_MAX: usize = 5;
 
-/// Maximum of every other bound. The value of a write has one digit.
+/// Maximum of every other bound, so that the value of a write has one digit.
 pub const BOUND_MAX: u8 = 9;
 
 /// Number of times that each kind of event may happen in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Budget {
-    /// Writes by clients, each with a value of its own.
+    /// Client writes, each with a distinct value.
     pub writes: u8,
     /// Members that crash and restart; data that was not synced is lost.
     pub crashes: u8,
     /// Members that crash and restart on an empty disk, or on an older copy (R18).
     pub replaced_disks: u8,
     pub lost_sessions: u8,
-    /// Rollbacks that a writer requests after waiting too long for Q voters (R9).
+    /// Rollbacks that a writer proposes after its commit timeout (R9).
     pub rollbacks: u8,
-    /// Times that a writer steps down because it misses Q voters (R17).
+    /// Times that a writer steps down after its quorum timeout (R17).
     pub releases: u8,
-    /// Elections that a member considers after a backoff, based on earlier observations
-    /// (`Timer::Backoff`).
+    /// Election retries after a backoff (`Timer::Backoff`), which may act on stale observations.
     pub retries: u8,
-    /// Steps whose writes to the disk are not synced at once.
+    /// Steps whose disk writes are synced in a later step.
     pub slow_syncs: u8,
-    /// `quorum` reads and `lease` reads that take time. Reads that take no time are checked in
-    /// every state.
+    /// `quorum` reads, which span several steps. Instantaneous `lease` reads are checked in every
+    /// state, and need no budget.
     pub reads: u8,
     /// How many of the writes may be compare-and-sets (R37).
     #[serde(default)]
@@ -40,7 +39,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// All numbers with their names.
+    /// All bounds, with the names of their flags.
     pub fn named(&self) -> [(&'static str, u8); 10] {
         [
             ("writes", self.writes),
@@ -64,16 +63,16 @@ impl std::fmt::Display for Budget {
     }
 }
 
+/// The configuration of the shard, and the limits of an exploration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bounds {
-    /// N.
+    /// Number of voters (N).
     pub voters: u8,
-    /// Q.
+    /// Write quorum (Q).
     pub quorum: u8,
     #[serde(with = "fencing_name")]
     pub fencing: Fencing,
-    /// The highest epoch: 1 is the epoch of the first writer, each election and each rollback takes
-    /// another.
+    /// The highest epoch. The first writer has epoch 1; each election or rollback uses one more.
     pub epochs: u8,
     #[serde(flatten)]
     pub budget: Budget,
@@ -113,9 +112,9 @@ impl Bounds {
         bad_clocks: false,
     };
 
-    /// Presets for a developer's machine, explored one after the other: `QUICK` with a second lost
-    /// session, `QUICK` with a second crash, and four voters, once with a rollback and once with a
-    /// crash and one write. Two of these at the same time need too much time and memory.
+    /// Presets for a developer's machine, explored in sequence: `QUICK` with a second lost session,
+    /// `QUICK` with a second crash, and four voters with either a rollback or a crash. Combining
+    /// these takes too much time and memory.
     pub const DEEP: [Self; 6] = {
         let quick = Self::QUICK.budget;
         let rollback = Budget { crashes: 0, ..quick };
@@ -139,6 +138,9 @@ impl Bounds {
     }
 
     /// Checks that every bound is in range and has an effect.
+    ///
+    /// # Errors
+    /// Names the first bound that is out of range or has no effect, or an invalid quorum.
     pub fn check(&self) -> Result<(), Error> {
         let ranges = [
             ("voters", self.voters, 1, VOTERS_MAX as u8),
@@ -165,25 +167,28 @@ impl Bounds {
         self.election_quorum().map(|_| ())
     }
 
-    /// Whether messages that their receivers will ignore are removed. The unfenced protocol has no
-    /// promises by which to recognise them.
+    /// Whether messages that their receivers will ignore are pruned. This relies on promises, so it
+    /// does not apply to the unfenced protocol.
     pub fn prunes(&self) -> bool {
         self.reduces && self.fencing == Fencing::Epoch
     }
 
-    /// E, or an error if N and Q do not go together.
+    /// The election quorum (E).
+    ///
+    /// # Errors
+    /// If the write quorum is invalid for the number of voters.
     pub fn election_quorum(&self) -> Result<usize, Error> {
         Ok(election_quorum(usize::from(self.voters), usize::from(self.quorum), None)?)
     }
 }
 
-/// The fencing mode with this name.
+/// Parses a fencing mode: `epoch` or `none`.
 pub fn fencing_named(name: &str) -> Option<Fencing> {
     let modes = [Fencing::Epoch, Fencing::None];
     modes.into_iter().find(|mode| mode.name() == name)
 }
 
-/// A fencing mode in a file, by its name.
+/// Serializes a fencing mode by its name.
 mod fencing_name {
     use kv_core::Fencing;
     use serde::de::Error;
@@ -200,7 +205,7 @@ mod fencing_name {
         deserializer: D,
     ) -> Result<Fencing, D::Error> {
         let name = String::deserialize(deserializer)?;
-        let unknown = || D::Error::custom("`fencing` is `epoch` or `none`");
+        let unknown = || D::Error::custom("`fencing` must be `epoch` or `none`");
         super::fencing_named(&name).ok_or_else(unknown)
     }
 }

@@ -1,5 +1,4 @@
-//! The model in the form that is explored: a [`System`] with the properties to check, and a
-//! condition to stop.
+//! Adapter for stateright: a [`System`], the properties to check, and a stop condition.
 //!
 //! Stateright remembers for each property the last state that violates it. Here only the first such
 //! state counts: in a breadth-first search by one thread its path is the shortest.
@@ -18,10 +17,13 @@ use crate::system::System;
 /// Condition for ending an exploration early.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Goal {
+    /// Stop when any of these properties is violated.
     Any(Vec<Property>),
+    /// Stop when all of these properties have been violated.
     Each(Vec<Property>),
 }
 
+/// A [`System`] as a stateright model. Clones share their findings.
 #[derive(Clone, Debug)]
 pub struct CheckedSystem {
     pub system: System,
@@ -47,7 +49,7 @@ impl CheckedSystem {
         self.seen.halted.store(true, Ordering::Relaxed);
     }
 
-    /// Allows paths to be followed again.
+    /// Undoes [`Self::halt`], so that stateright can reconstruct the paths to the violations.
     pub fn resume(&self) {
         self.seen.halted.store(false, Ordering::Relaxed);
     }

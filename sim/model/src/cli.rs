@@ -2,7 +2,7 @@
 //!
 //! Results go to stdout, progress and errors to stderr. Exit codes: 0 every property holds within
 //! the bounds, 1 a property is violated (or a preset did not reach every milestone), 2 usage error,
-//! 3 the exploration was cut off.
+//! 3 the exploration timed out.
 
 mod flags;
 
@@ -29,11 +29,11 @@ use crate::play::{self, Play, Server, open_browser};
 use crate::report::{self, Outcome};
 use crate::resharding;
 use crate::scenario_export;
+use crate::show;
 use crate::trace::Trace;
 use crate::trace_file::{self, TraceFile};
 
-/// Explore the replication protocol exhaustively: the replicas of the server, under every order of
-/// events.
+/// Model-check the replication protocol: run the server's replica code under every order of events.
 #[derive(Debug, Parser)]
 #[command(name = "cargo model", bin_name = "cargo model", version)]
 struct Arguments {
@@ -41,20 +41,20 @@ struct Arguments {
     command: Command,
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 every property holds and everything within the bounds was visited, 1 one is violated, \
-                          2 usage, 3 cut off before everything was visited.";
+const EXIT_CODES: &str = "Exit codes: 0 all properties hold within the bounds, 1 a property is violated, \
+                          2 usage error, 3 timed out before all states were explored.";
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Visit every state within the bounds and check the properties.
+    /// Explore every state within the bounds, and check the properties.
     ///
-    /// A violation is printed step by step, along a shortest path. Under `--fencing none` the
+    /// A violation is printed as the shortest trace that leads to it. With `--fencing none`, the
     /// search continues until an acknowledged write is lost.
     #[command(after_help = EXIT_CODES)]
     Check {
         #[command(flatten)]
         flags: Flags,
-        /// Print one JSON object for machines.
+        /// Print the result as JSON.
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -63,10 +63,10 @@ enum Command {
         #[arg(long, conflicts_with = "json")]
         open: bool,
     },
-    /// Visit every state of slots that move between two shards (R23 to R31).
+    /// Model-check the migration of a slot between two shards.
     #[command(after_help = EXIT_CODES)]
     Reshard(ReshardFlags),
-    /// Move the replicas by hand, in a browser.
+    /// Open the playground: step through the protocol by hand in a browser.
     Play(PlayFlags),
 }
 
@@ -87,13 +87,13 @@ const USAGE: u8 = 2;
 /// Files to which a violation is written.
 #[derive(Debug, Args)]
 struct Files {
-    /// Write the violation step by step as JSON.
+    /// Write the trace of the violation as JSON.
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
-    /// Draw the violation as a space-time diagram.
+    /// Write the trace of the violation as a space-time diagram in SVG.
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
-    /// Write the violation as a scenario of real nodes, for `cargo sim replay FILE`.
+    /// Write the trace of the violation as a scenario for `cargo sim replay FILE`.
     #[arg(long, value_name = "FILE")]
     scenario: Option<PathBuf>,
 }
@@ -147,16 +147,16 @@ fn check(flags: &Flags, as_json: bool, files: &Files, opens: bool) -> Result<Exi
             print(&format!("{}\n", report::text(&findings)));
             if let Some((property, trace)) = violation {
                 print(&format!(
-                    "VIOLATED: {} ({}). The shortest path has {} steps:\n\n{}",
+                    "VIOLATED: {} ({}). The shortest path has {}:\n\n{}",
                     property.name(),
                     property.meaning(),
-                    trace.steps.len(),
+                    show::steps(trace.steps.len()),
                     trace.text()
                 ));
             }
             if outcome == Outcome::Vacuous {
                 print(
-                    "FAILED: a preset must reach everything under `sometimes`; otherwise the result proves little.\n",
+                    "FAILED: an event under `sometimes` was never reached, so the properties may hold vacuously.\n",
                 );
             }
         }

@@ -25,7 +25,7 @@ const COLUMN: f64 = 190.0;
 const TOP: f64 = 64.0;
 const ROW: f64 = 54.0;
 /// Width of the captions on the right.
-const WORDS: f64 = 600.0;
+const CAPTION_WIDTH: f64 = 600.0;
 /// Maximum number of characters in a line of a caption.
 const CAPTION_CHARS: usize = 92;
 const LINE: f64 = 15.0;
@@ -56,7 +56,7 @@ pub fn draw(trace: &Trace) -> String {
     for (index, step) in trace.steps.iter().enumerate() {
         diagram.step(index, step);
     }
-    let width = words_at(trace.first.members.len()) + WORDS;
+    let width = captions_x(trace.first.members.len()) + CAPTION_WIDTH;
     let size = (width, diagram.rows[trace.steps.len() + 1]);
     diagram.drawing.file(size, "Steps of a trace")
 }
@@ -66,7 +66,7 @@ fn x(node: NodeId) -> f64 {
     LEFT + place(node) as f64 * COLUMN
 }
 
-fn words_at(members: usize) -> f64 {
+fn captions_x(members: usize) -> f64 {
     LEFT + members as f64 * COLUMN - 40.0
 }
 
@@ -182,7 +182,7 @@ impl Diagram<'_> {
         let number = (14.0, here + 4.0);
         let drawing = &mut self.drawing;
         drawing.text(number, Anchor::Start, Colour::Muted, &row.to_string());
-        let (x, mut y) = (words_at(self.trace.first.members.len()), here + 4.0);
+        let (x, mut y) = (captions_x(self.trace.first.members.len()), here + 4.0);
         for (colour, words) in &self.captions[index] {
             drawing.text((x, y), Anchor::Start, *colour, words);
             y += LINE;

@@ -11,7 +11,7 @@ use crate::network::Network;
 use crate::service::{Service, place};
 use crate::state::{ModelMember, State};
 
-/// The members, n1 first. Some of them may have been written to.
+/// The members, n1 first, each copied on its first write.
 pub(crate) type Drafted<'a> = ArrayVec<Part<'a, ModelMember>, VOTERS_MAX>;
 
 /// A state under construction.
@@ -27,6 +27,7 @@ pub struct Draft {
     pub(crate) broken: ViolatedProperties,
 }
 
+/// The result of a transition. A part that it left unchanged is `None`.
 #[derive(Debug)]
 pub struct Changes {
     pub(crate) members: ArrayVec<Option<Box<ModelMember>>, VOTERS_MAX>,

@@ -6,8 +6,7 @@ use std::path::PathBuf;
 
 use kv_core::QuorumError;
 
-/// Error that prevents an exploration, or the output of its result. Bounds are named by their
-/// flags.
+/// Error of the model checker or the playground. Messages refer to bounds by their flags.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -16,9 +15,9 @@ pub enum Error {
     OutOfRange { bound: &'static str, given: u8, least: u8, most: u8 },
     #[error("--{bound} has no effect without {needs}")]
     Idle { bound: &'static str, needs: &'static str },
-    /// Directed runs have no step for an event that may happen within these bounds.
+    /// The bounds allow an event that a directed run cannot express.
     #[error(
-        "--scenario cannot be used with --replaced-disks or --conditions: directed runs have no such steps"
+        "--scenario cannot be used with --replaced-disks or --conditions: a scenario file has no steps for these events"
     )]
     NotDirectable,
     #[error("cannot write {}: {source}; pass a file in an existing directory", path.display())]
@@ -26,7 +25,7 @@ pub enum Error {
     #[error("cannot read {}: {source}", path.display())]
     Read { path: PathBuf, source: io::Error },
     #[error(
-        "port {port} is taken: another playground may run at http://127.0.0.1:{port}/; pass another port with --port"
+        "port {port} is in use: another playground may be running at http://127.0.0.1:{port}/; pass another port with --port"
     )]
     PortTaken { port: u16 },
     #[error("cannot listen on {address}: {source}; pass another port with --port")]
@@ -34,28 +33,28 @@ pub enum Error {
     #[error("cannot open a browser: {source}; open {url} yourself")]
     NoBrowser { url: String, source: io::Error },
     #[error(
-        "this is no trace: {0}; write one with `cargo model check --trace FILE`, or save one in the playground"
+        "invalid trace file: {0}; write one with `cargo model check --trace FILE`, or save one in the playground"
     )]
     NoTrace(serde_json::Error),
     #[error(
-        "step {step} of the trace is not possible: `{action}`; another version of the protocol wrote the trace"
+        "step {step} of the trace is not possible: `{action}`; the trace may come from another version of the protocol"
     )]
     OtherTrace { step: usize, action: String },
-    #[error("a play has at most {most} moves; undo some of them, or start again")]
+    #[error("a run is limited to {most} moves; undo some of them, or start again")]
     PlayTooLong { most: usize },
     #[error(
-        "this play has ended, since the playground keeps only {most}; open / to start another one"
+        "this run has expired, because the playground keeps only {most} runs; open / to start a new one"
     )]
     PlayEnded { most: usize },
-    /// The play has changed since the page of the player was drawn.
-    #[error("this move is not possible any more; the page shows the present state")]
+    /// The play has changed since the browser last drew it.
+    #[error("this move is no longer possible; the page now shows the current state")]
     LateMove,
     #[error(
-        "no further event is possible: each kind has happened as often as a play allows; undo some moves, or start again"
+        "no further move is possible: every kind of event has reached its limit; undo some moves, or start again"
     )]
     NoMove,
     #[error("`{name}` is neither a challenge nor a fencing mode")]
     UnknownStart { name: String },
-    #[error("the search failed; the terminal of the playground shows the reason")]
+    #[error("the search failed; see the playground's terminal for the reason")]
     SearchFailed,
 }

@@ -1,10 +1,9 @@
-//! One exploration: it visits every state within the bounds and checks each property.
+//! Exploration: visits every state within the bounds, and checks each property.
 //!
-//! If the properties are expected to hold, the search is depth-first. That takes less memory, and
-//! lets stateright explore only one of several states that differ in names. A violation that it
-//! finds seldom has the shortest path. Then one thread searches again, breadth-first and without
-//! symmetry, until it finds the same violations. If a violation is near, the first search is
-//! already breadth-first.
+//! If the properties are expected to hold, the search is depth-first, which needs less memory and
+//! lets stateright apply symmetry reduction. A depth-first search rarely finds the shortest trace,
+//! so after a violation a single thread searches again, breadth-first and without symmetry. If a
+//! violation is expected, the first search is already breadth-first.
 
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -35,12 +34,14 @@ pub struct Plan {
     pub timeout: Option<Duration>,
 }
 
+/// Search order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     DepthFirst,
     BreadthFirst,
 }
 
+/// Statistics of an exploration.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
     /// Generated states.
@@ -50,16 +51,18 @@ pub struct Counts {
     /// Maximum number of steps from the first state.
     pub depth: usize,
     pub elapsed: Duration,
-    /// Processor time of all threads.
+    /// CPU time of all threads.
     pub processor: Duration,
 }
 
 impl Counts {
+    /// Generated states per CPU-second.
     pub fn rate(&self) -> u64 {
         (self.states as f64 / self.processor.as_secs_f64().max(0.001)) as u64
     }
 }
 
+/// Why an exploration ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
     Complete,
@@ -68,6 +71,7 @@ pub enum Ending {
     TimedOut,
 }
 
+/// Result of an exploration.
 #[derive(Clone, Debug)]
 pub struct Findings {
     pub bounds: Bounds,
@@ -93,7 +97,10 @@ impl Findings {
 /// Interval between progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Explores, and calls `report` regularly with the progress.
+/// Runs an exploration, and calls `report` with the progress at least every 200 ms.
+///
+/// # Errors
+/// If the bounds are invalid ([`Bounds::check`]).
 pub fn explore(plan: &Plan, report: &mut dyn FnMut(&Counts)) -> Result<Findings, Error> {
     let findings = explore_once(plan, report)?;
     let is_shortest = plan.threads == 1 && plan.order == Order::BreadthFirst;
@@ -114,7 +121,10 @@ pub fn explore(plan: &Plan, report: &mut dyn FnMut(&Counts)) -> Result<Findings,
     Ok(Findings { properties: properties.collect(), ..findings })
 }
 
-/// Explores the states that follow from `first`.
+/// Explores the states that are reachable from `first`.
+///
+/// # Errors
+/// If the write quorum is invalid for the number of voters.
 pub fn explore_from(plan: &Plan, first: State) -> Result<Findings, Error> {
     let mut system = System::new(plan.bounds)?;
     system.initial = first;
@@ -157,7 +167,7 @@ fn finish(
     let count = || Counts {
         states: checker.state_count(),
         unique: checker.unique_state_count(),
-        // Stateright counts the states on the way, not the steps.
+        // Stateright counts the states of a path, not its steps.
         depth: checker.max_depth().saturating_sub(1),
         elapsed: start.elapsed(),
         processor: processor_time().saturating_sub(processor_before),

@@ -15,24 +15,25 @@ use crate::wal::{Item, length};
 /// A property of the model, with the rules that it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Property {
-    /// R1, R11, R12.
+    /// At most one process writes in an epoch (R1, R11, R12).
     OneWriter,
-    /// R4, R6.
+    /// All members commit the same entry at an offset (R4, R6).
     OneLog,
-    /// R5, R13 to R15.
+    /// A committed entry is never removed, and every new writer has it (R5, R13 to R15).
     CommittedStays,
-    /// R3.
+    /// A member's promised epoch never decreases (R3).
     PromisesStay,
-    /// R3, R4, R13.
+    /// A reply to a writer or an elector reports only synced data (R3, R4, R13).
     ToldIsSynced,
-    /// R6, R8.
+    /// Every acknowledged write is on Q disks (R6, R8).
     OnQuorum,
+    /// The current writer has every acknowledged write.
     NoLostWrite,
-    /// R10.
+    /// A write that completed as `fail` is never committed (R10).
     NoPhantom,
-    /// R15, R16.
+    /// A read at the writer reflects every write acknowledged before it began (R15, R16).
     Linearizable,
-    /// R37.
+    /// A compare-and-set takes effect only on the expected value (R37).
     Conditions,
     /// The core's own assertions.
     Assertions,
@@ -58,6 +59,7 @@ impl Property {
         self.texts().0
     }
 
+    /// The property in one sentence.
     pub fn meaning(self) -> &'static str {
         self.texts().1
     }
@@ -71,10 +73,9 @@ impl Property {
                 "no member removes a committed entry, and every new writer has it",
             ),
             Self::PromisesStay => ("promises stay", "a promise is never lowered"),
-            Self::ToldIsSynced => (
-                "replies are synced",
-                "a reply to a writer or an elector names only data that is on the disk",
-            ),
+            Self::ToldIsSynced => {
+                ("replies are synced", "a reply to a writer or an elector reports only synced data")
+            }
             Self::OnQuorum => {
                 ("acknowledged on Q disks", "a write is on Q disks when it is acknowledged")
             }
@@ -89,7 +90,7 @@ impl Property {
             ),
             Self::Conditions => (
                 "conditions hold",
-                "a compare-and-set follows the value that it expected; a failed one waits for the entry that it saw",
+                "a compare-and-set succeeds only on the expected value, and fails only on a committed one",
             ),
             Self::Assertions => ("assertions of the core", "the assertions of kv_core hold"),
         }
@@ -108,6 +109,7 @@ impl FromStr for Property {
     }
 }
 
+/// A set of properties.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ViolatedProperties(u16);
 
@@ -135,6 +137,7 @@ impl Placed {
     }
 }
 
+/// History that only the checks read. The replicas cannot see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct GhostState {
     pub logs: Logs,
@@ -153,9 +156,8 @@ pub struct GhostState {
 kept!(GhostState);
 
 impl GhostState {
-    /// The oldest write that a read that begins now may return: the newest acknowledged write.
-    /// Writes that earlier reads returned are committed, and another property covers that they
-    /// stay.
+    /// The oldest write that a read starting now may return: the newest acknowledged write. Writes
+    /// that earlier reads returned are committed, so [`Property::CommittedStays`] covers them.
     pub fn floor(&self) -> Option<Placed> {
         self.acknowledged.last().copied()
     }

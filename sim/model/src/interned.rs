@@ -1,5 +1,4 @@
-//! Interning: a part that very many states share is stored and hashed once, and copied as a
-//! reference.
+//! Interning: a part that many states share is stored and hashed once, and copied by reference.
 //!
 //! An interned part lives as long as the process, and is visible to all threads. An exploration
 //! keeps all visited states anyway, and there are far fewer parts than states. Only a few words per
@@ -25,14 +24,14 @@ pub struct Hashed<T> {
     value: T,
 }
 
-/// A type whose values can be interned. `kept!` implements it.
+/// A type whose values can be interned. `internable!` implements it.
 pub trait Kept: Hash + Sized + 'static {
     /// The table of the interned values.
     fn table() -> &'static Table<Self>;
 
     /// Returns the interned value with this hash; stores the given one if there is none.
     fn keep(hash: u64, value: Box<Self>) -> &'static Hashed<Self> {
-        // Not the lowest and the highest bits: the map uses those to find its buckets.
+        // Uses the middle bits, because the map uses the lowest and highest ones for its buckets.
         let shard = &Self::table()[(hash >> 32) as usize % SHARDS];
         let mut known = shard.lock().unwrap_or_else(PoisonError::into_inner);
         let new = || &*Box::leak(Box::new(Hashed { hash, value: *value }));
@@ -40,7 +39,7 @@ pub trait Kept: Hash + Sized + 'static {
     }
 }
 
-/// Number of parts of each table. Each part has a lock of its own, to avoid contention.
+/// Number of shards of each table. Each has its own lock, to avoid contention.
 const SHARDS: usize = 64;
 
 /// Interned values of one type, by hash.
@@ -66,7 +65,7 @@ pub(crate) use kept;
 
 kept!(Replica, ShardRecord);
 
-/// Hash of a value. It is the same in every run.
+/// Hashes a value with fixed keys, so that the result is the same in every run.
 pub fn hash_of<T: Hash>(value: &T) -> u64 {
     const KEYS: [u64; 4] = [0x5b1d, 0xc0de, 0x2a17, 0x77f3];
     RandomState::with_seeds(KEYS[0], KEYS[1], KEYS[2], KEYS[3]).hash_one(value)

@@ -1,4 +1,4 @@
-//! Cache of replica steps: the same replica gets the same input in very many states.
+//! Cache of replica steps: the same replica gets the same input in many states.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -96,7 +96,7 @@ pub(crate) fn deliver_mirrored(
     })
 }
 
-/// Removes from a replica the knowledge that makes no difference any more.
+/// Removes the knowledge that can no longer affect a replica's behaviour.
 pub(crate) fn forgetting(
     replica: &Interned<Replica>,
     sessions: &[SessionId],

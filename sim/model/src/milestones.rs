@@ -1,10 +1,11 @@
-//! Milestones: events that the exploration must reach somewhere, or a property that holds proves
-//! nothing. They are counted while it runs.
+//! Milestones: events that the exploration must reach at least once, so that the properties do not
+//! hold vacuously. The report lists them under `sometimes`.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use crate::bounds::Bounds;
 
+/// An event that shows that the exploration exercised a part of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Milestone {
     /// A new writer committed an entry of an older epoch that no member had committed.

@@ -20,7 +20,7 @@ use kv_core::{Body, Epoch, Message, NodeId, Offset, Replica, Version};
 
 use crate::interned::{Interned, kept};
 
-/// A message in flight. Its order is that of messages in a state.
+/// A message in flight. The derived order is the canonical order of messages in a state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Envelope {
     pub to: NodeId,
@@ -117,7 +117,7 @@ impl Network {
         }
     }
 
-    /// Whether the network has `Prepare`s with these entries of a writer's log.
+    /// Whether the network already has a `Prepare` that covers these entries of a writer's log.
     pub fn has_shipped(
         &self,
         from: NodeId,

@@ -1,4 +1,4 @@
-//! Playground: a person moves the replicas of the model by hand, in a browser (`cargo model play`).
+//! Playground: the user steps through the model by hand, in a browser (`cargo model play`).
 //!
 //! A [`Play`] is a list of moves. A move is an action of the model, which [`System`] carries out on
 //! the real replicas, or the loss of a message. The server (`server.rs`) keeps one play for each
@@ -34,7 +34,7 @@ use crate::trace_file::{self, TraceFile};
 /// Maximum number of moves of a play.
 const MOVES_MAX: usize = 500;
 
-/// An event that the player can let happen.
+/// An event that the user can choose.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Move {
     Action(Action),
@@ -59,7 +59,7 @@ enum MoveResult {
     Loss(Interned<Envelope>),
 }
 
-/// Past of a message that may still arrive.
+/// What has happened so far to a message that may still arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     InFlight,
@@ -69,19 +69,23 @@ enum Fate {
     Lost,
 }
 
+/// A run in the playground: the moves so far, with undo and redo.
 #[derive(Clone, Debug)]
 pub struct Play {
     system: System,
     played: Vec<MoveResult>,
     /// Number of moves that are in effect. The later ones were undone.
     position: usize,
-    /// Number of changes of the play. A request names the revision that its sender has seen, so
-    /// that a late one has no effect.
+    /// Number of changes so far. Each request carries the revision that the browser has seen, so
+    /// that a stale request has no effect.
     revision: u64,
 }
 
 impl Play {
-    /// Starts a play, in which every event may happen many times.
+    /// Starts a play in which each kind of event may happen up to [`BOUND_MAX`] times.
+    ///
+    /// # Errors
+    /// If the bounds are invalid.
     pub fn new(bounds: Bounds) -> Result<Self, Error> {
         let budget = Budget {
             writes: BOUND_MAX,
@@ -100,7 +104,10 @@ impl Play {
         Ok(Self { system: System::new(bounds)?, played: Vec::new(), position: 0, revision: 0 })
     }
 
-    /// Repeats the steps of a trace file.
+    /// Replays the steps of a trace file.
+    ///
+    /// # Errors
+    /// If its bounds are invalid, a step is not possible, or it has more than 500 steps.
     pub fn open(file: &TraceFile) -> Result<Self, Error> {
         let mut play = Self::new(file.bounds)?;
         for (number, step) in (1..).zip(&file.steps) {
@@ -170,7 +177,7 @@ impl Play {
         Ok(())
     }
 
-    /// Undoes or repeats moves, until this number of them is in effect.
+    /// Undoes or redoes moves until `position` of them are in effect.
     fn go_to(&mut self, position: usize) {
         self.position = position.min(self.played.len());
         self.revision += 1;
@@ -180,7 +187,8 @@ impl Play {
         if revision == self.revision { Ok(()) } else { Err(Error::LateMove) }
     }
 
-    /// The violation that a saved scenario is to repeat: one that clients notice, if there is one.
+    /// The violation that a saved scenario should reproduce, preferably one that clients can
+    /// observe.
     fn violation(&self) -> Option<Property> {
         let broken = self.steps().flat_map(|step| &step.broken);
         let broken: Vec<_> = broken.map(|(property, _)| *property).collect();
@@ -229,7 +237,7 @@ impl MoveResult {
     }
 }
 
-/// The bounds of a play. All events can be chosen one by one: nothing happens at once.
+/// The bounds of a play. Reductions are off, so that the user chooses every event.
 #[must_use]
 pub fn bounds(fencing: Fencing, voters: u8, quorum: u8) -> Bounds {
     Bounds { voters, quorum, fencing, reduces: false, ..Bounds::QUICK }

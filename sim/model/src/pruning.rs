@@ -1,5 +1,5 @@
-//! Pruning: information that can no longer make a difference is removed from a state, so that
-//! equivalent states become equal.
+//! Pruning: removes information that can no longer affect a run from a state, so that equivalent
+//! states become equal.
 //!
 //! - **A message that its receiver will ignore**: it has an epoch below a promise that is on disk
 //!   (R3), or it is a reply to a writer or an elector that has lost the role of that epoch. A
@@ -33,7 +33,7 @@ use crate::system::System;
 type Few<T> = ArrayVec<T, VOTERS_MAX>;
 
 impl System {
-    /// Removes everything that makes no difference.
+    /// Removes all information that can no longer affect a run.
     pub(crate) fn forget(&self, state: &mut Draft) {
         if forget_dead(&mut state.network, &state.members) {
             self.marks.hit(Milestone::RefusedStale);
@@ -104,7 +104,7 @@ fn received_upto(envelope: &Envelope, receiver: &ModelMember) -> Option<Version>
     names.take_while(|name| disk.holds(*name)).last()
 }
 
-/// Removes from the members the knowledge that makes no difference.
+/// Removes the knowledge that can no longer affect the members' behaviour.
 fn forget_notes(members: &mut Drafted<'_>, network: &Network, service: &Service) {
     let forgotten = |member: &ModelMember| {
         let ended = member.replica.ended();

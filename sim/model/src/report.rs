@@ -14,16 +14,15 @@ pub enum Outcome {
     Holds,
     /// No property is violated in the visited part of the states.
     Unknown,
-    /// No property is violated, but the bounds did not reach a required milestone, so the result
-    /// proves nothing.
+    /// No property is violated, but a required milestone was not reached, so the properties may
+    /// hold vacuously.
     Vacuous,
     Violated,
 }
 
 impl Outcome {
-    /// Classifies the findings. `demands_all` requires every milestone. Only the presets set it,
-    /// and only if the properties must hold; smaller bounds cannot reach every milestone, and the
-    /// table shows that.
+    /// Classifies the findings. With `demands_all`, every milestone must have been reached. Only
+    /// unchanged presets of the fenced protocol set it, since smaller bounds cannot reach them all.
     pub fn of(findings: &Findings, demands_all: bool) -> Self {
         let is_complete = findings.ending == Ending::Complete;
         let all_reached = findings
@@ -141,6 +140,7 @@ fn grouped(number: u64) -> String {
     text
 }
 
+/// Renders the findings for `--json`.
 pub fn as_json(findings: &Findings, outcome: Outcome) -> Value {
     let is_complete = findings.ending == Ending::Complete;
     let always = findings.properties.iter().map(|(property, trace)| {

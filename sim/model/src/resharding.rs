@@ -1,13 +1,13 @@
 //! Model of resharding: a slot that moves between two shards (R23 to R31).
 //!
-//! Two shards of whole replicas would have too many states. So a shard is its log: a committed
-//! prefix, the entries that its writer has appended after it, and the record as the writer has last
-//! read it. An election keeps the committed entries and any number of the others. So a crash of the
-//! writer, a rollback and a deposed writer are one action. A message from one shard to the other
-//! contains committed entries. These never change, so a message that is late, lost or repeated
-//! equals the choice of an older committed prefix.
+//! Two shards of real replicas would have too many states, so the model reduces a shard to its log:
+//! a committed prefix, the uncommitted entries of its writer, and the shard record as the writer
+//! last read it. An election keeps the committed entries and any prefix of the others, so one
+//! action covers a writer crash, a rollback and a deposed writer. Messages between shards carry
+//! only committed entries, which never change. A late, lost or duplicated message is therefore
+//! equivalent to reading an older committed prefix.
 //!
-//! The states of the slot, and what a writer does next, are those of the product
+//! The slot states and the writer's next step come from the store's own code
 //! (`kv_core::migration`).
 
 mod checks;
@@ -29,14 +29,14 @@ pub use violation::Violation;
 /// Limits of an exploration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Writes of clients. Every second one is a delete.
+    /// Client writes. Every second one is a delete.
     pub writes: u8,
     pub migrations: u8,
     /// Elections, in both shards together.
     pub elections: u8,
-    /// Imports that start over.
+    /// Restarts of an import.
     pub restarts: u8,
-    /// Losses of all records.
+    /// Times that the coordination service loses all records.
     pub losses: u8,
 }
 
@@ -90,7 +90,7 @@ impl Model for Resharding {
     }
 }
 
-/// Visits every state within the limits, or stops at a violation.
+/// Explores every state within the limits breadth-first, and stops at the first violation.
 pub fn explore(limits: Limits, threads: usize) -> Findings {
     let start = Instant::now();
     let model = Resharding { limits, first: Arc::default() };
@@ -128,8 +128,8 @@ impl Findings {
         let Some((violation, steps)) = &self.violation else {
             return text + "Every property holds within these limits.\n";
         };
-        let count = steps.len();
-        let _ = writeln!(text, "VIOLATED: {violation}. The shortest path has {count} steps:\n");
+        let count = crate::show::steps(steps.len());
+        let _ = writeln!(text, "VIOLATED: {violation}. The shortest path has {count}:\n");
         for (number, (action, state)) in (1..).zip(steps) {
             let _ = writeln!(text, "{number:>3}  {action}\n{state}");
         }

@@ -1,10 +1,10 @@
 //! Export of a trace as a scenario file, which repeats it with real nodes in the simulator
 //! (`cargo sim replay FILE`).
 //!
-//! Each action becomes a step of a directed run. Events that the model performs at once
-//! (`reduction.rs`) are written out, because in the simulator every message waits for a step of its
-//! own. Some checks of the model need no action: reads that take no time, and the final content of
-//! the log. They become a read, and the checks at the end of every run.
+//! Each action becomes a step of a directed run. Events that the reductions perform implicitly
+//! (`reduction.rs`) are written out, because in the simulator every message waits for its own step.
+//! The model checks instantaneous reads and the final log without an action; in the scenario, an
+//! explicit read and the final checks of the run cover them.
 
 use std::fmt::Write;
 
@@ -19,6 +19,9 @@ use crate::state::State;
 use crate::trace::{Step, Trace};
 
 /// Checks that a trace within these bounds can be written as a scenario file.
+///
+/// # Errors
+/// If the bounds allow replaced disks or compare-and-sets.
 pub fn check(bounds: &Bounds) -> Result<(), Error> {
     match (bounds.budget.replaced_disks, bounds.budget.conditions) {
         (0, 0) => Ok(()),
@@ -26,11 +29,11 @@ pub fn check(bounds: &Bounds) -> Result<(), Error> {
     }
 }
 
-/// Writes the scenario file that repeats a trace in the simulator, and expects the same violation
-/// there, if there is one.
+/// Renders the scenario file that reproduces a trace in the simulator, and expects the violation of
+/// `property` there.
 ///
 /// # Panics
-/// If the trace replaces a disk: directed runs have no step for that ([`check`]).
+/// If the trace replaces a disk or has a compare-and-set. Call [`check`] first.
 pub fn scenario(bounds: &Bounds, trace: &Trace, property: Option<Property>) -> String {
     let mut text = head(bounds, property);
     for step in &trace.steps {

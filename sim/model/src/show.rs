@@ -1,4 +1,4 @@
-//! Text forms of messages and states, for the playground, traces and failing tests.
+//! Text forms of messages and states, for the playground, traces, diagrams and failing tests.
 
 use std::fmt;
 
@@ -42,6 +42,11 @@ pub fn entry(entry: &Entry) -> String {
         Operation::Delete { .. } => format!("{name} delete"),
         Operation::Slots(_) => format!("{name} slots"),
     }
+}
+
+/// A number of steps, such as "1 step" or "9 steps".
+pub fn steps(count: usize) -> String {
+    format!("{count} step{}", if count == 1 { "" } else { "s" })
 }
 
 /// Renders a log, oldest entry first. Entries after the bar are not on disk yet.
@@ -169,7 +174,7 @@ impl fmt::Display for State {
     }
 }
 
-/// Text in failing tests.
+/// Uses the `Display` form, so that failing tests are readable.
 impl fmt::Debug for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

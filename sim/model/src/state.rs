@@ -72,6 +72,7 @@ impl ModelMember {
     }
 }
 
+/// A state of the model. Its parts are interned, so it is cheap to clone and hash.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct State {
     /// The members, n1 first.
@@ -81,7 +82,7 @@ pub struct State {
     pub ghost: Interned<GhostState>,
     /// The remaining budget.
     pub left: Budget,
-    /// The properties that were violated on the way here.
+    /// The properties that were violated on the path to this state.
     pub broken: ViolatedProperties,
 }
 

@@ -1,9 +1,9 @@
-//! Reduction by symmetry: of all states that differ only in the names of the members, one is
-//! explored.
+//! Symmetry reduction (Ip and Dill, "Better verification through symmetry", 1996): of all states
+//! that differ only in the names of the members, one is explored.
 //!
-//! States are compared after their members are sorted by content, without names. If two members
-//! look the same but have different neighbours, the order may be wrong. Then two states are
-//! explored instead of one, never too few.
+//! States are compared after sorting their members by content, ignoring names. If two members look
+//! the same but have different neighbours, the order is not canonical. That only costs an extra
+//! state; it never skips one.
 //!
 //! The protocol depends on the order of names in one place: an elector that finds several equal
 //! logs takes the lowest name (R14). The result would therefore depend on which of the states is
@@ -58,7 +58,7 @@ impl Permutation {
     }
 }
 
-/// The state that represents all states that differ only in names.
+/// The canonical representative of all states that differ from this one only in member names.
 pub fn representative(state: &State) -> State {
     let mut order: ArrayVec<usize, VOTERS_MAX> = (0..state.members.len()).collect();
     let looks: ArrayVec<u64, VOTERS_MAX> = state.members.iter().map(look).collect();

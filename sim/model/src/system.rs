@@ -40,6 +40,9 @@ pub struct System {
 
 impl System {
     /// Creates a shard whose first writer, n1, has just been published in epoch 1.
+    ///
+    /// # Errors
+    /// If the write quorum is invalid for the number of voters.
     pub fn new(bounds: Bounds) -> Result<Self, Error> {
         let marks = Arc::new(Marks::default());
         let initial = first_state(&bounds, &marks)?;
@@ -58,8 +61,8 @@ impl System {
         self.transition_by(state, action, arrival.as_deref())
     }
 
-    /// Like [`System::transition`]. `arrival` is the step that an arriving message or record leads
-    /// to.
+    /// Like [`System::transition`], with the replica's step for an arriving message or record
+    /// already computed.
     pub(crate) fn transition_by<'a>(
         &'a self,
         state: &'a Draft,
@@ -168,7 +171,7 @@ impl System {
     }
 }
 
-/// Takes one event from a part of the budget; `None` if nothing is left.
+/// Spends one event of a budget; `None` if it is exhausted.
 fn spend(left: &mut u8) -> Option<()> {
     *left = left.checked_sub(1)?;
     Some(())

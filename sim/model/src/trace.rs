@@ -12,14 +12,14 @@ use crate::show;
 use crate::state::State;
 use crate::system::System;
 
+/// One action of a trace, with its results.
 #[derive(Clone, Debug)]
 pub struct Step {
     pub action: Action,
     /// Descriptions of its results.
     pub notes: Vec<String>,
     pub sent: Vec<Envelope>,
-    /// Events that happened at once after the action, because their order makes no difference
-    /// (`reduction.rs`).
+    /// Events that the reductions performed immediately after the action (`reduction.rs`).
     pub followed: Vec<Action>,
     /// The properties that this step violates, each with an explanation.
     pub broken: Vec<(Property, String)>,
@@ -163,9 +163,9 @@ impl Trace {
         json!(steps.map(|(number, step)| step.as_json(number)).collect::<Vec<_>>())
     }
 
-    /// The step (counted from 0, as `index` is) in which the message was sent that arrives in step
-    /// `index`. It is the last step before which the message was not in the network. `None` if it
-    /// was there in the first state.
+    /// The index of the step that sent the message that arrives in step `index`: the last step
+    /// before which the message was not in the network. `None` if it was there in the initial
+    /// state.
     pub fn sent_in(&self, index: usize, arriving: &Envelope) -> Option<usize> {
         let is_there = |state: &State| {
             let known = state.network.envelopes();

@@ -2,8 +2,8 @@
 //! them.
 //!
 //! A file has the bounds and the steps of a trace. An action is identified by its text, which is
-//! unique among the possible actions of a state. So the file needs no second form of an action, and
-//! people can read it.
+//! unique among the actions of a state. The `Display` text of [`Action`](crate::action::Action) is
+//! therefore part of the file format.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -12,14 +12,14 @@ use crate::bounds::Bounds;
 use crate::error::Error;
 use crate::trace::Trace;
 
-/// A trace as it was written, before anything of it was checked.
+/// A trace file whose steps have not been replayed yet.
 #[derive(Clone, Debug, Deserialize)]
 pub struct TraceFile {
     pub bounds: Bounds,
     pub steps: Vec<WrittenStep>,
 }
 
-/// A step of a file. Its other fields only inform the reader.
+/// A step of a trace file. Its other fields are informational, and ignored.
 #[derive(Clone, Debug, Deserialize)]
 pub struct WrittenStep {
     pub action: String,
@@ -31,6 +31,10 @@ impl TraceFile {
         Self { bounds, steps: steps.collect() }
     }
 
+    /// Parses a trace file.
+    ///
+    /// # Errors
+    /// If the text is not the JSON of a trace, or its bounds are invalid.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let file: Self = serde_json::from_str(text).map_err(Error::NoTrace)?;
         file.bounds.check()?;
@@ -38,7 +42,7 @@ impl TraceFile {
     }
 }
 
-/// Writes a file.
+/// Renders a trace file.
 pub fn text(bounds: &Bounds, steps: &Value) -> String {
     format!("{:#}\n", json!({ "bounds": bounds, "steps": steps }))
 }

@@ -1,11 +1,11 @@
 //! Transition of one member: it gives an input to the real replica, and performs the effects as the
 //! driver's duties require.
 //!
-//! Requests to the coordination service are answered within the transition if a delay makes no
-//! difference, which saves states. This applies to the lock and to reading the record, since only
-//! the conditional set depends on the time between. It applies to the sets of an election, since a
-//! delay before the set equals a delay of the message that led to it. The set of a rollback is an
-//! action of its own: the writer may commit in between (R9).
+//! To save states, requests to the coordination service complete within the transition whenever a
+//! delay would not matter. That holds for the lock and for reading the record, since only the
+//! conditional set depends on the time in between. It also holds for the sets of an election, since
+//! delaying such a set is equivalent to delaying the message that caused it. The set of a rollback
+//! is a separate action, because the writer may commit in between (R9).
 
 mod conditions;
 
@@ -31,8 +31,10 @@ use crate::state::ModelMember;
 use crate::symmetry::Permutation;
 use crate::wal::{Durable, Item, chain_upto, length, offset_of, range};
 
+/// The only shard of the model.
 pub const SHARD: ShardId = ShardId(1);
 
+/// One member's transition in progress.
 pub struct Transition<'a> {
     bounds: &'a Bounds,
     marks: &'a Marks,
@@ -314,7 +316,7 @@ impl<'a> Transition<'a> {
         );
         if answers {
             if !self.bounds.prunes() || self.member.disk.promised < message.epoch {
-                // Else the disk says it as well.
+                // Otherwise the promise on the disk implies it.
                 self.ghost.promises.announced(self.node, message.epoch);
             }
             self.check_synced(message);
@@ -328,7 +330,7 @@ impl<'a> Transition<'a> {
         }
     }
 
-    /// Checks that a reply names no more than the disk holds.
+    /// Checks that a reply reports only synced data.
     fn check_synced(&mut self, answer: &Message) {
         let disk = &self.member.disk;
         let promised = (!self.member.replica.is_unfenced()).then_some(disk.promised);
@@ -463,9 +465,10 @@ impl<'a> Transition<'a> {
         let others = others.filter(|node| counts(self.before.member(*node))).count();
         let holders = others + usize::from(holds(&self.member.disk.log));
         self.notes.push(format!("the write of {} is acknowledged as {version}", item.value));
-        if holders < usize::from(self.bounds.quorum) {
+        let quorum = usize::from(self.bounds.quorum);
+        if holders < quorum {
             self.break_property(Property::OnQuorum, || {
-                format!("{version} is acknowledged, but only on {holders} disks")
+                format!("{version} is acknowledged, but is on only {holders} of the {quorum} required disks")
             });
         }
         if version.epoch > Epoch(1) {
@@ -534,8 +537,8 @@ impl<'a> Transition<'a> {
         is_any.then_some(changes)
     }
 
-    /// Performs a `lease` read that takes no time on every writer that may answer one. This happens
-    /// in every state.
+    /// Checks an instantaneous `lease` read on every writer that may serve one. This runs in every
+    /// state.
     fn read_at_once(&mut self) {
         let Some(floor) = self.ghost.floor() else {
             return;

@@ -43,7 +43,7 @@ impl Item {
     }
 }
 
-/// A write to the disk that is to become durable.
+/// A disk write that is waiting for a sync.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Durable {
     /// Entries at the end of the log.
@@ -71,7 +71,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Makes something durable.
+    /// Makes a pending write durable.
     pub fn apply(&mut self, durable: &Durable) {
         match durable {
             Durable::Append(items) => self.log.extend(items.iter().copied()),

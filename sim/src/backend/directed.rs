@@ -1,4 +1,4 @@
-//! Directed run: the steps of the scenario, one after the other, instead of clients and nemesis.
+//! Directed run: executes the scenario's steps in order, instead of a workload and a nemesis.
 
 use checker::limits::LINK_GRACE_NS;
 use checker::{Level, NodeEventKind};
@@ -17,8 +17,7 @@ use crate::system::directed::{DirectedStep, StepKind};
 /// Key of all operations.
 const KEY: &str = "k0";
 
-/// Runs all steps. Returns a failure if a step was not possible. Afterwards, the cluster is no
-/// longer directed.
+/// Runs all steps, and then leaves directed mode. Returns a failure if a step was not possible.
 pub(super) async fn run(run: &Run, cluster: &SimCluster, steps: &[DirectedStep]) -> Vec<Failure> {
     let links = NodeEventKind::Links {
         down: Vec::new(),

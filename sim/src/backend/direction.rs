@@ -3,9 +3,9 @@
 //! The cluster holds back everything that could happen by itself: messages between nodes,
 //! notifications of the coordination service, and syncs.
 //!
-//! Timers cannot be held back, so they have long timeouts. Those that no step needs are longer than
-//! a directed run. The others are long enough that they never expire before the run waits for them.
-//! Session timeouts are long, too, regardless of the scenario file.
+//! Timers cannot be held back, so their timeouts are long. Timers that no step needs outlast the
+//! run. The others are long enough not to fire before a step waits for them. The session timeout is
+//! long too, regardless of the scenario file.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,29 +20,28 @@ use super::messages::choose;
 use crate::network::Held;
 use crate::system::directed::{DirectedStep, StepKind};
 
-/// Time after a step until the cluster is quiet again: several round trips to the coordination
-/// service, and syncs.
+/// Time for the cluster to settle after a step: several syncs and round trips to the coordination
+/// service.
 const SETTLE: Duration = Duration::from_millis(300);
-/// Time within which a message must be sent: a few heartbeats.
+/// Timeout for an expected message to be sent: a few heartbeat intervals.
 const SENT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time within which a node must be registered again after a restart.
-const BACK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for a node to register again after a restart.
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of a timer that a step waits for.
-const ASKED: Duration = Duration::from_secs(20);
+const AWAITED_TIMER: Duration = Duration::from_secs(20);
 /// Timeout of any other timer: longer than a run.
-const UNASKED: Duration = Duration::from_secs(200);
-/// Session timeout. Sessions end only by a step, and no node reads the coordination service again
-/// without one.
+const UNUSED_TIMER: Duration = Duration::from_secs(200);
+/// Session timeout. Only a step expires a session, or makes a node reread the coordination service.
 const SESSION: Duration = Duration::from_secs(600);
 /// Time after the end of directed mode until all nodes know the current state.
-const HEARD_TIMEOUT: Duration = Duration::from_secs(2);
+const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 /// Poll interval for the state of the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Timing of a directed run.
 pub(super) fn timing(steps: &[DirectedStep], lease_reads: bool) -> Timing {
     let asked = |is_it: fn(&StepKind) -> bool| {
-        if steps.iter().any(|step| is_it(&step.what)) { ASKED } else { UNASKED }
+        if steps.iter().any(|step| is_it(&step.what)) { AWAITED_TIMER } else { UNUSED_TIMER }
     };
     Timing {
         session_timeout: SESSION,
@@ -50,7 +49,7 @@ pub(super) fn timing(steps: &[DirectedStep], lease_reads: bool) -> Timing {
         commit_timeout: asked(|what| matches!(what, StepKind::Rollback(_))),
         quorum_timeout: asked(|what| matches!(what, StepKind::Release(_))),
         seal_interval: asked(|what| matches!(what, StepKind::StopWaiting(_))),
-        election_timeout: UNASKED,
+        election_timeout: UNUSED_TIMER,
         election_backoff: asked(|what| matches!(what, StepKind::Retry(_))),
         ..Timing::default()
     }
@@ -86,7 +85,7 @@ impl SimCluster {
             }
         }
         drop(cluster);
-        sleep(HEARD_TIMEOUT).await;
+        sleep(CATCH_UP_TIME).await;
     }
 
     pub(super) async fn perform(&self, step: &DirectedStep) -> Result<(), String> {
@@ -201,7 +200,7 @@ impl SimCluster {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        let back = timeout(BACK_TIMEOUT, is_back).await;
+        let back = timeout(REGISTER_TIMEOUT, is_back).await;
         let session = back.map_err(|_| "the node did not register again".to_owned())?;
         self.sessions.lock().await.insert(node, session);
         Ok(())
@@ -223,7 +222,7 @@ impl SimCluster {
             let fired = self.coordination.sets_of(session) > sets || rollbacks(held) > before;
             fired.then_some(())
         };
-        let fired = self.wait_for(2 * ASKED, has_fired).await;
+        let fired = self.wait_for(2 * AWAITED_TIMER, has_fired).await;
         fired.ok_or_else(|| why_not.to_owned())
     }
 

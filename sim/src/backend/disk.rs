@@ -1,4 +1,4 @@
-//! Disk faults of simulated nodes. A counter of the disk shows that a fault has happened.
+//! Disk faults of simulated nodes. The disk's counters confirm that a fault took effect.
 
 use std::time::Duration;
 
@@ -18,19 +18,19 @@ use super::SimCluster;
 
 /// Poll interval for data in which a bit can be flipped.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Maximum number of the checkpoint operation at which the power fails. A checkpoint has about 18
-/// operations; higher numbers belong to the next one.
+/// Highest operation number within a checkpoint at which the power may fail. A checkpoint has about
+/// 18 operations; higher numbers fall into the next one.
 const CHECKPOINT_OPERATIONS_MAX: u64 = 24;
-/// Maximum number of the operation on a snapshot's file at which the power fails. The smallest
-/// snapshot needs at least as many.
+/// Highest operation number on a snapshot file at which the power may fail. Even the smallest
+/// snapshot has this many.
 const SNAPSHOT_OPERATIONS_MAX: u64 = 3;
-/// Number of times that the coordination service records a disk before an older copy may replace
-/// it. A younger copy cannot be detected (`docs/storage.md`). The first record may have been on its
-/// way when the copy was made.
+/// Number of disk record updates required before an old copy may replace the disk. A more recent
+/// copy cannot be detected (`docs/storage.md`), and the first update may have been in flight when
+/// the copy was made.
 const RECORDS_SINCE_COPY: u64 = 2;
 
 impl SimCluster {
-    /// Breaks a disk, waits until the node has used it, and describes the failure.
+    /// Injects a disk fault, waits until it takes effect, and returns its description.
     pub(super) async fn break_simulated_disk(
         &self,
         node: NodeId,
@@ -137,7 +137,7 @@ impl SimCluster {
     }
 }
 
-/// Makes a disk work again, or cancels a fault that has not happened yet.
+/// Heals a disk fault, or cancels it if it has not taken effect yet.
 pub(super) fn repair(disk: &SimDisk, fault: DiskFault) {
     match fault {
         DiskFault::FailedFsync => disk.fail_no_sync(),

@@ -1,4 +1,4 @@
-//! What the simulator adds to the final checks of a run.
+//! The simulator's additions to the final checks of a run.
 
 use async_trait::async_trait;
 use kv_core::Fencing;
@@ -22,7 +22,8 @@ impl SimOperator {
 
 #[async_trait]
 impl Ending for SimOperator {
-    /// All requests of the operator must end, and leave the requested state.
+    /// Checks that all admin requests have finished, and that the cluster is in the requested
+    /// state.
     async fn settle(&self, _record: &RunRecorder) -> Result<Vec<(u32, String)>, Failure> {
         if has_operator(&self.cluster.scenario) {
             let (operator, first) = (self.operator.clone(), self.first.clone());

@@ -1,4 +1,4 @@
-//! The actions of a simulated run, most of which need an operator.
+//! Store-specific actions of a simulated run. Most of them are admin commands.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,14 +31,14 @@ pub(super) struct SimOperator {
     pub(super) last: std::sync::OnceLock<Overview>,
 }
 
-/// Records an event of the store's side of the test bed.
+/// Records an event from `kv_testbed`.
 pub(super) fn note(record: &RunRecorder, mut event: serde_json::Value) {
     let node = event.as_object_mut().and_then(|it| it.shift_remove("node")?.as_u64());
     record.note(node, serde_json::from_value(event).expect("the checker reads these events"));
 }
 
 impl SimOperator {
-    /// Looks at the cluster before the workload begins, if the scenario has commands.
+    /// Records the cluster's initial state, if the scenario has admin commands.
     pub(super) async fn begin(
         cluster: Arc<SimCluster>,
         record: Arc<RunRecorder>,
@@ -56,7 +56,7 @@ impl SimOperator {
         Self { cluster, record, operator, session_timeout, first, last: Default::default() }
     }
 
-    /// Repeats a command until it is accepted, and waits for its report.
+    /// Retries a command until it is accepted, and waits for its result.
     async fn command(
         &self,
         nemesis: &Nemesis,

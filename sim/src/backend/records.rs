@@ -1,5 +1,5 @@
-//! The simulated coordination service loses its data, and the code of `kv admin describe` and
-//! `kv admin restore-records` restores it.
+//! The fault `lost_records`: the coordination service loses its data, and the code behind `kv admin
+//! describe` and `kv admin restore-records` restores it.
 
 use kv::coordination::registry;
 use kv::coordination::snapshot::read_records;
@@ -21,7 +21,7 @@ pub(super) enum RecordsStep {
     /// Replaces the data of the service by the backup, or by nothing if there is none. Running
     /// nodes must have seen its present data.
     Lose,
-    /// Checks that the nodes have stopped by themselves, if one of them has seen newer records.
+    /// Checks that the nodes have stopped themselves if any of them has seen newer records.
     AwaitNotice,
     /// Restores the records from the directories of all nodes, which are down.
     Restore,
@@ -48,8 +48,8 @@ impl SimCluster {
         }
     }
 
-    /// R34: checks that every running node has seen the present records. Otherwise it could not
-    /// notice older ones.
+    /// R34: checks that every running node has seen the current records. Otherwise it could not
+    /// detect older ones.
     async fn check_seen(&self) -> Result<(), String> {
         let read = read_records(&self.coordination.operator()).await;
         let (_, records) = read.map_err(|error| error.to_string())?;
@@ -59,7 +59,7 @@ impl SimCluster {
             known.is_some_and(|known| !known.records.are_behind(&records))
         };
         match cluster.nodes().into_iter().find(|node| cluster.is_alive(*node) && !has_seen(node)) {
-            Some(node) => Err(format!("{node} has not seen the present records")),
+            Some(node) => Err(format!("{node} has not seen the current records")),
             None => Ok(()),
         }
     }
@@ -75,7 +75,9 @@ impl SimCluster {
         let went_back = (0..self.settings.nodes).map(ShardId).any(is_older);
         let cluster = self.cluster.lock().await;
         match cluster.nodes().into_iter().find(|node| went_back && cluster.is_alive(*node)) {
-            Some(node) => Err(format!("{node} still runs, although the records went back in time")),
+            Some(node) => Err(format!(
+                "{node} is still running, although the records were reset to an older state"
+            )),
             None => Ok(()),
         }
     }

@@ -23,7 +23,7 @@ use super::operator::SimOperator;
 use super::records::RecordsStep;
 use crate::system::action::{LostRecords, argument};
 
-/// Time within which a step of a recovery must succeed, after all other faults have ended.
+/// Timeout of a recovery step, counted from the end of all other faults.
 const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Pause before a step is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -62,7 +62,7 @@ impl SimOperator {
         cluster.with_client(repair).await.map_or_else(FaultResult::Failed, |()| FaultResult::Fired)
     }
 
-    /// Lets the coordination service lose its data, and restores it at the end of the fault.
+    /// Makes the coordination service lose its data, and restores it at the end of the fault.
     pub(super) async fn lose_records(
         &self,
         nemesis: &Nemesis,
@@ -72,7 +72,7 @@ impl SimOperator {
         let LostRecords { backup, while_running } = argument(action).expect("it was checked");
         let kills: Vec<_> =
             (1..=self.cluster.settings.nodes).map(|it| Fault::Kill(Endpoint::Node(it))).collect();
-        // A step is repeated until it succeeds. Other faults may be in its way.
+        // Each step is retried, because other faults may block it.
         let step = async |step: RecordsStep| {
             let deadline = Instant::now() + nemesis.time_left() + STEP_TIMEOUT;
             loop {
@@ -107,7 +107,7 @@ impl SimOperator {
     }
 }
 
-/// An operator who looks after nodes on empty disks.
+/// A simulated operator who recovers nodes that have lost their disks.
 struct Repair {
     cluster: Arc<SimCluster>,
     record: Arc<RunRecorder>,
@@ -117,8 +117,8 @@ struct Repair {
 }
 
 impl Repair {
-    /// Waits until the nodes are repaired. Accepts the loss of their data in the shards that cannot
-    /// elect a writer without it. The error has the state of the cluster.
+    /// Waits until the nodes are repaired, and accepts the data loss in shards that cannot elect a
+    /// writer otherwise. On timeout, the error describes the state of the cluster.
     async fn run(mut self, nodes: BTreeSet<NodeId>, give_up_at: Instant) -> Result<(), String> {
         let mut last = Overview::default();
         while Instant::now() < give_up_at {
@@ -146,9 +146,9 @@ impl Repair {
         let (statuses, scenario) = (self.cluster.statuses().await, &self.cluster.scenario);
         let shards = (0..scenario.shards_max()).filter_map(|it| self.cluster.shard(it.into()));
         let members: BTreeSet<u64> = shards.flat_map(|shard| shard.members).collect();
-        let is_whole = |node: &u64| statuses.get(node).is_some_and(|it| it.committed.0 > 0);
+        let is_repaired = |node: &u64| statuses.get(node).is_some_and(|it| it.committed.0 > 0);
         let is_settled = self.record.now() >= scenario.workload.duration;
-        is_settled || nodes.iter().all(|node| !members.contains(&node.0) || is_whole(&node.0))
+        is_settled || nodes.iter().all(|node| !members.contains(&node.0) || is_repaired(&node.0))
     }
 
     async fn accept_loss(&mut self, shard: ShardId, lost: BTreeSet<NodeId>) {
@@ -158,7 +158,7 @@ impl Repair {
         match client.submit(&command, rng.random(), true).await {
             Ok(_) => {}
             Err(AdminError::Refused(why)) => {
-                // The refusal names the request that is in the way.
+                // The refusal names the conflicting request.
                 let advice = why.split_once("`kv admin withdraw ");
                 let number = advice.and_then(|(_, rest)| rest.trim_end_matches('`').parse().ok());
                 if let Some(number) = number {

@@ -1,8 +1,8 @@
-//! A last test of the disks: after a run, all nodes lose power and start again.
+//! Final recovery test: after a run, all nodes lose power and restart.
 //!
-//! A scenario restarts only a few nodes, at a few moments. This way, recovery reads what every
-//! scenario leaves on the disks: truncations, snapshots, repairs and migrations. The checks see the
-//! new processes like all others. Their events are not part of the run.
+//! A scenario restarts only a few nodes at a few moments. This test makes recovery read whatever
+//! any scenario leaves on disk: truncations, snapshots, repairs and migrations. The checks apply to
+//! the new processes as usual, but their events are not part of the run.
 
 use std::time::Duration;
 
@@ -27,8 +27,8 @@ impl SimCluster {
         });
         for node in &nodes {
             cluster.strict_power_loss(*node);
-            // As after a longer outage. Otherwise the new process would wait for the end of that
-            // session.
+            // Expires the session, as a longer outage would, so that the new process need not wait
+            // for it.
             if let Some(session) = self.coordination.session_of(*node) {
                 self.coordination.expire_session(session);
             }
@@ -40,7 +40,7 @@ impl SimCluster {
             Some(format!("{node} has stopped: {why}"))
         });
         let failure = |what| Failure::Invariant {
-            what: format!("when all nodes lose power after the run and start again: {what}"),
+            what: format!("after the final power loss and restart of all nodes: {what}"),
         };
         self.checks.violation().into_iter().chain(stopped).next().map(failure)
     }

@@ -1,15 +1,15 @@
-//! The duties of the driver (`kv_core`): each request of the replica gets one result, and only
-//! timers that are set fire.
+//! Checks the driver's contract with `kv_core`: each request of the replica gets exactly one
+//! result, and only timers that are set fire.
 //!
-//! A replica that waits for a result that never comes stops taking part. The other members hide
-//! that until one of them fails.
+//! A replica that waits forever for a result stops participating. The other members mask this until
+//! one of them fails.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kv_core::{Effect, Input, Replica, Timer};
 
-/// The timers of a replica, and the times of its requests without a result.
+/// A replica's active timers, and the start times of its pending requests.
 #[derive(Debug, Default)]
 pub(super) struct Duties {
     timers: BTreeSet<Timer>,
@@ -57,13 +57,13 @@ impl Duties {
         }
     }
 
-    /// Names a request that was made before this time, and has no result yet.
+    /// Describes a request that has been pending since before `before`.
     #[cfg(madsim)]
     pub(super) fn unanswered(&self, before: Duration) -> Option<&'static str> {
         let requests = [
             (self.set, "the result of a conditional set"),
             (self.read, "the shard record"),
-            (self.lock, "the lock for elections"),
+            (self.lock, "the election lock"),
         ];
         let found = requests.into_iter().find(|(since, _)| since.is_some_and(|it| it < before));
         found.map(|(_, awaited)| awaited)

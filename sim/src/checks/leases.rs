@@ -1,4 +1,4 @@
-//! A lease ends before its session does (R16).
+//! Checks that a lease expires before its session does (R16).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use crate::clock::SimClock;
 pub(super) struct Lease {
     pub(super) node: NodeId,
     pub(super) clock: SimClock,
-    /// Its end, on that clock.
+    /// Expiry time on that clock.
     pub(super) until: Duration,
 }
 
 impl Lease {
-    /// Checks the lease against the time for which its session is certain to live.
+    /// Checks the lease against the guaranteed remaining lifetime of its session.
     fn check(&self, session_left: Duration) -> Result<(), String> {
         let beyond = self.until.saturating_sub(self.clock.now() + session_left);
         if beyond.is_zero() {
@@ -33,7 +33,7 @@ impl Lease {
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     leases: BTreeMap<SessionId, Lease>,
-    /// Time of the run until which the coordination service keeps each session, whatever happens.
+    /// Time of the run until which each session is guaranteed to live.
     sessions: BTreeMap<SessionId, Duration>,
 }
 
@@ -63,7 +63,7 @@ impl Leases {
         self.leases.remove(&session).map_or(Ok(()), |lease| lease.check(Duration::ZERO))
     }
 
-    /// Whether a session lives, and has had no lease for this time.
+    /// Whether a session is alive, but has had no lease for `time`.
     #[cfg(madsim)]
     pub(super) fn has_lapsed(&self, session: SessionId, time: Duration) -> bool {
         let is_recent = |lease: &Lease| lease.clock.now() < lease.until + time;

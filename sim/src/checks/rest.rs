@@ -1,5 +1,5 @@
-//! A cluster without faults and clients finishes what it has begun, and releases what it no longer
-//! needs.
+//! Quiescence checks: an idle, healthy cluster finishes all pending work, and releases the
+//! resources that it no longer needs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +20,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longest wait for the timeout of a transfer.
 const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// Describes what the running processes of a cluster have left unfinished. Call it some seconds
-/// after the last fault and the last operation.
+/// Lists the work that the running processes have left unfinished. Call it a few seconds after the
+/// last fault and the last operation.
 pub async fn unfinished(
     checks: &Checks,
     processes: &[(NodeHandle, Arc<Observer>)],
@@ -31,7 +31,7 @@ pub async fn unfinished(
     let timing = &config.timing;
     let mut unfinished = Vec::new();
     for (handle, observer) in processes {
-        // A node keeps files for a transfer until that has been silent for its timeout.
+        // A node keeps the files of a transfer until the transfer times out.
         let mut excess = excess(handle, observer, config).await;
         if excess.is_some() {
             sleep(2 * timing.transfer_timeout.min(TRANSFER_WAIT_MAX)).await;
@@ -43,13 +43,13 @@ pub async fn unfinished(
     let operator = coordination.operator();
     for shard in registry::shards(&operator).await.unwrap_or_default() {
         if let Some(node) = coordination.holder_of(&shard_lock(shard)) {
-            unfinished.push(format!("{node} holds the lock for elections of {shard}"));
+            unfinished.push(format!("{node} holds the election lock of {shard}"));
         }
         let Ok(Some((_, record))) = registry::record(&operator, shard).await else { continue };
         for (handle, observer) in processes {
             let node = handle.node;
             if handle.cluster().shards.get(&shard).map(|view| view.epoch) != Some(record.epoch) {
-                unfinished.push(format!("{node} has an old record of {shard}"));
+                unfinished.push(format!("{node} has a stale record of {shard}"));
             }
             // A node without a shard has no record to read, and no writer that could repair it.
             if !record.has_member(node) {
@@ -62,7 +62,7 @@ pub async fn unfinished(
             }
             let status = timeout(STATUS_TIMEOUT, handle.status()).await;
             if status.ok().flatten().is_some_and(|it| it.is_repairing) {
-                unfinished.push(format!("{node} still repairs its disk"));
+                unfinished.push(format!("{node} is still repairing its disk"));
             }
         }
         // A late reply of the coordination service may delay one renewal.
@@ -75,7 +75,7 @@ pub async fn unfinished(
     unfinished
 }
 
-/// Describes what a quiet node holds beyond the bounds of its config.
+/// Describes a resource that an idle node holds beyond its configured limits.
 async fn excess(handle: &NodeHandle, observer: &Observer, config: &SimConfig) -> Option<String> {
     let gauges = timeout(STATUS_TIMEOUT, handle.status()).await.ok()??.gauges;
     let storage = &config.storage;
@@ -90,7 +90,7 @@ async fn excess(handle: &NodeHandle, observer: &Observer, config: &SimConfig) ->
     } else if gauges.log_bytes > log_max {
         Some(format!("keeps {} bytes of log, and its config allows {log_max}", gauges.log_bytes))
     } else if gauges.requests_in_flight > 0 {
-        Some(format!("still has {} requests of clients", gauges.requests_in_flight))
+        Some(format!("still has {} client requests in flight", gauges.requests_in_flight))
     } else {
         None
     }

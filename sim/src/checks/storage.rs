@@ -20,11 +20,12 @@ pub(super) struct Storage {
 /// The repairs of one disk. Damage is counted by [`SimDisk::damage`].
 #[derive(Debug, Default)]
 struct Repairs {
-    /// The damage at the start of the repair that is running.
+    /// The damage count when the current repair started.
     running: Option<u64>,
-    /// The same for a repair whose end may not be durable yet, and the end of the log at its end.
+    /// The damage count of a finished repair that may not be durable yet, and the log's end when it
+    /// finished.
     finished: Option<(u64, Offset)>,
-    /// The same for the last repair whose end is durable.
+    /// The damage count of the last durably finished repair.
     repaired: u64,
 }
 
@@ -54,11 +55,12 @@ impl Storage {
             Event::DataLost { .. } => {
                 let damage = disk.damage();
                 (repairs.running, repairs.finished) = (Some(damage), None);
-                // A disk that an operator has given up is repaired, whatever it has (R35).
+                // A disk whose loss an operator has accepted is repaired regardless of its content
+                // (R35).
                 let may_be_given_up =
                     replica.observed().is_some_and(|it| it.record.loss_epoch.0 > 0);
                 if damage == repairs.repaired && !is_copied && !may_be_given_up {
-                    return Err("repairs its disk, which has lost nothing".to_owned());
+                    return Err("repairs its disk although it lost no data".to_owned());
                 }
             }
             Event::RepairFinished => {
@@ -80,15 +82,13 @@ impl Storage {
         Ok(())
     }
 
-    /// The store of a node has content with this digest at a position of the log.
+    /// Checks that all stores have the same content digest at this log position.
     pub(super) fn stored(&mut self, node: NodeId, at: Applied, digest: u32) -> Result<(), String> {
         let Applied { version, chain } = at;
         let (first, expected) = *self.contents.entry((version, chain)).or_insert((node, digest));
         if digest == expected {
             return Ok(());
         }
-        Err(format!(
-            "the store of {node} claims entry {version}, but has other data than {first} had there"
-        ))
+        Err(format!("the stores of {node} and {first} have different data at entry {version}"))
     }
 }

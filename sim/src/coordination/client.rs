@@ -17,17 +17,17 @@ use tokio::time::Instant;
 
 use super::{Call, Envelope, POLLS_PER_TIMEOUT, REQUESTS, Reply, Request};
 
-/// A call waits for its reply for one n-th of the session timeout.
+/// The timeout of a call is the session timeout divided by this.
 const CALLS_PER_TIMEOUT: u32 = 4;
-/// A client that has received nothing for one n-th of the session timeout gives up the connection.
+/// A client disconnects after receiving nothing for the session timeout divided by this.
 const SILENCES_PER_TIMEOUT: u32 = 2;
-/// Timeout for a reply that the service does not hold, as one n-th of the session timeout. After
-/// it, the client repeats the poll or the attempt to reconnect.
+/// The timeout for an immediate reply is the session timeout divided by this. The client then
+/// retries the poll or the reconnect.
 const ROUND_TRIPS_PER_TIMEOUT: u32 = 8;
 /// Timeout for opening a session, whose own timeout is not known yet.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 
-// A poll without a reply can be repeated before the client gives up the connection.
+// There must be time to retry an unanswered poll before the client disconnects.
 const _: () = assert!(
     1.0 / POLLS_PER_TIMEOUT as f64 + 2.0 / ROUND_TRIPS_PER_TIMEOUT as f64
         <= 1.0 / SILENCES_PER_TIMEOUT as f64
@@ -70,7 +70,7 @@ impl Coordination for SimCoordination {
             heard_at: watch::Sender::new(Instant::now()),
         };
         let link = Arc::new(link);
-        let task = tokio::spawn(keep(link.clone(), events));
+        let task = tokio::spawn(keep_alive(link.clone(), events));
         Ok(Box::new(SimSession {
             link,
             events: tokio::sync::Mutex::new(incoming),
@@ -165,8 +165,8 @@ impl Link {
     }
 }
 
-/// Keeps the session: polls while it is connected, and reconnects otherwise.
-async fn keep(link: Arc<Link>, events: mpsc::UnboundedSender<SessionEvent>) {
+/// Keeps the session alive: polls while connected, and reconnects otherwise.
+async fn keep_alive(link: Arc<Link>, events: mpsc::UnboundedSender<SessionEvent>) {
     let mut polls = Polls::default();
     let mut was_connected = true;
     loop {

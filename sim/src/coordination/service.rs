@@ -1,9 +1,9 @@
 //! Server side of the service: one task handles requests in order of arrival, and ends overdue
 //! sessions.
 //!
-//! It acts as both follower and leader. It assumes that the follower fails right after the last
-//! message of a session. A deadline therefore rests only on what the leader certainly knows
-//! ([`Connection::hear`]).
+//! The task acts as both ZooKeeper follower and leader. It assumes the worst case, in which the
+//! follower fails right after a session's last message. A session's deadline therefore depends only
+//! on what the leader is certain to know ([`Connection::hear`]).
 
 mod directed;
 
@@ -31,9 +31,9 @@ use crate::checks::Checks;
 use crate::lock;
 use crate::tail::Tail;
 
-/// Late replies of a service that is busy now and then.
+/// Tail latency of a busy service's replies.
 const LATE: Tail = Tail { one_in: 100, doublings: 11 };
-/// One call in this many ends with a broken connection. The client connects again at once.
+/// One call in this many ends with a broken connection. The client reconnects immediately.
 const BROKEN_ONE_IN: u32 = 1000;
 
 /// The coordination service. Clones share one state, for the node that serves it and for the tests
@@ -48,7 +48,7 @@ pub struct CoordinationService {
 
 struct Shared {
     state: Mutex<State>,
-    /// Notified when a test has changed the state, which may concern the serving task.
+    /// Wakes the serving task after a test has changed the state.
     meddled: Notify,
 }
 
@@ -64,11 +64,11 @@ struct State {
     outgoing: Vec<(ReplyTo, Reply)>,
     /// Replies that are sent later.
     late: Vec<(Duration, ReplyTo, Reply)>,
-    /// Draws late replies and broken connections, if there are any.
+    /// Random source for late replies and broken connections; `None` disables both.
     rng: Option<StdRng>,
     /// Maximum additional delay of every reply.
     delay_max: Duration,
-    /// They compare the sessions with the leases.
+    /// The checks that compare leases with sessions.
     checks: Arc<Checks>,
 }
 
@@ -128,7 +128,7 @@ impl CoordinationService {
         self.state().rng = Some(StdRng::seed_from_u64(seed));
     }
 
-    /// Delays every reply by up to `max`, if the service is [busy](Self::be_busy).
+    /// Delays every reply by up to `max`. Has an effect only after [`Self::be_busy`].
     pub fn set_delay(&self, max: Duration) {
         self.state().delay_max = max;
     }
@@ -138,8 +138,8 @@ impl CoordinationService {
         self.state().tree.clone()
     }
 
-    /// Replaces the znodes by those of a backup, which has the present sessions, too. Without a
-    /// backup, removes them all and drops the messages of the sessions.
+    /// Replaces the znodes with those of a backup, keeping the current sessions. Without a backup,
+    /// removes all znodes and drops further messages of the current sessions.
     pub fn lose_data(&self, backup: Option<&Tree>) {
         let mut state = self.state();
         state.tree.restore(backup.unwrap_or(&Tree::default()));
@@ -160,6 +160,9 @@ impl CoordinationService {
 
     /// Serves at an address of the current node until that node is killed. Call it again after a
     /// restart.
+    ///
+    /// # Errors
+    /// If the address cannot be bound, or the simulated endpoint fails.
     pub async fn serve(&self, address: SocketAddr) -> io::Result<Infallible> {
         let endpoint = Endpoint::bind(address).await?;
         self.state().begin();
@@ -410,7 +413,7 @@ impl State {
         queue.into_iter().filter_map(owner).collect()
     }
 
-    /// The service promises no order of children.
+    /// Shuffles the names, since the service guarantees no order of children.
     fn shuffled(&mut self, mut children: Vec<String>) -> Vec<String> {
         if let Some(rng) = &mut self.rng {
             children.shuffle(rng);

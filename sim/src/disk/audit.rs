@@ -1,5 +1,5 @@
-//! Checks of a node's use of its disk. Without them, a missing sync shows only if the power fails
-//! within a few milliseconds, and a file that is never removed only when the disk is full.
+//! Checks of how a node uses its disk. Without them, a missing fsync would show only if the power
+//! failed within a few milliseconds, and a leaked file only when the disk was full.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ impl SimDisk {
             if is_synced || state.has_ignored_syncs() {
                 return Ok(());
             }
-            Err(format!("counts `{name}` as durable, which is not synced"))
+            Err(format!("treats `{name}` as durable although it is not synced"))
         })
     }
 
@@ -63,10 +63,10 @@ impl State {
         let mut pairs = old.zip(bytes);
         if let Some(at) = pairs.position(|(old, new)| *old != 0 && old != new) {
             let byte = position + at;
-            self.wrong_write =
-                Some(format!("has written over old records at byte {byte} of `{name}`"));
+            self.wrong_write = Some(format!("overwrote old records at byte {byte} of `{name}`"));
         } else if !self.names.is_durable(name) {
-            self.wrong_write = Some(format!("has written to `{name}` before its name was synced"));
+            self.wrong_write =
+                Some(format!("wrote to `{name}` before its directory entry was synced"));
         }
     }
 

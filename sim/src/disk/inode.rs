@@ -24,12 +24,11 @@ use rand::rngs::StdRng;
 
 use super::DiskCounters;
 
-/// Bytes that the disk writes at once: a sector. Those of one file survive a power loss
-/// independently of each other.
+/// Size of a sector in bytes. The sectors of a file survive a power loss independently.
 pub const PAGE_BYTES: usize = 512;
 
-/// Minimum number of bytes that a torn sector lacks at its end. Disks write whole sectors, and the
-/// log takes a smaller hole before the next sector for damage (`kv/src/wal/torn_tail.rs`).
+/// Minimum number of bytes missing at the end of a torn sector. Disks write whole sectors, so the
+/// log treats a smaller hole before the next sector as corruption (`kv/src/wal/torn_tail.rs`).
 const HOLE_BYTES_MIN: usize = 16;
 
 /// Bytes of one file, independent of its name.
@@ -53,7 +52,7 @@ enum Operation {
     SetLen(usize),
 }
 
-/// Part of the operations without a sync that a power loss keeps.
+/// Which of the unsynced operations survive a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Leaves {
     /// Some of the pages, each as of its own moment, and a length as of another.
@@ -95,7 +94,7 @@ fn write(content: &mut Vec<u8>, position: usize, bytes: &[u8]) {
     content[position..end].copy_from_slice(bytes);
 }
 
-/// Length of the bytes without the zeros at the end.
+/// Length of `bytes` without trailing zeros.
 pub(super) fn meaning(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }

@@ -53,7 +53,7 @@ impl Mount {
         Ok(())
     }
 
-    /// Ends a sync of the names that began at that number of changes.
+    /// Completes a directory sync that began at that number of changes.
     fn settle_names(&self, changes: u64) -> io::Result<()> {
         let mut state = self.state()?;
         if state.syncs_lie {

@@ -1,5 +1,4 @@
-//! Names in the directory: as readers see them, as they are on the disk, and the changes that are
-//! not synced yet.
+//! The directory: its entries as readers see them, as they are on disk, and the unsynced changes.
 
 use std::collections::BTreeMap;
 

@@ -7,6 +7,7 @@ use super::{Flip, SimDisk, State};
 
 /// Prefix of the log's file names. A number follows; the file with the highest one is the last.
 pub const LOG: &str = "wal";
+/// Prefix of the storage engine's file names.
 pub const ENGINE: &str = "engine";
 /// Prefix of the file names of received snapshots.
 pub const SNAPSHOT: &str = "snapshot";

@@ -61,7 +61,7 @@ impl SimDisk {
     /// # Panics
     /// If `operations` is 0.
     pub fn power_off_after(&self, operations: u64, counted: OperationFilter) {
-        assert!(operations > 0, "the power goes with an operation");
+        assert!(operations > 0, "a power loss needs at least one operation");
         self.state().cut = Some(ScheduledPowerLoss { left: operations, counted, tears: false });
     }
 

@@ -1,5 +1,4 @@
-//! The transport of production over the simulator's gRPC, with the faults of the simulated network
-//! behind it.
+//! The production transport over madsim's gRPC, followed by the faults of the simulated network.
 //!
 //! ```text
 //! sender ──▶ GrpcTransport ──▶ stream ──▶ the receiver's server ──▶ cuts, loss, duplicates, delays ──▶ receiver
@@ -19,8 +18,8 @@ use kv_core::NodeId;
 use super::{LinkConditions, Network};
 
 impl Network {
-    /// As [`transport`](Self::transport), with the links of production. `seed` is for the jitter of
-    /// reconnects.
+    /// Like [`transport`](Self::transport), but with the production gRPC transport. `seed`
+    /// determines the jitter of reconnects.
     pub fn grpc_transport(&self, node: NodeId, address: &str, seed: u64) -> Arc<dyn Transport> {
         Arc::new(GrpcLinks {
             network: self.clone(),

@@ -1,4 +1,4 @@
-//! The actions of the store, with their values as types.
+//! The store's actions in scenario files, and their typed arguments.
 
 use std::time::Duration;
 
@@ -20,13 +20,13 @@ pub const LOST_DISKS: &str = "lost_disks";
 /// runbook says.
 pub const LOST_RECORDS: &str = "lost_records";
 
-/// The value of `lost_records`.
+/// The argument of `lost_records`.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LostRecords {
-    /// The age of the backup with which the service returns. Without one, it returns empty.
+    /// Age of the backup from which the service is restored. Without one, it comes back empty.
     pub backup: Option<HumanDuration>,
-    /// Whether it returns before the operator has stopped the nodes. They must notice.
+    /// Whether the service comes back while the nodes are still running. They must detect this.
     pub while_running: bool,
 }
 
@@ -49,16 +49,16 @@ fn new(name: &str, target: Option<Group>, argument: Option<toml::Value>) -> Faul
 /// The argument of an action.
 ///
 /// # Errors
-/// If it has another type.
+/// If the argument does not deserialize as `A`.
 pub fn argument<'a, A: Deserialize<'a>, T>(action: &Action<T>) -> Result<A, Problem> {
     let argument = action.argument.clone().expect("the action takes an argument");
     argument.try_into().map_err(|error| splitbrain::problem::of_toml(error).1)
 }
 
-/// The order of a command whose target, if it has one, is this node.
+/// Parses an action as an admin command. `node` is its target, if it takes one.
 ///
 /// # Errors
-/// If its text is invalid.
+/// If the argument is not a valid command.
 pub fn order<T>(action: &Action<T>, node: u64) -> Result<Order, Problem> {
     let value = action.argument.as_ref().map_or(node.to_string(), text);
     Order::parse(action.name, &value).map_err(Problem::Invalid)

@@ -1,5 +1,4 @@
-//! Steps of a directed run. A directed run has explicit steps in place of clients and faults with
-//! times.
+//! Steps of a directed run, which has explicit steps instead of a workload and timed faults.
 //!
 //! During the steps, all messages between nodes are held, and the coordination service sends no
 //! notifications. Timers are so long that none fires unless a step asks for it. A step delivers

@@ -6,16 +6,16 @@
 //! sizes of the cluster and the workload are drawn as well. The result is an ordinary scenario,
 //! which can be kept, replayed and shrunk.
 //!
-//! Evenly distributed times rarely hit the few milliseconds in which a timeout ends. So in half of
-//! the seeds, most faults start about one timeout after the start or the end of an earlier fault,
-//! and last for about one timeout.
+//! Uniformly distributed times rarely hit the few milliseconds around a timeout. So in half of the
+//! seeds, most faults start about one timeout after an earlier fault starts or ends, and last about
+//! one timeout.
 //!
-//! Some seeds have idle nodes and an operator (`random/operator.rs`). A fault that leads the
-//! cluster onto a rare path, such as a repair or a migration, is often followed by another one
-//! right there.
+//! Some seeds have idle nodes and an operator (`random/operator.rs`). When a fault sends the
+//! cluster down a rare path, such as a repair or a migration, another fault often targets that
+//! path.
 //!
-//! Some seeds begin with a copy of a machine. A fault of the original then lets the copy take its
-//! place, and the other faults follow.
+//! Some seeds begin by cloning a machine. A fault of the original then lets the clone replace it,
+//! and the other faults follow.
 
 mod operator;
 
@@ -55,7 +55,7 @@ const KINDS: [FaultKind; 13] = [
     FaultKind::SlowDisk,
     FaultKind::Disk,
 ];
-/// Pairs of N and Q. The usual pair is more likely.
+/// Pairs of replication factor and write quorum. (3, 2) is repeated to make it more likely.
 const SHAPES: [(usize, usize); 9] =
     [(1, 1), (2, 2), (3, 1), (3, 2), (3, 2), (3, 2), (3, 3), (4, 3), (5, 3)];
 /// Maximum number of nodes of a drawn cluster.
@@ -63,14 +63,14 @@ const NODES_MAX: usize = 8;
 /// Maximum drift of a drawn clock. It is within the bound that leases allow for, so every guarantee
 /// must hold.
 const DRIFT_PPM_MAX: i64 = 9_000;
-/// Disk faults to draw. The store survives each of them on any node. `lost-writes` is missing
-/// because no store survives it, and `bit-flip` because a shard survives it only if most of its
-/// disks are intact. Replaced disks have a limit of their own.
+/// Disk faults that the store survives on any node. `lost-writes` is excluded because no store
+/// survives it, and `bit-flip` because a shard survives it only if most of its disks are intact.
+/// Replaced disks have their own limit.
 const DISK_FAULTS: [DiskFault; 3] = [DiskFault::FailedFsync, DiskFault::Full, DiskFault::TornTail];
 /// Age of a drawn copy of a disk. A younger one may lack writes that were synced after the last
 /// lease write, which no node can detect.
 const COPY_AGE_MS: RangeInclusive<u64> = 3_500..=5_000;
-/// Faults that may keep a node from its lease writes. Copies of disks are drawn without them.
+/// Faults that may block a node's lease writes. They are never combined with old disk copies.
 const WITHOUT_LEASE_WRITES: [FaultKind; 6] = [
     FaultKind::Partition,
     FaultKind::Kill,
@@ -79,10 +79,10 @@ const WITHOUT_LEASE_WRITES: [FaultKind; 6] = [
     FaultKind::Action(SESSION_LOSS),
     FaultKind::Action(SLOW_COORDINATION),
 ];
-/// One seed in this many has a copy of a machine, if its shards survive the loss of a disk.
+/// One seed in this many clones a machine, if its shards can survive the loss of a disk.
 const CLONES_ONE_IN: u32 = 6;
-/// Time for which a copy runs after the fault of its original. A process that waits three session
-/// timeouts for its id stops.
+/// How long a clone runs after its original fails. A process stops after waiting three session
+/// timeouts for its id.
 const CLONE_STAYS_MS: RangeInclusive<u64> = 2_000..=7_500;
 /// Share of the fenced seeds that have an operator.
 const OPERATOR_SHARE: f64 = 0.4;
@@ -94,7 +94,8 @@ const OK_COUNT_MAX: u64 = 300;
 const SECOND_MS: u64 = 1_000;
 /// Maximum duration of a fault.
 const LASTS_MS_MAX: u64 = 9_000;
-/// Maximum distance of a time from the end of a timeout. An election takes about as long.
+/// Maximum distance from a timeout for a time to count as near it. An election takes about this
+/// long.
 const NEAR_MS: u64 = 200;
 
 /// Draws the cluster, the workload and the faults of a seed.
@@ -350,7 +351,7 @@ impl Draw<'_> {
         self.rng.random_range(timeout - NEAR_MS..=timeout + NEAR_MS)
     }
 
-    /// Usually this time, sometimes an event, which may never occur.
+    /// Picks a start: usually `at_ms`, sometimes a trigger, which may never fire.
     fn start(&mut self, at_ms: u64, earlier: &[ScheduledFault]) -> Start {
         let shard = self.shard();
         let rare: Vec<_> = earlier.iter().flat_map(|it| rare_events(&it.fault)).collect();
@@ -459,8 +460,8 @@ impl Draw<'_> {
         }
     }
 
-    /// A delay of a disk or a link: a usual one, or one near a timeout or near half of it, since a
-    /// round trip has two.
+    /// Picks a disk or link delay: an ordinary one, one near a timeout, or one near half a timeout,
+    /// since a round trip has two delays.
     fn delay(&mut self, usual_ms: RangeInclusive<u64>) -> Duration {
         Duration::from_millis(if self.rng.random_bool(VERY_SLOW_SHARE) {
             self.near_timeout() / self.rng.random_range(1..=2)

@@ -149,7 +149,7 @@ fn disks_that_cannot_fail_like_that_are_refused() {
         ),
         (
             "fault = \"bit-flip\", where = \"sealed\"",
-            "4: bit-flip needs segment_bytes in [cluster], such as \"8KiB\": without it no file of the log is ever full",
+            "4: bit-flip needs segment_bytes in [cluster], such as \"8KiB\": without it no log segment fills up",
         ),
         (
             "fault = \"bit-flip\", where = \"engine\"",

@@ -1,8 +1,8 @@
-//! Checks the labs themselves: the product has all points, the starter none, and typical wrong
-//! solutions some.
+//! Verifies each lab's grader: the reference solution must get a full score, the starter zero, and
+//! typical wrong solutions a partial score.
 //!
 //! All solutions are planted in one copy of the repository, which is built once (`planted.rs`). The
-//! variable `BUG` chooses one.
+//! environment variable `BUG` selects one.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -28,7 +28,7 @@ const QUOTE: &str = "<!-- cargo lab check: the starter's report -->\n```text\n";
 /// Labs and parts that are checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extent {
-    /// The tests of the protocol core: some seconds.
+    /// Only the tests of the protocol core, which take a few seconds.
     Sample,
     All,
 }
@@ -78,7 +78,7 @@ fn check_warnings(root: &Path, labs: &[Lab]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks one lab, and returns what is wrong with it.
+/// Checks one lab, and returns its problems.
 fn check_lab(
     root: &Path,
     programs: &Programs,
@@ -114,7 +114,7 @@ fn check_lab(
             lab.name
         );
         if !expected(points) {
-            problems.push(format!("{}: `{name}` has {points} of {points_max} points", lab.name));
+            problems.push(format!("{}: `{name}` scores {points} of {points_max} points", lab.name));
         }
         Ok::<Vec<PartScore>, anyhow::Error>(parts)
     };
@@ -138,7 +138,7 @@ fn check_lab(
         }
     }
     if extent == Extent::All {
-        ensure!(lab.wrong.len() >= WRONG_MIN, "it needs {WRONG_MIN} wrong solutions");
+        ensure!(lab.wrong.len() >= WRONG_MIN, "a lab needs at least {WRONG_MIN} wrong solutions");
         check_quote(root, lab, &report::text(root, &starter))?;
     }
     Ok(problems)
@@ -149,7 +149,7 @@ fn check_lab(
 fn check_quote(root: &Path, lab: &Lab, report: &str) -> anyhow::Result<()> {
     let path = root.join(LABS).join(&lab.name).join("README.md");
     let chapter = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-    let missing = || format!("{} quotes no report", path.display());
+    let missing = || format!("{} does not quote the starter's report", path.display());
     let start = chapter.find(QUOTE).with_context(missing)? + QUOTE.len();
     let length = chapter[start..].find("```\n").with_context(missing)?;
     if &chapter[start..start + length] == report {
@@ -157,7 +157,7 @@ fn check_quote(root: &Path, lab: &Lab, report: &str) -> anyhow::Result<()> {
     }
     ensure!(
         std::env::var_os("BLESS").is_some(),
-        "{} quotes another report than this; `BLESS=1 cargo lab check {}` writes it:\n{report}",
+        "{} quotes an outdated report; `BLESS=1 cargo lab check {}` updates it to:\n{report}",
         path.display(),
         lab.name
     );

@@ -23,22 +23,22 @@ pub(super) const PROJECT_SOLUTIONS: &str = "scenarios/tests/project";
 pub(super) struct Lab {
     #[serde(skip)]
     pub(super) name: String,
-    /// The task in a line.
+    /// One-line description of the task.
     pub(super) title: String,
-    /// The rule of `docs/protocol.md` that a failing run breaks, unless the failed test names
+    /// The rule of `docs/protocol.md` to show for a failing run, unless the failed test names
     /// another.
     pub(super) rule: Option<String>,
     /// Directories of test modules that the handout leaves out.
     #[serde(default)]
     pub(super) hide: Vec<String>,
-    /// The functions that a student writes, with the bodies from which the student starts.
+    /// The functions that a student writes, with their starter bodies.
     #[serde(default)]
     pub(super) hole: Vec<Change>,
-    /// The files that a student writes, with the texts from which the student starts.
+    /// The files that a student writes, with their starter content.
     #[serde(default)]
     pub(super) file: BTreeMap<String, String>,
-    /// Full solution of a lab whose solution consists of files. Other labs are solved by the
-    /// product.
+    /// Reference solution of a lab that consists of files. For other labs, it is the store's own
+    /// code.
     #[serde(default)]
     pub(super) solution: BTreeMap<String, String>,
     pub(super) part: Vec<Part>,
@@ -51,7 +51,7 @@ pub(super) struct Lab {
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct Part {
     pub(super) name: String,
-    /// The points of a solution that passes completely.
+    /// Points for passing this part completely.
     pub(super) points: u32,
     #[serde(flatten)]
     pub(super) check: Check,
@@ -60,9 +60,9 @@ pub(super) struct Part {
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(tag = "check", rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) enum Check {
-    /// Tests of the repository; each gives the same share of the points.
+    /// Tests of the repository, weighted equally.
     Tests { package: String, tests: Vec<String> },
-    /// A search by `cargo model` that must find nothing.
+    /// A search by `cargo model` that must find no violation.
     Model { arguments: String },
     /// Random runs of a cluster in memory. The later the first failure, the more points.
     Seeds { count: u64 },
@@ -73,7 +73,7 @@ pub(super) enum Check {
     Scenario(ScenarioCheck),
     /// Scenario files that find planted bugs.
     Bugs(BugsCheck),
-    /// Planted bugs that a student explains, and for which the student writes tests.
+    /// Traces of planted bugs, which a student explains and writes tests for.
     Stories { file: String, count: usize },
 }
 
@@ -105,7 +105,7 @@ pub(super) struct BugsCheck {
 pub(super) struct Attempt {
     /// The mistake.
     pub(super) title: String,
-    /// Text of the report that points at the mistake.
+    /// Text that the report must contain, because it points to the mistake.
     pub(super) shows: String,
     /// The mistake as a change of the product.
     #[serde(default)]
@@ -119,17 +119,18 @@ impl Lab {
     /// Reads a lab.
     ///
     /// # Errors
-    /// Lists the labs if there is none of this name.
+    /// If there is no such lab (the error lists the labs), its file is invalid, or its points do
+    /// not add up to 100.
     pub(super) fn load(root: &Path, name: &str) -> anyhow::Result<Self> {
         let names = names(root)?;
         if !names.iter().any(|known| known == name) {
-            bail!("there is no lab `{name}`; the labs are: {}", names.join(", "));
+            bail!("unknown lab `{name}`; the labs are: {}", names.join(", "));
         }
         let path = Path::new(LABS).join(name).join("lab.toml");
         let lab = read_toml(&root.join(&path));
         let mut lab: Self = lab.with_context(|| path.display().to_string())?;
         let points: u32 = lab.part.iter().map(|part| part.points).sum();
-        ensure!(points == 100, "{}: the parts have {points} points, not 100", path.display());
+        ensure!(points == 100, "{}: the parts add up to {points} points, not 100", path.display());
         name.clone_into(&mut lab.name);
         Ok(lab)
     }
@@ -159,8 +160,8 @@ impl Lab {
     }
 }
 
-/// The files of the product with the bodies from which the students of these labs start, and the
-/// new files.
+/// The starter code of these labs, by path: the store's files with the starter bodies, and the new
+/// files.
 pub(super) fn starters(root: &Path, labs: &[Lab]) -> anyhow::Result<BTreeMap<String, String>> {
     let mut files = BTreeMap::new();
     for lab in labs {
@@ -203,7 +204,7 @@ pub(crate) fn plant(root: &Path) -> anyhow::Result<PathBuf> {
     planted::plant(root, COPY, &variants(root)?)
 }
 
-/// Like [`plant`], in a clone where a student writes functions. Bugs in these are left out.
+/// Like [`plant`], in a student's clone. Skips the bugs whose patches no longer apply there.
 pub(super) fn plant_where_possible(root: &Path) -> anyhow::Result<PathBuf> {
     let mut variants = variants(root)?;
     planted::remove_stale(root, &mut variants);

@@ -1,4 +1,4 @@
-//! A personal exam: a student explains the run of a broken store that the student's ID selects.
+//! A personal exam: a student explains the trace of a planted bug, selected by the student's ID.
 
 use std::path::Path;
 
@@ -13,15 +13,15 @@ pub(super) struct Answer<'a> {
     pub(super) step: usize,
 }
 
-/// Tells the story of a student, or checks the answer. With `reveals`, it prints the solution.
-pub(super) fn hold(
+/// Returns the exam question, or the verdict on `answer`. With `reveals`, returns the solution.
+pub(super) fn run(
     root: &Path,
     programs: &Programs,
     student: &str,
     answer: Option<&Answer<'_>>,
     reveals: bool,
 ) -> anyhow::Result<String> {
-    ensure!(!student.trim().is_empty(), "--student needs your ID");
+    ensure!(!student.trim().is_empty(), "--student must not be empty; pass your ID");
     let bug = drawn(&crate::bugs::of_model(root)?, student, 1)
         .pop()
         .context("there is no planted bug")?;
@@ -33,9 +33,9 @@ pub(super) fn hold(
     }
     let Some(Answer { rule, step }) = answer else {
         return Ok(format!(
-            "This store has a bug. The run below is the shortest one that shows it.\n\n{}\n\
-             1. Which rule of docs/protocol.md does the store break?\n\
-             2. Which step is the first one that a correct store would take differently?\n\n\
+            "This store has a bug. The trace below is the shortest one that exposes it.\n\n{}\n\
+             1. Which rule of docs/protocol.md does the store violate?\n\
+             2. Which is the first step that differs from a correct store?\n\n\
              Answer: cargo lab exam --student {student} --rule R1 --step 1\n",
             story.text
         ));

@@ -1,5 +1,5 @@
-//! Grades the submissions of a lab or of a stage of the project, one after the other and each in a
-//! sandbox. An interrupted run continues where it stopped.
+//! Grades the submissions for a lab or a project stage, one at a time and each in a sandbox. An
+//! interrupted run resumes where it stopped.
 
 mod lab;
 mod stage;
@@ -23,23 +23,23 @@ const WORK: &str = "target/lab/grade";
 
 #[derive(clap::Args)]
 pub(crate) struct Flags {
-    /// Grade this lab, or this stage of the project: elect, stage-4.
+    /// Name of the lab or project stage, such as elect or stage-4.
     name: String,
-    /// Read one directory for each student, named by the student's ID.
+    /// Directory with one subdirectory for each student, named after the student's ID.
     submissions: PathBuf,
     /// Write scores.csv, and a report for each student, to this directory.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// Use random runs from this seed on; keep it secret.
+    /// Start the random runs at this seed; keep it secret from students.
     #[arg(long)]
     first_seed: u64,
-    /// Let submissions read this directory, and find programs in its bin; may be repeated.
+    /// Mount this directory read-only in the sandbox, and add its bin to PATH; may be repeated.
     #[arg(long, value_name = "DIR")]
     toolchain: Vec<PathBuf>,
-    /// Give the build of a project, and its runs, this many seconds each.
+    /// Limit a project's build and its scoring to this many seconds each.
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     time_limit: u32,
-    /// Run submissions without isolation, with all your rights.
+    /// Run submissions without a sandbox, with your user's full permissions.
     #[arg(long)]
     no_sandbox: bool,
 }
@@ -69,7 +69,7 @@ pub(super) fn grade(root: &Path, flags: &Flags) -> anyhow::Result<()> {
     students.retain(|path| path.is_dir());
     ensure!(
         !students.is_empty(),
-        "{} has no directories, one for each student",
+        "{} has no submissions; expected one directory for each student",
         submissions.display()
     );
     for directory in [out, &root.join(WORK)] {
@@ -89,11 +89,12 @@ pub(super) fn grade(root: &Path, flags: &Flags) -> anyhow::Result<()> {
         None => grader.stage(stage.unwrap_or_default(), submission),
     };
 
-    println!("building, and scoring our own solution: it must have all points");
-    let own = score(None).context("our own solution cannot be scored, so nothing was graded")?;
+    println!("building and scoring the reference solution, which must get a full score");
+    let own =
+        score(None).context("the reference solution cannot be scored, so nothing was graded")?;
     ensure!(
         report::total(&own.parts) == 100,
-        "our own solution has not all points here, so nothing was graded; use a clean clone, and an idle machine:\n{}",
+        "the reference solution did not get a full score, so nothing was graded; use a clean clone and an idle machine:\n{}",
         own.text
     );
     let table = out.join("scores.csv");
@@ -125,7 +126,7 @@ pub(super) fn grade(root: &Path, flags: &Flags) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Submits our own solution of a lab as a student would, and fails unless it gets all points.
+/// Submits a lab's reference solution as a student would, and fails unless it gets a full score.
 pub(super) fn check(root: &Path, name: &str) -> anyhow::Result<()> {
     let (lab, class) = (Lab::load(root, name)?, tempfile::tempdir()?);
     let mut files = lab.solution.clone();
@@ -151,7 +152,11 @@ pub(super) fn check(root: &Path, name: &str) -> anyhow::Result<()> {
     };
     grade(root, &flags)?;
     let report = fs::read_to_string(flags.out.join(format!("{student}.txt")))?;
-    ensure!(report.contains("100/100"), "{}: our own solution is graded as\n{report}", lab.name);
+    ensure!(
+        report.contains("100/100"),
+        "{}: the reference solution is graded as\n{report}",
+        lab.name
+    );
     Ok(())
 }
 
@@ -175,7 +180,7 @@ fn open_table(table: &Path, name: &str, parts: &[PartScore]) -> anyhow::Result<S
     let mut done = fs::read_to_string(table).with_context(|| table.display().to_string())?;
     ensure!(
         done.lines().next() == Some(&header),
-        "{} has the scores of another lab or stage; name another directory by --out",
+        "{} has the scores of another lab or stage; pass another directory with --out",
         table.display()
     );
     if !done.ends_with('\n') {
@@ -185,8 +190,8 @@ fn open_table(table: &Path, name: &str, parts: &[PartScore]) -> anyhow::Result<S
     Ok(done)
 }
 
-/// A text as a cell of a CSV file, quoted only where spreadsheets do it, too. They would run a text
-/// that begins with `=`, `+`, `-` or `@` as a formula.
+/// Escapes a text as a CSV cell. A leading `=`, `+`, `-` or `@` gets an apostrophe, since
+/// spreadsheets would evaluate the cell as a formula.
 fn cell(text: &str) -> String {
     let text = text.replace(char::is_control, " ");
     let text = if text.starts_with(['=', '+', '-', '@']) { format!("'{text}") } else { text };

@@ -1,4 +1,4 @@
-//! Report about a solution: its points, and one run that shows its mistake.
+//! Report on a solution: its score, and one run that exposes its mistake.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -11,10 +11,10 @@ use super::score::{Failure, PartScore};
 /// Maximum number of lines of a run. The end of a longer one is shown.
 const LINES_MAX: usize = 80;
 
-/// The short forms of a report, as a pattern and its explanation.
+/// The notation used in reports: a regular expression, and its line in the legend.
 const LEGEND: [(&str, &str); 8] = [
     (r"\be\d+\b", "e2      epoch 2: the period of one writer"),
-    (r"\bo\d+\b", "o3      offset 3: the third place of a log; o0 is before the first one"),
+    (r"\bo\d+\b", "o3      offset 3: the third position in a log; o0 is before the first one"),
     (r"\be\d+\.o\d+", "e2.o3   the entry at offset 3, written in epoch 2; e0.o0 is no entry"),
     (r"\s\d\.\d\b", "2.3     the entry at offset 3, written in epoch 2"),
     (r"=start\b", "=start  the first entry of an epoch, its EpochStart"),
@@ -76,7 +76,7 @@ pub(super) fn end(root: &Path, parts: &[PartScore]) -> String {
     text
 }
 
-/// Explains the short forms that occur in a text.
+/// Explains the notation that occurs in a text.
 fn legend(text: &str) -> String {
     let used = LEGEND.iter().filter(|(pattern, _)| regex(pattern).is_match(text));
     let lines: String = used.map(|(_, line)| format!("  {line}\n")).collect();

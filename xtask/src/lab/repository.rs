@@ -1,4 +1,4 @@
-//! Starts labs in a clone, and writes them for students who must not see the solution.
+//! Git operations of the course: starts a lab in a clone, and creates handouts without solutions.
 
 use std::fs;
 use std::path::Path;
@@ -17,7 +17,8 @@ use crate::files::{copy_tree, is_toml, read_toml, tracked, write_all};
 const BRANCH: &str = "lab/";
 /// Subjects of the commits with which labs start, in clones and in handouts.
 const STARTED: &str = "^lab: \\(start\\|hand out\\) ";
-/// A solution that is shorter, without its spaces, occurs in other code by chance.
+/// Minimum size of a solution, without white space, that a handout is searched for. Shorter ones
+/// occur in other code by chance.
 const SOLUTION_BYTES_MIN: usize = 60;
 
 fn git(directory: &Path, arguments: &[&str]) -> anyhow::Result<String> {
@@ -56,7 +57,7 @@ pub(super) fn start(root: &Path, name: &str) -> anyhow::Result<()> {
     let branch = format!("{BRANCH}{name}");
     if !git(root, &["branch", "--list", &branch])?.is_empty() {
         bail!(
-            "the lab `{name}` has been started; `git switch {branch}` continues it. To start again and keep the old work, run \
+            "the lab `{name}` was already started; `git switch {branch}` continues it. To start over and keep your work, run \
              `git branch -m {branch} {branch}-old`"
         );
     }
@@ -69,7 +70,7 @@ pub(super) fn start(root: &Path, name: &str) -> anyhow::Result<()> {
         return Err(error.context(format!("the lab `{name}` was not started")));
     }
     println!(
-        "{}\n\nThe branch is {branch}; commit your work there, and `{back}` leads back. Write:",
+        "{}\n\nThe branch is {branch}; commit your work there, and `{back}` switches back. Implement:",
         lab.title
     );
     for Change { file, function, .. } in &lab.hole {
@@ -92,8 +93,8 @@ fn way_back(root: &Path) -> anyhow::Result<String> {
     })
 }
 
-/// The commit from which a lab starts. On the branch of another lab, that is the one before its
-/// start: there, all functions are complete.
+/// The commit from which a lab starts. On another lab's branch, this is the commit before that lab
+/// started, where all functions are still complete.
 fn complete_commit(root: &Path) -> anyhow::Result<String> {
     let branch = git(root, &["branch", "--show-current"])?;
     let before = if branch.starts_with(BRANCH) {
@@ -126,7 +127,8 @@ pub(super) fn starter_of(root: &Path, file: &str) -> Option<String> {
     Some(text + "\n") // `git` returns trimmed text.
 }
 
-/// Writes the repository with labs started, and without their solutions and the history.
+/// Creates a repository in which these labs are started, without their solutions or the Git
+/// history.
 pub(super) fn hand_out(root: &Path, names: &[String], out: &Path) -> anyhow::Result<()> {
     let labs = names.iter().map(|name| Lab::load(root, name));
     let labs = labs.collect::<anyhow::Result<Vec<_>>>()?;

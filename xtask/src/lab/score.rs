@@ -1,4 +1,4 @@
-//! Score of a solution: runs the checks of a lab, and keeps the run that shows the mistake best.
+//! Scoring: runs the checks of a lab, and keeps the run that best shows the mistake.
 
 mod scenarios;
 mod stories;
@@ -39,13 +39,13 @@ pub(super) struct PartScore {
 /// A failure of a solution.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Failure {
-    /// The failure in a line.
+    /// One-line summary.
     pub(super) summary: String,
     /// The run that leads to it, event by event.
     pub(super) run: Option<String>,
     /// The rule that it breaks.
     pub(super) rule: Option<String>,
-    /// The run as a file of the model checker.
+    /// The run as a trace file of the model checker.
     pub(super) trace: Option<PathBuf>,
 }
 
@@ -59,8 +59,8 @@ impl Failure {
 const MODEL_TIMEOUT: Duration = Duration::from_secs(150);
 /// A part of the report that the model checker prints after a search.
 const SEARCHED: &str = " states";
-/// Maximum duration of a series of random runs: a constant part, and one for each run. The product
-/// needs a few milliseconds.
+/// Timeout of a series of random runs: a fixed part, and a part for each run. The reference
+/// solution needs a few milliseconds per run.
 const SEEDS_TIMEOUT: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(15));
 /// The test that checks random runs.
 const SEEDS_TEST: &str = "random::the_fenced_protocol_keeps_its_promises_in_random_runs";
@@ -89,20 +89,20 @@ impl Solution<'_> {
         self.lab.part.iter().map(score).collect()
     }
 
-    /// The share of the points, from 0 to 1, and the failure if it is not 1.
+    /// Returns the share of the points, from 0 to 1, and the failure if the share is below 1.
     fn check(&self, part: &Part) -> anyhow::Result<(f64, Option<Failure>)> {
         match &part.check {
             Check::Tests { package, tests } => self.run_tests((package, "it"), tests),
             Check::Model { arguments } => self.search(arguments),
             Check::Seeds { count } => self.run_seeds(*count),
-            Check::Histories { guarantee } => self.judge_histories(guarantee),
+            Check::Histories { guarantee } => self.check_histories(guarantee),
             Check::Scenario(check) => scenarios::check_one(self, check),
             Check::Bugs(check) => scenarios::hunt(self, check),
             Check::Stories { file, count } => stories::check(self, file, *count),
         }
     }
 
-    /// Each test runs in a process of its own, so that one that never ends costs only itself.
+    /// Runs each test in its own process, so that a test that hangs does not fail the others.
     fn run_tests(
         &self,
         program: (&str, &str),
@@ -139,12 +139,12 @@ impl Solution<'_> {
         }
         let ended = self.programs.run(("model", "bin"), &all, &[], MODEL_TIMEOUT)?;
         match ended.code {
-            // 3: nothing was found until the time limit.
+            // Exit code 3: the search timed out without finding a violation.
             Some(0 | 3) if ended.text.contains(SEARCHED) => return Ok((1.0, None)),
             Some(1) => {}
-            Some(2) => bail!("`cargo model {arguments}` is no valid command"),
+            Some(2) => bail!("`cargo model {arguments}` is not a valid command"),
             _ => {
-                let summary = "the search has ended early, or reached its limit of time or memory";
+                let summary = "the search crashed, or exceeded its time or memory limit";
                 return Ok((0.0, Some(Failure::new(summary))));
             }
         }
@@ -218,9 +218,9 @@ impl Solution<'_> {
         Ok(shortest.unwrap_or_else(|| Failure::new(format!("random runs: {message}"))))
     }
 
-    /// Violations that are found give points, and false alarms take them away. So a checker that
-    /// always gives the same verdict has none.
-    fn judge_histories(&self, guarantee: &str) -> anyhow::Result<(f64, Option<Failure>)> {
+    /// Detected violations earn points, and false positives lose them, so a checker that always
+    /// returns the same verdict scores zero.
+    fn check_histories(&self, guarantee: &str) -> anyhow::Result<(f64, Option<Failure>)> {
         let directory = self.programs.directory.join("checker/testdata");
         let paths = entries(&directory)?;
         let names = paths.iter().filter_map(|path| path.file_name()?.to_str());
@@ -270,11 +270,11 @@ impl Solution<'_> {
 /// The message of the last panic of a test.
 fn message_of(ended: &Ended) -> String {
     if ended.code.is_none() {
-        return "it did not end in time, or was killed".to_owned();
+        return "it did not finish in time, or was killed".to_owned();
     }
     let text = &ended.text;
     let Some(start) = text.rfind(" panicked at ") else {
-        return "it has ended without a result".to_owned();
+        return "it exited without a result".to_owned();
     };
     let (_, message) = text[start..].split_once('\n').unwrap_or_default();
     let end = ["\nnote: run with", "\n\n\nfailures:", "\nfailures:"];

@@ -1,4 +1,5 @@
-//! Takes a student's functions from a submitted file, and puts them into the product's file.
+//! Grafting: copies a student's functions from a submitted file into the store's version of that
+//! file.
 
 mod filter;
 
@@ -19,8 +20,8 @@ use super::repository;
 #[derive(Deserialize, Serialize)]
 pub(super) struct Grafted {
     pub(super) text: String,
-    /// Changes that are not taken: other functions of the product, by their names, and items that
-    /// are no functions.
+    /// Changes that were ignored: the names of other modified functions, and new items that are not
+    /// functions.
     pub(super) ignored: Vec<String>,
 }
 
@@ -74,7 +75,7 @@ fn functions(source: &str, file: &syn::File) -> Vec<Function> {
 /// functions that they use. Without holes, the whole file is the student's.
 ///
 /// # Errors
-/// When the file is not valid Rust, a function is missing, or it uses what is refused.
+/// If the file is not valid Rust, a function is missing, or the filter rejects the code.
 pub(super) fn graft(product: &str, submitted: &str, holes: &[&str]) -> anyhow::Result<Grafted> {
     let submitted = submitted.trim_start_matches('\u{feff}');
     let (ours, theirs): (syn::File, syn::File) = (parse(product)?, parse(submitted)?);
@@ -148,10 +149,10 @@ pub(super) fn notes(root: &Path, lab: &Lab) -> Vec<String> {
         match grafted {
             Ok(Grafted { ignored, .. }) if ignored.is_empty() => {}
             Ok(Grafted { ignored, .. }) => notes.push(format!(
-                "Graders take only the functions of the lab, and new private ones that these use. They ignore in {file}: {}",
+                "The grader takes only the lab's functions, and new private functions that they call. It ignores these changes in {file}: {}",
                 ignored.join(", ")
             )),
-            Err(error) => notes.push(format!("Graders would refuse {file}: {error:#}")),
+            Err(error) => notes.push(format!("The grader would reject {file}: {error:#}")),
         }
     }
     notes

@@ -166,7 +166,7 @@ fn hostile_projects_have_no_points_and_reach_nothing() {
             ("loop", 0, "a loop that never waits"),
             ("memory", 0, "MemoryError"),
             ("network", 0, "ConnectionRefusedError"),
-            ("slow-build", 0, "the build has reached the limit"),
+            ("slow-build", 0, "the build exceeded the time limit"),
             ("socket", 0, "in virtual time only"),
             ("spy", 100, "100/100"),
             ("zoe", 100, "100/100"),

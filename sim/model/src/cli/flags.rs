@@ -21,85 +21,84 @@ pub(super) struct Flags {
     /// Start from this preset; the other flags override it.
     #[arg(long, value_enum, default_value = "quick")]
     preset: Preset,
-    /// Select the fencing mode of the protocol; the unfenced one, `none`, loses writes.
+    /// Select the protocol: `epoch` is fenced; `none` is unfenced, and loses writes.
     #[arg(long, value_name = "MODE", value_parser = fencing(), default_value = "epoch")]
     fencing: Fencing,
-    /// Set the number of voters N, 1 to 5.
+    /// Set the number of voters N, 1 to 5 [default: from the preset].
     #[arg(long, value_name = "COUNT")]
     voters: Option<u8>,
-    /// Set the write quorum Q: the voters that must have a write before it is acknowledged.
+    /// Set the write quorum Q, the voters needed to acknowledge a write [default: from the preset].
     #[arg(long, value_name = "Q")]
     quorum: Option<u8>,
-    /// Limit the clients' writes, each with its own value, 0 to 9.
+    /// Limit the number of client writes, 0 to 9.
     #[arg(long, value_name = "COUNT")]
     writes: Option<u8>,
-    /// Limit the epochs; each election and each rollback takes one.
+    /// Limit the number of epochs; each election or rollback uses one.
     #[arg(long, value_name = "COUNT")]
     epochs: Option<u8>,
-    /// Limit the members that crash and restart.
+    /// Limit the number of crashes, each followed by a restart.
     #[arg(long, value_name = "COUNT")]
     crashes: Option<u8>,
     /// Limit the members that crash and restart on an empty disk, or on an older copy (R18).
     #[arg(long, value_name = "COUNT")]
     replaced_disks: Option<u8>,
-    /// Limit the sessions that the coordination service ends.
+    /// Limit the number of sessions that expire.
     #[arg(long, value_name = "COUNT")]
     lost_sessions: Option<u8>,
-    /// Limit the rollbacks that writers request (R9).
+    /// Limit the number of rollbacks.
     #[arg(long, value_name = "COUNT")]
     rollbacks: Option<u8>,
-    /// Limit the times that a writer steps down (R17).
+    /// Limit the number of times that a writer steps down.
     #[arg(long, value_name = "COUNT")]
     releases: Option<u8>,
-    /// Limit the elections that members consider after a backoff, based on earlier observations.
+    /// Limit the number of election retries after a backoff.
     #[arg(long, value_name = "COUNT")]
     retries: Option<u8>,
-    /// Limit the steps whose writes to the disk are not synced at once.
+    /// Limit the number of steps whose fsync is delayed.
     #[arg(long, value_name = "COUNT")]
     slow_syncs: Option<u8>,
-    /// Limit the `quorum` reads that take time; reads that take no time are checked in every state.
+    /// Limit the number of `quorum` reads; `lease` reads are checked in every state.
     #[arg(long, value_name = "COUNT")]
     reads: Option<u8>,
-    /// Limit the writes that are compare-and-sets.
+    /// Limit how many of the writes are compare-and-sets.
     #[arg(long, value_name = "COUNT")]
     conditions: Option<u8>,
-    /// Allow a session to end before its lease.
+    /// Allow clock drift beyond the bound, so that a lease can outlive its session.
     #[arg(long)]
     bad_clocks: bool,
     /// Check only this property, and stop when it is violated; may be repeated.
     #[arg(long = "property", value_name = "NAME")]
     properties: Vec<Property>,
-    /// Keep equivalent states apart.
+    /// Disable the reductions that merge equivalent states.
     #[arg(long)]
     no_reduction: bool,
-    /// Keep states apart that differ only in the names of the members.
+    /// Disable the symmetry reduction, which merges states that differ only in member names.
     #[arg(long)]
     no_symmetry: bool,
-    /// Set the number of threads [default: one per core; one under `none`, where a violation is
-    /// near].
+    /// Set the number of threads [default: one per core; 1 with `--fencing none`].
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u16).range(1..=1024))]
     threads: Option<u16>,
-    /// Stop after this time: 90s, 10m, 2h.
+    /// Stop after this time, such as 90s, 10m or 2h [default: no limit].
     #[arg(long, value_name = "TIME", value_parser = time)]
     timeout: Option<Duration>,
 }
 
-/// Limits of the model of resharding.
+/// Flags of `cargo model reshard`.
 #[derive(Debug, Args)]
 pub(super) struct ReshardFlags {
-    /// Limit the clients' writes; every second one is a delete.
+    /// Limit the number of client writes; every second one is a delete.
     #[arg(long, value_name = "COUNT", default_value_t = 2)]
     writes: u8,
-    /// Limit the migrations that begin.
+    /// Limit the number of migrations.
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     migrations: u8,
-    /// Limit the elections of both shards together.
+    /// Limit the total number of elections in both shards.
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     elections: u8,
-    /// Limit the imports that start over.
+    /// Limit the number of times that an import restarts.
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     restarts: u8,
-    /// Limit how often the coordination service loses all records.
+    /// Limit the number of times that the coordination service loses all records.
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     losses: u8,
     /// Set the number of threads [default: one per core].
@@ -107,7 +106,10 @@ pub(super) struct ReshardFlags {
     threads: Option<u16>,
 }
 
-/// The limits that flags of `cargo model reshard` set.
+/// Parses flags of `cargo model reshard`, separated by white space.
+///
+/// # Errors
+/// If a flag is unknown or has an invalid value.
 pub fn limits(flags: &str) -> Result<Limits, clap::Error> {
     #[derive(Parser)]
     struct Command {
@@ -138,7 +140,7 @@ impl ReshardFlags {
 /// Flags of the playground.
 #[derive(Debug, Args)]
 pub(super) struct PlayFlags {
-    /// Select the fencing mode of the protocol; the unfenced one, `none`, loses writes.
+    /// Select the protocol: `epoch` is fenced; `none` is unfenced, and loses writes.
     #[arg(long, value_name = "MODE", value_parser = fencing(), default_value = "none")]
     pub(super) fencing: Fencing,
     /// Set the number of voters N, 1 to 5.
@@ -147,24 +149,22 @@ pub(super) struct PlayFlags {
     /// Set the write quorum Q.
     #[arg(long, value_name = "Q", default_value_t = Bounds::QUICK.quorum)]
     pub(super) quorum: u8,
-    /// Open this trace, which `cargo model check --trace` or the playground has written.
+    /// Open a trace file from `cargo model check --trace` or from the playground.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["fencing", "voters", "quorum"])]
     pub(super) trace: Option<PathBuf>,
-    /// Listen on this port of 127.0.0.1; 0 is any free port.
+    /// Listen on this port of 127.0.0.1; 0 picks a free port.
     #[arg(long, value_name = "PORT", default_value_t = 3000)]
     pub(super) port: u16,
-    /// Print the address, and open no browser.
+    /// Print the URL without opening a browser.
     #[arg(long)]
     pub(super) no_browser: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Preset {
-    /// The bounds of CI: three voters, Q = 2, two writes, three epochs, a lost session, a crash, a
-    /// rollback.
+    /// Three voters, Q = 2, two writes, three epochs, one lost session, one crash and one rollback.
     Quick,
-    /// The bounds of `quick` with a second lost session, then with a second crash, then with four
-    /// voters and Q = 2 and Q = 3.
+    /// Six larger searches: a second lost session, a second crash, and four voters with Q = 2 or 3.
     Deep,
 }
 
@@ -174,7 +174,10 @@ fn fencing() -> impl TypedValueParser<Value = Fencing> {
     names.map(|name| fencing_named(&name).unwrap_or(Fencing::Epoch))
 }
 
-/// The bounds that flags of `cargo model check` set.
+/// Parses flags of `cargo model check`, separated by white space, on top of the preset `quick`.
+///
+/// # Errors
+/// If a flag is unknown or has an invalid value.
 pub fn bounds(flags: &str) -> Result<Bounds, clap::Error> {
     #[derive(Parser)]
     struct Command {
@@ -204,8 +207,8 @@ impl Flags {
         Ok(plans)
     }
 
-    /// Whether every milestone must be reached. That holds only for an unchanged preset whose
-    /// properties must hold.
+    /// Whether every milestone must be reached: only for an unchanged preset of the fenced
+    /// protocol.
     pub(super) fn demands_all(&self) -> bool {
         let is_preset = self.over(Bounds::QUICK) == Bounds::QUICK;
         is_preset && self.fencing == Fencing::Epoch
@@ -273,7 +276,7 @@ fn time(text: &str) -> Result<Duration, &'static str> {
     };
     let count = digits.parse::<u64>().ok().filter(|count| *count > 0);
     let seconds = count.zip(unit).and_then(|(count, unit)| count.checked_mul(unit));
-    seconds.map(Duration::from_secs).ok_or("write a time as 90s, 10m or 2h")
+    seconds.map(Duration::from_secs).ok_or("expected a duration such as 90s, 10m or 2h")
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Challenges: situations that the player is asked to bring about. The page ticks the solved ones.
+//! Challenges: situations for the user to produce. The page ticks off the solved ones.
 
 use kv_core::Fencing;
 
@@ -19,8 +19,8 @@ pub(super) struct Challenge {
 pub(super) const CHALLENGES: [Challenge; 6] = [
     Challenge {
         id: "two-writers",
-        title: "Let two processes write in one epoch",
-        hint: "One click is enough: a process that restarts is another process.",
+        title: "Make two processes write in one epoch",
+        hint: "One click is enough: a restarted node is a new process.",
         fencing: Fencing::None,
         bad_clocks: false,
         is_solved: |play| has_broken(play, Property::OneWriter),
@@ -28,15 +28,15 @@ pub(super) const CHALLENGES: [Challenge; 6] = [
     Challenge {
         id: "lost-write",
         title: "Lose an acknowledged write",
-        hint: "The client must receive ok first. Then a member becomes the writer that has never seen the write.",
+        hint: "The client must receive ok first. Then elect a member that has never seen the write.",
         fencing: Fencing::None,
         bad_clocks: false,
         is_solved: |play| has_broken(play, Property::NoLostWrite),
     },
     Challenge {
         id: "stale-read",
-        title: "Make a read stale, and lose no write",
-        hint: "The next writer has the first write, and acknowledges a second one. The old writer still answers reads.",
+        title: "Cause a stale read without losing a write",
+        hint: "The next writer has the first write, and acknowledges a second one. The old writer still serves reads.",
         fencing: Fencing::None,
         bad_clocks: false,
         is_solved: |play| {
@@ -46,7 +46,7 @@ pub(super) const CHALLENGES: [Challenge; 6] = [
     Challenge {
         id: "safe-election",
         title: "Now try the same with the fenced protocol",
-        hint: "Acknowledge a write, end the session of its writer, and let another member serve. The chosen member learns it from the shard record.",
+        hint: "Acknowledge a write, expire its writer's session, and let another member serve. The elected member learns of its role from the shard record.",
         fencing: Fencing::Epoch,
         bad_clocks: false,
         is_solved: |play| {
@@ -60,16 +60,16 @@ pub(super) const CHALLENGES: [Challenge; 6] = [
     },
     Challenge {
         id: "rolled-back",
-        title: "Let a write end as fail",
-        hint: "The writer has waited too long for the others, and requests a rollback. The client learns it when the new epoch is committed.",
+        title: "Make a write fail",
+        hint: "The writer times out waiting for a quorum, and requests a rollback. The client receives fail once the new epoch is committed.",
         fencing: Fencing::Epoch,
         bad_clocks: false,
         is_solved: |play| !play.state().ghost.failed.is_empty(),
     },
     Challenge {
         id: "bad-clocks",
-        title: "Make a read stale in spite of fencing",
-        hint: "Here clocks are bad: a session may end before its lease, and the old writer still answers reads.",
+        title: "Cause a stale read despite fencing",
+        hint: "Clocks drift too far here: a lease can outlive its session, so the old writer still serves reads.",
         fencing: Fencing::Epoch,
         bad_clocks: true,
         is_solved: |play| has_broken(play, Property::Linearizable),

@@ -139,15 +139,16 @@ impl Changes<'_> {
         if let Some(writer) = chosen.filter(|writer| writer.node != node)
             && self.step.before.service.record.writer != record.writer
         {
-            let text =
-                format!("{node} chooses {} as the writer: its log ends highest", writer.node);
+            let text = format!(
+                "{node} chooses {} as the writer: its log is the most up to date",
+                writer.node
+            );
             self.push(14, text, is_unfenced);
         }
         if let Some(epoch) = new_sealing.filter(|_| sealing != new_sealing) {
             if is_unfenced {
-                let text = format!(
-                    "{node} asks the voters for the ends of their logs; they promise nothing"
-                );
+                let text =
+                    format!("{node} asks the voters where their logs end; they promise nothing");
                 self.add_without(13, text);
             } else {
                 let text = format!(
@@ -165,9 +166,9 @@ impl Changes<'_> {
         if self.before.incarnation != self.after.incarnation {
             let lost = before.len().saturating_sub(after.len());
             let text = match lost {
-                0 => format!("{node} restarts with the content of its disk"),
+                0 => format!("{node} restarts from its disk"),
                 _ => {
-                    format!("{node} restarts without {lost} entries, with the content of its disk")
+                    format!("{node} loses {lost} unsynced entries, and restarts from its disk")
                 }
             };
             if self.after.replica.is_unfenced() {
@@ -223,32 +224,35 @@ impl Changes<'_> {
         if let Some(Envelope { from, message, .. }) = self.step.action.event.arriving() {
             let mut sent = self.step.sent.iter().map(|envelope| &envelope.message.body);
             if sent.any(|body| matches!(body, Body::PrepareRejected { .. })) {
-                let text = format!("{node} lacks an earlier entry of {from}, and refuses");
+                let text =
+                    format!("{node} lacks an earlier entry of {from}, and rejects the Prepare");
                 return (text, 4);
             }
             return arrival(node, from, &message.body);
         }
         match self.step.action.event {
             Event::Deliver(..) | Event::Mirrored(_) => unreachable!("messages arrive"),
-            Event::Write => (format!("{node} takes the write"), 8),
-            Event::Cas { .. } => (format!("{node} compares, and writes or reads"), 37),
-            Event::Read => (format!("{node} asks the voters to confirm it before it answers"), 16),
-            Event::Sync => (format!("the disk of {node} holds all that it was given"), 6),
+            Event::Write => (format!("{node} accepts the write"), 8),
+            Event::Cas { .. } => (format!("{node} checks the condition of the write"), 37),
+            Event::Read => {
+                (format!("{node} asks the voters to confirm its role before it replies"), 16)
+            }
+            Event::Sync => (format!("the disk of {node} has synced all pending writes"), 6),
             Event::LoseSession { writer } => {
                 let text = format!("{writer} loses its session and does not know it yet");
                 (text, 11)
             }
             Event::Expire => (format!("{node} has a new session"), 11),
-            Event::RefreshRecord => (format!("{node} knows the present record"), 12),
+            Event::RefreshRecord => (format!("{node} knows the current shard record"), 12),
             Event::Crash => (format!("{node} restarts"), 3),
             Event::ReplaceDisk { .. } => (format!("{node} has to repair its disk"), 18),
             Event::Rollback => {
-                (format!("{node} asks for a new epoch, to roll back its open writes"), 9)
+                (format!("{node} asks for a new epoch, to roll back its uncommitted writes"), 9)
             }
             Event::Set => (format!("the record changes, or {node} learns that it was too late"), 9),
-            Event::Release => (format!("{node} releases the writer role"), 17),
+            Event::Release => (format!("{node} steps down"), 17),
             Event::Retry => (format!("{node} considers an election"), 12),
-            Event::StopWaiting => (format!("{node} waits for no further replies"), 14),
+            Event::StopWaiting => (format!("{node} stops waiting for more voters"), 14),
         }
     }
 }
@@ -266,7 +270,7 @@ fn arrival(node: NodeId, from: NodeId, body: &Body) -> (String, u8) {
             (format!("{node} knows that {from} has the log up to {upto} on disk"), 6)
         }
         Body::PrepareRejected { hint, .. } => {
-            (format!("{node} sends {from} the entries after {hint} again"), 4)
+            (format!("{node} resends the entries after {hint} to {from}"), 4)
         }
         Body::Stale { promised } => {
             (format!("{node} learns that {from} has promised {promised}"), 3)

@@ -23,7 +23,7 @@ pub(super) fn page() -> String {
     include_str!("page/protocol.html").replace("{body}", &body)
 }
 
-/// The first words of a rule; `None` if there is no such rule.
+/// The title of a rule; `None` if there is no such rule.
 pub(super) fn title(rule: u8) -> Option<&'static str> {
     let line = PROTOCOL.lines().find(|line| number(line) == Some(rule))?;
     let words = line.split_once("**").map_or(line, |(_, words)| words);

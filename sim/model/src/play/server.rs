@@ -6,7 +6,7 @@
 //! | `GET /` | starts a play, and redirects to its page `/play/ID` |
 //! | `GET /play/ID/state` | the play, as JSON (`view.rs`) |
 //! | `POST /play/ID/move`, `/run`, `/go`, `/start` | changes the play, and returns it |
-//! | `POST /play/ID/suggest` | the shortest way to a violation |
+//! | `POST /play/ID/suggest` | the shortest path to a violation |
 //! | `GET /play/ID/trace.json`, `/scenario.toml`, `/diagram.svg` | the play as a file |
 //! | `POST /open` | starts a play with the trace in the body |
 //! | `GET /protocol` | the rules |
@@ -43,8 +43,7 @@ use crate::error::Error;
 use crate::scenario_export;
 use crate::trace_file::TraceFile;
 
-/// Maximum number of plays. The one that was unused for the longest time ends when another one
-/// starts.
+/// Maximum number of plays. Starting another one evicts the least recently used.
 const PLAYS_MAX: usize = 64;
 
 /// Maximum size of a trace file in bytes.
@@ -56,7 +55,7 @@ const POLICY: &str = "default-src 'self'; img-src 'self' data:; style-src 'self'
 /// Header in which a browser states who caused a request; `none` is the user.
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-/// A playground that listens, and does not serve yet.
+/// The playground's server, bound to a port but not yet serving.
 #[derive(Debug)]
 pub struct Server {
     listener: TcpListener,
@@ -66,7 +65,10 @@ pub struct Server {
 }
 
 impl Server {
-    /// Listens on this port of the loopback address; 0 is any free port.
+    /// Listens on a port of 127.0.0.1; 0 picks a free port.
+    ///
+    /// # Errors
+    /// If the port is in use, or cannot be bound.
     pub fn bind(port: u16, first: Play) -> Result<Self, Error> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let listen = || {
@@ -89,6 +91,9 @@ impl Server {
     }
 
     /// Serves until the process ends.
+    ///
+    /// # Errors
+    /// If the runtime or the listener fails.
     pub fn serve(self) -> Result<(), Error> {
         let address = self.address;
         let failed = |source: io::Error| Error::Listen { address, source };
@@ -106,6 +111,9 @@ impl Server {
 }
 
 /// Opens the page in the user's browser.
+///
+/// # Errors
+/// If no browser can be started.
 pub fn open_browser(url: &str) -> Result<(), Error> {
     open::that_detached(url).map_err(|source| Error::NoBrowser { url: url.to_owned(), source })
 }
@@ -113,12 +121,12 @@ pub fn open_browser(url: &str) -> Result<(), Error> {
 #[derive(Debug)]
 struct Shared {
     plays: Mutex<Plays>,
-    /// Held during a search, which needs a whole processor.
+    /// Held during a search, which uses a whole core.
     searching: tokio::sync::Mutex<()>,
     first: Play,
 }
 
-/// The plays with their ids. The one that was used last is at the end.
+/// The plays with their ids, the most recently used one last.
 #[derive(Debug, Default)]
 struct Plays {
     started: u64,
@@ -188,7 +196,7 @@ fn routes(shared: Arc<Shared>) -> Router {
 /// Refuses requests that another web page has sent, or that name another host (DNS rebinding).
 async fn check_origin(request: Request, next: Next) -> Response {
     if !is_own(request.headers()) {
-        let message = "the playground serves only its own page; enter its loopback address by hand";
+        let message = "cross-site request refused; enter the playground's loopback address in the address bar";
         return (StatusCode::FORBIDDEN, Json(json!({ "error": message }))).into_response();
     }
     let mut response = next.run(request).await;
@@ -266,8 +274,8 @@ async fn run(
     })
 }
 
-/// Chooses the arrival of a message in three of four cases. Otherwise nearly all moves would be
-/// crashes and timeouts.
+/// Picks a random move: a message delivery with probability 3/4. Otherwise nearly all moves would
+/// be crashes and timeouts.
 fn random_move(play: &Play, seed: u64) -> Option<Move> {
     let mut random = StdRng::seed_from_u64(seed ^ (play.position as u64) << 32);
     let usual = play

@@ -1,10 +1,10 @@
-//! Suggestion: a short way from a state to a violation that a client notices.
+//! Suggestion: a short path from a state to a violation that a client can observe.
 //!
-//! The search is breadth-first, so the number of further events decides how far it gets. It starts
-//! with one write and one lost session, and allows more if that is not enough. It uses the
-//! reductions of the model, which a play does not. So a way that it finds under the fenced protocol
-//! leaves out events that happen at once. A second search adds them: it tries only the events and
-//! links of that way.
+//! The search is breadth-first, so its depth depends on how many more events it allows. It starts
+//! with one write and one lost session, and allows more if that is not enough. Unlike a play, it
+//! uses the model's reductions, so under the fenced protocol its path omits the events that the
+//! reductions perform implicitly. A second search, limited to the events and links of that path,
+//! adds them.
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
@@ -24,10 +24,10 @@ use crate::state::State;
 use crate::system::System;
 use crate::trace::Trace;
 
-/// Time for a search.
+/// Time limit of a search.
 const SEARCH_TIME: Duration = Duration::from_secs(5);
 
-/// Violations that a client notices.
+/// Violations that a client can observe.
 const VISIBLE: [Property; 3] = [Property::NoLostWrite, Property::NoPhantom, Property::Linearizable];
 
 /// Further epochs and events that the searches allow, one after the other, with their description.
@@ -77,11 +77,11 @@ pub(super) fn suggest(system: &System, state: &State) -> Result<Suggestion, Erro
     if properties.is_empty() {
         return Ok(Suggestion {
             steps: Vec::new(),
-            message: "Everything that a client could notice has happened.".to_owned(),
+            message: "Every violation that a client can observe has already happened.".to_owned(),
         });
     }
     let start = Instant::now();
-    let mut searched = "The time was not enough to search all states.".to_owned();
+    let mut searched = "The search timed out before it covered all states.".to_owned();
     for (epochs, allowed, description) in ALLOWED {
         let timeout = SEARCH_TIME.saturating_sub(start.elapsed());
         let findings = search(system, state, &properties, (epochs, allowed), timeout)?;
@@ -94,7 +94,7 @@ pub(super) fn suggest(system: &System, state: &State) -> Result<Suggestion, Erro
             return Ok(Suggestion {
                 steps: steps.iter().map(Action::to_string).collect(),
                 message: format!(
-                    "A violation of `{name}` is possible, but its search took too long."
+                    "A violation of `{name}` is possible, but the search for its steps timed out."
                 ),
             });
         }
@@ -149,8 +149,8 @@ fn limited(system: &System, state: &State, left: Budget, epochs: u64) -> (Bounds
     (bounds, first)
 }
 
-/// The shortest way to a violation that uses only the kinds of events and the links of a reduced
-/// trace, each kind as often as the trace; empty if the time was over.
+/// The shortest path to a violation that uses only the kinds of events and the links of a reduced
+/// trace, each kind as often as the trace does. Empty if the search times out.
 fn with_all_events(
     system: &System,
     state: &State,
@@ -192,7 +192,7 @@ fn with_all_events(
                 let is_last = after.broken.has(property);
                 found.push((after, Some((next, action))));
                 if is_last {
-                    return Ok(way_to_last(&found));
+                    return Ok(path_to_last(&found));
                 }
             }
         }
@@ -202,7 +202,7 @@ fn with_all_events(
 }
 
 /// The actions that lead from the first state to the last one.
-fn way_to_last(found: &[(State, Option<(usize, Action)>)]) -> Vec<Action> {
+fn path_to_last(found: &[(State, Option<(usize, Action)>)]) -> Vec<Action> {
     let last = found.last().and_then(|(_, before)| *before);
     let way = std::iter::successors(last, |(before, _)| found[*before].1);
     let mut actions: Vec<_> = way.map(|(_, action)| action).collect();

@@ -172,7 +172,7 @@ fn message(play: &Play, envelope: &Interned<Envelope>) -> Value {
     })
 }
 
-/// A move, with the place on the page to which it belongs: a message, or else a node.
+/// A move, with the element of the page that it belongs to: a message or a node.
 fn as_json(messages: &[Interned<Envelope>], chosen: &Move) -> Value {
     let place = |envelope: &Interned<Envelope>| messages.iter().position(|it| it == envelope);
     let text = chosen.to_string();
@@ -202,8 +202,7 @@ fn as_json(messages: &[Interned<Envelope>], chosen: &Move) -> Value {
     }
 }
 
-/// Whether the action is a rarer form of another one: a part of a message arrives, or the disk is
-/// slow.
+/// Whether the action is a rare variant of another one: a partial delivery, or a slow disk.
 pub(super) fn is_variant(action: &Action) -> bool {
     action.event.is_partial() || action.sync != Sync::AtOnce
 }

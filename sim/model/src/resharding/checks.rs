@@ -8,7 +8,7 @@ use super::state::{Operation, Rows, SHARDS, State};
 use super::steps::actions;
 use super::violation::Violation;
 
-/// Result of a read: a deleted key is like one that was never written.
+/// The rows as a read sees them: a deleted key equals one that was never written.
 fn visible(rows: Rows) -> Rows {
     rows.map(|number| if number % 2 == 0 { 0 } else { number })
 }
@@ -26,7 +26,7 @@ impl State {
         if number < self.latest[key] {
             self.violated(Violation::WriteOrder);
         }
-        // R30: versions of one log are compared whole, those of different logs by their epochs.
+        // R30: versions from one log are compared in full, those from different logs by epoch.
         let rises = self.latest_version.is_none_or(|(of, latest)| {
             let is_same_log = of == shard;
             (is_same_log && version > latest) || version.epoch > latest.epoch
@@ -64,9 +64,9 @@ impl State {
         }
     }
 
-    /// R30: whether a session can read something older than it has seen, at any member. A member
-    /// has applied any part of the committed log. The session has a token of each shard, and the
-    /// latest epoch in which an owner got the slot.
+    /// R30: whether a client session can read an older value than it has already seen, at any
+    /// member. A member may have applied any prefix of the committed log. The session has a token
+    /// for each shard, and the latest ownership epoch of the slot.
     fn breaks_a_session(&self) -> bool {
         let mut answers: Vec<(usize, usize, SlotState, Rows)> = Vec::new();
         for shard in 0..SHARDS {

@@ -113,12 +113,12 @@ impl State {
         entries.fold(Content { state, rows }, Content::after)
     }
 
-    /// The content by the whole log of a shard.
+    /// The slot's content according to the whole log of a shard.
     pub fn whole(&self, shard: usize) -> Content {
         self.content(shard, self.shards[shard].log.len())
     }
 
-    /// The content by the committed log of a shard.
+    /// The slot's content according to the committed log of a shard.
     pub fn committed(&self, shard: usize) -> Content {
         self.content(shard, self.shards[shard].committed)
     }

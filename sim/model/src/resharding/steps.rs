@@ -31,14 +31,13 @@ pub enum Action {
     Abort(MigrationId),
     /// The writer appends the entry that follows from its log and its record.
     Append(usize),
-    /// The writer of the target starts an import, or starts it over. The first part is read at this
-    /// place in the source's log.
+    /// The target's writer starts or restarts an import, reading the first part at offset `at` of
+    /// the source's log.
     BeginImport {
         target: usize,
         at: usize,
     },
-    /// The writer of the target imports the next part, which is read at this place in the source's
-    /// log.
+    /// The target's writer imports the next part, reading it at offset `at` of the source's log.
     Import {
         target: usize,
         at: usize,
@@ -53,7 +52,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// Whether the protocol takes this step by itself.
+    /// Whether the protocol takes this step by itself, without a client, an operator or a fault.
     pub fn is_of_protocol(self) -> bool {
         !matches!(
             self,
@@ -190,7 +189,7 @@ fn next_entry(
 }
 
 impl State {
-    /// Takes a step that `actions` has named.
+    /// Performs an action that is possible in this state.
     pub fn take(&mut self, action: Action) {
         match action {
             Action::Write { shard, key } => {

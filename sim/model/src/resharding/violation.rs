@@ -1,4 +1,4 @@
-//! The ways in which a migration can go wrong.
+//! Violations of the resharding model's properties.
 
 use std::fmt;
 
@@ -25,11 +25,11 @@ pub enum Violation {
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::StaleRead => "a read at a writer returns an old value",
+            Self::StaleRead => "a read at a writer returns a stale value",
             Self::TwoOwners => "two shards accept writes",
             Self::RecordedOwners => "the records name no owner, or two",
             Self::WriteOrder => "a write is committed after a later one",
-            Self::VersionOrder => "the versions of a key do not rise",
+            Self::VersionOrder => "the versions of a key do not increase",
             Self::SessionOrder => "a session reads something older than it has seen",
             Self::ImpossibleEntry => "a writer appends an entry that its log does not allow",
             Self::Stuck => "a migration can never be finished",

@@ -1,5 +1,5 @@
-//! Reduction by order: events whose order makes no difference happen at once, so that equivalent
-//! states become equal.
+//! Partial-order reduction: events whose order does not matter happen immediately, so that
+//! equivalent states become equal.
 //!
 //! - **A reply that its receiver only records** (a `Prepared` that completes no quorum) arrives
 //!   when it is sent. Its later effects are triggered by another reply. A run in which it was lost
@@ -31,7 +31,7 @@ use crate::network::Envelope;
 use crate::service::place;
 use crate::state::{ModelMember, State};
 
-/// Whether the event is the arrival of a message whose second arrival changes nothing.
+/// Whether the event delivers a message whose redelivery would change nothing.
 pub fn settles_by_arriving<M>(event: &Event, left: &Budget, members: &[M]) -> bool
 where
     M: Deref<Target = ModelMember>,

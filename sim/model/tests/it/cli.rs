@@ -142,7 +142,7 @@ fn bad_bounds_get_one_clear_line() {
         "error: cannot read /no/such/file: No such file or directory (os error 2)"
     );
     let no_trace = line(&["play", "--trace", env!("CARGO_MANIFEST_PATH")]);
-    assert!(no_trace.starts_with("error: this is no trace: "), "{no_trace}");
+    assert!(no_trace.starts_with("error: invalid trace file: "), "{no_trace}");
     let nowhere =
         bad(&[&TINY[..], &["--fencing", "none", "--svg", "/no/such/directory/a.svg"]].concat());
     assert!(nowhere.starts_with("error: cannot write /no/such/directory/a.svg: "), "{nowhere}");
@@ -152,7 +152,7 @@ fn bad_bounds_get_one_clear_line() {
 fn invalid_value_of_flag_is_refused_with_allowed_values() {
     for (flag, value, expected) in [
         ("--threads", "0", "0 is not in 1..=1024"),
-        ("--timeout", "soon", "write a time as 90s, 10m or 2h"),
+        ("--timeout", "soon", "expected a duration such as 90s, 10m or 2h"),
         ("--property", "no-such", "the properties are one-writer-per-epoch, "),
     ] {
         let output = check(&[flag, value]);

@@ -172,14 +172,14 @@ fn invalid_requests_change_nothing() {
     for chosen in [late, outside] {
         let (status, message) = tab.post("move", &chosen).unwrap_err();
         assert_eq!(status, 409);
-        assert!(message.contains("not possible any more"), "{message}");
+        assert!(message.contains("no longer possible"), "{message}");
     }
     assert_eq!(tab.post("move", &json!("<script>")).unwrap_err().0, 422);
     let (status, message) = tab.post("start", &json!({ "challenge": "x" })).unwrap_err();
     assert_eq!(status, 400);
     assert!(message.contains("`x` is neither a challenge nor a fencing mode"), "{message}");
     let refused = |trace: &str| playground.post("/open", trace).unwrap_err();
-    assert!(refused("<script>").1.contains("this is no trace"));
+    assert!(refused("<script>").1.contains("invalid trace file"));
     let other =
         tab.get("trace.json").replace("\"steps\": []", "\"steps\": [{\"action\": \"n1 flies\"}]");
     let (status, message) = refused(&other);
@@ -190,7 +190,7 @@ fn invalid_requests_change_nothing() {
     let (status, message) =
         Tab::new(&playground, &json!(99)).post("go", &json!({ "position": 1 })).unwrap_err();
     assert_eq!(status, 404);
-    assert!(message.contains("this play has ended"), "{message}");
+    assert!(message.contains("this run has expired"), "{message}");
     for (host, header) in
         [("evil.example", None), (playground.address.as_str(), Some("Origin: http://evil.example"))]
     {

@@ -1,7 +1,7 @@
-//! The service in a directed run. A session receives no events and not even its own end until a
-//! directed step allows it. The conditional write of the shard record in a rollback (R9) is held,
-//! too. Two more things can be held: the first read of a new session, and the transfer of a lock to
-//! the next session in its queue.
+//! The service in a directed run. A session receives no events, not even its own expiry, until a
+//! step allows it. The conditional set of a rollback (R9) is also held. Optionally, the service
+//! holds the first read of a new session, and the handoff of a lock to the next session in its
+//! queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,7 +76,7 @@ impl ManualControl {
 }
 
 impl CoordinationService {
-    /// Holds back all notifications from now on.
+    /// Starts directed mode: holds back all notifications from now on.
     pub fn direct(&self) {
         self.state().control.get_or_insert_default();
     }
@@ -120,8 +120,8 @@ impl CoordinationService {
         }
     }
 
-    /// Holds back from now on that a session is the next in a lock's queue, until
-    /// [`take_turn`](Self::take_turn) allows it.
+    /// From now on, holds back the handoff of a lock to the next session in its queue until
+    /// [`take_turn`](Self::take_turn) is called.
     pub fn hold_turns(&self) {
         if let Some(control) = &mut self.state().control {
             control.turns_wait = true;

@@ -8,7 +8,7 @@ use toml::Spanned;
 
 use super::{DirectedStep, MessageKind, MessageMatcher, Numbers, StepKind};
 
-/// What a scenario file says about a directed run.
+/// The parts of a scenario file that describe a directed run.
 #[derive(Deserialize)]
 struct File {
     #[serde(default)]
@@ -58,8 +58,10 @@ struct Written {
     hold_syncs: bool,
 }
 
-/// The steps of a scenario. If there are any, there are no faults, and the clients do only what the
-/// steps say.
+/// The steps of a scenario; empty unless it is a directed run.
+///
+/// # Panics
+/// If the scenario was not validated for the store.
 #[must_use]
 pub fn steps(scenario: &Scenario) -> Vec<DirectedStep> {
     let file: File = toml::from_str(&scenario.sections).expect("`read` has written them");

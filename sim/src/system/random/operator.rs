@@ -1,5 +1,5 @@
-//! The part of a random scenario that needs an operator: commands, several at once and withdrawn
-//! ones, lost disks, and lost records.
+//! The faults of a random scenario that need an operator: admin commands (including concurrent and
+//! withdrawn ones), lost disks, and lost records.
 //!
 //! The store loses writes if Q disks are replaced without an operator, or if a restore of the
 //! records lacks the only node that has seen a change. So a seed does not combine such faults.
@@ -24,7 +24,7 @@ fn reshard(resharding: Resharding) -> Fault {
     action::with("reshard", resharding.to_string())
 }
 
-/// Time for which the operator repeats a command that is refused.
+/// How long the operator retries a refused command.
 const RETRIES_MS: u64 = 1_500;
 /// Maximum age of a backup, and maximum time until a recovery.
 const OUTAGE_MS_MAX: u64 = 5_000;

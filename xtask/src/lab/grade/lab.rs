@@ -24,7 +24,7 @@ const FILE_MAX: u64 = 1024 * 1024;
 type Files = BTreeMap<String, String>;
 
 impl Grader<'_> {
-    /// Scores a submission, or else our own solution.
+    /// Scores a submission, or the reference solution if `submission` is `None`.
     pub(super) fn lab(&self, lab: &Lab, submission: Option<&Path>) -> anyhow::Result<Graded> {
         let (root, mut files, mut ignored) = (self.root, lab.file.clone(), Vec::new());
         files.extend(match submission {
@@ -67,7 +67,7 @@ impl Grader<'_> {
     }
 }
 
-/// The files of a submission. Rust files have only what is taken from them.
+/// The files of a submission. Rust files are grafted onto the lab's own version.
 fn submitted(lab: &Lab, directory: &Path, ignored: &mut Vec<String>) -> anyhow::Result<Files> {
     let mut names: Vec<String> =
         lab.holes().into_keys().map(str::to_owned).chain(lab.file.keys().cloned()).collect();
@@ -109,14 +109,14 @@ fn submitted(lab: &Lab, directory: &Path, ignored: &mut Vec<String>) -> anyhow::
         }
         files.insert(file, text);
     }
-    ensure!(!files.is_empty(), "none of the files of the lab is there");
+    ensure!(!files.is_empty(), "the submission contains none of the lab's files");
     Ok(files)
 }
 
 /// Finds a file under its path in the repository, or under its name.
 ///
 /// # Errors
-/// If it is no ordinary file, or a link leads to it.
+/// If it is not a regular file, or its path contains a symbolic link.
 fn find(directory: &Path, file: &str) -> anyhow::Result<Option<PathBuf>> {
     let places = [directory.join(file), directory.join(id(file.as_ref()))];
     let Some(path) = places.into_iter().find(|it| it.symlink_metadata().is_ok()) else {
@@ -124,7 +124,7 @@ fn find(directory: &Path, file: &str) -> anyhow::Result<Option<PathBuf>> {
     };
     let is_linked =
         path.ancestors().take_while(|it| it.starts_with(directory)).any(Path::is_symlink);
-    ensure!(!is_linked && path.is_file(), "{file} is a link, or no ordinary file");
+    ensure!(!is_linked && path.is_file(), "{file} is a link or not a regular file");
     Ok(Some(path))
 }
 
@@ -133,11 +133,11 @@ fn read(path: &Path) -> anyhow::Result<String> {
     fs::File::open(path)
         .and_then(|it| it.take(FILE_MAX + 1).read_to_end(&mut bytes))
         .with_context(|| id(path))?;
-    ensure!(bytes.len() as u64 <= FILE_MAX, "the file {} has more than 1 MiB", id(path));
+    ensure!(bytes.len() as u64 <= FILE_MAX, "the file {} is larger than 1 MiB", id(path));
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Grafts in a process of its own, since deeply nested code overflows the stack of the parser.
+/// Grafts in a child process, since deeply nested code can overflow the parser's stack.
 fn graft_apart(lab: &Lab, file: &str, path: &Path) -> anyhow::Result<Grafted> {
     let mut command = sandbox::limited(".".as_ref(), &std::env::current_exe()?);
     command.args(["lab", "graft", "--", &lab.name, file]).arg(path).stderr(Stdio::null());
@@ -147,7 +147,7 @@ fn graft_apart(lab: &Lab, file: &str, path: &Path) -> anyhow::Result<Grafted> {
     grafted.map_err(|error| anyhow!(error))
 }
 
-/// The other side of [`graft_apart`].
+/// The child process of [`graft_apart`].
 pub(in crate::lab) fn print_graft(
     root: &Path,
     name: &str,

@@ -4,8 +4,9 @@
 //! copy ──► build: may write to the copy ──► score: the copy is read-only, and the seed is on stdin
 //! ```
 //!
-//! Each step has a sandbox of its own, so no process of the build is there when the seed is. The
-//! scorer gives each node an empty `/tmp`. That hides the results and the other nodes' directories.
+//! Each step has its own sandbox, so no process from the build is still running when the seed is
+//! passed in. The scorer gives each node an empty `/tmp`, which hides the results and the other
+//! nodes' directories.
 
 use std::fs;
 use std::path::Path;
@@ -21,7 +22,7 @@ use crate::lab::definition::PROJECT_SOLUTIONS;
 use crate::lab::score::PartScore;
 use crate::sandbox::{self, Ended, Mount};
 
-/// Maximum bytes of a submission. Each entry counts with at least 4 KiB.
+/// Maximum size of a submission in bytes. Each file or directory counts as at least 4 KiB.
 const BYTES_MAX: u64 = 64 << 20;
 /// Names at the top of a submission that are not copied. Without `Cargo.lock`, cargo takes the
 /// versions that this machine has.
@@ -37,7 +38,7 @@ struct Score {
 }
 
 impl Grader<'_> {
-    /// Scores a submission, or else our own solution.
+    /// Scores a submission, or the reference solution if `submission` is `None`.
     pub(super) fn stage(&self, stage: &str, submission: Option<&Path>) -> anyhow::Result<Graded> {
         let work = tempfile::tempdir_in(self.root.join(WORK))?;
         let (project, mut ignored) = (work.path().join("project"), Vec::new());
@@ -77,7 +78,7 @@ impl Grader<'_> {
         let check = |step: &str, ended: Ended, is_done: bool| match ended.code {
             _ if is_done => Ok(ended.text),
             None => bail!(
-                "{step} has reached the limit of {limit} s, or that of memory\n{}",
+                "{step} exceeded the time limit of {limit} s or the memory limit\n{}",
                 ended.text
             ),
             Some(_) => bail!(
@@ -124,7 +125,7 @@ impl Grader<'_> {
         Ok(self.sandbox.as_ref().map_or(Ok(()), |it| it.give(path))?)
     }
 
-    /// Copies the ordinary files of a directory, and names the others.
+    /// Copies the regular files of a directory tree, and adds the names of the others to `ignored`.
     fn copy(
         &self,
         from: &Path,
@@ -140,7 +141,7 @@ impl Grader<'_> {
                 (path.symlink_metadata()?, to.join(path.file_name().unwrap_or_default()));
             *bytes_left = bytes_left
                 .checked_sub(metadata.len().max(4096))
-                .context("the submission has more than 64 MiB")?;
+                .context("the submission is larger than 64 MiB")?;
             if metadata.is_dir() {
                 self.copy(&path, &copy, bytes_left, ignored)?;
             } else if metadata.is_file() {

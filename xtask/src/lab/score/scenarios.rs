@@ -11,7 +11,7 @@ use crate::files::{entries, is_toml, read_toml};
 use crate::lab::definition::{BugsCheck, ScenarioCheck};
 use crate::simulator::{search, summary};
 
-/// Share of the runs that must break for all points. A few runs always go another way.
+/// Share of the runs that must violate the guarantee for a full score. A few runs always differ.
 const ENOUGH: f64 = 0.85;
 
 /// Scores one file by the share of seeds in which it violates the guarantee.
@@ -28,7 +28,7 @@ pub(super) fn check_one(
     };
     if operations == 0 || operations > *operations_max || faults > *faults_max {
         return fails(format!(
-            "{file} has {faults} faults and {operations} scripted operations; allowed are {faults_max} and 1 to {operations_max}"
+            "{file} has {faults} faults and {operations} scripted operations; the limits are {faults_max} faults and 1 to {operations_max} operations"
         ));
     }
     let unfenced = match summary(solution.programs, &path, (1, *seeds), "none")? {
@@ -50,7 +50,7 @@ pub(super) fn check_one(
     if share == 1.0 {
         return Ok((share, None));
     }
-    // A run that does not break shows the student what to change.
+    // Finds a seed without the violation, which shows the student what to change.
     let mut other = 1;
     while other < *seeds
         && summary(solution.programs, &path, (other, other), "none")?

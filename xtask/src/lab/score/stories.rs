@@ -1,4 +1,5 @@
-//! Scores of a student who explains runs of broken stores, and writes tests that detect them.
+//! Scores the lab `model`, in which a student explains the traces of planted bugs, and writes tests
+//! that detect them. The lab's files call such a trace a story.
 
 use std::time::Duration;
 
@@ -9,12 +10,12 @@ use super::{Failure, Solution};
 use crate::files::read_toml;
 use crate::programs::Programs;
 
-/// Maximum duration of the search for the story of a planted bug.
+/// Timeout of the search for a planted bug's counterexample.
 const STORY_TIMEOUT: Duration = Duration::from_secs(300);
-/// Shares of the points of a story: the rule, the first wrong step, and the test.
+/// Weights of the three answers for a bug: the rule, the first wrong step, and the test.
 const SHARES: (f64, f64, f64) = (0.15, 0.25, 0.6);
 
-/// The shortest run that a planted bug breaks.
+/// The shortest trace that exposes a planted bug.
 #[derive(Debug, Deserialize)]
 pub(in crate::lab) struct Story {
     /// The rules that the bug breaks, such as `R3, R13`.
@@ -26,9 +27,9 @@ pub(in crate::lab) struct Story {
 }
 
 impl Story {
-    /// Finds the story of a planted bug.
+    /// Runs the model checker to find the counterexample of a planted bug.
     pub(in crate::lab) fn of(programs: &Programs, bug: &str) -> anyhow::Result<Self> {
-        // It runs no code of a student, and reads the catalogue of bugs.
+        // No sandbox: this runs no student code, and has to read the catalogue of bugs.
         let programs = programs.with_variant(bug).within(None, &programs.directory);
         let ended =
             programs.run(("model", "planted"), &["--nocapture", "exam::"], &[], STORY_TIMEOUT)?;
@@ -42,7 +43,7 @@ impl Story {
     }
 }
 
-/// The planted bugs for a student, always the same ones for the same ID.
+/// Selects the planted bugs for a student. The same ID always gets the same bugs.
 pub(in crate::lab) fn drawn(bugs: &[String], student: &str, count: usize) -> Vec<String> {
     let mut left: Vec<&String> = bugs.iter().collect();
     // FNV-1a: short, and the same on every machine.
@@ -66,7 +67,7 @@ struct Answers {
     story: Vec<Answer>,
 }
 
-/// An answer about a story, in the order of the stories.
+/// The answers for one bug. They are in the order of the student's bugs.
 #[derive(Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct Answer {
@@ -102,7 +103,7 @@ pub(super) fn check(
         count(detects, SHARES.2, "the test, which must fail with this bug and pass without it");
         if !wrong.is_empty() {
             failure.get_or_insert_with(|| Failure {
-                summary: format!("story {}: wrong are {}", index + 1, wrong.join(", ")),
+                summary: format!("story {}: incorrect: {}", index + 1, wrong.join(", ")),
                 run: Some(told.text),
                 ..Failure::default()
             });

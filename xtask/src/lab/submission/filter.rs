@@ -1,5 +1,5 @@
-//! Refuses code that no solution needs, and that could reach files, the environment, or the
-//! process that checks it. The filter keeps a score honest. The sandbox keeps the grader safe.
+//! Rejects code that no solution needs, and that could access files, the environment or the test
+//! process. The filter protects the score; the sandbox protects the grader's machine.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ const STD_MODULES: &str =
     "array cmp collections convert fmt iter mem num ops option result slice str vec";
 /// Further names with which a path may begin, beside types and what the product's file uses.
 const ROOTS: &str = "self super crate kv_core bool char f32 f64 i8 i16 i32 i64 i128 isize u8 u16 u32 u64 u128 usize";
-/// Modules that no path may have, however it reaches them.
+/// Modules that must not appear anywhere in a path.
 const REFUSED_MODULES: &str = "env fs libc madsim net os planted process rustix thread tokio";
 const MACROS: &str = "assert assert_eq assert_ne dbg debug_assert debug_assert_eq debug_assert_ne eprint eprintln \
                       format matches panic print println todo unimplemented unreachable vec write writeln";
@@ -159,7 +159,7 @@ impl<'a> Visit<'a> for Uses {
             .parse_body_with(|input: ParseStream<'_>| self.arguments(name == "matches", input))
             .is_err()
         {
-            self.refused.push(format!("`{name}!` with arguments that are no expressions"));
+            self.refused.push(format!("`{name}!` with arguments that are not expressions"));
         }
     }
 

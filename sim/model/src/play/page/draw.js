@@ -47,7 +47,7 @@ function drawLast({ last, position, protocol }, player) {
   if (!last) {
     find("last").replaceChildren(element("p", {},
       "n1 is the writer of a shard. Choose what happens next: a client writes, a message arrives or is lost, a process crashes. " +
-      "The replicas are those of the real server."));
+      "The replicas run the same code as the real server."));
     return;
   }
   const facts = last.facts.map(({ text, rule, is_omitted: omitted, title }, index) => [
@@ -70,7 +70,7 @@ function drawLast({ last, position, protocol }, player) {
       element("p", {}, isWanted ? "You made the protocol violate:" : "This step violates:"),
       element("ul", {}, lines),
       element("button", { onclick: () => player.goTo(position - 1) }, "Undo this step"),
-      player.isStopped ? element("button", { onclick: player.goOn }, "Go on anyway") : null));
+      player.isStopped ? element("button", { onclick: player.goOn }, "Continue anyway") : null));
   }
   find("last").replaceChildren(...parts);
 }
@@ -217,18 +217,18 @@ function drawDiagram({ revision }) {
 export function drawChallenges(challenges, solved, start) {
   find("challenges").replaceChildren(...challenges.map(({ id, title, hint }) =>
     element("li", { className: solved.has(id) ? "solved" : "" },
-      element("button", { title: "Start a play with the rules of this challenge", onclick: () => start({ challenge: id }) }, title),
+      element("button", { title: "Start a new run with the settings of this challenge", onclick: () => start({ challenge: id }) }, title),
       element("p", { className: "quiet" }, hint))));
 }
 
-/** Draws a message, or the way to a violation. */
+/** Draws a message, or the path to a violation. */
 export function drawSuggestion(suggestion) {
   const place = find("suggestion");
   place.hidden = suggestion === null;
   if (suggestion === null) return;
   if (!suggestion.steps?.length) return place.replaceChildren(suggestion.message);
   place.replaceChildren(
-    element("p", {}, `A way to a violation, with ${suggestion.steps.length} more steps:`),
+    element("p", {}, `Steps that lead to a violation:`),
     element("ol", {}, suggestion.steps.map((step) => element("li", {}, step))),
     suggestion.canPlay ? element("button", { onclick: suggestion.play }, "Play them") : "");
 }

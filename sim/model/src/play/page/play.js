@@ -24,7 +24,7 @@ async function request(path, body) {
   try {
     reply = await fetch(path, options);
   } catch {
-    throw new Error("The playground does not reply. Start it again in the terminal.");
+    throw new Error("The playground is not responding. Restart it in the terminal.");
   }
   const content = await reply.json().catch(() => ({ error: `The request was refused (${reply.status}).` }));
   if (!reply.ok) throw new Error(content.error);
@@ -125,11 +125,11 @@ async function suggest() {
   stop();
   const { revision } = view;
   find("suggest").disabled = true;
-  drawSuggestion({ message: "Searching, for at most a few seconds ..." });
+  drawSuggestion({ message: "Searching; this takes a few seconds at most ..." });
   try {
     const found = await request(`${play}/suggest`, {});
     if (view.revision !== revision) {
-      drawSuggestion({ message: "The play has changed since the search began. Search again." });
+      drawSuggestion({ message: "The run has changed since the search began. Search again." });
     } else {
       suggested = found.steps;
       show(view);
