@@ -42,6 +42,7 @@
 #![warn(missing_docs)]
 
 mod condition;
+mod display;
 mod event;
 pub mod limits;
 mod log;

@@ -6,7 +6,6 @@ use kv_core::NodeId;
 
 use crate::interned::Interned;
 use crate::network::Envelope;
-use crate::show;
 
 /// An event at a member, with the time of the disk sync that it requires.
 #[derive(Clone, Copy, PartialEq)]
@@ -86,7 +85,7 @@ impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let node = self.node;
         if let Some(Envelope { from, message, .. }) = self.event.arriving() {
-            let body = show::body(&message.body);
+            let body = &message.body;
             write!(f, "{node} receives from {from} ({}): {body}", message.epoch)?;
         }
         match self.event {

@@ -11,7 +11,7 @@
 //! caption of the step names it.
 
 use checker::report::drawing::{Anchor, Colour, Drawing, Line};
-use kv_core::{Body, NodeId};
+use kv_core::NodeId;
 
 use crate::action::{Action, Event, Sync};
 use crate::network::Envelope;
@@ -158,7 +158,7 @@ impl Diagram<'_> {
         drawing.arrow((from, from_y), (end, to_y), Colour::Muted, false);
         let near = |from: f64, to: f64| (from * 2.0 + to * 3.0) / 5.0;
         let at = (near(from, to), near(from_y, to_y).round() - 7.0);
-        let words = short(&envelope.message.body);
+        let words = show::short(&envelope.message.body);
         drawing.label(at, Anchor::Middle, Colour::Text, &words);
     }
 
@@ -209,7 +209,7 @@ fn captions(trace: &Trace, index: usize) -> Vec<(Colour, String)> {
     }
     let lost = step.sent.iter().filter(|sent| !is_idle(sent) && !arrives(trace, index, sent));
     let lost: Vec<_> =
-        lost.map(|sent| format!("{} to {}", short(&sent.message.body), sent.to)).collect();
+        lost.map(|sent| format!("{} to {}", show::short(&sent.message.body), sent.to)).collect();
     if !lost.is_empty() {
         captions.push((Colour::Muted, format!("does not arrive: {}", lost.join(", "))));
     }
@@ -241,7 +241,7 @@ pub(crate) fn caption(step: &Step) -> String {
     let Some(Envelope { from, to, message }) = &step.action.event.arriving() else {
         return step.action.to_string();
     };
-    format!("{to} receives {} from {from}", short(&message.body))
+    format!("{to} receives {} from {from}", show::short(&message.body))
 }
 
 fn arriving(action: &Action) -> Option<Envelope> {
@@ -252,26 +252,6 @@ fn arriving(action: &Action) -> Option<Envelope> {
 fn is_of(one: &Envelope, other: &Envelope) -> bool {
     let kind = |envelope: &Envelope| std::mem::discriminant(&envelope.message.body);
     one.link() == other.link() && kind(one) == kind(other)
-}
-
-/// Abbreviates a message.
-pub(crate) fn short(body: &Body) -> String {
-    match body {
-        Body::Prepare { entries, .. } if entries.is_empty() => "Prepare []".to_owned(),
-        Body::Prepare { entries, .. } => {
-            let entries: Vec<_> = entries.iter().map(show::entry).collect();
-            format!("Prepare [{}]", entries.join(", "))
-        }
-        Body::Prepared { upto, committed } if committed.0 > 0 => {
-            format!("Prepared {upto}, committed {committed}")
-        }
-        Body::Prepared { upto, .. } => format!("Prepared {upto}"),
-        Body::PrepareRejected { .. } => "PrepareRejected".to_owned(),
-        Body::Commit { upto } => format!("Commit {upto}"),
-        Body::Committed { upto } => format!("Committed {upto}"),
-        Body::Sealed { end, .. } => format!("Sealed at {end}"),
-        other => show::body(other),
-    }
 }
 
 /// Wraps a caption to lines that fit; the second and later ones are indented.

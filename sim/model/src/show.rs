@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use kv_core::{Body, Entry, NodeId, Offset, Operation, SessionId};
+use kv_core::{Body, Entry, NodeId, Offset, SessionId};
 
 use crate::ghost::{Placed, Property};
 use crate::network::Envelope;
@@ -10,37 +10,22 @@ use crate::service::place;
 use crate::state::{ModelMember, State};
 use crate::wal::{Item, offset_of};
 
-pub fn body(body: &Body) -> String {
+/// Abbreviates a message for the label of an arrow. Its `Display` form has all fields.
+pub fn short(body: &Body) -> String {
     match body {
-        Body::Prepare { prev, entries, committed } => {
-            let entries: Vec<_> = entries.iter().map(entry).collect();
-            format!("Prepare after {prev} [{}], committed {committed}", entries.join(", "))
+        Body::Prepare { entries, .. } => {
+            let entries: Vec<_> = entries.iter().map(Entry::to_string).collect();
+            format!("Prepare [{}]", entries.join(", "))
         }
-        Body::Prepared { upto, committed } => {
-            format!("Prepared up to {upto}, committed {committed}")
+        Body::Prepared { upto, committed } if committed.0 > 0 => {
+            format!("Prepared {upto}, committed {committed}")
         }
-        Body::PrepareRejected { prev, hint } => format!("PrepareRejected {prev}, holds {hint}"),
-        Body::Stale { promised } => format!("Stale, promised {promised}"),
-        Body::Commit { upto } => format!("Commit up to {upto}"),
-        Body::Committed { upto } => format!("Committed up to {upto}"),
-        Body::Seal => "Seal".to_owned(),
-        Body::Sealed { end, session } => format!("Sealed at {end} in {session}"),
-        Body::Confirm { round } => format!("Confirm {round}"),
-        Body::Confirmed { round } => format!("Confirmed {round}"),
-        Body::Rollback { after } => format!("Rollback to {after}"),
-        Body::RepairRequest { session } => format!("RepairRequest of {session}"),
-        Body::RepairTarget { session, end } => format!("RepairTarget {end} for {session}"),
-        Body::SnapshotOffer { at, .. } => format!("SnapshotOffer at {at}"),
-    }
-}
-
-pub fn entry(entry: &Entry) -> String {
-    let name = entry.version;
-    match &entry.operation {
-        Operation::EpochStart => format!("{name} EpochStart"),
-        Operation::Set { value, .. } => format!("{name}={}", String::from_utf8_lossy(value)),
-        Operation::Delete { .. } => format!("{name} delete"),
-        Operation::Slots(_) => format!("{name} slots"),
+        Body::Prepared { upto, .. } => format!("Prepared {upto}"),
+        Body::PrepareRejected { .. } => "PrepareRejected".to_owned(),
+        Body::Commit { upto } => format!("Commit {upto}"),
+        Body::Committed { upto } => format!("Committed {upto}"),
+        Body::Sealed { end, .. } => format!("Sealed at {end}"),
+        other => other.to_string(),
     }
 }
 
@@ -132,8 +117,7 @@ pub fn record(state: &State) -> String {
 
 pub fn envelope(envelope: &Envelope) -> String {
     let Envelope { from, to, message } = envelope;
-    let body = body(&message.body);
-    format!("{from} -> {to} ({}) {body}", message.epoch)
+    format!("{from} -> {to} ({}) {}", message.epoch, message.body)
 }
 
 impl fmt::Display for State {

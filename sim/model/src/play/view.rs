@@ -91,7 +91,7 @@ fn last(play: &Play) -> Option<Value> {
 
 fn title(envelope: &Envelope) -> String {
     let Envelope { from, to, message } = envelope;
-    format!("{} from {from} to {to}", diagram::short(&message.body))
+    format!("{} from {from} to {to}", show::short(&message.body))
 }
 
 fn record(state: &State) -> Value {
@@ -166,8 +166,8 @@ fn message(play: &Play, envelope: &Interned<Envelope>) -> Value {
         "from": envelope.from.to_string(),
         "to": envelope.to.to_string(),
         "epoch": envelope.message.epoch.0,
-        "title": diagram::short(&envelope.message.body),
-        "text": show::body(&envelope.message.body),
+        "title": show::short(&envelope.message.body),
+        "text": envelope.message.body.to_string(),
         "fate": fate,
     })
 }

@@ -1,62 +1,8 @@
 //! Inputs and messages in readable form, for transcripts.
 
-use kv_core::{
-    Body, Entry, Event, Input, Message, NodeId, ObservedRecord, Operation, Outcome, RequestId,
-    Version,
-};
+use kv_core::{Entry, Event, Input, NodeId, ObservedRecord, Outcome, RequestId};
 
 use super::ledger::Answer;
-
-fn short(version: Version) -> String {
-    format!("{}.{}", version.epoch.0, version.offset.0)
-}
-
-fn entry(entry: &Entry) -> String {
-    let name = short(entry.version);
-    match &entry.operation {
-        Operation::EpochStart => format!("{name}:start"),
-        Operation::Set { value, .. } => format!("{name}:r{}", String::from_utf8_lossy(value)),
-        Operation::Delete { .. } => format!("{name}:delete"),
-        Operation::Slots(_) => format!("{name}:slots"),
-    }
-}
-
-/// A message.
-pub(crate) fn message(message: &Message) -> String {
-    let body = match &message.body {
-        Body::Prepare { prev, entries, committed } => {
-            let entries: Vec<_> = entries.iter().map(entry).collect();
-            format!(
-                "Prepare prev={} [{}] committed={}",
-                short(*prev),
-                entries.join(" "),
-                committed.0
-            )
-        }
-        Body::Prepared { upto, committed } => {
-            format!("Prepared upto={} committed={}", upto.0, committed.0)
-        }
-        Body::PrepareRejected { prev, hint } => {
-            format!("PrepareRejected prev={} hint={}", short(*prev), short(*hint))
-        }
-        Body::Stale { promised } => format!("Stale promised={promised}"),
-        Body::Commit { upto } => format!("Commit upto={}", upto.0),
-        Body::Committed { upto } => format!("Committed upto={}", upto.0),
-        Body::Seal => "Seal".to_owned(),
-        Body::Sealed { end, session } => format!("Sealed end={} session={session}", short(*end)),
-        Body::Confirm { round } => format!("Confirm {round}"),
-        Body::Confirmed { round } => format!("Confirmed {round}"),
-        Body::Rollback { after } => format!("Rollback after={}", after.0),
-        Body::RepairRequest { session } => format!("RepairRequest session={session}"),
-        Body::RepairTarget { session, end } => {
-            format!("RepairTarget session={session} end={}", end.0)
-        }
-        Body::SnapshotOffer { at, bytes } => {
-            format!("SnapshotOffer at={} bytes={bytes}", short(*at))
-        }
-    };
-    format!("{} {body}", message.epoch)
-}
 
 /// A shard record.
 pub(crate) fn record(seen: &ObservedRecord) -> String {
@@ -75,7 +21,9 @@ pub(crate) fn record(seen: &ObservedRecord) -> String {
 /// An input.
 pub(crate) fn input(to: NodeId, input: &Input) -> String {
     match input {
-        Input::Message { from, message: sent } => format!("{from} -> {to} {}", message(sent)),
+        Input::Message { from, message } => {
+            format!("{from} -> {to} {} {}", message.epoch, message.body)
+        }
         Input::Synced(count) => format!("{to} synced {count}"),
         Input::Write(writes) => {
             let ids: Vec<_> = writes.iter().map(|(id, _)| id.to_string()).collect();
@@ -106,7 +54,7 @@ pub(crate) fn event(of: NodeId, event: &Event) -> String {
         Event::Acknowledged { version, members } => {
             let members: Vec<_> = members.iter().map(NodeId::to_string).collect();
             let members = members.join(" ");
-            format!("{of} counts {members} for {}", short(*version))
+            format!("{of} counts {members} for {version}")
         }
         other => format!("{of} {other:?}"),
     }
@@ -115,18 +63,18 @@ pub(crate) fn event(of: NodeId, event: &Event) -> String {
 /// The outcome of a client's request.
 pub(crate) fn answer(of: NodeId, request: RequestId, answer: &Answer) -> String {
     match answer {
-        Answer::Reply(Outcome::Ok(version)) => format!("{of}: {request} ok {}", short(*version)),
+        Answer::Reply(Outcome::Ok(version)) => format!("{of}: {request} ok {version}"),
         Answer::Reply(Outcome::Info(())) => format!("{of}: {request} info"),
         Answer::Reply(Outcome::Fail(why)) => format!("{of}: {request} fail {why:?}"),
         Answer::Served { level, applied, .. } => {
-            format!("{of}: {request} read {level:?} at {}", short(*applied))
+            format!("{of}: {request} read {level:?} at {applied}")
         }
     }
 }
 
 /// A log, with a bar after its committed part.
 pub(crate) fn log(entries: &[Entry], committed: usize) -> String {
-    let all: Vec<_> = entries.iter().map(entry).collect();
+    let all: Vec<_> = entries.iter().map(Entry::to_string).collect();
     let (committed, rest) = all.split_at(committed);
-    format!("{} | {}", committed.join(" "), rest.join(" ")).trim().to_owned()
+    format!("{} | {}", committed.join(", "), rest.join(", ")).trim().to_owned()
 }
