@@ -64,8 +64,6 @@ pub(crate) struct Function<'s> {
     pub(crate) name: &'s str,
     /// Number of spaces before its `fn`.
     pub(crate) indentation: usize,
-    /// Its lines, without attributes and comments before it.
-    pub(crate) lines: Range<usize>,
     /// The lines between its braces.
     pub(crate) body: Range<usize>,
 }
@@ -81,12 +79,11 @@ pub(crate) fn functions(source: &str) -> Vec<Function<'_>> {
         let code = line.trim();
         let indentation = line.len() - line.trim_start().len();
         if let Some(name) = declared(code) {
-            open.push(Function { name, indentation, lines: start..0, body: 0..0 });
+            open.push(Function { name, indentation, body: 0..0 });
         }
         if let Some(last) = open.last_mut() {
             let has_begun = last.body.start > 0;
             if has_begun && indentation == last.indentation && code.starts_with('}') {
-                last.lines.end = end;
                 last.body.end = start;
                 found.extend(open.pop());
             } else if !has_begun && code.ends_with('{') {
@@ -291,8 +288,8 @@ fn outer() {
         let found = functions(source);
         let names: Vec<_> = found.iter().map(|function| function.name).collect();
         assert_eq!(names, ["inner", "outer"]);
-        assert!(source[found[1].lines.clone()].starts_with("fn outer() {\n"));
-        assert!(source[found[1].lines.clone()].ends_with("inner();\n}\n"));
+        assert!(source[found[1].body.clone()].starts_with("    fn inner() {\n"));
+        assert!(source[found[1].body.clone()].ends_with("    inner();\n"));
     }
 
     #[test]

@@ -218,7 +218,7 @@ impl CoordinationService {
     pub fn holder_of(&self, lock: &str) -> Option<NodeId> {
         let state = self.state();
         let owner = |path: &str| state.tree.peek(path)?.owner;
-        let holder = *state.queue_of(lock).first()?;
+        let holder = *queue_of(&state.tree, lock).first()?;
         let mut nodes = state.tree.peek_children(NODES);
         nodes.find_map(|name| {
             let path = format!("{NODES}/{name}");
@@ -290,6 +290,15 @@ impl Connection {
         self.heard.push_back(Heard { at: now, told_by });
         known
     }
+}
+
+/// The sessions in the queue of a lock. The first one holds it.
+fn queue_of(tree: &Tree, lock: &str) -> Vec<SessionId> {
+    let number = |name: &&str| name.rsplit_once('-')?.1.parse::<u64>().ok();
+    let owner = |name: &str| tree.peek(&format!("{lock}/{name}"))?.owner;
+    let mut queue: Vec<&str> = tree.peek_children(lock).collect();
+    queue.sort_by_key(number);
+    queue.into_iter().filter_map(owner).collect()
 }
 
 async fn sleep_until_some(at: Option<Instant>) {
@@ -402,15 +411,6 @@ impl State {
             Call::Poll { .. } | Call::Reconnect => unreachable!("the connection handles these"),
         };
         self.reply(reply_to, reply.unwrap_or_else(Reply::Failed));
-    }
-
-    /// The sessions in the queue of a lock. The first one holds it.
-    fn queue_of(&self, lock: &str) -> Vec<SessionId> {
-        let number = |name: &&str| name.rsplit_once('-')?.1.parse::<u64>().ok();
-        let owner = |name: &str| self.tree.peek(&format!("{lock}/{name}"))?.owner;
-        let mut queue: Vec<&str> = self.tree.peek_children(lock).collect();
-        queue.sort_by_key(number);
-        queue.into_iter().filter_map(owner).collect()
     }
 
     /// Shuffles the names, since the service guarantees no order of children.

@@ -248,12 +248,7 @@ fn is_registered(tree: &Tree, session: SessionId) -> bool {
 
 /// Whether a session is the first in the queue of a lock; `None` if it is not in the queue.
 fn is_next(tree: &Tree, session: SessionId, lock: &str) -> Option<bool> {
-    let number = |name: &str| name.rsplit_once('-')?.1.parse::<u64>().ok();
-    let mut queue: Vec<_> = tree.peek_children(lock).collect();
-    queue.sort_by_key(|name| number(name));
-    let owner = |name: &&str| tree.peek(&format!("{lock}/{name}"))?.owner;
-    let mut owners = queue.iter().map(owner);
-    let place = owners.position(|owner| owner == Some(session))?;
+    let place = queue_of(tree, lock).into_iter().position(|owner| owner == session)?;
     Some(place == 0)
 }
 
