@@ -325,7 +325,7 @@ impl splitbrain::cluster::Cluster for SimCluster {
             } => {
                 let conditions = Some(simulated(conditions));
                 let network = cluster.network();
-                network.set_link_weather(NodeId(from), NodeId(to), conditions);
+                network.set_link_conditions(NodeId(from), NodeId(to), conditions);
             }
             Fault::PowerLoss(Endpoint::Node(node)) => cluster.power_loss(NodeId(node)),
             Fault::Kill(Endpoint::Node(node)) => cluster.kill(NodeId(node)),
@@ -387,7 +387,7 @@ impl splitbrain::cluster::Cluster for SimCluster {
                 ..
             } => {
                 let network = cluster.network();
-                network.set_link_weather(NodeId(from), NodeId(to), None);
+                network.set_link_conditions(NodeId(from), NodeId(to), None);
             }
             Fault::Kill(Endpoint::Node(node)) if cluster.is_up(NodeId(node)) => {}
             Fault::Kill(Endpoint::Node(node)) => cluster.restart(NodeId(node)),

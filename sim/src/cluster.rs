@@ -178,9 +178,9 @@ impl Cluster {
         let checks = Checks::new(recorder);
         let coordination = CoordinationService::new(session_timeout, checks.clone());
         if config.holds_messages {
-            coordination.name_cluster()
+            coordination.set_cluster_id()
         } else {
-            coordination.be_busy(mix(config.seed, 5, 0))
+            coordination.make_busy(mix(config.seed, 5, 0))
         }
         network.place(Endpoint::Coordination, server);
         let mut cluster = Self {

@@ -12,7 +12,7 @@
 //!   abandons the connection. Its later requests count only on a new connection, and opening one
 //!   requires a reply.
 //! - A busy service delays some replies and events, and occasionally breaks a connection
-//!   ([`CoordinationService::be_busy`]). A slow one delays all of them
+//!   ([`CoordinationService::make_busy`]). A slow one delays all of them
 //!   ([`CoordinationService::set_delay`]).
 //! - The service is killed and restarted. Acknowledged state survives, requests in flight get no
 //!   reply, and every session's timeout starts over, as in ZooKeeper. While paused, the service
@@ -60,7 +60,7 @@ const REQUESTS: u64 = 0;
 const POLLS_PER_TIMEOUT: u32 = 4;
 /// Minimum number of reports from a follower to the leader within a session timeout. A report lists
 /// the sessions with new messages.
-const WORDS_PER_TIMEOUT: u32 = 4;
+const REPORTS_PER_TIMEOUT: u32 = 4;
 
 /// Message of a client.
 #[derive(Debug)]

@@ -56,7 +56,7 @@ pub use inode::PAGE_BYTES;
 pub use part::{ENGINE, FileRole, LOG, SNAPSHOT};
 pub use replacement::DiskCopy;
 
-use inode::{Inode, Leaves};
+use inode::{Inode, Survivors};
 use mount::Mount;
 use names::Names;
 use power::ScheduledPowerLoss;
@@ -78,7 +78,7 @@ pub struct DiskCounters {
     /// Syncs that failed because of an injected fault.
     pub syncs_failed: u64,
     /// Syncs that returned `Ok` without persisting the pending data.
-    pub syncs_lied: u64,
+    pub syncs_ignored: u64,
     /// Operations that an ignored sync had reported as durable and a power loss undid.
     pub promised_lost: u64,
     /// Writes refused because the disk was full.
@@ -145,7 +145,7 @@ struct State {
     replacements: u64,
     rng: StdRng,
     /// Number of the incarnation that may use the disk.
-    life: u64,
+    incarnation: u64,
     inodes: Vec<Inode>,
     names: Names,
     locked_by: Option<u64>,
@@ -165,7 +165,7 @@ struct State {
     /// File whose last write the next power loss tears.
     torn: Option<usize>,
     next_sync_fails: Option<DirtyPages>,
-    syncs_lie: bool,
+    ignores_syncs: bool,
     /// Capacity of a full disk, on which another program immediately takes any freed space.
     capacity_bytes: Option<u64>,
     /// Capacity of a disk that is low on space, and reports its free space.
@@ -173,7 +173,7 @@ struct State {
     /// Description of the first wrong write to the log.
     wrong_write: Option<String>,
     counters: DiskCounters,
-    news: watch::Sender<DiskCounters>,
+    published: watch::Sender<DiskCounters>,
 }
 
 impl SimDisk {
@@ -188,7 +188,7 @@ impl SimDisk {
             name: name.into(),
             replacements: 0,
             rng,
-            life: 0,
+            incarnation: 0,
             inodes: Vec::new(),
             names: Names::default(),
             locked_by: None,
@@ -202,12 +202,12 @@ impl SimDisk {
             is_off: false,
             torn: None,
             next_sync_fails: None,
-            syncs_lie: false,
+            ignores_syncs: false,
             capacity_bytes: None,
             reported_capacity_bytes: None,
             wrong_write: None,
             counters: DiskCounters::default(),
-            news: watch::Sender::default(),
+            published: watch::Sender::default(),
         };
         Self { state: Arc::new(Mutex::new(state)) }
     }
@@ -215,9 +215,9 @@ impl SimDisk {
     /// File system for the current incarnation of the node. It fails after the next
     /// [`kill`](Self::kill) or [`power_loss`](Self::power_loss).
     pub fn mount(&self) -> Arc<dyn FileSystem> {
-        let life = self.state().life;
+        let incarnation = self.state().incarnation;
         let disk = self.clone();
-        Arc::new(Mount { disk, life })
+        Arc::new(Mount { disk, incarnation })
     }
 
     /// Ends the current incarnation. The page cache survives, unless the power is off already.
@@ -225,7 +225,7 @@ impl SimDisk {
         if self.is_off() {
             return self.power_loss();
         }
-        self.state().end_life();
+        self.state().end_incarnation();
     }
 
     /// Cuts the power. Changes that were not synced are lost, except for a random part.
@@ -242,8 +242,8 @@ impl SimDisk {
     fn lose_power(&self, is_strict: bool) {
         let mut state = self.state();
         state.counters.power_losses += 1;
-        state.end_life();
-        state.lose_what_is_not_synced(is_strict);
+        state.end_incarnation();
+        state.lose_unsynced(is_strict);
         state.is_off = false;
         state.torn = None;
     }
@@ -264,7 +264,7 @@ impl SimDisk {
     }
 
     /// Sets whether a power loss undoes exactly the changes that were not synced.
-    pub fn be_strict(&self, strict: bool) {
+    pub fn set_strict(&self, strict: bool) {
         self.state().is_strict = strict;
     }
 
@@ -280,13 +280,13 @@ impl SimDisk {
     }
 
     /// Cancels [`fail_next_sync`](Self::fail_next_sync), if no sync has failed yet.
-    pub fn fail_no_sync(&self) {
+    pub fn cancel_sync_failure(&self) {
         self.state().next_sync_fails = None;
     }
 
     /// Sets whether syncs return `Ok` without making anything durable.
     pub fn ignore_syncs(&self, lie: bool) {
-        self.state().syncs_lie = lie;
+        self.state().ignores_syncs = lie;
     }
 
     /// Limits the free space to `bytes_left`. Removing files does not free any more.
@@ -296,7 +296,7 @@ impl SimDisk {
     }
 
     /// Removes the limit on the disk's space.
-    pub fn free_space(&self) {
+    pub fn clear_space_limit(&self) {
         self.state().capacity_bytes = None;
     }
 
@@ -323,7 +323,7 @@ impl SimDisk {
 
     /// Subscribes to the counters. They are published whenever an injected fault takes effect.
     pub fn watch(&self) -> watch::Receiver<DiskCounters> {
-        self.state().news.subscribe()
+        self.state().published.subscribe()
     }
 
     /// Total size of the files, in bytes.
@@ -341,35 +341,35 @@ impl SimDisk {
 }
 
 impl State {
-    fn end_life(&mut self) {
-        self.life += 1;
+    fn end_incarnation(&mut self) {
+        self.incarnation += 1;
         self.locked_by = None;
     }
 
-    fn lose_what_is_not_synced(&mut self, is_strict: bool) {
+    fn lose_unsynced(&mut self, is_strict: bool) {
         let rng = &mut self.rng;
         self.counters.names_undone += self.names.lose(rng, is_strict);
         let is_in_order = self.keeps_order || rng.random_bool(0.5);
         let usual = match (is_strict, is_in_order) {
-            (true, _) => Leaves::Nothing,
-            (false, true) => Leaves::SomePrefix,
-            (false, false) => Leaves::SomePages,
+            (true, _) => Survivors::Nothing,
+            (false, true) => Survivors::SomePrefix,
+            (false, false) => Survivors::SomePages,
         };
         for (number, inode) in self.inodes.iter_mut().enumerate() {
             if !self.names.has(number) {
                 *inode = Inode::default(); // No name refers to it any more.
                 continue;
             }
-            let leaves = match self.torn {
-                Some(torn) if torn == number && !is_strict => Leaves::TornWrite,
+            let survivors = match self.torn {
+                Some(torn) if torn == number && !is_strict => Survivors::TornWrite,
                 _ => usual,
             };
-            inode.lose(rng, leaves, &mut self.counters);
+            inode.lose(rng, survivors, &mut self.counters);
         }
     }
 
     fn notify(&self) {
-        self.news.send_replace(self.counters);
+        self.published.send_replace(self.counters);
     }
 
     /// The free space, if it is limited.

@@ -83,7 +83,7 @@ pub struct Network(Arc<Shared>);
 
 struct Shared {
     state: Mutex<State>,
-    news: Notify,
+    sent: Notify,
 }
 
 struct State {
@@ -125,7 +125,7 @@ impl Network {
             held: None,
             deliveries: None,
         };
-        let network = Self(Arc::new(Shared { state: Mutex::new(state), news: Notify::new() }));
+        let network = Self(Arc::new(Shared { state: Mutex::new(state), sent: Notify::new() }));
         let task = tokio::spawn(network.clone().deliver());
         network.state().deliveries = Some(task.abort_handle());
         network
@@ -158,7 +158,12 @@ impl Network {
     }
 
     /// Sets the conditions of one direction of a link; `None` restores the default.
-    pub fn set_link_weather(&self, from: NodeId, to: NodeId, conditions: Option<LinkConditions>) {
+    pub fn set_link_conditions(
+        &self,
+        from: NodeId,
+        to: NodeId,
+        conditions: Option<LinkConditions>,
+    ) {
         let mut state = self.state();
         match conditions {
             Some(conditions) => state.links.insert((from, to), conditions),
@@ -220,7 +225,7 @@ impl Network {
         }
         state.launch(conditions, from, address, bytes);
         drop(state);
-        self.0.news.notify_one();
+        self.0.sent.notify_one();
     }
 
     async fn deliver(self) {
@@ -230,10 +235,10 @@ impl Network {
                 Some(at) if at <= Instant::now() => self.deliver_next(),
                 Some(at) => tokio::select! {
                     biased;
-                    () = self.0.news.notified() => {}
+                    () = self.0.sent.notified() => {}
                     () = sleep_until(at) => {}
                 },
-                None => self.0.news.notified().await,
+                None => self.0.sent.notified().await,
             }
         }
     }

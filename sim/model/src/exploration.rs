@@ -191,8 +191,8 @@ fn finish(
         (false, true) => Ending::Found,
         (false, false) => Ending::Complete,
     };
-    let marks = &checked.system.marks;
-    let reached = Milestone::ALL.map(|milestone| (milestone, marks.count(milestone)));
+    let milestones = &checked.system.milestones;
+    let reached = Milestone::ALL.map(|milestone| (milestone, milestones.count(milestone)));
     checked.resume();
     let mut discoveries = checker.discoveries();
     let properties = plan.properties.iter().map(|property| {

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use kv_audit::{Logs, Promises};
 use kv_core::{NodeId, Offset};
 
-use crate::interned::kept;
+use crate::interned::internable;
 use crate::wal::{Item, length};
 
 /// A property of the model, with the rules that it covers.
@@ -24,7 +24,7 @@ pub enum Property {
     /// A member's promised epoch never decreases (R3).
     PromisesStay,
     /// A reply to a writer or an elector reports only synced data (R3, R4, R13).
-    ToldIsSynced,
+    ReportedIsSynced,
     /// Every acknowledged write is on Q disks (R6, R8).
     OnQuorum,
     /// The current writer has every acknowledged write.
@@ -45,7 +45,7 @@ impl Property {
         Self::OneLog,
         Self::CommittedStays,
         Self::PromisesStay,
-        Self::ToldIsSynced,
+        Self::ReportedIsSynced,
         Self::OnQuorum,
         Self::NoLostWrite,
         Self::NoPhantom,
@@ -73,7 +73,7 @@ impl Property {
                 "no member removes a committed entry, and every new writer has it",
             ),
             Self::PromisesStay => ("promises stay", "a promise is never lowered"),
-            Self::ToldIsSynced => {
+            Self::ReportedIsSynced => {
                 ("replies are synced", "a reply to a writer or an elector reports only synced data")
             }
             Self::OnQuorum => {
@@ -153,7 +153,7 @@ pub struct GhostState {
     pub compared: Vec<(u64, Placed)>,
 }
 
-kept!(GhostState);
+internable!(GhostState);
 
 impl GhostState {
     /// The oldest write that a read starting now may return: the newest acknowledged write. Writes

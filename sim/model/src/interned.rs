@@ -25,12 +25,12 @@ pub struct Hashed<T> {
 }
 
 /// A type whose values can be interned. `internable!` implements it.
-pub trait Kept: Hash + Sized + 'static {
+pub trait Internable: Hash + Sized + 'static {
     /// The table of the interned values.
     fn table() -> &'static Table<Self>;
 
     /// Returns the interned value with this hash; stores the given one if there is none.
-    fn keep(hash: u64, value: Box<Self>) -> &'static Hashed<Self> {
+    fn intern(hash: u64, value: Box<Self>) -> &'static Hashed<Self> {
         // Uses the middle bits, because the map uses the lowest and highest ones for its buckets.
         let shard = &Self::table()[(hash >> 32) as usize % SHARDS];
         let mut known = shard.lock().unwrap_or_else(PoisonError::into_inner);
@@ -50,9 +50,9 @@ pub const fn new_table<T>() -> Table<T> {
 }
 
 /// Makes types internable.
-macro_rules! kept {
+macro_rules! internable {
     ($($part:ty),* $(,)?) => {$(
-        impl $crate::interned::Kept for $part {
+        impl $crate::interned::Internable for $part {
             fn table() -> &'static $crate::interned::Table<Self> {
                 static TABLE: $crate::interned::Table<$part> = $crate::interned::new_table();
                 &TABLE
@@ -61,9 +61,9 @@ macro_rules! kept {
     )*};
 }
 
-pub(crate) use kept;
+pub(crate) use internable;
 
-kept!(Replica, ShardRecord);
+internable!(Replica, ShardRecord);
 
 /// Hashes a value with fixed keys, so that the result is the same in every run.
 pub fn hash_of<T: Hash>(value: &T) -> u64 {
@@ -71,13 +71,13 @@ pub fn hash_of<T: Hash>(value: &T) -> u64 {
     RandomState::with_seeds(KEYS[0], KEYS[1], KEYS[2], KEYS[3]).hash_one(value)
 }
 
-impl<T: Kept> Interned<T> {
+impl<T: Internable> Interned<T> {
     pub fn new(value: T) -> Self {
         Self::of(Box::new(value))
     }
 
     pub fn of(value: Box<T>) -> Self {
-        Self(T::keep(hash_of(&*value), value))
+        Self(T::intern(hash_of(&*value), value))
     }
 }
 
@@ -159,7 +159,7 @@ impl<T> Part<'_, T> {
     }
 }
 
-impl<T: Kept> Part<'static, T> {
+impl<T: Internable> Part<'static, T> {
     /// Interns the part for the finished state.
     pub fn finish(self) -> Interned<T> {
         match self {

@@ -9,7 +9,7 @@ use nohash_hasher::IntMap;
 
 use crate::action::Sync;
 use crate::interned::{Interned, hash_of};
-use crate::network::{Envelope, Joining, Network};
+use crate::network::{Envelope, Merging, Network};
 use crate::service::Service;
 use crate::symmetry::Permutation;
 
@@ -18,11 +18,11 @@ pub(crate) struct Step {
     /// The replica after the step; `None` if an assertion of the core failed.
     pub(crate) replica: Option<Interned<Replica>>,
     /// Effects of the step. Most timers are left out: they are actions that may happen at any time.
-    pub(crate) asked: Box<[Asked]>,
+    pub(crate) asked: Box<[StepEffect]>,
 }
 
 #[derive(Debug)]
-pub(crate) enum Asked {
+pub(crate) enum StepEffect {
     Send(Interned<Envelope>),
     Other(Box<Effect>),
     /// The disk has synced everything requested so far. The following effects are the replica's
@@ -175,7 +175,7 @@ fn is_local(effect: &Effect) -> bool {
 impl Step {
     fn new(from: NodeId, Taken { after, effects }: Taken) -> Self {
         let asked = |effect: Option<Effect>| match effect {
-            None => Some(Asked::Synced),
+            None => Some(StepEffect::Synced),
             Some(effect) => asked(from, effect),
         };
         Self {
@@ -191,24 +191,24 @@ impl Step {
 
     /// Whether the step changes nothing, given the messages in flight.
     pub(crate) fn is_idle(&self, replica: &Interned<Replica>, network: &Network) -> bool {
-        let joining = Joining::of(replica, true);
-        let is_idle = |asked: &Asked| match asked {
-            Asked::Send(envelope) => network.has_sent(envelope, joining),
-            Asked::Other(effect) => matches!(**effect, Effect::SetTimer(_)),
-            Asked::Synced => false,
+        let merging = Merging::of(replica, true);
+        let is_idle = |asked: &StepEffect| match asked {
+            StepEffect::Send(envelope) => network.has_sent(envelope, merging),
+            StepEffect::Other(effect) => matches!(**effect, Effect::SetTimer(_)),
+            StepEffect::Synced => false,
         };
         self.keeps(replica) && self.asked.iter().all(is_idle)
     }
 
     /// Whether the step, or its immediate consequences, may write to the disk.
-    pub(crate) fn may_ask_disk(&self) -> bool {
+    pub(crate) fn may_write_disk(&self) -> bool {
         let writes = |effect: &Effect| {
             let leads_on =
                 matches!(effect, Effect::Lock | Effect::ReadRecord | Effect::SetRecord { .. });
             leads_on || is_durable(effect)
         };
         let mut asked = self.asked.iter();
-        asked.any(|asked| matches!(asked, Asked::Other(effect) if writes(effect)))
+        asked.any(|asked| matches!(asked, StepEffect::Other(effect) if writes(effect)))
     }
 
     /// Whether the step only updates the member's own knowledge and sends messages. Applying an
@@ -221,25 +221,25 @@ impl Step {
 }
 
 /// Translates an effect for the model; `None` if the model ignores it.
-fn asked(from: NodeId, effect: Effect) -> Option<Asked> {
+fn asked(from: NodeId, effect: Effect) -> Option<StepEffect> {
     match effect {
         Effect::SetTimer(timer) if timer != Timer::Backoff => None,
         Effect::CancelTimer(_) => None,
         Effect::Send { to, message } => {
             let envelope = Envelope { from, to, message };
-            Some(Asked::Send(Interned::new(envelope)))
+            Some(StepEffect::Send(Interned::new(envelope)))
         }
-        other => Some(Asked::Other(Box::new(other))),
+        other => Some(StepEffect::Other(Box::new(other))),
     }
 }
 
 /// Whether an effect reaches other members only through a message, and otherwise only records
 /// knowledge.
-pub(crate) fn is_note(asked: &Asked, replica: &Replica) -> bool {
+pub(crate) fn is_note(asked: &StepEffect, replica: &Replica) -> bool {
     match asked {
-        Asked::Send(_) => true,
-        Asked::Synced => false,
-        Asked::Other(effect) => match **effect {
+        StepEffect::Send(_) => true,
+        StepEffect::Synced => false,
+        StepEffect::Other(effect) => match **effect {
             Effect::SendEntries { .. }
             | Effect::SetTimer(_)
             | Effect::FinishRepair

@@ -67,7 +67,7 @@ impl Milestone {
 /// Number of times that each milestone was reached. Each thread has counters of its own, to avoid
 /// contention.
 #[derive(Debug, Default)]
-pub struct Marks([Counts; THREADS]);
+pub struct MilestoneCounts([Counts; THREADS]);
 
 /// Counters of one thread, aligned so that threads share no cache line.
 #[derive(Debug, Default)]
@@ -86,7 +86,7 @@ fn thread() -> usize {
     OWN.with(|own| *own)
 }
 
-impl Marks {
+impl MilestoneCounts {
     pub fn hit(&self, milestone: Milestone) {
         self.0[thread()].0[milestone as usize].fetch_add(1, Ordering::Relaxed);
     }

@@ -13,12 +13,12 @@
 //!   anyway.
 //! - Messages that their receivers will ignore (`Network::retain`).
 //!
-//! Messages that a member sends while its replaced disk is being repaired ([`Joining::Never`]) are
+//! Messages that a member sends while its replaced disk is being repaired ([`Merging::Never`]) are
 //! kept beside its earlier ones: an older `Prepared` may name more entries than the new disk holds.
 
 use kv_core::{Body, Epoch, Message, NodeId, Offset, Replica, Version};
 
-use crate::interned::{Interned, kept};
+use crate::interned::{Interned, internable};
 
 /// A message in flight. The derived order is the canonical order of messages in a state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -54,7 +54,7 @@ impl Envelope {
 
 /// Rule for merging a new message with those already in the network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Joining {
+pub enum Merging {
     /// Merges nothing.
     Never,
     /// Replaces messages that the new one covers.
@@ -63,7 +63,7 @@ pub enum Joining {
     All,
 }
 
-impl Joining {
+impl Merging {
     /// The rule for the messages of a member.
     pub fn of(sender: &Replica, merges: bool) -> Self {
         match (sender.is_repairing(), merges) {
@@ -80,7 +80,7 @@ pub struct Network {
     envelopes: Vec<Interned<Envelope>>,
 }
 
-kept!(Envelope, Network);
+internable!(Envelope, Network);
 
 /// Clones with capacity for the messages that a transition sends.
 impl Clone for Network {
@@ -105,13 +105,13 @@ impl Network {
 
     /// Whether sending a message would change nothing: the network has it, or one that covers it,
     /// or does not need it.
-    pub fn has_sent(&self, envelope: &Interned<Envelope>, joining: Joining) -> bool {
+    pub fn has_sent(&self, envelope: &Interned<Envelope>, merging: Merging) -> bool {
         let is_there = || self.envelopes.contains(envelope);
         let is_covered = || self.envelopes.iter().any(|known| covers(known, envelope));
         match envelope.message.body {
             Body::Stale { .. } => true,
             Body::Prepared { .. } | Body::Committed { .. } | Body::Commit { .. } => {
-                is_there() || joining != Joining::Never && is_covered()
+                is_there() || merging != Merging::Never && is_covered()
             }
             _ => is_there(),
         }
@@ -138,9 +138,9 @@ impl Network {
         })
     }
 
-    /// Adds a message that is not there yet, and merges it with others according to `joining`.
-    pub fn post(&mut self, mut envelope: Interned<Envelope>, joining: Joining) {
-        while joining == Joining::All
+    /// Adds a message that is not there yet, and merges it with others according to `merging`.
+    pub fn post(&mut self, mut envelope: Interned<Envelope>, merging: Merging) {
+        while merging == Merging::All
             && let Some((place, union)) = self
                 .envelopes
                 .iter()
@@ -150,7 +150,7 @@ impl Network {
             self.envelopes.remove(place);
             envelope = Interned::new(union);
         }
-        if joining != Joining::Never {
+        if merging != Merging::Never {
             self.envelopes.retain(|known| !covers(&envelope, known));
         }
         let place = self.envelopes.partition_point(|known| **known < *envelope);
@@ -184,11 +184,11 @@ impl Network {
 
 /// Whether a receiver of `greater` no longer needs `smaller`.
 fn covers(greater: &Envelope, smaller: &Envelope) -> bool {
-    greater.link() == smaller.link() && says(&greater.message.body, &smaller.message.body)
+    greater.link() == smaller.link() && implies(&greater.message.body, &smaller.message.body)
 }
 
 /// Whether, on one link and in one epoch, `greater` contains the information of `smaller`.
-fn says(greater: &Body, smaller: &Body) -> bool {
+fn implies(greater: &Body, smaller: &Body) -> bool {
     match (greater, smaller) {
         (Body::Prepared { committed, .. }, Body::Committed { upto }) => committed >= upto,
         (Body::Prepared { upto, committed }, Body::Prepared { upto: less, committed: fewer }) => {
@@ -203,13 +203,13 @@ fn says(greater: &Body, smaller: &Body) -> bool {
 /// Merges two messages of one link and epoch.
 fn union(one: &Envelope, other: &Envelope) -> Option<Envelope> {
     union_of_prepares(one, other)
-        .or_else(|| union_of_answers(one, other))
-        .or_else(|| union_of_answers(other, one))
+        .or_else(|| union_of_replies(one, other))
+        .or_else(|| union_of_replies(other, one))
 }
 
 /// Merges a `Prepared` with a later `Committed`: the result is the replica's reply to the next
 /// heartbeat.
-fn union_of_answers(one: &Envelope, other: &Envelope) -> Option<Envelope> {
+fn union_of_replies(one: &Envelope, other: &Envelope) -> Option<Envelope> {
     match (&one.message.body, &other.message.body) {
         (&Body::Prepared { upto, committed }, &Body::Committed { upto: now })
             if one.link() == other.link() =>

@@ -73,7 +73,7 @@ enum Fate {
 #[derive(Clone, Debug)]
 pub struct Play {
     system: System,
-    played: Vec<MoveResult>,
+    results: Vec<MoveResult>,
     /// Number of moves that are in effect. The later ones were undone.
     position: usize,
     /// Number of changes so far. Each request carries the revision that the browser has seen, so
@@ -101,7 +101,7 @@ impl Play {
         };
         let bounds = Bounds { epochs: BOUND_MAX, symmetric: false, ..bounds.with(budget) };
         bounds.check()?;
-        Ok(Self { system: System::new(bounds)?, played: Vec::new(), position: 0, revision: 0 })
+        Ok(Self { system: System::new(bounds)?, results: Vec::new(), position: 0, revision: 0 })
     }
 
     /// Replays the steps of a trace file.
@@ -122,7 +122,7 @@ impl Play {
 
     /// The moves in effect.
     fn in_effect(&self) -> &[MoveResult] {
-        &self.played[..self.position]
+        &self.results[..self.position]
     }
 
     fn steps(&self) -> impl DoubleEndedIterator<Item = &Step> {
@@ -164,22 +164,22 @@ impl Play {
         if self.position >= MOVES_MAX {
             return Err(Error::PlayTooLong { most: MOVES_MAX });
         }
-        let played = match chosen {
+        let result = match chosen {
             Move::Action(action) => {
                 let step = Step::new(&self.system, self.state(), &action);
                 MoveResult::Step(Box::new(step.ok_or(Error::LateMove)?))
             }
             Move::Loss(envelope) => MoveResult::Loss(envelope),
         };
-        self.played.truncate(self.position);
-        self.played.push(played);
+        self.results.truncate(self.position);
+        self.results.push(result);
         self.go_to(self.position + 1);
         Ok(())
     }
 
     /// Undoes or redoes moves until `position` of them are in effect.
     fn go_to(&mut self, position: usize) {
-        self.position = position.min(self.played.len());
+        self.position = position.min(self.results.len());
         self.revision += 1;
     }
 
@@ -199,7 +199,7 @@ impl Play {
 
     fn fate(&self, envelope: &Interned<Envelope>) -> Fate {
         let fates = self.in_effect().iter().rev();
-        let mut fates = fates.filter_map(|played| match played {
+        let mut fates = fates.filter_map(|result| match result {
             MoveResult::Loss(lost) => (lost == envelope).then_some(Fate::Lost),
             MoveResult::Step(step) => {
                 let mut events =
@@ -216,7 +216,7 @@ impl Play {
 
     fn as_file(&self) -> String {
         let mut number = 0;
-        let steps = self.in_effect().iter().map(|played| match played {
+        let steps = self.in_effect().iter().map(|result| match result {
             MoveResult::Step(step) => {
                 number += 1;
                 step.as_json(number)

@@ -36,7 +36,7 @@ impl System {
     /// Removes all information that can no longer affect a run.
     pub(crate) fn forget(&self, state: &mut Draft) {
         if forget_dead(&mut state.network, &state.members) {
-            self.marks.hit(Milestone::RefusedStale);
+            self.milestones.hit(Milestone::RefusedStale);
         }
         forget_received(&mut state.network, &state.members);
         forget_notes(&mut state.members, &state.network, &state.service);

@@ -64,7 +64,7 @@ pub fn guarantee(property: Property) -> Option<&'static str> {
         // The simulator checks these through `kv_audit`, as the model does.
         Property::CommittedStays
         | Property::PromisesStay
-        | Property::ToldIsSynced
+        | Property::ReportedIsSynced
         | Property::Conditions
         | Property::Assertions => None,
     }
@@ -188,7 +188,7 @@ fn deliver(text: &mut String, envelope: &Envelope) {
 /// Writes the read that shows the missing write before any other event follows. In the model such a
 /// read needs no action.
 fn read(text: &mut String, step: &Step) {
-    if let Some(reader) = stale_reader(&step.at_first) {
+    if let Some(reader) = stale_reader(&step.after_action) {
         let _ = write!(text, "\n# a client reads at {reader} with level lease\n");
         let _ = write!(text, "[[step]]\nread = \"{reader}\"\nlevel = \"lease\"\n");
     }

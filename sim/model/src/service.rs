@@ -3,7 +3,7 @@
 
 use kv_core::{NodeId, ObservedRecord, SessionId, ShardRecord};
 
-use crate::interned::{Interned, kept};
+use crate::interned::{Interned, internable};
 
 /// The coordination service. It is always available: an unreachable service is modelled as one
 /// whose replies are late.
@@ -19,7 +19,7 @@ pub struct Service {
     pub lock: Option<NodeId>,
 }
 
-kept!(Service);
+internable!(Service);
 
 impl Service {
     /// Result of reading the record and then checking its writer's session (R12).

@@ -7,7 +7,7 @@ use kv_core::{Fencing, NodeId, Offset, Recovered, Replica, ShardRecord};
 
 use crate::bounds::{Budget, VOTERS_MAX};
 use crate::ghost::{GhostState, ViolatedProperties};
-use crate::interned::{Interned, kept};
+use crate::interned::{Interned, internable};
 use crate::network::Network;
 use crate::service::{Service, place};
 use crate::wal::{Disk, Durable, Items};
@@ -37,7 +37,7 @@ pub struct ModelMember {
     pub backs_off: bool,
 }
 
-kept!(ModelMember);
+internable!(ModelMember);
 
 impl ModelMember {
     /// Starts a process with the data on its disk.

@@ -19,7 +19,7 @@ use nohash_hasher::IntMap;
 
 use crate::bounds::VOTERS_MAX;
 use crate::ghost::GhostState;
-use crate::interned::{Interned, Kept, hash_of};
+use crate::interned::{Internable, Interned, hash_of};
 use crate::network::{Envelope, Network};
 use crate::service::{Service, place, renamed_session};
 use crate::state::{ModelMember, State};
@@ -61,8 +61,8 @@ impl Permutation {
 /// The canonical representative of all states that differ from this one only in member names.
 pub fn representative(state: &State) -> State {
     let mut order: ArrayVec<usize, VOTERS_MAX> = (0..state.members.len()).collect();
-    let looks: ArrayVec<u64, VOTERS_MAX> = state.members.iter().map(look).collect();
-    order.sort_by_key(|place| looks[*place]);
+    let signatures: ArrayVec<u64, VOTERS_MAX> = state.members.iter().map(signature).collect();
+    order.sort_by_key(|place| signatures[*place]);
     let mut places = order.clone();
     for (to, from) in order.iter().enumerate() {
         places[*from] = to;
@@ -89,8 +89,8 @@ fn renamed(state: &State, names: &Permutation, order: &[usize]) -> State {
 }
 
 /// Hash of a member without its name and the names that it knows.
-fn look(member: &Interned<ModelMember>) -> u64 {
-    LOOKS.with_borrow_mut(|known| {
+fn signature(member: &Interned<ModelMember>) -> u64 {
+    SIGNATURES.with_borrow_mut(|known| {
         if known.len() > KNOWN_MAX {
             known.clear();
         }
@@ -105,11 +105,11 @@ fn look(member: &Interned<ModelMember>) -> u64 {
                 member.applied,
                 replica.committed(),
             );
-            let lives =
+            let process =
                 (member.incarnation, member.sessions, member.lease, member.proposal.is_some());
             let seen =
                 replica.observed().map(|seen| (seen.revision, seen.writer_session.is_some()));
-            hash_of(&(roles, log, lives, seen))
+            hash_of(&(roles, log, process, seen))
         })
     })
 }
@@ -120,14 +120,14 @@ type Known<T> = IntMap<u64, Interned<T>>;
 const KNOWN_MAX: usize = 200_000;
 
 thread_local! {
-    static LOOKS: RefCell<IntMap<u64, u64>> = RefCell::default();
+    static SIGNATURES: RefCell<IntMap<u64, u64>> = RefCell::default();
     static MEMBERS: RefCell<Known<ModelMember>> = RefCell::default();
     static NETWORKS: RefCell<Known<Network>> = RefCell::default();
     static SERVICES: RefCell<Known<Service>> = RefCell::default();
     static GHOSTS: RefCell<Known<GhostState>> = RefCell::default();
 }
 
-fn remember<T: Kept>(
+fn remember<T: Internable>(
     known: &mut Known<T>,
     part: &Interned<T>,
     names: &Permutation,

@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::ghost::{GhostState, Property, ViolatedProperties};
 use crate::interned::Interned;
 use crate::memo::{self, Step};
-use crate::milestones::Marks;
+use crate::milestones::MilestoneCounts;
 use crate::network::Network;
 use crate::service::{Service, place, session};
 use crate::state::{ModelMember, State};
@@ -34,7 +34,7 @@ const READS_FROM: u64 = 100;
 #[derive(Clone, Debug)]
 pub struct System {
     pub bounds: Bounds,
-    pub marks: Arc<Marks>,
+    pub milestones: Arc<MilestoneCounts>,
     pub initial: State,
 }
 
@@ -44,9 +44,9 @@ impl System {
     /// # Errors
     /// If the write quorum is invalid for the number of voters.
     pub fn new(bounds: Bounds) -> Result<Self, Error> {
-        let marks = Arc::new(Marks::default());
-        let initial = first_state(&bounds, &marks)?;
-        Ok(Self { bounds, marks, initial })
+        let milestones = Arc::new(MilestoneCounts::default());
+        let initial = first_state(&bounds, &milestones)?;
+        Ok(Self { bounds, milestones, initial })
     }
 
     /// Performs an action, and returns the transition with its notes; `None` if the action changes
@@ -70,8 +70,13 @@ impl System {
         arrival: Option<&Step>,
     ) -> Option<Transition<'a>> {
         let node = action.node;
-        let mut transition =
-            Transition::new(&self.bounds, &self.marks, state, node, action.sync != Sync::AtOnce);
+        let mut transition = Transition::new(
+            &self.bounds,
+            &self.milestones,
+            state,
+            node,
+            action.sync != Sync::AtOnce,
+        );
         match action.sync {
             Sync::AtOnce => {}
             Sync::Later => spend(&mut transition.left.slow_syncs)?,
@@ -143,7 +148,7 @@ impl System {
             Event::Set => {
                 let (revision, record) = transition.member.proposal.take()?;
                 transition.set(revision, record);
-                transition.go_on();
+                transition.run_pending();
             }
             Event::Release => {
                 spend(&mut transition.left.releases)?;
@@ -160,7 +165,7 @@ impl System {
             Event::StopWaiting => transition.input(Input::Timer(Timer::Seal)),
         }
         if action.sync != Sync::AtOnce
-            && (!transition.asked_disk || transition.member.unsynced.is_empty())
+            && (!transition.wrote_disk || transition.member.unsynced.is_empty())
         {
             return None; // The same as if it had synced.
         }
@@ -219,7 +224,7 @@ impl System {
                 if is_idle(state, node, &event, &arrival) {
                     return;
                 }
-                may_ask = arrival.may_ask_disk();
+                may_ask = arrival.may_write_disk();
             }
             let mut push = |sync: Sync| actions.push(Action { node, event, sync });
             if may_ask && state.left.slow_syncs > 0 {
@@ -353,7 +358,7 @@ impl Transition<'_> {
     }
 }
 
-fn first_state(bounds: &Bounds, marks: &Marks) -> Result<State, Error> {
+fn first_state(bounds: &Bounds, milestones: &MilestoneCounts) -> Result<State, Error> {
     let voters: BTreeSet<NodeId> = (1..=u64::from(bounds.voters)).map(NodeId).collect();
     let node = NodeId(1);
     let session_of = |node: NodeId| session(node, 1);
@@ -394,7 +399,7 @@ fn first_state(bounds: &Bounds, marks: &Marks) -> Result<State, Error> {
     };
     for &node in voters.iter().rev() {
         let mut draft = Draft::of(&state);
-        let mut transition = Transition::new(bounds, marks, &draft, node, false);
+        let mut transition = Transition::new(bounds, milestones, &draft, node, false);
         transition.input(Input::Session(Some(session_of(node))));
         transition.input(Input::Lease(true));
         let seen = transition.service.observe();

@@ -25,7 +25,7 @@ pub struct Step {
     pub broken: Vec<(Property, String)>,
     pub before: State,
     /// The state after the action, before the events in `followed`.
-    pub at_first: State,
+    pub after_action: State,
     pub after: State,
 }
 
@@ -36,10 +36,10 @@ impl Step {
         let changes = system.transition(&draft, action)?.finish()?;
         let (notes, mut broken) = (changes.notes.clone(), changes.violations.clone());
         draft.take(changes);
-        let at_first = draft.finish();
+        let after_action = draft.finish();
         let mut followed = Vec::new();
         let after =
-            system.settle(before, Draft::of(&at_first), action.node, |event, changes| {
+            system.settle(before, Draft::of(&after_action), action.node, |event, changes| {
                 followed.push(event);
                 broken.extend(changes.violations.iter().cloned());
             })?;
@@ -47,7 +47,8 @@ impl Step {
         broken.sort_by_key(|(property, _)| *property);
         broken.dedup_by_key(|(property, _)| *property);
         let known = before.network.envelopes();
-        let sent = at_first.network.envelopes().iter().filter(|envelope| !known.contains(envelope));
+        let sent =
+            after_action.network.envelopes().iter().filter(|envelope| !known.contains(envelope));
         Some(Self {
             action: *action,
             notes,
@@ -55,7 +56,7 @@ impl Step {
             followed,
             broken,
             before: before.clone(),
-            at_first,
+            after_action,
             after,
         })
     }

@@ -22,9 +22,9 @@ use crate::bounds::{Bounds, Budget};
 use crate::draft::{Changes, Draft, Drafted};
 use crate::ghost::{GhostState, Placed, Property, ViolatedProperties};
 use crate::interned::{Interned, Part};
-use crate::memo::{self, Asked, Step};
-use crate::milestones::{Marks, Milestone};
-use crate::network::{Envelope, Joining, Network};
+use crate::memo::{self, Step, StepEffect};
+use crate::milestones::{Milestone, MilestoneCounts};
+use crate::network::{Envelope, Merging, Network};
 use crate::service::{Service, place};
 use crate::show;
 use crate::state::ModelMember;
@@ -37,14 +37,14 @@ pub const SHARD: ShardId = ShardId(1);
 /// One member's transition in progress.
 pub struct Transition<'a> {
     bounds: &'a Bounds,
-    marks: &'a Marks,
+    milestones: &'a MilestoneCounts,
     before: &'a Draft,
     node: NodeId,
     /// Whether new writes to the disk wait for a separate sync.
     slow: bool,
     inputs: VecDeque<Input>,
     /// Whether this transition wrote to the disk.
-    pub asked_disk: bool,
+    pub wrote_disk: bool,
     /// Whether anything happened except updates of the member's own knowledge and sent messages.
     pub is_visible: bool,
     /// Whether a bound was exceeded. Then the transition does not happen.
@@ -66,7 +66,7 @@ impl<'a> Transition<'a> {
     /// Starts a transition of a member.
     pub fn new(
         bounds: &'a Bounds,
-        marks: &'a Marks,
+        milestones: &'a MilestoneCounts,
         before: &'a Draft,
         node: NodeId,
         slow: bool,
@@ -74,12 +74,12 @@ impl<'a> Transition<'a> {
         let member = before.members[place(node)].lend();
         Self {
             bounds,
-            marks,
+            milestones,
             before,
             node,
             slow: slow || !member.unsynced.is_empty(),
             inputs: VecDeque::new(),
-            asked_disk: false,
+            wrote_disk: false,
             is_visible: false,
             out_of_bounds: false,
             member,
@@ -101,13 +101,13 @@ impl<'a> Transition<'a> {
         } else {
             self.inputs.push_back(input)
         }
-        self.go_on();
+        self.run_pending();
     }
 
     /// Syncs the slow disk.
     pub fn sync_now(&mut self) {
         self.slow = false;
-        self.go_on();
+        self.run_pending();
     }
 
     /// Restarts the process with the data on its disk.
@@ -154,7 +154,7 @@ impl<'a> Transition<'a> {
     }
 
     /// Handles all immediate consequences.
-    pub fn go_on(&mut self) {
+    pub fn run_pending(&mut self) {
         while !self.out_of_bounds {
             match self.inputs.pop_front() {
                 Some(input) => self.step(input),
@@ -186,7 +186,7 @@ impl<'a> Transition<'a> {
     /// Performs the step that an arriving message or record leads to.
     pub(crate) fn arrive(&mut self, step: &Step) {
         self.perform_all(step);
-        self.go_on();
+        self.run_pending();
     }
 
     /// Delivers a message with the names in reverse order.
@@ -194,7 +194,7 @@ impl<'a> Transition<'a> {
         let mirror = Permutation::reversal(self.members.len());
         let step = memo::deliver_mirrored(&self.member.replica, envelope, &mirror);
         self.perform_all(&step);
-        self.go_on();
+        self.run_pending();
     }
 
     fn perform_all(&mut self, step: &Step) {
@@ -213,14 +213,14 @@ impl<'a> Transition<'a> {
         }
     }
 
-    fn perform(&mut self, asked: &Asked) {
+    fn perform(&mut self, asked: &StepEffect) {
         let effect = match asked {
-            Asked::Send(envelope) => return self.send(envelope),
-            Asked::Synced => {
+            StepEffect::Send(envelope) => return self.send(envelope),
+            StepEffect::Synced => {
                 self.sync_disk();
                 return;
             }
-            Asked::Other(effect) => &**effect,
+            StepEffect::Other(effect) => &**effect,
         };
         let is_refused_lock = *effect == Effect::Lock && self.service.lock.is_some();
         self.is_visible |= !is_refused_lock && !memo::is_note(asked, &self.member.replica);
@@ -228,14 +228,14 @@ impl<'a> Transition<'a> {
             Effect::Append(ref entries) => {
                 let items: Vec<_> = entries.iter().map(Item::of).collect();
                 self.member.log.extend(items.iter().copied());
-                self.ask_disk(Durable::Append(items));
+                self.write_disk(Durable::Append(items));
             }
             Effect::Truncate { after } => {
                 self.member.log.truncate(length(after));
-                self.ask_disk(Durable::Truncate(after));
-                self.marks.hit(Milestone::Truncated);
+                self.write_disk(Durable::Truncate(after));
+                self.milestones.hit(Milestone::Truncated);
             }
-            Effect::Promise(epoch) => self.ask_disk(Durable::Promise(epoch)),
+            Effect::Promise(epoch) => self.write_disk(Durable::Promise(epoch)),
             Effect::SendEntries { to, epoch, prev, last, committed, .. } => {
                 let ends = (prev.offset, last);
                 if self.bounds.prunes()
@@ -252,7 +252,7 @@ impl<'a> Transition<'a> {
             Effect::Rewind { after } => self.member.applied = after.min(self.member.applied),
             Effect::FinishRepair => {
                 self.member.disk.repairing = false;
-                self.marks.hit(Milestone::Repaired);
+                self.milestones.hit(Milestone::Repaired);
             }
             Effect::ResetLog(_) | Effect::Fetch { .. } => {
                 unreachable!("the model's logs keep everything")
@@ -294,49 +294,49 @@ impl<'a> Transition<'a> {
         }
     }
 
-    fn ask_disk(&mut self, durable: Durable) {
-        self.asked_disk = true;
+    fn write_disk(&mut self, durable: Durable) {
+        self.wrote_disk = true;
         self.member.unsynced.push(durable);
     }
 
     fn send(&mut self, envelope: &Interned<Envelope>) {
         let message = &envelope.message;
         if matches!(message.body, Body::Stale { .. }) {
-            self.marks.hit(Milestone::RefusedStale);
+            self.milestones.hit(Milestone::RefusedStale);
         }
         if matches!(message.body, Body::PrepareRejected { .. }) {
-            self.marks.hit(Milestone::RefusedPrepare);
+            self.milestones.hit(Milestone::RefusedPrepare);
         }
-        let answers = matches!(
+        let is_reply = matches!(
             message.body,
             Body::Prepared { .. }
                 | Body::PrepareRejected { .. }
                 | Body::Sealed { .. }
                 | Body::Committed { .. }
         );
-        if answers {
+        if is_reply {
             if !self.bounds.prunes() || self.member.disk.promised < message.epoch {
                 // Otherwise the promise on the disk implies it.
                 self.ghost.promises.announced(self.node, message.epoch);
             }
             self.check_synced(message);
             if self.member.incarnation > 0 && matches!(message.body, Body::Prepared { .. }) {
-                self.marks.hit(Milestone::Restarted);
+                self.milestones.hit(Milestone::Restarted);
             }
         }
-        let joining = Joining::of(&self.member.replica, self.bounds.prunes());
-        if !self.network.has_sent(envelope, joining) {
-            self.network.post(*envelope, joining);
+        let merging = Merging::of(&self.member.replica, self.bounds.prunes());
+        if !self.network.has_sent(envelope, merging) {
+            self.network.post(*envelope, merging);
         }
     }
 
     /// Checks that a reply reports only synced data.
-    fn check_synced(&mut self, answer: &Message) {
+    fn check_synced(&mut self, reply: &Message) {
         let disk = &self.member.disk;
         let promised = (!self.member.replica.is_unfenced()).then_some(disk.promised);
         let synced = offset_of(disk.log.len()).previous();
-        let result = check_synced(self.process(), answer, promised, synced);
-        self.check(Property::ToldIsSynced, result);
+        let result = check_synced(self.process(), reply, promised, synced);
+        self.check(Property::ReportedIsSynced, result);
     }
 
     /// Performs the conditional set, and delivers the reply.
@@ -348,7 +348,7 @@ impl<'a> Transition<'a> {
         let result = match self.service.set(revision, record) {
             Some(revision) => SetResult::Done(revision),
             None => {
-                self.marks.hit(Milestone::Conflict);
+                self.milestones.hit(Milestone::Conflict);
                 SetResult::Conflict
             }
         };
@@ -382,7 +382,7 @@ impl<'a> Transition<'a> {
                 && item.value != 0
                 && self.member.replica.role_of().is_some_and(|epoch| epoch > version.epoch)
             {
-                self.marks.hit(Milestone::RolledForward);
+                self.milestones.hit(Milestone::RolledForward);
             }
             hash = chain(hash, &item.at(offset));
             let result = self.ghost.logs.committed(process, version, hash);
@@ -435,7 +435,7 @@ impl<'a> Transition<'a> {
         match outcome {
             Outcome::Ok(version) => self.acknowledge(version),
             Outcome::Fail(Refusal::RolledBack) if is_write => {
-                self.marks.hit(Milestone::RolledBack);
+                self.milestones.hit(Milestone::RolledBack);
                 self.notes.push(format!("the write of {value} ends as fail"));
                 if !self.ghost.fail(value) {
                     self.break_property(Property::NoPhantom, || {
@@ -472,7 +472,7 @@ impl<'a> Transition<'a> {
             });
         }
         if version.epoch > Epoch(1) {
-            self.marks.hit(Milestone::AcknowledgedLater);
+            self.milestones.hit(Milestone::AcknowledgedLater);
         }
         self.ghost.acknowledged.push(placed);
         self.ghost.acknowledged.sort_unstable();

@@ -69,19 +69,19 @@ impl SimCluster {
         for node in cluster.nodes() {
             sessions.extend(self.coordination.session_of(node).map(|it| (node, it)));
             if let Some(disk) = cluster.disk(node) {
-                disk.be_strict(true);
+                disk.set_strict(true);
             }
         }
     }
 
     pub(super) async fn end(&self) {
         let cluster = self.cluster.lock().await;
-        cluster.network().hold_no_longer();
-        cluster.coordination().direct_no_longer();
+        cluster.network().stop_holding();
+        cluster.coordination().end_directed();
         for node in cluster.nodes() {
             if let Some(disk) = cluster.disk(node) {
                 disk.hold_syncs(false);
-                disk.be_strict(false);
+                disk.set_strict(false);
             }
         }
         drop(cluster);
@@ -98,7 +98,7 @@ impl SimCluster {
                 let sent = self.wait_for(SENT_TIMEOUT, |held| choose(held, message)).await;
                 let sent = sent.ok_or("no such message was sent")?;
                 for message in sent {
-                    if !self.cluster.lock().await.network().hand_over(message) {
+                    if !self.cluster.lock().await.network().deliver_held(message) {
                         return Err("the receiver is down".to_owned());
                     }
                     sleep(SETTLE).await;
@@ -111,11 +111,11 @@ impl SimCluster {
             }
             StepKind::Expire(node) => {
                 let session = self.session(*node).await;
-                self.coordination.open_blind(true);
+                self.coordination.hold_first_reads(true);
                 self.coordination.expire_session(session);
                 self.coordination.set_notified(session, true);
                 let back = self.wait_until_back(*node).await;
-                self.coordination.open_blind(false);
+                self.coordination.hold_first_reads(false);
                 back?;
             }
             StepKind::RefreshRecord(node) => self.refresh_record(*node).await,
@@ -142,7 +142,7 @@ impl SimCluster {
                 let _ = self.wait_for_timer(*node, "").await;
             }
             StepKind::Set(node) => {
-                if !self.coordination.let_sets(self.session(*node).await) {
+                if !self.coordination.release_sets(self.session(*node).await) {
                     return Err("no conditional set is pending".to_owned());
                 }
             }

@@ -60,9 +60,9 @@ impl SimCluster {
             }
             DiskFault::LostWrites => {
                 disk.ignore_syncs(true);
-                disk.be_strict(true); // Only what is durable survives the power loss at the end.
+                disk.set_strict(true); // Only what is durable survives the power loss at the end.
                 let what = "a sync reports success and makes nothing durable";
-                (|now| now.syncs_lied, what.to_owned())
+                (|now| now.syncs_ignored, what.to_owned())
             }
             DiskFault::TornTail => {
                 disk.power_off_in_write(LOG);
@@ -140,15 +140,15 @@ impl SimCluster {
 /// Heals a disk fault, or cancels it if it has not taken effect yet.
 pub(super) fn repair(disk: &SimDisk, fault: DiskFault) {
     match fault {
-        DiskFault::FailedFsync => disk.fail_no_sync(),
-        DiskFault::Full => disk.free_space(),
+        DiskFault::FailedFsync => disk.cancel_sync_failure(),
+        DiskFault::Full => disk.clear_space_limit(),
         DiskFault::LowSpace => disk.set_reported_space(None),
         DiskFault::LostWrites => {
             disk.ignore_syncs(false);
-            disk.be_strict(false);
+            disk.set_strict(false);
         }
         DiskFault::TornTail | DiskFault::PowerLossInCheckpoint | DiskFault::PowerLossInSnapshot => {
-            disk.power_stays();
+            disk.cancel_power_loss();
         }
         DiskFault::BitFlip(_) | DiskFault::Replaced | DiskFault::OldCopy(_) => {}
     }

@@ -18,7 +18,7 @@ pub(super) fn choose(held: &[Held], message: &MessageMatcher) -> Option<Vec<Held
     let numbers = message.numbers;
     match message.kind {
         MessageKind::Prepare => prepares(&newest_first, numbers),
-        MessageKind::Prepared => answers(&newest_first, numbers),
+        MessageKind::Prepared => replies(&newest_first, numbers),
         kind => {
             let is_meant = |held: &&&Held| is_meant(&held.message.body, kind, numbers);
             let found = newest_first.iter().find(is_meant)?;
@@ -91,7 +91,7 @@ fn cut(held: &Held, upto: u64) -> Option<(Held, u64, u64, u64)> {
 }
 
 /// Selects a `Prepared`, and a newer `Committed` if the step needs it.
-fn answers(newest_first: &[&Held], numbers: Numbers) -> Option<Vec<Held>> {
+fn replies(newest_first: &[&Held], numbers: Numbers) -> Option<Vec<Held>> {
     let wanted = numbers.committed.unwrap_or(0);
     let prepared = newest_first.iter().filter_map(|held| match held.message.body {
         Body::Prepared { upto, committed } if Some(upto.0) == numbers.upto => {

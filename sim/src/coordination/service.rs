@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::directed::ManualControl;
-use super::{Call, Envelope, POLLS_PER_TIMEOUT, REQUESTS, Reply, Request, WORDS_PER_TIMEOUT};
+use super::{Call, Envelope, POLLS_PER_TIMEOUT, REPORTS_PER_TIMEOUT, REQUESTS, Reply, Request};
 use crate::checks::Checks;
 use crate::lock;
 use crate::tail::Tail;
@@ -49,7 +49,7 @@ pub struct CoordinationService {
 struct Shared {
     state: Mutex<State>,
     /// Wakes the serving task after a test has changed the state.
-    meddled: Notify,
+    changed_by_test: Notify,
 }
 
 struct State {
@@ -87,7 +87,7 @@ struct Connection {
 struct Heard {
     at: Duration,
     /// Time at which the leader knows of the message, unless the follower has failed by then.
-    told_by: Duration,
+    reported_by: Duration,
 }
 
 /// A poll without a reply so far.
@@ -120,15 +120,17 @@ impl CoordinationService {
             delay_max: Duration::ZERO,
             checks,
         };
-        Self { shared: Arc::new(Shared { state: Mutex::new(state), meddled: Notify::new() }) }
+        Self {
+            shared: Arc::new(Shared { state: Mutex::new(state), changed_by_test: Notify::new() }),
+        }
     }
 
     /// Makes some replies late, and breaks some connections.
-    pub fn be_busy(&self, seed: u64) {
+    pub fn make_busy(&self, seed: u64) {
         self.state().rng = Some(StdRng::seed_from_u64(seed));
     }
 
-    /// Delays every reply by up to `max`. Has an effect only after [`Self::be_busy`].
+    /// Delays every reply by up to `max`. Has an effect only after [`Self::make_busy`].
     pub fn set_delay(&self, max: Duration) {
         self.state().delay_max = max;
     }
@@ -146,7 +148,7 @@ impl CoordinationService {
         if backup.is_none() {
             state.ignored = state.sessions.keys().copied().collect();
         }
-        self.shared.meddled.notify_one();
+        self.shared.changed_by_test.notify_one();
     }
 
     /// Ends the sessions of all nodes, which must be down.
@@ -189,7 +191,7 @@ impl CoordinationService {
                     let address = from;
                     self.state().on_request(ReplyTo { address, mailbox }, request);
                 }
-                () = self.shared.meddled.notified() => {}
+                () = self.shared.changed_by_test.notified() => {}
                 () = sleep_until_some(next_deadline) => {}
             }
         }
@@ -199,7 +201,7 @@ impl CoordinationService {
     /// lease: see [the module](super).
     pub fn expire_session(&self, session: SessionId) {
         self.state().end_session(session);
-        self.shared.meddled.notify_one();
+        self.shared.changed_by_test.notify_one();
     }
 
     /// Drops all further messages of a session, so that it expires after its timeout like that of a
@@ -228,7 +230,7 @@ impl CoordinationService {
 
     /// Sets the cluster's id in advance, so that nodes need not race to set it. Directed runs have
     /// no step for that race.
-    pub fn name_cluster(&self) {
+    pub fn set_cluster_id(&self) {
         let tree = &mut self.state().tree;
         let session = tree.open_session(None);
         let name = Change::Create {
@@ -251,7 +253,7 @@ impl CoordinationService {
     /// Runs a call on the service's data, outside of the simulated network.
     pub(super) fn on_tree<T>(&self, call: impl FnOnce(&mut Tree) -> T) -> T {
         let result = call(&mut self.state().tree);
-        self.shared.meddled.notify_one();
+        self.shared.changed_by_test.notify_one();
         result
     }
 
@@ -274,20 +276,20 @@ impl Connection {
     /// Starts a new connection. The follower asks the leader at once whether the session is alive.
     /// Only a message on the connection shows that the client has it, too.
     fn begin(&mut self, now: Duration) {
-        let told_by = now;
-        self.heard = VecDeque::from([Heard { at: now, told_by }]);
+        let reported_by = now;
+        self.heard = VecDeque::from([Heard { at: now, reported_by }]);
     }
 
     /// Records a message on the current connection. It shows that the follower is alive, so the
     /// leader knows of the earlier messages that were due for a report. Returns the time of the
     /// last of them, from which the leader counts the session's timeout.
-    fn hear(&mut self, now: Duration, words_apart: Duration) -> Option<Duration> {
+    fn hear(&mut self, now: Duration, report_interval: Duration) -> Option<Duration> {
         let mut known = None;
-        while let Some(heard) = self.heard.pop_front_if(|heard| heard.told_by <= now) {
+        while let Some(heard) = self.heard.pop_front_if(|heard| heard.reported_by <= now) {
             known = Some(heard.at);
         }
-        let told_by = now + words_apart;
-        self.heard.push_back(Heard { at: now, told_by });
+        let reported_by = now + report_interval;
+        self.heard.push_back(Heard { at: now, reported_by });
         known
     }
 }
@@ -371,7 +373,7 @@ impl State {
         if number != connection.number {
             return; // The client has given up this connection, and waits for no reply.
         }
-        if let Some(known) = connection.hear(now, self.session_timeout / WORDS_PER_TIMEOUT) {
+        if let Some(known) = connection.hear(now, self.session_timeout / REPORTS_PER_TIMEOUT) {
             let deadline = known + self.session_timeout;
             let kept = self.tree.keep_session(session, Some(deadline));
             assert!(kept.is_ok(), "a session that is over has no connection");

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::part::{ENGINE, SNAPSHOT, is_of_the_log};
+use super::part::{ENGINE, SNAPSHOT, is_log_segment};
 use super::{SimDisk, State};
 
 impl SimDisk {
@@ -16,7 +16,7 @@ impl SimDisk {
     pub(crate) fn damage(&self) -> u64 {
         let state = self.state();
         let counters = &state.counters;
-        state.replacements + counters.syncs_failed + counters.syncs_lied + counters.bits_flipped
+        state.replacements + counters.syncs_failed + counters.syncs_ignored + counters.bits_flipped
     }
 
     /// Checks that no power loss could change the files whose names begin with the prefix.
@@ -56,7 +56,7 @@ impl State {
     /// records replace only zeros: recovery relies on them to distinguish a torn write from damage
     /// (`kv/src/wal/torn_tail.rs`).
     pub(super) fn audit_write(&mut self, name: &str, inode: usize, position: usize, bytes: &[u8]) {
-        if self.wrong_write.is_some() || !is_of_the_log(name) || self.has_ignored_syncs() {
+        if self.wrong_write.is_some() || !is_log_segment(name) || self.has_ignored_syncs() {
             return;
         }
         let old = self.inodes[inode].content().iter().skip(position);
@@ -71,6 +71,6 @@ impl State {
     }
 
     fn has_ignored_syncs(&self) -> bool {
-        self.counters.syncs_lied > 0
+        self.counters.syncs_ignored > 0
     }
 }

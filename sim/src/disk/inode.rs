@@ -54,7 +54,7 @@ enum Operation {
 
 /// Which of the unsynced operations survive a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Leaves {
+pub(super) enum Survivors {
     /// Some of the pages, each as of its own moment, and a length as of another.
     SomePages,
     /// The operations up to some moment, and a part of the next write.
@@ -95,7 +95,7 @@ fn write(content: &mut Vec<u8>, position: usize, bytes: &[u8]) {
 }
 
 /// Length of `bytes` without trailing zeros.
-pub(super) fn meaning(bytes: &[u8]) -> usize {
+pub(super) fn len_without_zeros(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
@@ -181,11 +181,16 @@ impl Inode {
     }
 
     /// Applies a power loss, and counts its effects.
-    pub(super) fn lose(&mut self, rng: &mut StdRng, leaves: Leaves, counters: &mut DiskCounters) {
+    pub(super) fn lose(
+        &mut self,
+        rng: &mut StdRng,
+        survivors: Survivors,
+        counters: &mut DiskCounters,
+    ) {
         let promised = self.count_up_to(self.promised);
         let pending = std::mem::take(&mut self.pending);
         self.settled += pending.len() as u64;
-        let survival = Survival::draw(&pending, rng, leaves);
+        let survival = Survival::draw(&pending, rng, survivors);
         survival.apply(&pending, promised, &mut self.durable, counters);
         self.cached.clone_from(&self.durable);
     }
@@ -224,22 +229,22 @@ struct Survival {
 }
 
 impl Survival {
-    fn draw(pending: &[Operation], rng: &mut StdRng, leaves: Leaves) -> Self {
-        match leaves {
-            Leaves::Nothing => Self::default(),
-            Leaves::TornWrite => {
+    fn draw(pending: &[Operation], rng: &mut StdRng, survivors: Survivors) -> Self {
+        match survivors {
+            Survivors::Nothing => Self::default(),
+            Survivors::TornWrite => {
                 let last = pending.len().saturating_sub(1);
                 // Zeros at the end are preallocated space. A write that lacks only those is not
                 // torn.
-                let torn = |bytes: &[u8]| rng.random_range(1..meaning(bytes).max(2));
+                let torn = |bytes: &[u8]| rng.random_range(1..len_without_zeros(bytes).max(2));
                 Self::prefix(pending, last, torn)
             }
-            Leaves::SomePrefix => {
+            Survivors::SomePrefix => {
                 let survive = rng.random_range(0..=pending.len());
                 let torn = |bytes: &[u8]| rng.random_range(0..bytes.len().max(1));
                 Self::prefix(pending, survive, torn)
             }
-            Leaves::SomePages => {
+            Survivors::SomePages => {
                 let mut survival =
                     Self { lengths: rng.random_range(0..=pending.len()), ..Self::default() };
                 let mut touched: BTreeMap<usize, usize> = BTreeMap::new();

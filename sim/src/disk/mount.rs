@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use kv::fs::memory::{is_at, names_in};
 use kv::fs::{DiskSpace, File, FileSystem};
 
-use super::inode::meaning;
+use super::inode::len_without_zeros;
 use super::power::Change;
 use super::{DirtyPages, Inode, SimDisk, State};
 
@@ -24,14 +24,14 @@ const TOTAL_BYTES: u64 = 1 << 40;
 #[derive(Clone, Debug)]
 pub(super) struct Mount {
     pub(super) disk: SimDisk,
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
 }
 
 impl Mount {
     /// State of the disk. Fails if this incarnation is over or the power is off.
     fn state(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.disk.state();
-        if state.life != self.life {
+        if state.incarnation != self.incarnation {
             let why = format!("{}: the node has crashed since", state.name);
             return Err(io::Error::other(why));
         }
@@ -56,8 +56,8 @@ impl Mount {
     /// Completes a directory sync that began at that number of changes.
     fn settle_names(&self, changes: u64) -> io::Result<()> {
         let mut state = self.state()?;
-        if state.syncs_lie {
-            state.counters.syncs_lied += u64::from(state.names.is_dirty(changes));
+        if state.ignores_syncs {
+            state.counters.syncs_ignored += u64::from(state.names.is_dirty(changes));
             state.notify();
         } else {
             state.names.settle(changes);
@@ -230,7 +230,7 @@ impl File for Handle {
         if fitting > 0 {
             state.audit_write(&self.name, self.inode, index(position)?, &bytes[..fitting]);
             state.inodes[self.inode].write(index(position)?, &bytes[..fitting]);
-            let bytes = meaning(&bytes[..fitting]);
+            let bytes = len_without_zeros(&bytes[..fitting]);
             state.after(Change::Write(&self.name, self.inode, bytes));
         }
         if fitting < bytes.len() {
@@ -284,9 +284,9 @@ impl Handle {
             return Err(self.error(&state, io::ErrorKind::Other, "input/output error"));
         }
         state.counters.syncs += 1;
-        if state.syncs_lie {
+        if state.ignores_syncs {
             let is_dirty = state.inodes[self.inode].promise(operations);
-            state.counters.syncs_lied += u64::from(is_dirty);
+            state.counters.syncs_ignored += u64::from(is_dirty);
             state.notify();
         } else {
             state.inodes[self.inode].settle(operations);

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::inode::meaning;
+use super::inode::len_without_zeros;
 use super::{Flip, SimDisk, State};
 
 /// Prefix of the log's file names. A number follows; the file with the highest one is the last.
@@ -55,7 +55,7 @@ impl State {
             .into_iter()
             .filter(|(name, _)| match role {
                 FileRole::Engine => name.starts_with(ENGINE),
-                FileRole::SealedSegment | FileRole::LogTail => is_of_the_log(name),
+                FileRole::SealedSegment | FileRole::LogTail => is_log_segment(name),
             })
             .map(|(name, inode)| (name, inode, 0..self.inodes[inode].durable().len()))
             .collect();
@@ -66,7 +66,7 @@ impl State {
                 places = places.pop().into_iter().collect();
                 for (_, inode, bytes) in &mut places {
                     // Space that is allocated and not written yet contains zeros.
-                    let end = meaning(self.inodes[*inode].durable());
+                    let end = len_without_zeros(self.inodes[*inode].durable());
                     *bytes = if end > BEGUN_BYTES { end - TAIL_BYTES..end } else { 0..0 };
                 }
             }
@@ -84,7 +84,7 @@ impl State {
 
 /// Whether the name is that of a log file in use, not of one that is being created or was backed
 /// up.
-pub(super) fn is_of_the_log(name: &str) -> bool {
+pub(super) fn is_log_segment(name: &str) -> bool {
     let number = name.strip_prefix(LOG).and_then(|rest| rest.get(1..));
     number.is_some_and(|number| {
         !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())

@@ -77,7 +77,7 @@ impl SimDisk {
     }
 
     /// Cancels a scheduled power loss that has not happened yet.
-    pub fn power_stays(&self) {
+    pub fn cancel_power_loss(&self) {
         self.state().cut = None;
     }
 

@@ -28,7 +28,7 @@ impl SimDisk {
     /// Injected faults persist: a full disk has no space beyond these files.
     pub fn replace(&self, copy: &DiskCopy) {
         let mut state = self.state();
-        state.end_life();
+        state.end_incarnation();
         state.replacements += 1;
         state.free_nothing(|state| state.hold(copy));
         state.is_off = false;

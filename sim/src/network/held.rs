@@ -22,7 +22,7 @@ impl Network {
     }
 
     /// Delivers new messages as usual again. The held ones are lost.
-    pub fn hold_no_longer(&self) {
+    pub fn stop_holding(&self) {
         self.state().held = None;
     }
 
@@ -33,7 +33,7 @@ impl Network {
     }
 
     /// Delivers a message. Returns whether the receiver accepts messages.
-    pub fn hand_over(&self, held: Held) -> bool {
+    pub fn deliver_held(&self, held: Held) -> bool {
         let state = self.state();
         let receiver = state.listeners.values().find(|(node, _)| *node == held.to).cloned();
         drop(state);

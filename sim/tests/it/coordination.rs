@@ -38,14 +38,14 @@ fn for_each_seed<F: Future<Output = ()> + 'static>(run: impl Fn() -> F + Send + 
     }
 }
 
-struct World {
+struct Fixture {
     service: CoordinationService,
     server: NodeHandle,
     address: SocketAddr,
     nodes: Vec<NodeHandle>,
 }
 
-impl World {
+impl Fixture {
     async fn new(node_count: u8) -> Self {
         let address = SocketAddr::from(([10, 0, 0, 1], 2181));
         let service = CoordinationService::new(TIMEOUT, Checks::new(Recorder::new()));
@@ -133,14 +133,14 @@ fn record_events(
 #[test]
 fn the_simulated_service_conforms() {
     for_each_seed(|| async {
-        let world = World::new(1).await;
-        let service = world.service.clone();
+        let fixture = Fixture::new(1).await;
+        let service = fixture.service.clone();
         let expire: conformance::Expire = Arc::new(move |session| {
             let service = service.clone();
             Box::pin(async move { service.expire_session(session) })
         });
-        let client = SimCoordination::client(world.address, LeaseProof::NextWrite);
-        let checking = world.nodes[0].spawn(conformance::check(client, expire));
+        let client = SimCoordination::client(fixture.address, LeaseProof::NextWrite);
+        let checking = fixture.nodes[0].spawn(conformance::check(client, expire));
         checking.await.expect("the node lives");
     });
 }
@@ -166,20 +166,20 @@ async fn keep_lease(session: Arc<dyn Session>, kept_from: mpsc::UnboundedSender<
 #[test]
 fn a_session_is_kept_from_the_write_before_the_last_answered_one() {
     for_each_seed(|| async {
-        let world = World::new(1).await;
-        let session = world.connect(0).await;
+        let fixture = Fixture::new(1).await;
+        let session = fixture.connect(0).await;
         let registered = registry::register(session.as_ref(), NodeId(1), "a:1", &[], None).await;
         assert_eq!(registered, Ok(Registered::Yes));
         let (sender, mut kept_from) = mpsc::unbounded_channel();
-        world.nodes[0].spawn(keep_lease(session, sender));
+        fixture.nodes[0].spawn(keep_lease(session, sender));
         let mut proven = None;
         for _ in 0..5 {
             proven = kept_from.recv().await;
         }
         let [before, last] = proven.expect("the node lives");
-        world.cut_to_service(0);
-        world.cut_from_service(0);
-        while world.service.session_of(NodeId(1)).is_some() {
+        fixture.cut_to_service(0);
+        fixture.cut_from_service(0);
+        while fixture.service.session_of(NodeId(1)).is_some() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         let gone_at = Instant::now();
@@ -194,22 +194,22 @@ fn a_session_is_kept_from_the_write_before_the_last_answered_one() {
 fn a_node_that_is_cut_off_loses_its_session_after_its_lease() {
     for (cut_to, cut_from) in [(true, true), (true, false), (false, true)] {
         for_each_seed(move || async move {
-            let world = World::new(2).await;
-            let cut_off = world.connect(0).await;
-            let watcher = world.connect(1).await;
+            let fixture = Fixture::new(2).await;
+            let cut_off = fixture.connect(0).await;
+            let watcher = fixture.connect(1).await;
             let registered =
                 registry::register(cut_off.as_ref(), NodeId(1), "a:1", &[], None).await;
             assert_eq!(registered, Ok(Registered::Yes));
-            let mut events = record_events(&world.nodes[0], &cut_off);
+            let mut events = record_events(&fixture.nodes[0], &cut_off);
             let (sender, mut kept_from) = mpsc::unbounded_channel();
-            world.nodes[0].spawn(keep_lease(cut_off.clone(), sender));
+            fixture.nodes[0].spawn(keep_lease(cut_off.clone(), sender));
             tokio::time::sleep(TIMEOUT * 2).await;
             let cut_at = Instant::now();
             if cut_to {
-                world.cut_to_service(0);
+                fixture.cut_to_service(0);
             }
             if cut_from {
-                world.cut_from_service(0);
+                fixture.cut_from_service(0);
             }
             gone(watcher.as_ref(), "nodes/1").await;
             let gone_at = Instant::now();
@@ -230,7 +230,7 @@ fn a_node_that_is_cut_off_loses_its_session_after_its_lease() {
             assert!(events.try_recv().is_err(), "no message can tell it that its session is over");
             let call = cut_off.read("nodes/1").await;
             assert_eq!(call, Err(CoordinationError::Unreachable));
-            world.heal(0);
+            fixture.heal(0);
             let (_, event) = events.recv().await.unwrap();
             assert_eq!(event, SessionEvent::Expired);
             let call = cut_off.read("nodes/1").await;
@@ -242,40 +242,40 @@ fn a_node_that_is_cut_off_loses_its_session_after_its_lease() {
 #[test]
 fn a_short_cut_costs_no_session() {
     for_each_seed(|| async {
-        let world = World::new(1).await;
-        let session = world.connect(0).await;
+        let fixture = Fixture::new(1).await;
+        let session = fixture.connect(0).await;
         session.multi(create("nodes/1")).await.unwrap();
         session.read("marker").await.unwrap();
-        let mut events = record_events(&world.nodes[0], &session);
-        world.cut_to_service(0);
-        world.cut_from_service(0);
+        let mut events = record_events(&fixture.nodes[0], &session);
+        fixture.cut_to_service(0);
+        fixture.cut_from_service(0);
         tokio::time::sleep(TIMEOUT * 5 / 8).await;
-        world.heal(0);
+        fixture.heal(0);
         assert_eq!(events.recv().await.unwrap().1, SessionEvent::Disconnected);
         assert_eq!(events.recv().await.unwrap().1, SessionEvent::Connected);
         session.multi(create("marker")).await.unwrap();
         let (_, event) = events.recv().await.unwrap();
         let path = "marker".to_string();
         assert_eq!(event, SessionEvent::Changed { path }, "watches outlive a connection");
-        assert!(world.service.peek("nodes/1").is_some());
+        assert!(fixture.service.peek("nodes/1").is_some());
     });
 }
 
 #[test]
 fn an_unanswered_change_may_have_happened_or_not() {
     for_each_seed(|| async {
-        let world = World::new(2).await;
-        let session = world.connect(0).await;
-        let onlooker = world.connect(1).await;
-        world.cut_from_service(0);
+        let fixture = Fixture::new(2).await;
+        let session = fixture.connect(0).await;
+        let onlooker = fixture.connect(1).await;
+        fixture.cut_from_service(0);
         let answer_lost = session.multi(create("a")).await;
         assert_eq!(answer_lost, Err(CoordinationError::Unknown));
         assert!(onlooker.read("a").await.unwrap().is_some(), "it happened");
-        world.heal(0);
+        fixture.heal(0);
         let seen = session.read("a").await.unwrap().unwrap();
         assert_eq!(seen.owner, Some(session.id()), "and is found to be its own");
 
-        world.cut_to_service(0);
+        fixture.cut_to_service(0);
         let question_lost = session.multi(create("b")).await;
         assert_eq!(question_lost, Err(CoordinationError::Unknown));
         assert!(onlooker.read("b").await.unwrap().is_none(), "it did not happen");
@@ -285,20 +285,20 @@ fn an_unanswered_change_may_have_happened_or_not() {
 #[test]
 fn watches_are_told_however_many_messages_are_lost() {
     for_each_seed(|| async {
-        let world = World::new(2).await;
-        let watcher = world.connect(0).await;
-        let writer = world.connect(1).await;
+        let fixture = Fixture::new(2).await;
+        let watcher = fixture.connect(0).await;
+        let writer = fixture.connect(1).await;
         for (session, node) in [(&watcher, 0), (&writer, 1)] {
             // Polls alone are so rare that two losses in a row end a session.
             let session = session.clone();
-            world.nodes[node].spawn(async move {
+            fixture.nodes[node].spawn(async move {
                 while session.read("kept").await != Err(CoordinationError::Expired) {
                     tokio::time::sleep(TIMEOUT / 8).await;
                 }
             });
         }
         NetSim::current().update_config(|config| config.packet_loss_rate = 0.1);
-        let mut told = 0;
+        let mut notified = 0;
         for round in 0..20 {
             let is_watched = watcher.children("rounds").await.is_ok();
             let is_made = writer.multi(create(&format!("rounds/{round}"))).await.is_ok();
@@ -315,25 +315,25 @@ fn watches_are_told_however_many_messages_are_lost() {
                     SessionEvent::Connected | SessionEvent::Disconnected => {}
                 }
             }
-            told += 1;
+            notified += 1;
         }
-        assert!(told > 2, "vacuous: {told} rounds went through");
+        assert!(notified > 2, "vacuous: {notified} rounds went through");
     });
 }
 
 #[test]
 fn a_restart_of_the_service_forgets_nothing() {
     for_each_seed(|| async {
-        let world = World::new(1).await;
-        let session = world.connect(0).await;
+        let fixture = Fixture::new(1).await;
+        let session = fixture.connect(0).await;
         session.multi(create("nodes/1")).await.unwrap();
         session.read("nodes/2").await.unwrap();
         let handle = Handle::current();
-        handle.kill(world.server.id());
+        handle.kill(fixture.server.id());
         tokio::time::sleep(TIMEOUT * 3).await;
         let while_down = session.read("nodes/1").await;
         assert_eq!(while_down, Err(CoordinationError::Unreachable));
-        handle.restart(world.server.id());
+        handle.restart(fixture.server.id());
         loop {
             match session.event().await {
                 SessionEvent::Connected => break,
@@ -351,17 +351,17 @@ fn a_restart_of_the_service_forgets_nothing() {
 #[test]
 fn a_session_is_lost_on_purpose() {
     for_each_seed(|| async {
-        let world = World::new(2).await;
-        let sessions = [world.connect(0).await, world.connect(1).await];
+        let fixture = Fixture::new(2).await;
+        let sessions = [fixture.connect(0).await, fixture.connect(1).await];
         for (session, node) in sessions.iter().zip(1..) {
             let registered =
                 registry::register(session.as_ref(), NodeId(node), "a:1", &[], None).await;
             assert_eq!(registered, Ok(Registered::Yes));
-            let found = world.service.session_of(NodeId(node));
+            let found = fixture.service.session_of(NodeId(node));
             assert_eq!(found, Some(session.id()));
         }
         let ignored_at = Instant::now();
-        world.service.ignore_session(sessions[0].id());
+        fixture.service.ignore_session(sessions[0].id());
         gone(sessions[1].as_ref(), "nodes/1").await;
         let silence = ignored_at.elapsed();
         assert!(
@@ -370,9 +370,9 @@ fn a_session_is_lost_on_purpose() {
         );
 
         let expired_at = Instant::now();
-        world.service.expire_session(sessions[1].id());
+        fixture.service.expire_session(sessions[1].id());
         while sessions[1].event().await != SessionEvent::Expired {}
         assert!(expired_at.elapsed() < TIMEOUT / 4);
-        assert_eq!(world.service.session_of(NodeId(2)), None);
+        assert_eq!(fixture.service.session_of(NodeId(2)), None);
     });
 }

@@ -95,13 +95,13 @@ fn service_address() -> SocketAddr {
     SocketAddr::from(([10, 0, 0, 1], 2181))
 }
 
-struct World {
+struct Fixture {
     service: CoordinationService,
     server: NodeHandle,
     agents: Vec<Agent>,
 }
 
-impl World {
+impl Fixture {
     /// Starts the service and the agents of a cluster.
     async fn new(node_count: u64, shards: u16, replication_factor: usize) -> Self {
         let coordination = SimCoordination::client(service_address(), LeaseProof::NextWrite);
@@ -275,9 +275,9 @@ impl Agent {
 fn six_nodes_are_placed_once_though_messages_are_lost() {
     for_each_seed(|| async {
         NetSim::current().update_config(|config| config.packet_loss_rate = 0.05);
-        let mut world = World::new(6, 2, 3).await;
+        let mut fixture = Fixture::new(6, 2, 3).await;
         let mut records = BTreeSet::new();
-        for agent in &mut world.agents {
+        for agent in &mut fixture.agents {
             let observed = agent.shard().await;
             assert_eq!((observed.revision, observed.record.epoch), (0, Epoch(1)));
             assert!(observed.record.voters.contains(&NodeId(agent.id)));
@@ -285,7 +285,7 @@ fn six_nodes_are_placed_once_though_messages_are_lost() {
             records.insert((observed.record.shard, writer));
         }
         assert_eq!(records.len(), 2, "all members of a shard read the same");
-        for agent in &world.agents {
+        for agent in &fixture.agents {
             let mut map = agent.handle.cluster();
             map.wait_for(|map| map.nodes.len() == 6 && map.shards.len() == 2).await.unwrap();
         }
@@ -297,15 +297,15 @@ fn six_nodes_are_placed_once_though_messages_are_lost() {
 #[test]
 fn a_registration_that_timed_out_is_repeated_at_once() {
     for_each_seed(|| async {
-        let mut world = World::new(1, 1, 1).await;
-        let mut state = world.agents[0].handle.state();
+        let mut fixture = Fixture::new(1, 1, 1).await;
+        let mut state = fixture.agents[0].handle.state();
         let registers = state.wait_for(|state| *state == AgentState::Registering);
         registers.await.unwrap();
         let began = Instant::now();
-        world.cut_off(0);
+        fixture.cut_off(0);
         tokio::time::sleep(TIMEOUT / 8).await;
-        world.heal(0);
-        world.agents[0].session().await.unwrap();
+        fixture.heal(0);
+        fixture.agents[0].session().await.unwrap();
         let (time, call_timeout) = (began.elapsed(), TIMEOUT / 4);
         assert!((call_timeout..2 * call_timeout).contains(&time), "{time:?}");
     });
@@ -314,15 +314,15 @@ fn a_registration_that_timed_out_is_repeated_at_once() {
 #[test]
 fn an_idle_cluster_says_little() {
     for_each_seed(|| async {
-        let mut world = World::new(6, 2, 3).await;
-        for agent in &mut world.agents {
+        let mut fixture = Fixture::new(6, 2, 3).await;
+        for agent in &mut fixture.agents {
             agent.shard().await;
         }
         tokio::time::sleep(TIMEOUT).await;
-        let before = world.service.message_count();
+        let before = fixture.service.message_count();
         let seconds = 60;
         tokio::time::sleep(Duration::from_secs(seconds)).await;
-        let requests = world.service.message_count() - before;
+        let requests = fixture.service.message_count() - before;
         let rate = requests as f64 / (6 * seconds) as f64;
         assert!(rate > 1.0 && rate < 4.0, "{rate} requests a node and second");
     });
@@ -331,29 +331,29 @@ fn an_idle_cluster_says_little() {
 #[test]
 fn a_lease_ends_before_anyone_sees_its_session_gone() {
     for_each_seed(|| async {
-        let mut world = World::new(3, 1, 3).await;
+        let mut fixture = Fixture::new(3, 1, 3).await;
         let mut first = None;
-        for agent in &mut world.agents {
+        for agent in &mut fixture.agents {
             first = Some(agent.shard().await);
         }
         let first = first.unwrap();
         tokio::time::sleep(TIMEOUT * 2 + TIMEOUT / 7).await;
         let cut_at = Instant::now();
-        world.cut_off(0);
-        let mut seen = world.agents[1].shard().await;
+        fixture.cut_off(0);
+        let mut seen = fixture.agents[1].shard().await;
         while seen.writer_session.is_some() {
-            seen = world.agents[1].shard().await;
+            seen = fixture.agents[1].shard().await;
         }
         let gone_at = Instant::now();
         assert_eq!(seen.record, first.record, "the record is unchanged");
         assert!(gone_at < cut_at + TIMEOUT * 3 / 2);
 
-        let writer = &mut world.agents[0];
+        let writer = &mut fixture.agents[0];
         let leases = writer.heard().into_iter().filter_map(|event| match event {
             AgentEvent::Lease { until, .. } => Some(writer.clock.moment(until)),
             event => {
                 let is_told = matches!(event, AgentEvent::Session(None));
-                assert!(!is_told, "no message can have told it");
+                assert!(!is_told, "no message can have events it");
                 None
             }
         });
@@ -361,11 +361,11 @@ fn a_lease_ends_before_anyone_sees_its_session_gone() {
         assert!(lease_end > cut_at, "vacuous: the lease had ended before the cut");
         assert!(lease_end < gone_at, "the lease outlived the session");
 
-        world.heal(0);
-        assert_eq!(world.agents[0].session().await, None);
-        let next = world.agents[0].session().await;
+        fixture.heal(0);
+        assert_eq!(fixture.agents[0].session().await, None);
+        let next = fixture.agents[0].session().await;
         assert!(next > first.writer_session);
-        let seen = world.agents[0].shard().await;
+        let seen = fixture.agents[0].shard().await;
         assert_eq!(seen.record, first.record);
         assert_eq!(seen.writer_session, next, "another session of the same node (R11)");
     });
@@ -388,12 +388,12 @@ impl Coordination for Hasty {
 /// Disconnects a node as soon as its lease is renewed. Returns the end of the lease and that of the
 /// session.
 async fn cut_off_when_renewed(coordination: Arc<dyn Coordination>) -> [Instant; 2] {
-    let mut world = World::over(coordination, 3, 1, 3).await;
-    for agent in &mut world.agents {
+    let mut fixture = Fixture::over(coordination, 3, 1, 3).await;
+    for agent in &mut fixture.agents {
         agent.shard().await;
     }
     tokio::time::sleep(TIMEOUT * 2).await;
-    let cut_off = &mut world.agents[0];
+    let cut_off = &mut fixture.agents[0];
     cut_off.heard();
     let until = cut_off.next(|event| match event {
         AgentEvent::Lease { until, .. } => Some(until),
@@ -401,9 +401,9 @@ async fn cut_off_when_renewed(coordination: Arc<dyn Coordination>) -> [Instant; 
     });
     let until = until.await;
     let lease_end = cut_off.clock.moment(until);
-    world.cut_off(0);
+    fixture.cut_off(0);
     assert!(lease_end > Instant::now(), "vacuous: there was no lease");
-    while world.service.session_of(NodeId(1)).is_some() {
+    while fixture.service.session_of(NodeId(1)).is_some() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     [lease_end, Instant::now()]
@@ -426,16 +426,16 @@ fn a_lease_from_the_last_write_would_outlive_its_session() {
 #[test]
 fn a_lock_has_one_holder_and_passes_on_when_that_is_cut_off() {
     for_each_seed(|| async {
-        let mut world = World::new(3, 1, 3).await;
-        for agent in &mut world.agents {
+        let mut fixture = Fixture::new(3, 1, 3).await;
+        for agent in &mut fixture.agents {
             agent.shard().await;
         }
-        for agent in &world.agents {
+        for agent in &fixture.agents {
             agent.handle.command(Command::Lock);
         }
         tokio::time::sleep(TIMEOUT * 3 / 2).await;
         let mut holders = Vec::new();
-        for (index, agent) in world.agents.iter_mut().enumerate() {
+        for (index, agent) in fixture.agents.iter_mut().enumerate() {
             let heard = agent.heard();
             let mut answers = heard.iter().filter(|event| matches!(event, AgentEvent::Lock(_)));
             match answers.next() {
@@ -452,19 +452,19 @@ fn a_lock_has_one_holder_and_passes_on_when_that_is_cut_off() {
         let holder = holders[0];
         let other = (holder + 1) % 3;
         let cut_at = Instant::now();
-        world.cut_off(holder);
-        world.agents[other].lock().await;
+        fixture.cut_off(holder);
+        fixture.agents[other].lock().await;
         assert!(cut_at.elapsed() > TIMEOUT / 2, "a holder that may live keeps it");
-        world.heal(holder);
+        fixture.heal(holder);
         assert_eq!(
-            world.agents[holder].session().await,
+            fixture.agents[holder].session().await,
             None,
             "with the session, the lock is lost"
         );
 
-        world.agents[other].handle.command(Command::Unlock);
+        fixture.agents[other].handle.command(Command::Unlock);
         let given_back_at = Instant::now();
-        world.agents[holder].lock().await;
+        fixture.agents[holder].lock().await;
         assert!(given_back_at.elapsed() < TIMEOUT * 2);
     });
 }
@@ -474,28 +474,28 @@ fn a_lock_has_one_holder_and_passes_on_when_that_is_cut_off() {
 #[test]
 fn every_command_is_answered_though_the_service_is_not() {
     for_each_seed(|| async {
-        let mut world = World::new(1, 1, 1).await;
-        let observed = world.agents[0].shard().await;
-        world.cut_off(0);
+        let mut fixture = Fixture::new(1, 1, 1).await;
+        let observed = fixture.agents[0].shard().await;
+        fixture.cut_off(0);
         let mut record = observed.record.clone();
         record.epoch = record.epoch.next();
         let set =
             Command::Set { revision: observed.revision, record: Box::new(record), ends: None };
         for _ in 0..3 {
-            world.agents[0].handle.command(set.clone());
-            world.agents[0].handle.command(Command::Lock);
+            fixture.agents[0].handle.command(set.clone());
+            fixture.agents[0].handle.command(Command::Lock);
         }
         let asked_at = Instant::now();
         for _ in 0..3 {
-            let answer = world.agents[0].next(|event| match event {
+            let answer = fixture.agents[0].next(|event| match event {
                 AgentEvent::Set(result) => Some(result),
                 _ => None,
             });
             assert_eq!(answer.await, kv_core::SetResult::Unknown);
         }
         assert!(asked_at.elapsed() <= TIMEOUT * 5 / 4);
-        world.heal(0);
-        let answer = world.agents[0].next(|event| match event {
+        fixture.heal(0);
+        let answer = fixture.agents[0].next(|event| match event {
             AgentEvent::Lock(_) => Some(()),
             _ => None,
         });
@@ -509,26 +509,26 @@ fn every_command_is_answered_though_the_service_is_not() {
 #[test]
 fn after_any_faults_the_cluster_finds_itself_again() {
     for_each_seed(|| async {
-        let mut world = World::new(6, 2, 3).await;
-        for agent in &mut world.agents {
+        let mut fixture = Fixture::new(6, 2, 3).await;
+        for agent in &mut fixture.agents {
             agent.shard().await;
         }
         let started_at = Instant::now();
         for _ in 0..60 {
-            world.break_something();
+            fixture.break_something();
             tokio::time::sleep(TIMEOUT.mul_f64(madsim::rand::random::<f64>() / 2.0)).await;
         }
         for index in 0..6 {
-            world.heal(index);
-            world.agents[index].handle.command(Command::Unlock);
+            fixture.heal(index);
+            fixture.agents[index].handle.command(Command::Unlock);
         }
-        for agent in &world.agents {
+        for agent in &fixture.agents {
             let mut state = agent.handle.state();
             let registered = state.wait_for(|state| matches!(state, AgentState::Registered(_)));
             registered.await.unwrap();
         }
         tokio::time::sleep(TIMEOUT * 3).await;
-        for agent in &mut world.agents {
+        for agent in &mut fixture.agents {
             let mut map = agent.handle.cluster();
             map.wait_for(|map| map.nodes.len() == 6).await.unwrap();
             agent.heard();
@@ -537,34 +537,35 @@ fn after_any_faults_the_cluster_finds_itself_again() {
             assert!(asked_at.elapsed() < TIMEOUT, "the queue is empty");
             agent.handle.command(Command::Unlock);
         }
-        let rate = world.service.message_count() as f64 / started_at.elapsed().as_secs_f64() / 6.0;
+        let rate =
+            fixture.service.message_count() as f64 / started_at.elapsed().as_secs_f64() / 6.0;
         assert!(rate < 10.0, "{rate} requests a node and second");
     });
 }
 
 #[test]
 fn the_same_seed_tells_the_same_story() {
-    let story = || async {
+    let run = || async {
         NetSim::current().update_config(|config| config.packet_loss_rate = 0.1);
-        let mut world = World::new(6, 2, 3).await;
-        let mut told = Vec::new();
+        let mut fixture = Fixture::new(6, 2, 3).await;
+        let mut events = Vec::new();
         for round in 0..12 {
             tokio::time::sleep(TIMEOUT / 3).await;
             match round {
-                4 => world.cut_off(0),
-                8 => world.heal(0),
-                _ => world.agents[round % 6].handle.command(Command::Lock),
+                4 => fixture.cut_off(0),
+                8 => fixture.heal(0),
+                _ => fixture.agents[round % 6].handle.command(Command::Lock),
             }
-            for agent in &mut world.agents {
+            for agent in &mut fixture.agents {
                 let heard = agent.heard();
-                told.push(format!("{} {heard:?}", agent.id));
+                events.push(format!("{} {heard:?}", agent.id));
             }
         }
-        told.push(world.service.message_count().to_string());
-        told
+        events.push(fixture.service.message_count().to_string());
+        events
     };
     for seed in SEEDS {
-        assert_eq!(simulate(seed, story), simulate(seed, story), "seed {seed}");
+        assert_eq!(simulate(seed, run), simulate(seed, run), "seed {seed}");
     }
-    assert_ne!(simulate(1, story), simulate(2, story), "vacuous: the seed changes nothing");
+    assert_ne!(simulate(1, run), simulate(2, run), "vacuous: the seed changes nothing");
 }

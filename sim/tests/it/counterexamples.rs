@@ -26,7 +26,7 @@ fn violates(report: &SeedReport, guarantee: Guarantee) -> bool {
     report
         .verdicts
         .iter()
-        .any(|(judged, verdict)| *judged == Check::from(guarantee) && verdict.is_violated())
+        .any(|(check, verdict)| *check == Check::from(guarantee) && verdict.is_violated())
 }
 
 fn file(name: &str) -> PathBuf {

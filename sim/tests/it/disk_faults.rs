@@ -34,8 +34,8 @@ fn with_disk(cluster: &str, disk: &str) -> Arc<Scenario> {
 }
 
 /// Records of the nemesis for one phase of a fault: time and event.
-fn noted(played: &RunResult, phase: &str) -> Vec<(u64, String)> {
-    let events = played.events.iter().filter_map(|event| match &event.kind {
+fn noted(result: &RunResult, phase: &str) -> Vec<(u64, String)> {
+    let events = result.events.iter().filter_map(|event| match &event.kind {
         NodeEventKind::Other { kind, fields } if kind == "fault" && fields["phase"] == phase => {
             let what = fields["what"].as_str()?.to_owned();
             Some((fields.get("target")?.as_u64()?, what))
@@ -56,22 +56,22 @@ fn each_fault_hits_each_disk_that_it_names_and_nothing_breaks() {
         {
             let scenario = with_disk(cluster, &format!("node = {nodes}, {disk}"));
             for seed in 1..=3 {
-                let (report, played) = run(&scenario, seed);
+                let (report, result) = run(&scenario, seed);
                 assert_eq!(report.failures, [], "{disk} {seed}");
                 for (guarantee, verdict) in &report.verdicts {
                     assert!(verdict.holds(), "{disk} {seed}: {guarantee} {verdict}");
                 }
-                let hits = noted(&played, "hit");
+                let hits = noted(&result, "hit");
                 assert_eq!(hits.len(), count, "{disk} {seed}: {hits:?}");
                 // Regression test: a field of these records had the name of one that every event
                 // has.
-                let lines = played.events.iter().map(|event| json!(event).to_string() + "\n");
+                let lines = result.events.iter().map(|event| json!(event).to_string() + "\n");
                 let file: String = lines.collect();
                 let read = checker::node_events::parse(file.as_bytes(), "events.jsonl");
-                assert_eq!(read.unwrap().len(), played.events.len());
+                assert_eq!(read.unwrap().len(), result.events.len());
                 assert!(hits.iter().all(|(_, what)| what.contains(expected)), "{hits:?}");
                 // The affected nodes, and no others, start a second incarnation.
-                let starts = played.events.iter().filter(|event| {
+                let starts = result.events.iter().filter(|event| {
                     let is_start = matches!(event.kind.node_event(), Some(Transition::Started));
                     is_start && event.incarnation == 2
                 });
@@ -88,9 +88,9 @@ fn a_node_does_not_start_on_a_log_that_was_damaged_in_an_old_file() {
     let disk = "node = \"replica(0, 0)\", fault = \"bit-flip\", where = \"sealed\"";
     let scenario = with_disk("segment_bytes = \"1KiB\"", disk);
     for seed in 1..=5 {
-        let (report, played) = run(&scenario, seed);
+        let (report, result) = run(&scenario, seed);
         assert_eq!(report.failures, [], "{seed}");
-        let (hits, refusals) = (noted(&played, "hit"), noted(&played, "refusal"));
+        let (hits, refusals) = (noted(&result, "hit"), noted(&result, "refusal"));
         let ([(hit, flip)], [(refused, why)]) = (&hits[..], &refusals[..]) else {
             panic!("{hits:?} {refusals:?}");
         };
@@ -112,10 +112,10 @@ fn a_fault_that_finds_nothing_to_break_fails_the_run() {
         "fault = \"bit-flip\", where = \"sealed\"",
     ] {
         let scenario = with_disk(sizes, &format!("node = \"writer(0)\", {fault}"));
-        let (report, played) = run(&scenario, 1);
+        let (report, result) = run(&scenario, 1);
         let never = |failure: &Failure| matches!(failure, Failure::NeverFired { fault: 1, .. });
         assert!(report.failures.iter().any(never), "{fault}: {:?}", report.failures);
-        assert_eq!(noted(&played, "hit"), []);
+        assert_eq!(noted(&result, "hit"), []);
     }
 }
 
@@ -129,8 +129,8 @@ fn disks_that_lie_stop_the_fenced_shard_and_lose_writes_of_the_unfenced_one() {
     for fencing in ["epoch", "none"] {
         let scenario = Arc::new(scenario.under(fencing));
         for seed in 1..=5 {
-            let (report, played) = run(&scenario, seed);
-            assert_eq!(noted(&played, "hit").len(), 3, "seed {seed}");
+            let (report, result) = run(&scenario, seed);
+            assert_eq!(noted(&result, "hit").len(), 3, "seed {seed}");
             let is_violated = |wanted: Guarantee| {
                 let verdict =
                     report.verdicts.iter().find(|(guarantee, _)| *guarantee == Check::from(wanted));

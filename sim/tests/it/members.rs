@@ -30,12 +30,12 @@ fn every_guarantee_holds(name: &str, changes: usize) {
     let scenario = Arc::new(store().find(name).unwrap());
     let mut change_count = 0;
     for seed in 1..=SEEDS {
-        let (report, played) = run_seed(&SimBackend, &scenario, seed as u64);
+        let (report, result) = run_seed(&SimBackend, &scenario, seed as u64);
         assert_eq!(report.failures, [], "seed {seed}");
         for (guarantee, verdict) in &report.verdicts {
             assert!(verdict.holds(), "seed {seed}: {guarantee} {verdict}");
         }
-        let voters = played.events.iter().filter_map(|event| match &event.kind {
+        let voters = result.events.iter().filter_map(|event| match &event.kind {
             NodeEventKind::Node(ShardEvent { event: Transition::ShardRecord(record), .. }) => {
                 Some(&record.voters)
             }

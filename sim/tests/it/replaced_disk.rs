@@ -69,14 +69,14 @@ async fn replace_disk(operations: u64) -> bool {
         let key = key.clone();
         async move { (client.get(key, Level::Lease).await, client) }
     };
-    let lives = "the client does not panic";
-    client = cluster.spawn_client(0, set(client, "iron")).await.expect(lives);
+    let no_panic = "the client does not panic";
+    client = cluster.spawn_client(0, set(client, "iron")).await.expect(no_panic);
     let (_, writer) = recorder.writer(ShardId(0)).expect("the shard has a writer");
     let replicas: Vec<NodeId> =
         cluster.nodes().into_iter().filter(|node| *node != writer).collect();
     let (replaced, behind) = (replicas[0], replicas[1]);
     cluster.kill(behind);
-    client = cluster.spawn_client(0, set(client, "gold")).await.expect(lives);
+    client = cluster.spawn_client(0, set(client, "gold")).await.expect(no_panic);
 
     cluster.power_loss(replaced);
     let disk = cluster.disk(replaced).expect("it has a disk").clone();
@@ -90,16 +90,16 @@ async fn replace_disk(operations: u64) -> bool {
     cluster.kill(writer);
     cluster.restart(replaced);
     cluster.restart(behind);
-    let (answer, again) = cluster.spawn_client(0, read(client)).await.expect(lives);
-    let waits = answer.ok().is_none_or(|read| {
+    let (reply, again) = cluster.spawn_client(0, read(client)).await.expect(no_panic);
+    let waits = reply.ok().is_none_or(|read| {
         // The writer had repaired the replica before it was stopped.
         assert_eq!(read.value, Some(gold.clone()));
         false
     });
     cluster.restart(writer);
     tokio::time::sleep(Duration::from_secs(10)).await;
-    let (answer, _) = cluster.spawn_client(0, read(again)).await.expect(lives);
-    let value = answer.ok().expect("the shard has a writer again").value;
+    let (reply, _) = cluster.spawn_client(0, read(again)).await.expect(no_panic);
+    let value = reply.ok().expect("the shard has a writer again").value;
     assert_eq!(value, Some(gold));
     is_off && waits
 }

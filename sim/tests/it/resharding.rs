@@ -30,12 +30,12 @@ fn every_guarantee_holds(name: &str, moves: usize) {
     let scenario = Arc::new(store().find(name).unwrap());
     let mut move_count = 0;
     for seed in 1..=SEEDS {
-        let (report, played) = run_seed(&SimBackend, &scenario, seed);
+        let (report, result) = run_seed(&SimBackend, &scenario, seed);
         assert_eq!(report.failures, [], "seed {seed}");
         for (guarantee, verdict) in &report.verdicts {
             assert!(verdict.holds(), "seed {seed}: {guarantee} {verdict}");
         }
-        let adopted = played.events.iter().filter(|event| {
+        let adopted = result.events.iter().filter(|event| {
             matches!(
                 &event.kind,
                 NodeEventKind::Node(ShardEvent {

@@ -240,11 +240,11 @@ fn a_soak_keeps_what_it_finds_and_goes_on_only_in_its_own_dir() {
     };
     let soaked = soak(file.to_str().unwrap());
     assert_eq!(soaked.status.code(), Some(1), "{}", text(&soaked.stderr));
-    let told = text(&soaked.stdout);
-    assert!(told.starts_with(&format!("soak: seeds from {seed}, slice 0/1")), "{told}");
-    assert!(told.contains("\n1 runs in 00:0"), "{told}");
-    assert!(told.contains(&format!(" 1 found, seeds {seed} to {seed}\n")), "{told}");
-    assert!(told.contains(&format!("\nkept in {}/found\n", dir.display())));
+    let stdout = text(&soaked.stdout);
+    assert!(stdout.starts_with(&format!("soak: seeds from {seed}, slice 0/1")), "{stdout}");
+    assert!(stdout.contains("\n1 runs in 00:0"), "{stdout}");
+    assert!(stdout.contains(&format!(" 1 found, seeds {seed} to {seed}\n")), "{stdout}");
+    assert!(stdout.contains(&format!("\nkept in {}/found\n", dir.display())));
     let first = fs::read_dir(dir.join("found")).unwrap().next().unwrap();
     let first = first.unwrap().path();
     for file in ["scenario.toml", "shrunk.toml"] {
@@ -266,9 +266,9 @@ fn a_soak_that_is_told_to_stop_sums_up() {
     use std::io::{BufRead, BufReader, Read};
     use std::process::Stdio;
 
-    let plain = &["pause-past-lease", "--fencing", "none", "--keep", "violated"];
+    let unfenced = &["pause-past-lease", "--fencing", "none", "--keep", "violated"];
     for (signal, flags, code, found) in
-        [("-INT", &["calm"][..], 0, " 0 found"), ("-TERM", plain, 1, "kept in ")]
+        [("-INT", &["calm"][..], 0, " 0 found"), ("-TERM", unfenced, 1, "kept in ")]
     {
         let out = tempfile::tempdir().unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));

@@ -17,7 +17,7 @@ fn writers_by_delay(name: &str) -> Vec<usize> {
         let mut scenario = store().find(name).unwrap();
         let Fault::SlowDisk { delay, .. } = &mut scenario.faults[0].fault else { panic!() };
         *delay = Duration::from_millis(step * 100);
-        let (report, played) = run_seed(&SimBackend, &Arc::new(scenario), step);
+        let (report, result) = run_seed(&SimBackend, &Arc::new(scenario), step);
         assert_eq!(report.failures, [], "{step}00 ms");
         for (guarantee, verdict) in &report.verdicts {
             assert!(verdict.holds(), "{step}00 ms: {guarantee} {verdict}");
@@ -28,7 +28,7 @@ fn writers_by_delay(name: &str) -> Vec<usize> {
                 NodeEventKind::Node(ShardEvent { event: Transition::Promoted { .. }, .. })
             )
         };
-        played.events.iter().filter(|event| is_promotion(&event.kind)).count()
+        result.events.iter().filter(|event| is_promotion(&event.kind)).count()
     };
     (5..=50).map(run).collect()
 }

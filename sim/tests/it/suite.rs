@@ -196,12 +196,12 @@ fn every_kind_of_fault_fires_and_nothing_breaks_under_epoch() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/files/every-kind.toml");
     let scenario = Arc::new(store().load(&path).unwrap());
     for seed in 1..=5 {
-        let (report, played) = run_seed(&SimBackend, &scenario, seed);
+        let (report, result) = run_seed(&SimBackend, &scenario, seed);
         assert_eq!(report.failures, [], "seed {seed}");
         for (guarantee, verdict) in &report.verdicts {
             assert!(verdict.holds(), "seed {seed}: {guarantee} {verdict}");
         }
-        let events = played.events.iter().map(|event| event.kind.to_string());
+        let events = result.events.iter().map(|event| event.kind.to_string());
         let fired: Vec<String> = events.filter(|event| event.starts_with("fault")).collect();
         let actions = scenario.description().actions.names();
         for kind in FaultKind::COMMON.map(FaultKind::name).into_iter().chain(actions) {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 
-use super::score::{Story, drawn};
+use super::score::{Counterexample, drawn};
 use crate::programs::Programs;
 
 /// An answer: the broken rule, and the first wrong step.
@@ -25,10 +25,10 @@ pub(super) fn run(
     let bug = drawn(&crate::bugs::of_model(root)?, student, 1)
         .pop()
         .context("there is no planted bug")?;
-    let story = Story::of(programs, &bug)?;
+    let counterexample = Counterexample::of(programs, &bug)?;
     if reveals {
         let title = &crate::bugs::all(root)?[&bug].title;
-        let Story { rule, first_wrong_step, .. } = &story;
+        let Counterexample { rule, first_wrong_step, .. } = &counterexample;
         return Ok(format!("{student}: rule {rule}, step {first_wrong_step}. {title} (`{bug}`)\n"));
     }
     let Some(Answer { rule, step }) = answer else {
@@ -37,13 +37,13 @@ pub(super) fn run(
              1. Which rule of docs/protocol.md does the store violate?\n\
              2. Which is the first step that differs from a correct store?\n\n\
              Answer: cargo lab exam --student {student} --rule R1 --step 1\n",
-            story.text
+            counterexample.text
         ));
     };
     let verdict = |is_right| if is_right { "right" } else { "wrong" };
     Ok(format!(
         "rule {rule}: {}\nstep {step}: {}\n",
-        verdict(story.is_rule(rule)),
-        verdict(story.first_wrong_step == *step)
+        verdict(counterexample.is_rule(rule)),
+        verdict(counterexample.first_wrong_step == *step)
     ))
 }

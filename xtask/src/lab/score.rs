@@ -14,7 +14,7 @@ use super::definition::{Check, Lab, Part};
 use crate::files::entries;
 use crate::programs::{CHECKER_EXAMPLE, Programs, TEST_TIMEOUT};
 use crate::sandbox::Ended;
-pub(super) use stories::{Story, drawn};
+pub(super) use stories::{Counterexample, drawn};
 
 /// A solution that is checked.
 pub(super) struct Solution<'a> {

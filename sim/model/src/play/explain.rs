@@ -37,7 +37,7 @@ pub(super) fn facts(bounds: &Bounds, step: &Step) -> Vec<Fact> {
         step,
         bounds,
         before: step.before.member(node),
-        after: step.at_first.member(node),
+        after: step.after_action.member(node),
         facts: Vec::new(),
     };
     changes.replies();
@@ -79,7 +79,7 @@ impl Changes<'_> {
 
     /// Outcomes that clients receive.
     fn replies(&mut self) {
-        let (before, after) = (&self.step.before.ghost, &self.step.at_first.ghost);
+        let (before, after) = (&self.step.before.ghost, &self.step.after_action.ghost);
         let quorum = self.bounds.quorum;
         for placed in &after.acknowledged {
             if !before.acknowledged.contains(placed) {
@@ -106,7 +106,7 @@ impl Changes<'_> {
         let (role, serving, sealing) = of(&self.before.replica);
         let (new_role, new_serving, new_sealing) = of(&self.after.replica);
         let has_restarted = self.before.incarnation != self.after.incarnation;
-        let record = &self.step.at_first.service.record;
+        let record = &self.step.after_action.service.record;
         match new_role {
             Some(epoch) if has_restarted => {
                 let text = format!("{node} restarts and continues as the writer of {epoch}");

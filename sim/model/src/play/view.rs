@@ -50,8 +50,7 @@ pub(super) fn challenges() -> Value {
 /// diagram.
 fn history(play: &Play) -> Vec<Value> {
     let mut number = 0;
-    let played = play.played.iter();
-    let entries = played.map(|played| match played {
+    let entries = play.results.iter().map(|result| match result {
         MoveResult::Step(step) => {
             number += 1;
             let is_broken = !step.broken.is_empty();

@@ -1,5 +1,5 @@
-//! The story of a planted bug: the shortest run that shows it, and the first step that a correct
-//! store takes differently.
+//! The counterexample of a planted bug: the shortest trace that exposes it, and the first step that
+//! differs from a correct store.
 //!
 //! `cargo lab exam` runs this test with the bug in the environment variable `BUG`, and reads the
 //! line of JSON that it prints.
@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::catalogue::{self, Bug, with};
 
-/// Bug whose story is told unless another one is chosen.
+/// The bug to use if `BUG` is not set.
 const DEFAULT: &str = "fewer-than-election-quorum";
 
 /// The first step that has another result without the bug, from 1.
@@ -36,6 +36,7 @@ fn planted_bug_has_a_first_wrong_step() {
     if name == DEFAULT {
         assert_eq!((step, trace.steps.len()), (3, 3));
     }
-    let story = json!({ "rule": bug.rule, "first_wrong_step": step, "text": trace.text() });
-    println!("\n{story}");
+    let counterexample =
+        json!({ "rule": bug.rule, "first_wrong_step": step, "text": trace.text() });
+    println!("\n{counterexample}");
 }

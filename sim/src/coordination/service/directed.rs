@@ -24,7 +24,7 @@ pub(super) struct ManualControl {
     /// Held calls, in the order in which they are released at the end.
     held: BTreeMap<Hold, Vec<HeldCall>>,
     /// Whether the first read of new sessions is held.
-    opens_blind: bool,
+    holds_first_reads: bool,
     /// Sessions that have read no shard record yet.
     blind: BTreeSet<SessionId>,
     /// Whether a lock passes to the next session only when a directed step allows it.
@@ -57,7 +57,7 @@ struct HeldCall {
 
 impl ManualControl {
     pub(super) fn opened(&mut self, session: SessionId) {
-        if self.opens_blind {
+        if self.holds_first_reads {
             self.blind.insert(session);
         }
     }
@@ -83,7 +83,7 @@ impl CoordinationService {
 
     /// Ends the directed run: delivers everything that was held back, and applies the writes that
     /// wait.
-    pub fn direct_no_longer(&self) {
+    pub fn end_directed(&self) {
         let mut state = self.state();
         let Some(control) = state.control.take() else {
             return;
@@ -92,7 +92,7 @@ impl CoordinationService {
             state.finish(held);
         }
         drop(state);
-        self.shared.meddled.notify_one();
+        self.shared.changed_by_test.notify_one();
     }
 
     /// Allows or holds back the notifications of a session from now on.
@@ -109,14 +109,14 @@ impl CoordinationService {
         state.release(Hold::Ended, session);
         state.release_reads(session);
         drop(state);
-        self.shared.meddled.notify_one();
+        self.shared.changed_by_test.notify_one();
     }
 
     /// Sets whether sessions opened from now on wait for the shard record until they are notified
     /// or request a change.
-    pub fn open_blind(&self, blind: bool) {
+    pub fn hold_first_reads(&self, blind: bool) {
         if let Some(control) = &mut self.state().control {
-            control.opens_blind = blind;
+            control.holds_first_reads = blind;
         }
     }
 
@@ -137,18 +137,18 @@ impl CoordinationService {
         control.queued.remove(&session);
         state.release(Hold::LockTurn, session);
         drop(state);
-        self.shared.meddled.notify_one();
+        self.shared.changed_by_test.notify_one();
     }
 
     /// Applies the held record writes of a session. Returns whether there were any.
-    pub fn let_sets(&self, session: SessionId) -> bool {
+    pub fn release_sets(&self, session: SessionId) -> bool {
         let mut state = self.state();
         if state.control.is_none() {
             return false;
         }
         let any = state.release(Hold::Rollback, session);
         drop(state);
-        self.shared.meddled.notify_one();
+        self.shared.changed_by_test.notify_one();
         any
     }
 

@@ -82,7 +82,7 @@ fn replaced_disk_holds_exactly_the_copy_and_has_no_more_space_than_before() {
     disk.set_free_space(0);
     disk.kill();
     disk.replace(&copy);
-    assert!(dir.open("a").is_err(), "the life before is over");
+    assert!(dir.open("a").is_err(), "the incarnation before is over");
     disk.strict_power_loss();
     let dir = disk.mount();
     assert_ne!(dir.instance(), instance);
@@ -262,7 +262,7 @@ fn the_power_goes_after_the_operation_that_it_was_told() {
         durable_file(&disk.mount(), "y", b"y");
         disk.power_off_after(dones.len() as u64 + 1, counted);
         assert_eq!(work(&disk), 6);
-        disk.power_stays();
+        disk.cancel_power_loss();
         disk.mount().open("z").unwrap();
         assert_eq!(disk.counters().power_cuts, 0);
     }
@@ -429,7 +429,7 @@ fn a_full_disk_cuts_a_growing_write_short() {
     assert_eq!(content(file.as_ref()), b"123xyz");
     file.write_at(0, b"abc").expect("there is space already");
     assert_eq!(disk.counters().writes_refused, 1);
-    disk.free_space();
+    disk.clear_space_limit();
     file.write_at(6, b"uvw").unwrap();
     assert_eq!(content(file.as_ref()), b"abcxyzuvw");
     assert_eq!(disk.used_bytes(), 9);
@@ -444,7 +444,7 @@ fn a_lying_disk_says_that_it_synced() {
         disk.ignore_syncs(true);
         file.write_at(0, b"x").unwrap();
         finish(file.sync()).unwrap();
-        assert_eq!(disk.counters().syncs_lied, 1);
+        assert_eq!(disk.counters().syncs_ignored, 1);
         disk.power_loss();
         let dir = disk.mount();
         let is_lost = content(dir.open("a").unwrap().as_ref()) != b"x";

@@ -40,7 +40,7 @@ fn engines_keep_the_contract_on_the_simulated_disk() {
 }
 
 /// One engine on one disk, with its expected content.
-struct World {
+struct Fixture {
     kind: EngineKind,
     disk: SimDisk,
     rng: StdRng,
@@ -50,7 +50,7 @@ struct World {
     other: Option<Map>,
 }
 
-impl World {
+impl Fixture {
     fn new(kind: EngineKind, seed: u64) -> Self {
         Self {
             kind,
@@ -149,26 +149,27 @@ impl World {
 }
 
 /// Runs incarnations that each end with a power loss at a random step.
-fn survive_power_losses(kind: EngineKind, seed: u64, lives: usize) -> (World, u64) {
-    let mut world = World::new(kind, seed);
+fn survive_power_losses(kind: EngineKind, seed: u64, incarnations: usize) -> (Fixture, u64) {
+    let mut fixture = Fixture::new(kind, seed);
     let mut took_effect = 0;
-    for life in 0..lives {
-        let steps_max = *[20, 100, 1000].get(life % 3).unwrap();
-        let steps = world.rng.random_range(1..=steps_max);
-        let dir = world.doomed(steps);
-        if let Ok(engine) = world.open(&dir) {
-            took_effect +=
-                u64::from(world.settle(engine.as_ref(), &format!("seed {seed}, life {life}")));
-            world.write(engine.as_ref(), 8);
+    for incarnation in 0..incarnations {
+        let steps_max = *[20, 100, 1000].get(incarnation % 3).unwrap();
+        let steps = fixture.rng.random_range(1..=steps_max);
+        let dir = fixture.doomed(steps);
+        if let Ok(engine) = fixture.open(&dir) {
+            took_effect += u64::from(
+                fixture.settle(engine.as_ref(), &format!("seed {seed}, incarnation {incarnation}")),
+            );
+            fixture.write(engine.as_ref(), 8);
         }
-        if world.disk.counters().power_losses as usize == life {
-            world.disk.power_loss();
+        if fixture.disk.counters().power_losses as usize == incarnation {
+            fixture.disk.power_loss();
         }
     }
-    let engine = world.open(&world.disk.mount()).unwrap();
-    world.settle(engine.as_ref(), &format!("seed {seed}, the last life"));
+    let engine = fixture.open(&fixture.disk.mount()).unwrap();
+    fixture.settle(engine.as_ref(), &format!("seed {seed}, the last incarnation"));
     drop(engine);
-    (world, took_effect)
+    (fixture, took_effect)
 }
 
 #[test]
@@ -176,10 +177,10 @@ fn a_power_loss_at_any_step_leaves_every_batch_whole() {
     for kind in ON_THIS_DISK {
         let (mut took_effect, mut pairs, mut lost) = (0, 0, 0);
         for seed in 0..300 {
-            let (world, count) = survive_power_losses(kind, seed, 12);
+            let (fixture, count) = survive_power_losses(kind, seed, 12);
             took_effect += count;
-            pairs += world.map.len();
-            lost += world.disk.counters().operations_lost;
+            pairs += fixture.map.len();
+            lost += fixture.disk.counters().operations_lost;
         }
         assert!(took_effect > 0, "vacuous: no write under way was there after a crash");
         assert!(pairs > 10_000, "vacuous: {pairs} pairs");
@@ -206,12 +207,12 @@ fn what_is_read_after_a_failed_sync_stays() {
     for kind in ON_THIS_DISK {
         let (mut took_effect, mut failed) = (0, 0);
         for seed in 0..400 {
-            let mut world = World::new(kind, seed);
-            let engine = world.open(&world.disk.mount()).unwrap();
-            assert!(world.write(engine.as_ref(), 3));
+            let mut fixture = Fixture::new(kind, seed);
+            let engine = fixture.open(&fixture.disk.mount()).unwrap();
+            assert!(fixture.write(engine.as_ref(), 3));
             // Any sync of a write may fail, not only the first.
-            let disk = world.disk.clone();
-            let syncs = AtomicU64::new(world.rng.random_range(1..=6));
+            let disk = fixture.disk.clone();
+            let syncs = AtomicU64::new(fixture.rng.random_range(1..=6));
             drop(engine);
             let pages = match seed % 2 {
                 0 => DirtyPages::Dropped,
@@ -225,18 +226,18 @@ fn what_is_read_after_a_failed_sync_stays() {
                 Ok(())
             });
             let dir: Arc<dyn FileSystem> =
-                Arc::new(HookedFileSystem::new(world.disk.mount(), hook));
-            if let Ok(engine) = world.open(&dir) {
-                failed += u64::from(!world.write(engine.as_ref(), 10));
+                Arc::new(HookedFileSystem::new(fixture.disk.mount(), hook));
+            if let Ok(engine) = fixture.open(&dir) {
+                failed += u64::from(!fixture.write(engine.as_ref(), 10));
             }
-            world.disk.kill();
-            let engine = world.open(&world.disk.mount()).unwrap();
+            fixture.disk.kill();
+            let engine = fixture.open(&fixture.disk.mount()).unwrap();
             took_effect +=
-                u64::from(world.settle(engine.as_ref(), &format!("seed {seed}, after the kill")));
-            world.disk.power_loss();
+                u64::from(fixture.settle(engine.as_ref(), &format!("seed {seed}, after the kill")));
+            fixture.disk.power_loss();
             drop(engine);
-            let engine = world.open(&world.disk.mount()).unwrap();
-            world.settle(engine.as_ref(), &format!("seed {seed}, after the power loss"));
+            let engine = fixture.open(&fixture.disk.mount()).unwrap();
+            fixture.settle(engine.as_ref(), &format!("seed {seed}, after the power loss"));
         }
         assert!(failed > 200, "vacuous: {failed} syncs failed");
         assert!(took_effect > 0, "vacuous: no write whose sync failed is there");
@@ -248,21 +249,21 @@ fn a_full_disk_loses_nothing_that_was_acknowledged() {
     for kind in ON_THIS_DISK {
         let mut failed = 0;
         for seed in 0..150 {
-            let mut world = World::new(kind, seed);
-            let engine = world.open(&world.disk.mount()).unwrap();
-            assert!(world.write(engine.as_ref(), 3));
-            world.disk.set_free_space(world.rng.random_range(0..300_000));
-            failed += u64::from(!world.write(engine.as_ref(), 30));
+            let mut fixture = Fixture::new(kind, seed);
+            let engine = fixture.open(&fixture.disk.mount()).unwrap();
+            assert!(fixture.write(engine.as_ref(), 3));
+            fixture.disk.set_free_space(fixture.rng.random_range(0..300_000));
+            failed += u64::from(!fixture.write(engine.as_ref(), 30));
             match seed % 2 {
-                0 => world.disk.kill(),
-                _ => world.disk.power_loss(),
+                0 => fixture.disk.kill(),
+                _ => fixture.disk.power_loss(),
             }
             drop(engine);
-            world.disk.free_space();
-            let engine = world.open(&world.disk.mount()).unwrap();
-            world.settle(engine.as_ref(), &format!("seed {seed}"));
-            assert!(world.write(engine.as_ref(), 3), "there is space again");
-            world.settle(engine.as_ref(), &format!("seed {seed}, with space"));
+            fixture.disk.clear_space_limit();
+            let engine = fixture.open(&fixture.disk.mount()).unwrap();
+            fixture.settle(engine.as_ref(), &format!("seed {seed}"));
+            assert!(fixture.write(engine.as_ref(), 3), "there is space again");
+            fixture.settle(engine.as_ref(), &format!("seed {seed}, with space"));
         }
         assert!(failed > 100, "vacuous: {failed} disks were full");
     }
@@ -273,17 +274,17 @@ fn a_flipped_bit_is_found_or_does_no_harm() {
     for kind in ON_THIS_DISK {
         let (mut found, mut harmless) = (0, 0);
         for seed in 0..600 {
-            let mut world = World::new(kind, seed);
-            let engine = world.open(&world.disk.mount()).unwrap();
-            assert!(world.write(engine.as_ref(), 4));
+            let mut fixture = Fixture::new(kind, seed);
+            let engine = fixture.open(&fixture.disk.mount()).unwrap();
+            assert!(fixture.write(engine.as_ref(), 4));
             drop(engine);
-            let flip = world.disk.flip_bit(NAME).unwrap();
-            let opened = world.open(&world.disk.mount());
+            let flip = fixture.disk.flip_bit(NAME).unwrap();
+            let opened = fixture.open(&fixture.disk.mount());
             let pairs = opened.and_then(|engine| engine.scan(b""..b"\xFF\xFF", usize::MAX));
             match pairs {
                 Ok(pairs) => {
                     let pairs: Map = pairs.into_iter().collect();
-                    assert!(pairs == world.map, "{kind}: seed {seed}: {flip:?}");
+                    assert!(pairs == fixture.map, "{kind}: seed {seed}: {flip:?}");
                     harmless += 1;
                 }
                 Err(error) => {
@@ -302,14 +303,14 @@ fn a_flipped_bit_is_found_or_does_no_harm() {
 fn a_removed_engine_does_not_come_back() {
     for kind in ON_THIS_DISK {
         for seed in 0..50 {
-            let mut world = World::new(kind, seed);
-            let dir = world.disk.mount();
-            let engine = world.open(&dir).unwrap();
-            assert!(world.write(engine.as_ref(), 3));
+            let mut fixture = Fixture::new(kind, seed);
+            let dir = fixture.disk.mount();
+            let engine = fixture.open(&dir).unwrap();
+            assert!(fixture.write(engine.as_ref(), 3));
             drop(engine);
             remove(kind, dir.as_ref(), NAME).unwrap();
-            world.disk.power_loss();
-            let engine = world.open(&world.disk.mount()).unwrap();
+            fixture.disk.power_loss();
+            let engine = fixture.open(&fixture.disk.mount()).unwrap();
             assert_eq!(contents(engine.as_ref()), []);
         }
     }

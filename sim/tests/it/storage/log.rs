@@ -25,7 +25,7 @@ pub(crate) struct Content {
 }
 
 /// Log of one incarnation, polled manually, with all contents that it may recover to.
-pub(crate) struct Life {
+pub(crate) struct Incarnation {
     log: Wal,
     writer: Pin<Box<dyn Future<Output = ()>>>,
     reports: mpsc::UnboundedReceiver<Result<Synced, WalError>>,
@@ -39,7 +39,7 @@ pub(crate) struct Life {
     pub(crate) suspect: Option<(String, u64)>,
 }
 
-impl Life {
+impl Incarnation {
     /// Opens the log with small files.
     pub(crate) fn begin(disk: &SimDisk) -> Result<Self, WalError> {
         Self::begin_with(disk, SMALL_FILES)
@@ -198,31 +198,31 @@ fn what_was_reported_synced_survives_any_crash() {
     for seed in 0..500 {
         let mut rng = StdRng::seed_from_u64(seed);
         let disk = disk(rng.random());
-        let mut life = Life::begin(&disk).unwrap();
+        let mut incarnation = Incarnation::begin(&disk).unwrap();
         for _ in 0..8 {
             if rng.random_bool(0.1) {
                 disk.fail_next_sync(DirtyPages::Dropped);
             }
             for _ in 0..rng.random_range(0..40) {
-                life.step(&mut rng);
+                incarnation.step(&mut rng);
             }
             crash(&disk, &mut rng);
-            syncs += life.commands_synced;
+            syncs += incarnation.commands_synced;
             cuts += usize::from(interrupted_recovery(&disk, &mut rng));
-            let next = match Life::begin(&disk) {
+            let next = match Incarnation::begin(&disk) {
                 Ok(next) => next,
                 // The injected sync failure happened here. The node is started once more.
-                Err(WalError::Io(_)) => Life::begin(&disk).unwrap(),
+                Err(WalError::Io(_)) => Incarnation::begin(&disk).unwrap(),
                 Err(error) => panic!("seed {seed}: {error}"),
             };
             assert!(
-                life.may_become(next.now()),
+                incarnation.may_become(next.now()),
                 "seed {seed}: recovered {:?}, but {:?} was synced",
                 next.now(),
-                life.synced()
+                incarnation.synced()
             );
-            assert!(next.now().promised >= life.synced().promised);
-            life = next;
+            assert!(next.now().promised >= incarnation.synced().promised);
+            incarnation = next;
         }
         losses += disk.counters().operations_lost;
         files += disk.mount().list("wal").unwrap().len();
@@ -264,24 +264,24 @@ fn what_was_recovered_is_durable() {
     for seed in 0..200 {
         let mut rng = StdRng::seed_from_u64(seed);
         let disk = disk(rng.random());
-        let mut life = Life::begin_in_one_file(&disk).unwrap();
-        life.append(&mut rng, 3);
-        life.promise(&mut rng);
-        life.settle();
-        life.append(&mut rng, 3);
+        let mut incarnation = Incarnation::begin_in_one_file(&disk).unwrap();
+        incarnation.append(&mut rng, 3);
+        incarnation.promise(&mut rng);
+        incarnation.settle();
+        incarnation.append(&mut rng, 3);
         if seed % 2 == 0 {
             disk.fail_next_sync(DirtyPages::Dropped);
         }
-        life.poll_writer(); // The batch is written, and its sync is in progress.
+        incarnation.poll_writer(); // The batch is written, and its sync is in progress.
         if seed % 2 == 0 {
-            life.poll_writer();
-            assert!(life.error.is_some(), "the sync failed");
+            incarnation.poll_writer();
+            assert!(incarnation.error.is_some(), "the sync failed");
         }
         disk.kill();
-        let recovered = Life::begin_in_one_file(&disk).unwrap();
-        assert_eq!(recovered.now(), life.now(), "a kill loses nothing");
+        let recovered = Incarnation::begin_in_one_file(&disk).unwrap();
+        assert_eq!(recovered.now(), incarnation.now(), "a kill loses nothing");
         disk.power_loss();
-        let again = Life::begin_in_one_file(&disk).unwrap();
+        let again = Incarnation::begin_in_one_file(&disk).unwrap();
         assert_eq!(again.now(), recovered.now(), "seed {seed}");
     }
 }
@@ -299,11 +299,11 @@ fn a_log_begins_whole_or_not_at_all() {
             ));
             crash(&disk, &mut rng);
         }
-        let mut life = Life::begin(&disk).unwrap();
-        life.append(&mut rng, 1);
-        life.settle();
+        let mut incarnation = Incarnation::begin(&disk).unwrap();
+        incarnation.append(&mut rng, 1);
+        incarnation.settle();
         disk.power_loss();
-        assert_eq!(Life::begin(&disk).unwrap().now(), life.now());
+        assert_eq!(Incarnation::begin(&disk).unwrap().now(), incarnation.now());
     }
 }
 
@@ -311,13 +311,13 @@ fn a_log_begins_whole_or_not_at_all() {
 fn one_sync_covers_all_that_waits() {
     let disk = disk(1);
     let mut rng = StdRng::seed_from_u64(1);
-    let mut life = Life::begin(&disk).unwrap();
+    let mut incarnation = Incarnation::begin(&disk).unwrap();
     let before = disk.counters().syncs;
     for _ in 0..50 {
-        life.append(&mut rng, 1);
+        incarnation.append(&mut rng, 1);
     }
-    life.promise(&mut rng);
-    life.settle();
-    assert_eq!(life.commands_synced, 51);
+    incarnation.promise(&mut rng);
+    incarnation.settle();
+    assert_eq!(incarnation.commands_synced, 51);
     assert_eq!(disk.counters().syncs - before, 1);
 }

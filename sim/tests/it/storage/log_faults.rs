@@ -7,37 +7,37 @@ use rand::rngs::StdRng;
 use sim::disk::{DirtyPages, SimDisk};
 
 use super::disk;
-use super::log::Life;
+use super::log::Incarnation;
 
-fn life_with_entries(disk: &SimDisk, rng: &mut StdRng) -> Life {
-    with_entries(Life::begin(disk).unwrap(), rng)
+fn incarnation_with_entries(disk: &SimDisk, rng: &mut StdRng) -> Incarnation {
+    with_entries(Incarnation::begin(disk).unwrap(), rng)
 }
 
-fn with_entries(mut life: Life, rng: &mut StdRng) -> Life {
+fn with_entries(mut incarnation: Incarnation, rng: &mut StdRng) -> Incarnation {
     for _ in 0..3 {
-        life.append(rng, 2);
-        life.promise(rng);
-        life.settle();
+        incarnation.append(rng, 2);
+        incarnation.promise(rng);
+        incarnation.settle();
     }
-    assert_eq!(life.synced(), life.now());
-    life
+    assert_eq!(incarnation.synced(), incarnation.now());
+    incarnation
 }
 
 #[test]
 fn a_failed_sync_stops_the_writer_for_ever() {
     let disk = disk(1);
     let mut rng = StdRng::seed_from_u64(1);
-    let mut life = with_entries(Life::begin_in_one_file(&disk).unwrap(), &mut rng);
-    let synced = life.synced().clone();
+    let mut incarnation = with_entries(Incarnation::begin_in_one_file(&disk).unwrap(), &mut rng);
+    let synced = incarnation.synced().clone();
     let syncs = disk.counters().syncs;
     disk.fail_next_sync(DirtyPages::Kept);
-    life.append(&mut rng, 1);
-    life.settle();
-    let error = life.error.as_ref().unwrap();
+    incarnation.append(&mut rng, 1);
+    incarnation.settle();
+    let error = incarnation.error.as_ref().unwrap();
     assert!(matches!(error, WalError::Io(FsError { doing: "sync the log", .. })), "{error}");
-    life.append(&mut rng, 1);
-    life.settle();
-    assert_eq!(life.synced(), &synced, "nothing is reported any more");
+    incarnation.append(&mut rng, 1);
+    incarnation.settle();
+    assert_eq!(incarnation.synced(), &synced, "nothing is reported any more");
     assert_eq!(disk.counters().syncs, syncs, "the sync is not tried again");
 }
 
@@ -47,21 +47,21 @@ fn a_full_disk_stops_the_writer_and_loses_nothing_that_was_synced() {
     for seed in 0..100 {
         let disk = disk(seed);
         let mut rng = StdRng::seed_from_u64(seed);
-        let mut life = life_with_entries(&disk, &mut rng);
+        let mut incarnation = incarnation_with_entries(&disk, &mut rng);
         disk.set_free_space(seed);
-        life.append(&mut rng, 4);
-        life.settle();
-        let error = life.error.as_ref().unwrap().to_string();
+        incarnation.append(&mut rng, 4);
+        incarnation.settle();
+        let error = incarnation.error.as_ref().unwrap().to_string();
         assert!(error.contains("no space left"), "{error}");
         disk.kill();
-        let mut next = Life::begin(&disk).unwrap();
-        assert!(life.may_become(next.now()), "seed {seed}");
-        cut += usize::from(next.now() == life.synced());
-        disk.free_space();
+        let mut next = Incarnation::begin(&disk).unwrap();
+        assert!(incarnation.may_become(next.now()), "seed {seed}");
+        cut += usize::from(next.now() == incarnation.synced());
+        disk.clear_space_limit();
         next.append(&mut rng, 4);
         next.settle();
         disk.power_loss();
-        let last = Life::begin(&disk).unwrap();
+        let last = Incarnation::begin(&disk).unwrap();
         assert_eq!(last.now(), next.now(), "seed {seed}");
     }
     assert!(cut > 10, "vacuous: the partial write was cut {cut} times");
@@ -75,10 +75,10 @@ fn a_flipped_bit_in_what_was_synced_is_never_overlooked() {
     for seed in 0..400 {
         let disk = disk(seed);
         let mut rng = StdRng::seed_from_u64(seed);
-        let life = life_with_entries(&disk, &mut rng);
+        let incarnation = incarnation_with_entries(&disk, &mut rng);
         disk.power_loss();
         let flip = disk.flip_bit("wal/").unwrap();
-        match Life::begin(&disk) {
+        match Incarnation::begin(&disk) {
             Err(error @ (WalError::Damaged { .. } | WalError::Header { .. })) => {
                 let line = error.to_string();
                 assert!(line.contains(&flip.file) && line.contains("at byte "));
@@ -89,8 +89,8 @@ fn a_flipped_bit_in_what_was_synced_is_never_overlooked() {
             Ok(next) => {
                 let (file, byte) = next.suspect.clone().expect("damage is noticed");
                 assert!(file == flip.file && byte <= flip.byte, "{flip:?}");
-                assert!(life.was_once(next.now()), "seed {seed}");
-                check_suspicion_stays(&disk, next, &mut rng);
+                assert!(incarnation.was_once(next.now()), "seed {seed}");
+                check_repair_mark_stays(&disk, next, &mut rng);
                 uncertain += 1;
             }
             Err(other) => panic!("seed {seed}: {flip:?} was taken for another fault: {other}"),
@@ -101,20 +101,20 @@ fn a_flipped_bit_in_what_was_synced_is_never_overlooked() {
 
 /// A log that needs repair accepts writes. It needs repair until the node declares the repair
 /// finished.
-fn check_suspicion_stays(disk: &SimDisk, mut life: Life, rng: &mut StdRng) {
-    let suspect = life.suspect.clone();
+fn check_repair_mark_stays(disk: &SimDisk, mut incarnation: Incarnation, rng: &mut StdRng) {
+    let suspect = incarnation.suspect.clone();
     for _ in 0..3 {
-        life.append(rng, 2);
-        life.settle();
-        let now = life.now().clone();
+        incarnation.append(rng, 2);
+        incarnation.settle();
+        let now = incarnation.now().clone();
         disk.power_loss();
-        life = Life::begin(disk).unwrap();
-        assert_eq!((&life.suspect, life.now()), (&suspect, &now));
+        incarnation = Incarnation::begin(disk).unwrap();
+        assert_eq!((&incarnation.suspect, incarnation.now()), (&suspect, &now));
     }
-    life.finish_repair();
-    life.settle();
+    incarnation.finish_repair();
+    incarnation.settle();
     disk.power_loss();
-    assert_eq!(Life::begin(disk).unwrap().suspect, None);
+    assert_eq!(Incarnation::begin(disk).unwrap().suspect, None);
 }
 
 /// Every byte of a file before the last one was synced, so damage there is certain.
@@ -123,18 +123,18 @@ fn damage_in_a_file_before_the_last_one_is_certain() {
     for seed in 0..200 {
         let disk = disk(seed);
         let mut rng = StdRng::seed_from_u64(seed);
-        let mut life = life_with_entries(&disk, &mut rng);
+        let mut incarnation = incarnation_with_entries(&disk, &mut rng);
         for _ in 0..8 {
-            life.append(&mut rng, 4);
-            life.settle();
+            incarnation.append(&mut rng, 4);
+            incarnation.settle();
         }
-        drop(life);
+        drop(incarnation);
         disk.power_loss();
         let files = disk.mount().list("wal").unwrap();
         assert!(files.len() > 2, "vacuous: {files:?}");
         let file = &files[seed as usize % (files.len() - 1)];
         let flip = disk.flip_bit(&format!("wal/{file}")).unwrap();
-        match Life::begin(&disk).err() {
+        match Incarnation::begin(&disk).err() {
             Some(WalError::Damaged { file, byte, .. }) => {
                 assert_eq!(file, flip.file);
                 assert!(byte <= flip.byte, "{byte} {flip:?}");
@@ -151,16 +151,16 @@ fn damage_in_a_file_before_the_last_one_is_certain() {
 fn a_file_that_lost_its_end_is_found_by_the_next_one() {
     let disk = disk(3);
     let mut rng = StdRng::seed_from_u64(3);
-    let mut life = life_with_entries(&disk, &mut rng);
+    let mut incarnation = incarnation_with_entries(&disk, &mut rng);
     for _ in 0..8 {
-        life.append(&mut rng, 4);
-        life.settle();
+        incarnation.append(&mut rng, 4);
+        incarnation.settle();
     }
-    drop(life);
+    drop(incarnation);
     let dir = disk.mount();
     let first = format!("wal/{}", dir.list("wal").unwrap()[0]);
     dir.open(&first).unwrap().set_len(80).unwrap();
-    let error = Life::begin(&disk).err();
+    let error = Incarnation::begin(&disk).err();
     let is_named = |file: &String, byte: &u64| *file == first && *byte == 80;
     assert!(
         matches!(&error, Some(WalError::Damaged { file, byte, .. }) if is_named(file, byte)),
@@ -176,15 +176,16 @@ fn a_lying_disk_loses_what_was_reported_synced() {
     for seed in 0..50 {
         let disk = disk(seed);
         let mut rng = StdRng::seed_from_u64(seed);
-        let mut life = Life::begin_in_one_file(&disk).unwrap();
-        life.append(&mut rng, 4);
-        life.settle();
+        let mut incarnation = Incarnation::begin_in_one_file(&disk).unwrap();
+        incarnation.append(&mut rng, 4);
+        incarnation.settle();
         disk.ignore_syncs(true);
-        life.append(&mut rng, 4);
-        life.settle();
-        assert_eq!(life.synced(), life.now());
+        incarnation.append(&mut rng, 4);
+        incarnation.settle();
+        assert_eq!(incarnation.synced(), incarnation.now());
         disk.power_loss();
-        lost += usize::from(Life::begin_in_one_file(&disk).unwrap().now() != life.now());
+        lost +=
+            usize::from(Incarnation::begin_in_one_file(&disk).unwrap().now() != incarnation.now());
     }
     assert!(lost > 10, "lost in {lost} of 50 seeds");
 }

@@ -11,13 +11,13 @@ use crate::files::read_toml;
 use crate::programs::Programs;
 
 /// Timeout of the search for a planted bug's counterexample.
-const STORY_TIMEOUT: Duration = Duration::from_secs(300);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(300);
 /// Weights of the three answers for a bug: the rule, the first wrong step, and the test.
 const SHARES: (f64, f64, f64) = (0.15, 0.25, 0.6);
 
 /// The shortest trace that exposes a planted bug.
 #[derive(Debug, Deserialize)]
-pub(in crate::lab) struct Story {
+pub(in crate::lab) struct Counterexample {
     /// The rules that the bug breaks, such as `R3, R13`.
     pub(in crate::lab) rule: String,
     /// The first step that differs from that of the correct store, from 1.
@@ -26,13 +26,13 @@ pub(in crate::lab) struct Story {
     pub(in crate::lab) text: String,
 }
 
-impl Story {
+impl Counterexample {
     /// Runs the model checker to find the counterexample of a planted bug.
     pub(in crate::lab) fn of(programs: &Programs, bug: &str) -> anyhow::Result<Self> {
         // No sandbox: this runs no student code, and has to read the catalogue of bugs.
         let programs = programs.with_variant(bug).within(None, &programs.directory);
         let ended =
-            programs.run(("model", "planted"), &["--nocapture", "exam::"], &[], STORY_TIMEOUT)?;
+            programs.run(("model", "planted"), &["--nocapture", "exam::"], &[], SEARCH_TIMEOUT)?;
         let line = ended.text.lines().find(|line| line.starts_with('{'));
         let line = line.with_context(|| format!("the model did not find the bug `{bug}`"))?;
         Ok(serde_json::from_str(line)?)
@@ -90,13 +90,13 @@ pub(super) fn check(
     let mut failure = None;
     for (index, bug) in bugs.iter().enumerate() {
         let answer = story.get(index).cloned().unwrap_or_default();
-        let told = Story::of(solution.programs, bug)?;
+        let expected = Counterexample::of(solution.programs, bug)?;
         let mut wrong = Vec::new();
         let mut count = |is_right: bool, of: f64, what: &str| {
             if is_right { share += of / bugs.len() as f64 } else { wrong.push(what.to_owned()) }
         };
-        count(told.is_rule(&answer.rule), SHARES.0, "the rule");
-        count(told.first_wrong_step == answer.step, SHARES.1, "the step");
+        count(expected.is_rule(&answer.rule), SHARES.0, "the rule");
+        count(expected.first_wrong_step == answer.step, SHARES.1, "the step");
         let detects = !answer.test.is_empty()
             && passes(solution.programs, &answer.test)?
             && !passes(&solution.programs.with_variant(bug), &answer.test)?;
@@ -104,7 +104,7 @@ pub(super) fn check(
         if !wrong.is_empty() {
             failure.get_or_insert_with(|| Failure {
                 summary: format!("story {}: incorrect: {}", index + 1, wrong.join(", ")),
-                run: Some(told.text),
+                run: Some(expected.text),
                 ..Failure::default()
             });
         }
