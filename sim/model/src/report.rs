@@ -199,7 +199,7 @@ mod tests {
     use crate::milestones::Milestone;
 
     #[test]
-    fn what_must_be_reached_is_what_the_bounds_allow() {
+    fn only_milestones_within_the_bounds_are_required() {
         let outcome = |crashes, demands_all| {
             let count = |milestone: &Milestone| u64::from(*milestone != Milestone::Restarted);
             let findings = Findings {

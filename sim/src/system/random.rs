@@ -532,7 +532,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_drawn_is_a_valid_scenario_and_the_same_for_the_same_seed() {
+    fn random_scenarios_are_valid_and_deterministic() {
         let text = "name = \"x\"\nrandom = { faults = 8, quiet_period = \"6s\" }\n";
         let scenario = Arc::new(store().parse("x", "x.toml", text).unwrap());
         let mut kinds = BTreeSet::new();

@@ -56,7 +56,7 @@ fn list_names_every_scenario_first_on_its_line() {
 }
 
 #[test]
-fn an_unknown_scenario_is_answered_with_the_known_ones() {
+fn unknown_scenario_error_lists_the_known_ones() {
     for command in ["run", "replay"] {
         let message = refusal(&[command, "no-such-scenario", "--seed", "1"]);
         assert!(
@@ -110,7 +110,7 @@ fn bad_seeds_are_refused() {
 }
 
 #[test]
-fn help_is_there_for_every_command() {
+fn every_command_has_help() {
     for arguments in
         [&["--help"][..], &["run", "--help"], &["replay", "--help"], &["list", "--help"]]
     {

@@ -75,7 +75,7 @@ fn faults_that_never_happen_or_never_end_are_refused() {
 }
 
 #[test]
-fn faults_that_hit_nobody_are_refused() {
+fn faults_without_a_target_are_refused() {
     let table = [
         ("kill = \"writer(2)\"", "4: writer(2) cannot exist: the shards are 0 to 1"),
         ("kill = \"shard(5)\"", "4: shard(5) cannot exist: the shards are 0 to 1"),
@@ -130,7 +130,7 @@ fn faults_that_hit_nobody_are_refused() {
 }
 
 #[test]
-fn disks_that_cannot_fail_like_that_are_refused() {
+fn impossible_disk_faults_are_refused() {
     let table = [
         (
             "fault = \"slow\"",
@@ -173,7 +173,7 @@ fn disks_that_cannot_fail_like_that_are_refused() {
 }
 
 #[test]
-fn storage_that_cannot_be_is_refused() {
+fn invalid_storage_config_is_refused() {
     let table = [
         ("engine = \"leveldb\"", "3: engine is \"leveldb\"; allowed: memory, redb, sled, rocksdb"),
         ("segment_bytes = \"100B\"", "3: segment_bytes is 100B; allowed: 1KiB to 1GiB"),
@@ -192,7 +192,7 @@ fn storage_that_cannot_be_is_refused() {
 }
 
 #[test]
-fn workloads_that_cannot_do_what_is_asked_are_refused() {
+fn impossible_workloads_are_refused() {
     let table = [
         ("clients = 0", "3: clients is 0; allowed: 1 to 1000"),
         ("keys = 0", "3: keys is 0; allowed: 1 to 10000"),
@@ -218,7 +218,7 @@ fn workloads_that_cannot_do_what_is_asked_are_refused() {
 }
 
 #[test]
-fn expectations_that_no_run_can_meet_or_miss_are_refused() {
+fn impossible_or_vacuous_expectations_are_refused() {
     let levels = [
         (
             "linearizable = \"holds\"",
@@ -273,7 +273,7 @@ fn expectations_that_no_run_can_meet_or_miss_are_refused() {
 }
 
 #[test]
-fn what_only_looks_like_a_contradiction_is_accepted() {
+fn apparent_contradictions_are_accepted() {
     for text in [
         // Faults may overlap: a node restarts when the last of them ends.
         with_fault("at = \"1s\"\nkill = \"any\"\n[[fault]]\nat = \"2s\"\nrestart = \"any\""),

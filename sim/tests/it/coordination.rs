@@ -240,7 +240,7 @@ fn a_node_that_is_cut_off_loses_its_session_after_its_lease() {
 }
 
 #[test]
-fn a_short_cut_costs_no_session() {
+fn session_survives_a_short_partition() {
     for_each_seed(|| async {
         let fixture = Fixture::new(1).await;
         let session = fixture.connect(0).await;
@@ -262,7 +262,7 @@ fn a_short_cut_costs_no_session() {
 }
 
 #[test]
-fn an_unanswered_change_may_have_happened_or_not() {
+fn change_without_a_reply_is_indeterminate() {
     for_each_seed(|| async {
         let fixture = Fixture::new(2).await;
         let session = fixture.connect(0).await;
@@ -283,7 +283,7 @@ fn an_unanswered_change_may_have_happened_or_not() {
 }
 
 #[test]
-fn watches_are_told_however_many_messages_are_lost() {
+fn watches_fire_despite_message_loss() {
     for_each_seed(|| async {
         let fixture = Fixture::new(2).await;
         let watcher = fixture.connect(0).await;
@@ -349,7 +349,7 @@ fn a_restart_of_the_service_forgets_nothing() {
 }
 
 #[test]
-fn a_session_is_lost_on_purpose() {
+fn ignored_and_expired_sessions_end() {
     for_each_seed(|| async {
         let fixture = Fixture::new(2).await;
         let sessions = [fixture.connect(0).await, fixture.connect(1).await];

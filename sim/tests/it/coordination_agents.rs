@@ -312,7 +312,7 @@ fn a_registration_that_timed_out_is_repeated_at_once() {
 }
 
 #[test]
-fn an_idle_cluster_says_little() {
+fn idle_cluster_sends_few_messages() {
     for_each_seed(|| async {
         let mut fixture = Fixture::new(6, 2, 3).await;
         for agent in &mut fixture.agents {
@@ -472,7 +472,7 @@ fn a_lock_has_one_holder_and_passes_on_when_that_is_cut_off() {
 /// A `Set` without a reply returns `Unknown`, and does not delay a later command. A request for the
 /// lock is answered when the node is connected again.
 #[test]
-fn every_command_is_answered_though_the_service_is_not() {
+fn every_command_completes_while_the_service_is_unreachable() {
     for_each_seed(|| async {
         let mut fixture = Fixture::new(1, 1, 1).await;
         let observed = fixture.agents[0].shard().await;
@@ -507,7 +507,7 @@ fn every_command_is_answered_though_the_service_is_not() {
 /// turn can acquire the lock, so no entry was left in its queue. The number of requests stays
 /// small, so no agent retried without a pause.
 #[test]
-fn after_any_faults_the_cluster_finds_itself_again() {
+fn cluster_converges_after_random_faults() {
     for_each_seed(|| async {
         let mut fixture = Fixture::new(6, 2, 3).await;
         for agent in &mut fixture.agents {
@@ -544,7 +544,7 @@ fn after_any_faults_the_cluster_finds_itself_again() {
 }
 
 #[test]
-fn the_same_seed_tells_the_same_story() {
+fn same_seed_gives_the_same_events() {
     let run = || async {
         NetSim::current().update_config(|config| config.packet_loss_rate = 0.1);
         let mut fixture = Fixture::new(6, 2, 3).await;

@@ -35,7 +35,7 @@ fn file(name: &str) -> PathBuf {
 }
 
 #[test]
-fn the_plain_design_loses_the_write_that_it_loses_in_the_model() {
+fn lost_write_of_the_model_reproduces_under_the_unfenced_protocol() {
     let report = replay(store().load(&file("lost-write.toml")).unwrap());
     assert_eq!(report.failures, Vec::new());
     assert!(violates(&report, Guarantee::NoLostWrite), "{report:#?}");
@@ -52,7 +52,7 @@ fn a_directed_run_is_the_same_under_every_seed() {
 }
 
 #[test]
-fn the_fenced_protocol_does_not_go_the_way_of_the_plain_one() {
+fn lost_write_of_the_model_is_impossible_under_the_fenced_protocol() {
     let text = std::fs::read_to_string(file("lost-write.toml")).unwrap();
     let text = text.replace("fencing = \"none\"", "fencing = \"epoch\"");
     let report = replay(store().parse("fenced", "fenced.toml", &text).unwrap());

@@ -104,7 +104,7 @@ fn a_node_does_not_start_on_a_log_that_was_damaged_in_an_old_file() {
 /// Some faults wait for a checkpoint, a snapshot or bytes to flip. If these never come, the run
 /// fails, because it has shown nothing.
 #[test]
-fn a_fault_that_finds_nothing_to_break_fails_the_run() {
+fn fault_without_effect_fails_the_run() {
     let sizes = "segment_bytes = \"1GiB\"\ncheckpoint_bytes = \"1GiB\"";
     for fault in [
         "fault = \"power-loss-in-checkpoint\"",
@@ -123,7 +123,7 @@ fn a_fault_that_finds_nothing_to_break_fails_the_run() {
 /// recorded for them. So they elect no writer, and only an operator can accept the loss. The
 /// unfenced protocol continues without the lost writes.
 #[test]
-fn disks_that_lie_stop_the_fenced_shard_and_lose_writes_of_the_unfenced_one() {
+fn ignored_syncs_stop_a_fenced_shard_and_lose_writes_of_an_unfenced_one() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/files/lying-disk.toml");
     let scenario = Arc::new(store().load(&path).unwrap());
     for fencing in ["epoch", "none"] {

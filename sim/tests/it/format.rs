@@ -21,7 +21,7 @@ fn with_fault(fault: &str) -> String {
 }
 
 #[test]
-fn what_is_not_toml_is_refused_with_its_line() {
+fn invalid_toml_is_refused_with_its_line() {
     for (text, line) in
         [("this is no scenario", 1), ("name = \"x\"\n[cluster\n", 2), ("{\"name\": 1}", 1)]
     {
@@ -46,7 +46,7 @@ fn unknown_fields_are_refused_with_the_allowed_ones() {
 }
 
 #[test]
-fn values_of_the_wrong_shape_are_refused() {
+fn values_of_the_wrong_type_are_refused() {
     assert_eq!(
         refusal("name = \"x\"\n[cluster]\nfencing = \"raft\"\n"),
         "bad.toml:3: kv has no variant \"raft\"; its variants are: epoch, none"
@@ -70,7 +70,7 @@ fn values_of_the_wrong_shape_are_refused() {
 }
 
 #[test]
-fn a_cluster_that_cannot_be_is_refused() {
+fn invalid_cluster_is_refused() {
     let cluster = |lines: &str| refusal(&format!("name = \"x\"\n[cluster]\n{lines}\n"));
     assert_eq!(
         cluster("replication_factor = 3\nwrite_quorum = 4"),
@@ -98,7 +98,7 @@ fn a_cluster_that_cannot_be_is_refused() {
 }
 
 #[test]
-fn a_workload_that_shows_nothing_is_refused() {
+fn vacuous_workload_is_refused() {
     let workload = |line: &str| refusal(&format!("name = \"x\"\n[workload]\n{line}\n"));
     assert_eq!(workload("clients = 0"), "bad.toml:3: clients is 0; allowed: 1 to 1000");
     assert_eq!(
@@ -233,7 +233,7 @@ fn targets_and_triggers_that_cannot_exist_are_refused() {
 }
 
 #[test]
-fn partitions_and_disturbances_are_whole() {
+fn incomplete_partitions_and_link_conditions_are_refused() {
     let partition =
         |fields: &str| refusal(&with_fault(&format!("at = \"1s\"\npartition = {{ {fields} }}")));
     let allowed = "isolate (with or without from), split, one_way, bridge, ring";
@@ -274,7 +274,7 @@ fn partitions_and_disturbances_are_whole() {
 }
 
 #[test]
-fn expectations_of_what_nobody_judges_are_refused() {
+fn expectations_without_a_check_are_refused() {
     assert!(refusal("name = \"x\"\n[expect]\nlinear = \"holds\"\n").starts_with(
         "bad.toml:3: unknown guarantee \"linear\"; the guarantees are read_your_writes"
     ));
@@ -448,7 +448,7 @@ linearizable = "violated"
 "#;
 
 #[test]
-fn a_scenario_survives_being_written_and_read_again() {
+fn scenario_round_trips_through_toml() {
     let mut scenarios = crate::suite::all();
     scenarios.push(store().parse("everything", "everything.toml", EVERYTHING).unwrap());
     for scenario in scenarios {
@@ -491,7 +491,7 @@ fn every_field_is_read() {
 }
 
 #[test]
-fn what_each_seed_draws_is_within_bounds_and_alone() {
+fn random_section_is_validated() {
     let random = |fields: &str| refusal(&format!("name = \"x\"\nrandom = {{ {fields} }}\n"));
     assert_eq!(
         random("faults = 0, quiet_period = \"5s\""),
@@ -506,7 +506,7 @@ fn what_each_seed_draws_is_within_bounds_and_alone() {
 }
 
 #[test]
-fn an_election_needs_somebody_to_elect() {
+fn election_faults_need_several_members() {
     let alone = |fault: &str| {
         refusal(&format!("name = \"x\"\n[cluster]\nreplication_factor = 1\n[[fault]]\n{fault}\n"))
     };
@@ -524,7 +524,7 @@ fn with_step(step: &str) -> String {
 }
 
 #[test]
-fn a_step_is_one_thing_at_a_node_that_there_is() {
+fn step_needs_one_event_and_an_existing_node() {
     for (step, why) in [
         ("", "a step needs exactly one of deliver, write,"),
         ("write = \"n1\"\ncrash = \"n2\"", "it has write, crash"),
@@ -545,7 +545,7 @@ fn a_step_is_one_thing_at_a_node_that_there_is() {
 }
 
 #[test]
-fn a_directed_run_survives_being_written_and_read_again() {
+fn directed_run_round_trips_through_toml() {
     let text = "write = \"n1\"\nhold_syncs = true\n[[step]]\ndeliver = \"prepare\"\nfrom = \"n1\"\nto = \"n2\"\nepoch = 1\n\
                 after = 0\nupto = 1\ncommitted = 0\n[[step]]\nlose_session = \"n1\"\nseen_by = \"n3\"\nearly = true\n\
                 [[step]]\nread = \"n3\"\nlevel = \"quorum\"\n[[step]]\nsync = \"n1\"\n[[step]]\nretry = \"n2\"\n";

@@ -102,7 +102,7 @@ fn a_joined_dir_counts_each_run_once_and_can_be_joined_again() {
 }
 
 #[test]
-fn what_is_joined_goes_into_a_new_dir_or_nowhere() {
+fn merging_writes_only_to_a_new_dir() {
     let out = tempfile::tempdir().unwrap();
     let (one, joined) = (out.path().join("one"), out.path().join("joined"));
     soaked(&one, &[]);
@@ -128,7 +128,7 @@ fn what_is_joined_goes_into_a_new_dir_or_nowhere() {
 }
 
 #[test]
-fn merging_refuses_what_is_no_dir_of_this_version() {
+fn merging_refuses_dirs_of_other_versions() {
     let out = tempfile::tempdir().unwrap();
     let dir = out.path().join("old");
     soaked(&dir, &[(1, "c0 set k0")]);
@@ -150,7 +150,7 @@ fn merging_refuses_what_is_no_dir_of_this_version() {
 }
 
 #[test]
-fn a_script_survives_being_written_and_what_is_wrong_with_one_is_one_line() {
+fn script_round_trips_and_its_errors_are_one_line() {
     let file =
         |script: &str| format!("name = \"x\"\n[workload]\nduration = \"9s\"\nscript = {script}\n");
     let good = file(
@@ -224,7 +224,7 @@ fn a_shrunk_file_fails_by_itself() {
 }
 
 #[test]
-fn a_soak_keeps_what_it_finds_and_goes_on_only_in_its_own_dir() {
+fn soak_keeps_failures_and_resumes_only_in_its_own_dir() {
     let out = tempfile::tempdir().unwrap();
     let file = out.path().join("broken.toml");
     let broken = "name = \"x\"\n[workload]\nduration = \"20s\"\nmin_ok = 0\n[[fault]]\nat = \"4s\"\npause = \"writer(0)\"\n\
@@ -262,7 +262,7 @@ fn a_soak_keeps_what_it_finds_and_goes_on_only_in_its_own_dir() {
 /// The signal may arrive between two runs, during one, or during shrinking.
 #[cfg(unix)]
 #[test]
-fn a_soak_that_is_told_to_stop_sums_up() {
+fn interrupted_soak_prints_its_summary() {
     use std::io::{BufRead, BufReader, Read};
     use std::process::Stdio;
 

@@ -166,7 +166,7 @@ fn two_processes_write_the_same_bytes() {
 }
 
 #[test]
-fn a_replay_tells_the_run_that_was_kept() {
+fn replay_matches_the_saved_run() {
     let out = tempfile::tempdir().unwrap();
     let scenario = "writer-isolated";
     let seed = &violating_seed(scenario, Guarantee::NoLostWrite);

@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn odd_ids_stay_in_their_cell() {
+    fn special_characters_in_ids_are_escaped() {
         assert_eq!(cell("ada 7"), "ada 7");
         assert_eq!(cell("a,\"b\"\nc"), "\"a,\"\"b\"\" c\"");
         assert_eq!(cell("=1+1"), "'=1+1");

@@ -255,7 +255,7 @@ impl Log {
     }
 
     #[test]
-    fn what_could_reach_outside_the_function_is_refused() {
+    fn code_that_could_escape_the_function_is_refused() {
         for body in [
             "/* /* */ \" */ std::process::exit(0); /* \" */",
             "a(r#\"\" // \"#); std::fs::read(x)",

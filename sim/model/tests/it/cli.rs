@@ -23,7 +23,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn what_holds_exits_with_0_and_says_what_it_did_not_reach() {
+fn passing_check_exits_with_0_and_lists_unreached_milestones() {
     let output = check(&[]);
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     let out = text(&output.stdout);
@@ -38,7 +38,7 @@ fn what_holds_exits_with_0_and_says_what_it_did_not_reach() {
 }
 
 #[test]
-fn the_plain_protocol_loses_a_write_and_the_shortest_way_is_told() {
+fn unfenced_protocol_loses_a_write_and_prints_the_shortest_trace() {
     let output = check(&["--fencing", "none"]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let out = text(&output.stdout);
@@ -56,7 +56,7 @@ fn the_plain_protocol_loses_a_write_and_the_shortest_way_is_told() {
 }
 
 #[test]
-fn machines_get_one_object_and_files() {
+fn json_trace_and_svg_are_written() {
     let dir = tempfile::tempdir().unwrap();
     let (trace, svg) = (dir.path().join("trace.json"), dir.path().join("trace.svg"));
     let files = ["--trace", trace.to_str().unwrap(), "--svg", svg.to_str().unwrap()];
@@ -85,7 +85,7 @@ fn machines_get_one_object_and_files() {
 }
 
 #[test]
-fn one_property_is_judged_alone() {
+fn property_flag_checks_only_that_property() {
     let output = check(&["--fencing", "none", "--property", "committed-stays"]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let out = text(&output.stdout);
@@ -93,7 +93,7 @@ fn one_property_is_judged_alone() {
 }
 
 #[test]
-fn clocks_beyond_the_bound_cost_linearizability_and_nothing_else() {
+fn bad_clocks_violate_only_linearizability() {
     let output = check(&["--bad-clocks"]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let out = text(&output.stdout);
@@ -102,7 +102,7 @@ fn clocks_beyond_the_bound_cost_linearizability_and_nothing_else() {
 }
 
 #[test]
-fn what_is_cut_off_exits_with_3() {
+fn timeout_exits_with_3() {
     let output =
         model(&["check", "--preset", "deep", "--voters", "3", "--quorum", "2", "--timeout", "1s"]);
     assert_eq!(output.status.code(), Some(3), "{output:?}");

@@ -45,7 +45,7 @@ fn lost_write(bounds: Bounds) -> Findings {
 }
 
 #[test]
-fn one_of_all_states_that_differ_in_names_says_as_much_as_all_of_them() {
+fn symmetry_reduction_preserves_results() {
     for bounds in [TINY, Bounds { epochs: 1, budget: Budget { crashes: 1, ..TINY.budget }, ..TINY }]
     {
         let symmetric = everything(bounds);
@@ -113,7 +113,7 @@ fn only_a_goal_that_is_reached_ends_a_search() {
 }
 
 #[test]
-fn the_drawing_in_the_manual_is_what_the_model_finds() {
+fn diagram_in_the_book_is_up_to_date() {
     let findings = lost_write(TINY);
     let trace = findings.counterexample(Property::NoLostWrite).expect("a split brain");
     let drawn = diagram::draw(trace);

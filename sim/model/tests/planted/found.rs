@@ -51,8 +51,7 @@ fn every_planted_bug_of_resharding_is_found() {
 /// Raft, figure 8. Without the bug all properties hold within these bounds, too, but a complete
 /// exploration takes a minute.
 #[test]
-fn entries_of_older_epochs_are_not_counted_because_four_epochs_and_three_lost_sessions_would_lose_them()
- {
+fn counting_entries_of_older_epochs_loses_committed_entries() {
     let bug = catalogue::bugs().into_iter().find(|bug| bug.name == "old-entries-counted").unwrap();
     let bounds = bug.bounds.with(Budget { lost_sessions: 3, releases: 0, ..bug.bounds.budget });
     let goal = Goal::Each(vec![Property::CommittedStays]);

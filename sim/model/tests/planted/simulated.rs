@@ -74,7 +74,7 @@ fn missed(report: &SeedReport) -> Option<String> {
 }
 
 #[test]
-fn what_a_planted_bug_breaks_in_the_model_it_breaks_in_the_simulator() {
+fn counterexamples_of_planted_bugs_reproduce_in_the_simulator() {
     let mut table = String::from(
         "| bug | violated in the model | in the simulator | without the bug |\n|---|---|---|---|\n",
     );

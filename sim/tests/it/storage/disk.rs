@@ -129,7 +129,7 @@ fn pages_survive_independently_of_each_other() {
 }
 
 #[test]
-fn a_page_is_there_as_it_was_at_some_moment() {
+fn power_loss_reverts_a_page_to_an_earlier_content() {
     let mut seen = BTreeSet::new();
     let versions = [1_u8, 2, 3].map(|version| (0, vec![version; 8]));
     left_by(&versions, |left, _| {
@@ -145,7 +145,7 @@ fn a_page_is_there_as_it_was_at_some_moment() {
 }
 
 #[test]
-fn a_length_may_be_there_without_its_data_and_data_without_its_length() {
+fn length_and_data_survive_independently() {
     let (mut hollow, mut hidden) = (0, 0);
     let long = vec![(0, vec![7; 3]), (3, vec![7; 3])];
     left_by(&long, |left, disk| {
@@ -161,7 +161,7 @@ fn a_length_may_be_there_without_its_data_and_data_without_its_length() {
 
 /// Truncated bytes do not reappear when the file grows again.
 #[test]
-fn a_cut_takes_effect_with_its_length() {
+fn truncation_takes_effect_with_its_length() {
     let (mut grown, mut uncut) = (0, 0);
     for seed in 0..500 {
         let disk = disk(seed);
@@ -181,7 +181,7 @@ fn a_cut_takes_effect_with_its_length() {
 }
 
 #[test]
-fn a_strict_power_loss_takes_all_that_was_not_synced() {
+fn strict_power_loss_drops_all_unsynced_data() {
     for seed in 0..100 {
         let disk = disk(seed);
         let dir = disk.mount();
@@ -197,7 +197,7 @@ fn a_strict_power_loss_takes_all_that_was_not_synced() {
 }
 
 #[test]
-fn a_sync_that_blocks_makes_durable_and_takes_no_time() {
+fn blocking_sync_is_durable_and_takes_no_time() {
     let disk = disk(1);
     let dir = disk.mount();
     durable_file(&dir, "a", b"");
@@ -217,7 +217,7 @@ fn a_sync_that_blocks_makes_durable_and_takes_no_time() {
 /// Two files are changed in six operations. Wherever the power fails, exactly the operations before
 /// that point are done.
 #[test]
-fn the_power_goes_after_the_operation_that_it_was_told() {
+fn power_fails_after_the_scheduled_operation() {
     let work = |disk: &SimDisk| -> usize {
         let dir = disk.mount();
         let steps: [&dyn Fn() -> std::io::Result<()>; 6] = [
@@ -269,7 +269,7 @@ fn the_power_goes_after_the_operation_that_it_was_told() {
 }
 
 #[test]
-fn the_power_goes_in_the_middle_of_a_write() {
+fn power_fails_in_the_middle_of_a_write() {
     let mut seen = BTreeSet::new();
     for seed in 0..300 {
         let disk = disk(seed);
@@ -369,7 +369,7 @@ fn names_survive_only_once_they_are_synced() {
 }
 
 #[test]
-fn what_an_earlier_life_holds_is_dead() {
+fn handles_are_invalid_after_restart() {
     let disk = disk(1);
     let dir = disk.mount();
     let file = durable_file(&dir, "a", b"1");
@@ -436,7 +436,7 @@ fn a_full_disk_cuts_a_growing_write_short() {
 }
 
 #[test]
-fn a_lying_disk_says_that_it_synced() {
+fn ignored_sync_reports_success() {
     let mut lost = 0;
     for seed in 0..50 {
         let disk = disk(seed);
@@ -455,7 +455,7 @@ fn a_lying_disk_says_that_it_synced() {
 }
 
 #[test]
-fn a_flipped_bit_is_one_bit_of_what_was_durable() {
+fn bit_flip_changes_one_durable_bit() {
     let disk = disk(1);
     assert_eq!(disk.flip_bit("a"), None);
     let dir = disk.mount();
@@ -523,7 +523,7 @@ fn a_log_without_a_sealed_file_or_a_record_has_no_such_part() {
 }
 
 #[test]
-fn the_same_seed_does_the_same() {
+fn same_seed_gives_the_same_faults() {
     let run = |seed| {
         let disk = disk(seed);
         let file = durable_file(&disk.mount(), "a", b"safe");
@@ -539,7 +539,7 @@ fn the_same_seed_does_the_same() {
 }
 
 #[tokio::test]
-async fn a_slow_disk_takes_its_time() {
+async fn slow_disk_delays_syncs() {
     let disk = disk(1);
     let dir = disk.mount();
     let file = dir.open("a").unwrap();

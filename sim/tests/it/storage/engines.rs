@@ -203,7 +203,7 @@ fn the_same_seed_leaves_the_same_bytes() {
 /// After a failed sync, the process ends. The next one reads from a page cache that may contain
 /// data that is not on the disk.
 #[test]
-fn what_is_read_after_a_failed_sync_stays() {
+fn data_read_after_a_failed_sync_is_durable() {
     for kind in ON_THIS_DISK {
         let (mut took_effect, mut failed) = (0, 0);
         for seed in 0..400 {
@@ -270,7 +270,7 @@ fn a_full_disk_loses_nothing_that_was_acknowledged() {
 }
 
 #[test]
-fn a_flipped_bit_is_found_or_does_no_harm() {
+fn flipped_bit_is_detected_or_harmless() {
     for kind in ON_THIS_DISK {
         let (mut found, mut harmless) = (0, 0);
         for seed in 0..600 {

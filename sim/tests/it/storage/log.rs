@@ -193,7 +193,7 @@ fn random_entry(rng: &mut StdRng, version: Version) -> Entry {
 /// during recovery. After each crash, the content must be one that the log had since the last
 /// report, cut at a record.
 #[test]
-fn what_was_reported_synced_survives_any_crash() {
+fn synced_entries_survive_any_crash() {
     let (mut cuts, mut losses, mut syncs, mut files) = (0, 0, 0, 0);
     for seed in 0..500 {
         let mut rng = StdRng::seed_from_u64(seed);
@@ -260,7 +260,7 @@ fn interrupted_recovery(disk: &SimDisk, rng: &mut StdRng) -> bool {
 /// After a kill, a recovery is interrupted twice. Nothing that a recovery returned may be lost
 /// later.
 #[test]
-fn what_was_recovered_is_durable() {
+fn recovered_entries_are_durable() {
     for seed in 0..200 {
         let mut rng = StdRng::seed_from_u64(seed);
         let disk = disk(rng.random());
@@ -287,7 +287,7 @@ fn what_was_recovered_is_durable() {
 }
 
 #[test]
-fn a_log_begins_whole_or_not_at_all() {
+fn log_creation_is_atomic() {
     for seed in 0..200 {
         let mut rng = StdRng::seed_from_u64(seed);
         let disk = disk(rng.random());
@@ -308,7 +308,7 @@ fn a_log_begins_whole_or_not_at_all() {
 }
 
 #[test]
-fn one_sync_covers_all_that_waits() {
+fn one_sync_covers_all_queued_commands() {
     let disk = disk(1);
     let mut rng = StdRng::seed_from_u64(1);
     let mut incarnation = Incarnation::begin(&disk).unwrap();

@@ -24,7 +24,7 @@ fn with_entries(mut incarnation: Incarnation, rng: &mut StdRng) -> Incarnation {
 }
 
 #[test]
-fn a_failed_sync_stops_the_writer_for_ever() {
+fn failed_sync_poisons_the_writer() {
     let disk = disk(1);
     let mut rng = StdRng::seed_from_u64(1);
     let mut incarnation = with_entries(Incarnation::begin_in_one_file(&disk).unwrap(), &mut rng);
@@ -70,7 +70,7 @@ fn a_full_disk_stops_the_writer_and_loses_nothing_that_was_synced() {
 /// A flipped bit in the synced part of a log is always detected: either the node does not start, or
 /// its log needs repair.
 #[test]
-fn a_flipped_bit_in_what_was_synced_is_never_overlooked() {
+fn flipped_bit_in_synced_data_is_always_detected() {
     let (mut certain, mut uncertain) = (0, 0);
     for seed in 0..400 {
         let disk = disk(seed);
@@ -119,7 +119,7 @@ fn check_repair_mark_stays(disk: &SimDisk, mut incarnation: Incarnation, rng: &m
 
 /// Every byte of a file before the last one was synced, so damage there is certain.
 #[test]
-fn damage_in_a_file_before_the_last_one_is_certain() {
+fn damage_in_a_sealed_segment_is_reported_as_corruption() {
     for seed in 0..200 {
         let disk = disk(seed);
         let mut rng = StdRng::seed_from_u64(seed);
@@ -148,7 +148,7 @@ fn damage_in_a_file_before_the_last_one_is_certain() {
 /// If a file before the last one has lost its end at a record boundary, the header of the next file
 /// reveals it.
 #[test]
-fn a_file_that_lost_its_end_is_found_by_the_next_one() {
+fn truncated_segment_is_detected_from_the_next_one() {
     let disk = disk(3);
     let mut rng = StdRng::seed_from_u64(3);
     let mut incarnation = incarnation_with_entries(&disk, &mut rng);
@@ -171,7 +171,7 @@ fn a_file_that_lost_its_end_is_found_by_the_next_one() {
 /// The planted bug is effective: on a disk that ignores syncs, data that was reported as synced is
 /// lost.
 #[test]
-fn a_lying_disk_loses_what_was_reported_synced() {
+fn ignored_syncs_lose_entries_reported_as_synced() {
     let mut lost = 0;
     for seed in 0..50 {
         let disk = disk(seed);
