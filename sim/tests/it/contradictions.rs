@@ -75,7 +75,7 @@ fn faults_that_never_happen_or_never_end_are_refused() {
 }
 
 #[test]
-fn faults_without_a_target_are_refused() {
+fn faults_with_impossible_targets_are_refused() {
     let table = [
         ("kill = \"writer(2)\"", "4: writer(2) cannot exist: the shards are 0 to 1"),
         ("kill = \"shard(5)\"", "4: shard(5) cannot exist: the shards are 0 to 1"),

@@ -353,7 +353,7 @@ fn a_lease_ends_before_anyone_sees_its_session_gone() {
             AgentEvent::Lease { until, .. } => Some(writer.clock.moment(until)),
             event => {
                 let is_told = matches!(event, AgentEvent::Session(None));
-                assert!(!is_told, "no message can have events it");
+                assert!(!is_told, "no message can have told it");
                 None
             }
         });

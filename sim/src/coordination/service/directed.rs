@@ -11,7 +11,7 @@ use kv::coordination::tree::Tree;
 use kv::coordination::{Change, CoordinationError};
 use kv_core::{Fencing, SessionId, ShardRecord};
 
-use super::{Call, CoordinationService, Reply, ReplyTo, State};
+use super::{Call, CoordinationService, Reply, ReplyTo, State, queue_of};
 
 /// Prefix of the locks' paths.
 const LOCKS: &str = "locks/";

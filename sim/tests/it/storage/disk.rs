@@ -82,7 +82,7 @@ fn replaced_disk_holds_exactly_the_copy_and_has_no_more_space_than_before() {
     disk.set_free_space(0);
     disk.kill();
     disk.replace(&copy);
-    assert!(dir.open("a").is_err(), "the incarnation before is over");
+    assert!(dir.open("a").is_err(), "the previous incarnation is over");
     disk.strict_power_loss();
     let dir = disk.mount();
     assert_ne!(dir.instance(), instance);
