@@ -387,6 +387,7 @@ impl Cluster {
         self.nodes.keys().copied().collect()
     }
 
+    /// The address on which each node currently listens.
     pub fn addresses(&self) -> BTreeMap<NodeId, String> {
         let addresses =
             self.nodes.iter().map(|(node, machine)| (*node, machine.address.to_string()));
@@ -401,10 +402,12 @@ impl Cluster {
         &self.coordination
     }
 
+    /// The disk of a node; `None` if there is no such node.
     pub fn disk(&self, node: NodeId) -> Option<&SimDisk> {
         self.nodes.get(&node).map(|machine| &machine.disk)
     }
 
+    /// The clock of a node; `None` if there is no such node.
     pub fn clock(&self, node: NodeId) -> Option<&SimClock> {
         self.nodes.get(&node).map(|machine| &machine.clock)
     }
@@ -482,6 +485,7 @@ impl Cluster {
         }
     }
 
+    /// Resumes the node's process if it is paused.
     pub fn resume(&mut self, node: NodeId) {
         if let Some(machine) = self.nodes.get_mut(&node)
             && std::mem::take(&mut machine.paused)

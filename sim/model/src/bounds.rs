@@ -21,6 +21,7 @@ pub struct Budget {
     pub crashes: u8,
     /// Members that crash and restart on an empty disk, or on an older copy (R40).
     pub replaced_disks: u8,
+    /// Sessions that the coordination service expires.
     pub lost_sessions: u8,
     /// Rollbacks that a writer proposes after its commit timeout (R9).
     pub rollbacks: u8,

@@ -40,6 +40,7 @@ struct Seen {
 }
 
 impl CheckedSystem {
+    /// Creates a model that checks the properties `checked`, and stops at `goal`.
     pub fn new(system: System, checked: Vec<Property>, goal: Goal) -> Self {
         Self { system, checked, goal, seen: Arc::default() }
     }

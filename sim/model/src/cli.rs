@@ -70,6 +70,7 @@ enum Command {
     Play(PlayFlags),
 }
 
+/// Runs `cargo model` with the process's arguments, and returns its exit code.
 pub fn main() -> ExitCode {
     let done = match Arguments::parse().command {
         Command::Check { flags, json, files, open } => check(&flags, json, &files, open),

@@ -43,6 +43,7 @@ pub struct Changes {
 }
 
 impl Draft {
+    /// Starts from a state, sharing all of its parts.
     pub fn of(state: &State) -> Self {
         Self {
             members: state.members.iter().copied().map(Part::Old).collect(),
@@ -76,6 +77,7 @@ impl Draft {
         self.broken = changes.broken;
     }
 
+    /// Interns the changed parts, and returns the state.
     pub fn finish(self) -> State {
         State {
             members: self.members.into_iter().map(Part::finish).collect(),

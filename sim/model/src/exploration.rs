@@ -89,6 +89,7 @@ impl Findings {
         self.violated().find_map(|(broken, trace)| (broken == property).then_some(trace))
     }
 
+    /// The violated properties, each with its trace.
     pub fn violated(&self) -> impl Iterator<Item = (Property, &Trace)> {
         self.properties.iter().filter_map(|(property, trace)| Some((*property, trace.as_ref()?)))
     }

@@ -49,6 +49,7 @@ impl Milestone {
         }
     }
 
+    /// Description in reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::RolledForward => "an election rolls a prepared entry forward",
@@ -87,6 +88,7 @@ fn thread() -> usize {
 }
 
 impl MilestoneCounts {
+    /// Counts one occurrence of a milestone.
     pub fn hit(&self, milestone: Milestone) {
         self.0[thread()].0[milestone as usize].fetch_add(1, Ordering::Relaxed);
     }

@@ -40,6 +40,7 @@ impl Outcome {
         }
     }
 
+    /// Exit code of `cargo model`.
     pub fn exit_code(self) -> u8 {
         match self {
             Self::Holds => 0,
@@ -48,6 +49,7 @@ impl Outcome {
         }
     }
 
+    /// Name in the JSON output.
     pub fn name(self) -> &'static str {
         match self {
             Self::Holds => "holds",

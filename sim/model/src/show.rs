@@ -66,6 +66,7 @@ pub fn placed(placed: &Placed) -> String {
     item(placed.offset, placed.item)
 }
 
+/// Renders a member's role, and the election that it runs, if any.
 pub fn role(member: &ModelMember) -> String {
     let replica = &member.replica;
     let mut role = match (replica.role_of(), replica.writer_of()) {
@@ -79,6 +80,7 @@ pub fn role(member: &ModelMember) -> String {
     role
 }
 
+/// Renders a member in one line: role, log, commit offset and promise.
 pub fn member(node: NodeId, member: &ModelMember) -> String {
     let replica = &member.replica;
     let mut line =
@@ -101,6 +103,7 @@ pub fn member(node: NodeId, member: &ModelMember) -> String {
     line
 }
 
+/// Renders the shard record and the election lock.
 pub fn record(state: &State) -> String {
     let service = &state.service;
     let writer = match service.record.writer {
@@ -115,6 +118,7 @@ pub fn record(state: &State) -> String {
     format!("{}, {writer}{lock}", service.record.epoch)
 }
 
+/// Renders a message with its sender, receiver and epoch.
 pub fn envelope(envelope: &Envelope) -> String {
     let Envelope { from, to, message } = envelope;
     format!("{from} -> {to} ({}) {}", message.epoch, message.body)

@@ -159,6 +159,7 @@ impl Trace {
         lines.join("\n")
     }
 
+    /// Renders the steps for `--json` and trace files.
     pub fn as_json(&self) -> Value {
         let steps = (1..).zip(&self.steps);
         json!(steps.map(|(number, step)| step.as_json(number)).collect::<Vec<_>>())

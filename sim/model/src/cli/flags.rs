@@ -39,7 +39,7 @@ pub(super) struct Flags {
     /// Limit the number of crashes, each followed by a restart.
     #[arg(long, value_name = "COUNT")]
     crashes: Option<u8>,
-    /// Limit the members that crash and restart on an empty disk, or on an older copy (R40).
+    /// Limit the number of restarts on an empty disk or an older copy of the disk.
     #[arg(long, value_name = "COUNT")]
     replaced_disks: Option<u8>,
     /// Limit the number of sessions that expire.
