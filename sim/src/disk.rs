@@ -1,21 +1,20 @@
 //! Disk of one simulated node, with these faults:
 //!
-//! - **power loss**: Data that was not synced is lost in any order that disks allow. Each page of
-//!   512 bytes written since the file's last sync has its content of one moment since then,
-//!   independently of every other page. It may also contain a part of the next write, torn at any
-//!   byte. The file's length is that of a moment of its own. So there may be zeros where no data
-//!   arrived, and data beyond a shorter length is hidden. A truncation takes effect with the length
-//!   that it set. In half of the cases, pages and length are of the same moment: the usual prefix
-//!   with a torn end. Names that were created, renamed or removed without a sync of the names are
-//!   restored from a random point on, since journals keep their order. A sync that had not returned
-//!   has no effect;
+//! - **power loss**: unsynced data is lost in any order that real disks allow. Each 512-byte page
+//!   written since the file's last sync independently reverts to its content at some moment since
+//!   then, possibly with a part of the next write, torn at any byte. The file's length reverts
+//!   independently too, so the file may have zeros where no data arrived, or hide data beyond a
+//!   shorter length. A truncation takes effect with the length that it set. In half of the cases,
+//!   pages and length revert to the same moment, which gives the usual prefix with a torn tail.
+//!   Unsynced directory changes (create, rename, remove) are undone from a random point on, since
+//!   journals preserve their order. A sync that had not returned has no effect;
 //! - **power loss at a chosen moment**: after a given number of operations, on all files or on
 //!   some, or in the middle of a write (`disk/power.rs`);
 //! - **kill**: the process dies and the page cache survives, so nothing is lost, and nothing
 //!   becomes durable either;
-//! - **slow**: a sync takes a configured virtual time, and rarely much longer. `sync_now` takes
-//!   none, because a blocked caller stops the clock. A job, such as a checkpoint, takes its time
-//!   before and after its work;
+//! - **slow**: a sync takes a configured virtual time, and rarely much longer. `sync_now` takes no
+//!   time, because a blocked caller stops the clock. A job, such as a checkpoint, is delayed before
+//!   and after its work;
 //! - **a failed sync**, once. The kernel may mark the pages as clean, so that they are readable
 //!   until the next power loss and gone after it (Rebello et al., "Can Applications Recover from
 //!   fsync Failures?", ATC 2020);
@@ -28,8 +27,8 @@
 //! - **a replaced disk**: empty, or with a copy of this disk's earlier files
 //!   (`disk/replacement.rs`).
 //!
-//! Limits: a page is torn at one position only, a name never survives one that was created before
-//! it, and a successful read never returns wrong data.
+//! Limits of the model: a page is torn at one position only, directory changes survive in order,
+//! and a successful read never returns wrong data.
 //!
 //! The disk outlives the node. Each incarnation of the node mounts it again, and the file systems
 //! of earlier ones fail. The simulator drops a crashed node's tasks after the crash, and their
@@ -57,7 +56,7 @@ pub use inode::PAGE_BYTES;
 pub use part::{ENGINE, FileRole, LOG, SNAPSHOT};
 pub use replacement::DiskCopy;
 
-use inode::{Inode, Leaves};
+use inode::{Inode, Survivors};
 use mount::Mount;
 use names::Names;
 use power::ScheduledPowerLoss;
@@ -78,8 +77,8 @@ pub struct DiskCounters {
     pub syncs: u64,
     /// Syncs that failed because of an injected fault.
     pub syncs_failed: u64,
-    /// Syncs that returned `Ok` and made nothing durable though there was data to sync.
-    pub syncs_lied: u64,
+    /// Syncs that returned `Ok` without persisting the pending data.
+    pub syncs_ignored: u64,
     /// Operations that an ignored sync had reported as durable and a power loss undid.
     pub promised_lost: u64,
     /// Writes refused because the disk was full.
@@ -90,9 +89,9 @@ pub struct DiskCounters {
     pub writes_torn: u64,
     /// Files of which a power loss kept a newer page and lost an older one.
     pub files_out_of_order: u64,
-    /// Bytes at the ends of files that a power loss left without their data.
+    /// Bytes at the ends of files that a power loss left as zeros.
     pub hollow_bytes: u64,
-    /// Changes of names that a power loss undid.
+    /// Directory changes that a power loss undid.
     pub names_undone: u64,
     pub bits_flipped: u64,
     /// Checks of the free space while the disk reports it.
@@ -102,7 +101,7 @@ pub struct DiskCounters {
     pub power_losses: u64,
 }
 
-/// Rare long delays of a disk.
+/// Tail latency of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tails {
     /// Additional time of a sync.
@@ -132,6 +131,7 @@ pub enum OperationFilter {
     OfCheckpoints,
 }
 
+/// Location of a flipped bit: the file's name, and the byte offset in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flip {
     pub file: String,
@@ -145,7 +145,7 @@ struct State {
     replacements: u64,
     rng: StdRng,
     /// Number of the incarnation that may use the disk.
-    life: u64,
+    incarnation: u64,
     inodes: Vec<Inode>,
     names: Names,
     locked_by: Option<u64>,
@@ -165,15 +165,15 @@ struct State {
     /// File whose last write the next power loss tears.
     torn: Option<usize>,
     next_sync_fails: Option<DirtyPages>,
-    syncs_lie: bool,
-    /// Space for all files while another program takes all that is freed.
+    ignores_syncs: bool,
+    /// Capacity of a full disk, on which another program immediately takes any freed space.
     capacity_bytes: Option<u64>,
-    /// Space for all files while the disk reports its free space.
+    /// Capacity of a disk that is low on space, and reports its free space.
     reported_capacity_bytes: Option<u64>,
     /// Description of the first wrong write to the log.
     wrong_write: Option<String>,
     counters: DiskCounters,
-    news: watch::Sender<DiskCounters>,
+    published: watch::Sender<DiskCounters>,
 }
 
 impl SimDisk {
@@ -188,7 +188,7 @@ impl SimDisk {
             name: name.into(),
             replacements: 0,
             rng,
-            life: 0,
+            incarnation: 0,
             inodes: Vec::new(),
             names: Names::default(),
             locked_by: None,
@@ -202,12 +202,12 @@ impl SimDisk {
             is_off: false,
             torn: None,
             next_sync_fails: None,
-            syncs_lie: false,
+            ignores_syncs: false,
             capacity_bytes: None,
             reported_capacity_bytes: None,
             wrong_write: None,
             counters: DiskCounters::default(),
-            news: watch::Sender::default(),
+            published: watch::Sender::default(),
         };
         Self { state: Arc::new(Mutex::new(state)) }
     }
@@ -215,9 +215,9 @@ impl SimDisk {
     /// File system for the current incarnation of the node. It fails after the next
     /// [`kill`](Self::kill) or [`power_loss`](Self::power_loss).
     pub fn mount(&self) -> Arc<dyn FileSystem> {
-        let life = self.state().life;
+        let incarnation = self.state().incarnation;
         let disk = self.clone();
-        Arc::new(Mount { disk, life })
+        Arc::new(Mount { disk, incarnation })
     }
 
     /// Ends the current incarnation. The page cache survives, unless the power is off already.
@@ -225,7 +225,7 @@ impl SimDisk {
         if self.is_off() {
             return self.power_loss();
         }
-        self.state().end_life();
+        self.state().end_incarnation();
     }
 
     /// Cuts the power. Changes that were not synced are lost, except for a random part.
@@ -242,8 +242,8 @@ impl SimDisk {
     fn lose_power(&self, is_strict: bool) {
         let mut state = self.state();
         state.counters.power_losses += 1;
-        state.end_life();
-        state.lose_what_is_not_synced(is_strict);
+        state.end_incarnation();
+        state.lose_unsynced(is_strict);
         state.is_off = false;
         state.torn = None;
     }
@@ -253,7 +253,7 @@ impl SimDisk {
         self.state().sync_latency = range;
     }
 
-    /// Makes some syncs and jobs take long from now on.
+    /// Adds tail latency to syncs and jobs from now on.
     pub fn set_tails(&self, tails: Tails) {
         self.state().tails = Some(tails);
     }
@@ -264,12 +264,12 @@ impl SimDisk {
     }
 
     /// Sets whether a power loss undoes exactly the changes that were not synced.
-    pub fn be_strict(&self, strict: bool) {
+    pub fn set_strict(&self, strict: bool) {
         self.state().is_strict = strict;
     }
 
-    /// Sets whether a power loss keeps the order in which the pages of a file were written. Then a
-    /// prefix of the writes survives, and the next one may be torn.
+    /// Sets whether a power loss preserves the write order within a file. If so, a prefix of the
+    /// writes survives, and the next one may be torn.
     pub fn keep_order(&self, keep: bool) {
         self.state().keeps_order = keep;
     }
@@ -280,23 +280,23 @@ impl SimDisk {
     }
 
     /// Cancels [`fail_next_sync`](Self::fail_next_sync), if no sync has failed yet.
-    pub fn fail_no_sync(&self) {
+    pub fn cancel_sync_failure(&self) {
         self.state().next_sync_fails = None;
     }
 
     /// Sets whether syncs return `Ok` without making anything durable.
     pub fn ignore_syncs(&self, lie: bool) {
-        self.state().syncs_lie = lie;
+        self.state().ignores_syncs = lie;
     }
 
-    /// Sets the free space, in bytes. Files that are removed later free none.
+    /// Limits the free space to `bytes_left`. Removing files does not free any more.
     pub fn set_free_space(&self, bytes_left: u64) {
         let mut state = self.state();
         state.capacity_bytes = Some(state.used_bytes() + bytes_left);
     }
 
     /// Removes the limit on the disk's space.
-    pub fn free_space(&self) {
+    pub fn clear_space_limit(&self) {
         self.state().capacity_bytes = None;
     }
 
@@ -321,9 +321,9 @@ impl SimDisk {
         self.state().counters
     }
 
-    /// Subscribes to the counts. They are sent when an injected fault takes effect.
+    /// Subscribes to the counters. They are published whenever an injected fault takes effect.
     pub fn watch(&self) -> watch::Receiver<DiskCounters> {
-        self.state().news.subscribe()
+        self.state().published.subscribe()
     }
 
     /// Total size of the files, in bytes.
@@ -341,35 +341,35 @@ impl SimDisk {
 }
 
 impl State {
-    fn end_life(&mut self) {
-        self.life += 1;
+    fn end_incarnation(&mut self) {
+        self.incarnation += 1;
         self.locked_by = None;
     }
 
-    fn lose_what_is_not_synced(&mut self, is_strict: bool) {
+    fn lose_unsynced(&mut self, is_strict: bool) {
         let rng = &mut self.rng;
         self.counters.names_undone += self.names.lose(rng, is_strict);
         let is_in_order = self.keeps_order || rng.random_bool(0.5);
         let usual = match (is_strict, is_in_order) {
-            (true, _) => Leaves::Nothing,
-            (false, true) => Leaves::SomePrefix,
-            (false, false) => Leaves::SomePages,
+            (true, _) => Survivors::Nothing,
+            (false, true) => Survivors::SomePrefix,
+            (false, false) => Survivors::SomePages,
         };
         for (number, inode) in self.inodes.iter_mut().enumerate() {
             if !self.names.has(number) {
                 *inode = Inode::default(); // No name refers to it any more.
                 continue;
             }
-            let leaves = match self.torn {
-                Some(torn) if torn == number && !is_strict => Leaves::TornWrite,
+            let survivors = match self.torn {
+                Some(torn) if torn == number && !is_strict => Survivors::TornWrite,
                 _ => usual,
             };
-            inode.lose(rng, leaves, &mut self.counters);
+            inode.lose(rng, survivors, &mut self.counters);
         }
     }
 
     fn notify(&self) {
-        self.news.send_replace(self.counters);
+        self.published.send_replace(self.counters);
     }
 
     /// The free space, if it is limited.
@@ -379,7 +379,7 @@ impl State {
         Some(capacity.saturating_sub(self.used_bytes()))
     }
 
-    /// Makes a change that may free space. Another program fills that space at once.
+    /// Applies a change without gaining free space, as if another program took it immediately.
     fn free_nothing(&mut self, change: impl FnOnce(&mut Self)) {
         let free = self.capacity_bytes.map(|it| it.saturating_sub(self.used_bytes()));
         change(self);

@@ -33,15 +33,14 @@ pub use held::Held;
 use crate::lock;
 use crate::tail::Tail;
 
-/// Late messages on every link. They may arrive after an election or a rollback.
+/// Tail latency of every link. A late message may arrive after an election or a rollback.
 const LATE: Tail = Tail { one_in: 400, doublings: 13 };
 
-/// Delay of a message that is held back, so that later ones overtake it. It may arrive after
-/// several elections.
+/// Delay of a reordered message. It may arrive after several elections.
 const HELD: Tail = Tail { one_in: 1, doublings: 12 };
 
-/// Maximum number of messages of a run. A usual run has some ten thousand. With more than this, the
-/// nodes only keep each other busy, and the run would never end.
+/// Maximum number of messages in a run; a typical run has tens of thousands. More indicates a
+/// livelock, and the run would never end.
 const MESSAGES_MAX: u64 = 500_000;
 
 /// Endpoint of the simulated network.
@@ -78,12 +77,13 @@ impl Default for LinkConditions {
     }
 }
 
+/// The simulated network. Clones share one state.
 #[derive(Clone)]
 pub struct Network(Arc<Shared>);
 
 struct Shared {
     state: Mutex<State>,
-    news: Notify,
+    sent: Notify,
 }
 
 struct State {
@@ -125,7 +125,7 @@ impl Network {
             held: None,
             deliveries: None,
         };
-        let network = Self(Arc::new(Shared { state: Mutex::new(state), news: Notify::new() }));
+        let network = Self(Arc::new(Shared { state: Mutex::new(state), sent: Notify::new() }));
         let task = tokio::spawn(network.clone().deliver());
         network.state().deliveries = Some(task.abort_handle());
         network
@@ -136,6 +136,7 @@ impl Network {
         self.state().machines.insert(endpoint, machine);
     }
 
+    /// Cuts one direction of a link.
     pub fn cut(&self, from: Endpoint, to: Endpoint) {
         let mut state = self.state();
         if from != to
@@ -146,6 +147,7 @@ impl Network {
         }
     }
 
+    /// Restores one direction of a link.
     pub fn heal(&self, from: Endpoint, to: Endpoint) {
         let mut state = self.state();
         if state.cut.remove(&(from, to))
@@ -156,7 +158,12 @@ impl Network {
     }
 
     /// Sets the conditions of one direction of a link; `None` restores the default.
-    pub fn set_link_weather(&self, from: NodeId, to: NodeId, conditions: Option<LinkConditions>) {
+    pub fn set_link_conditions(
+        &self,
+        from: NodeId,
+        to: NodeId,
+        conditions: Option<LinkConditions>,
+    ) {
         let mut state = self.state();
         match conditions {
             Some(conditions) => state.links.insert((from, to), conditions),
@@ -179,6 +186,7 @@ impl Network {
         self.state().listeners.remove(address);
     }
 
+    /// Stops all deliveries.
     pub fn end(&self) {
         let mut state = self.state();
         state.listeners.clear();
@@ -217,7 +225,7 @@ impl Network {
         }
         state.launch(conditions, from, address, bytes);
         drop(state);
-        self.0.news.notify_one();
+        self.0.sent.notify_one();
     }
 
     async fn deliver(self) {
@@ -227,10 +235,10 @@ impl Network {
                 Some(at) if at <= Instant::now() => self.deliver_next(),
                 Some(at) => tokio::select! {
                     biased;
-                    () = self.0.news.notified() => {}
+                    () = self.0.sent.notified() => {}
                     () = sleep_until(at) => {}
                 },
-                None => self.0.news.notified().await,
+                None => self.0.sent.notified().await,
             }
         }
     }
@@ -264,13 +272,13 @@ impl State {
     }
 
     fn launch(&mut self, conditions: LinkConditions, from: NodeId, to: Arc<str>, bytes: Bytes) {
-        let mut way = self.draw(conditions.latency_min, conditions.latency_max);
-        way += LATE.draw(&mut self.rng);
+        let mut latency = self.draw(conditions.latency_min, conditions.latency_max);
+        latency += LATE.draw(&mut self.rng);
         if conditions.reorder > 0.0 && self.rng.random_bool(conditions.reorder) {
-            way += HELD.draw(&mut self.rng);
+            latency += HELD.draw(&mut self.rng);
         }
-        let (arrives, sequence) = (Instant::now() + way, self.next_sequence);
-        assert!(sequence < MESSAGES_MAX, "the nodes send messages without end");
+        let (arrives, sequence) = (Instant::now() + latency, self.next_sequence);
+        assert!(sequence < MESSAGES_MAX, "livelock: the nodes exceeded the message limit of a run");
         self.next_sequence += 1;
         self.in_flight.push(Reverse(InFlight { arrives, sequence, from, to, bytes }));
     }

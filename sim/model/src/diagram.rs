@@ -11,7 +11,7 @@
 //! caption of the step names it.
 
 use checker::report::drawing::{Anchor, Colour, Drawing, Line};
-use kv_core::{Body, NodeId};
+use kv_core::NodeId;
 
 use crate::action::{Action, Event, Sync};
 use crate::network::Envelope;
@@ -25,7 +25,7 @@ const COLUMN: f64 = 190.0;
 const TOP: f64 = 64.0;
 const ROW: f64 = 54.0;
 /// Width of the captions on the right.
-const WORDS: f64 = 600.0;
+const CAPTION_WIDTH: f64 = 600.0;
 /// Maximum number of characters in a line of a caption.
 const CAPTION_CHARS: usize = 92;
 const LINE: f64 = 15.0;
@@ -56,7 +56,7 @@ pub fn draw(trace: &Trace) -> String {
     for (index, step) in trace.steps.iter().enumerate() {
         diagram.step(index, step);
     }
-    let width = words_at(trace.first.members.len()) + WORDS;
+    let width = captions_x(trace.first.members.len()) + CAPTION_WIDTH;
     let size = (width, diagram.rows[trace.steps.len() + 1]);
     diagram.drawing.file(size, "Steps of a trace")
 }
@@ -66,7 +66,7 @@ fn x(node: NodeId) -> f64 {
     LEFT + place(node) as f64 * COLUMN
 }
 
-fn words_at(members: usize) -> f64 {
+fn captions_x(members: usize) -> f64 {
     LEFT + members as f64 * COLUMN - 40.0
 }
 
@@ -158,7 +158,7 @@ impl Diagram<'_> {
         drawing.arrow((from, from_y), (end, to_y), Colour::Muted, false);
         let near = |from: f64, to: f64| (from * 2.0 + to * 3.0) / 5.0;
         let at = (near(from, to), near(from_y, to_y).round() - 7.0);
-        let words = short(&envelope.message.body);
+        let words = show::short(&envelope.message.body);
         drawing.label(at, Anchor::Middle, Colour::Text, &words);
     }
 
@@ -182,7 +182,7 @@ impl Diagram<'_> {
         let number = (14.0, here + 4.0);
         let drawing = &mut self.drawing;
         drawing.text(number, Anchor::Start, Colour::Muted, &row.to_string());
-        let (x, mut y) = (words_at(self.trace.first.members.len()), here + 4.0);
+        let (x, mut y) = (captions_x(self.trace.first.members.len()), here + 4.0);
         for (colour, words) in &self.captions[index] {
             drawing.text((x, y), Anchor::Start, *colour, words);
             y += LINE;
@@ -209,7 +209,7 @@ fn captions(trace: &Trace, index: usize) -> Vec<(Colour, String)> {
     }
     let lost = step.sent.iter().filter(|sent| !is_idle(sent) && !arrives(trace, index, sent));
     let lost: Vec<_> =
-        lost.map(|sent| format!("{} to {}", short(&sent.message.body), sent.to)).collect();
+        lost.map(|sent| format!("{} to {}", show::short(&sent.message.body), sent.to)).collect();
     if !lost.is_empty() {
         captions.push((Colour::Muted, format!("does not arrive: {}", lost.join(", "))));
     }
@@ -241,7 +241,7 @@ pub(crate) fn caption(step: &Step) -> String {
     let Some(Envelope { from, to, message }) = &step.action.event.arriving() else {
         return step.action.to_string();
     };
-    format!("{to} receives {} from {from}", short(&message.body))
+    format!("{to} receives {} from {from}", show::short(&message.body))
 }
 
 fn arriving(action: &Action) -> Option<Envelope> {
@@ -252,26 +252,6 @@ fn arriving(action: &Action) -> Option<Envelope> {
 fn is_of(one: &Envelope, other: &Envelope) -> bool {
     let kind = |envelope: &Envelope| std::mem::discriminant(&envelope.message.body);
     one.link() == other.link() && kind(one) == kind(other)
-}
-
-/// Abbreviates a message.
-pub(crate) fn short(body: &Body) -> String {
-    match body {
-        Body::Prepare { entries, .. } if entries.is_empty() => "Prepare []".to_owned(),
-        Body::Prepare { entries, .. } => {
-            let entries: Vec<_> = entries.iter().map(show::entry).collect();
-            format!("Prepare [{}]", entries.join(", "))
-        }
-        Body::Prepared { upto, committed } if committed.0 > 0 => {
-            format!("Prepared {upto}, committed {committed}")
-        }
-        Body::Prepared { upto, .. } => format!("Prepared {upto}"),
-        Body::PrepareRejected { .. } => "PrepareRejected".to_owned(),
-        Body::Commit { upto } => format!("Commit {upto}"),
-        Body::Committed { upto } => format!("Committed {upto}"),
-        Body::Sealed { end, .. } => format!("Sealed at {end}"),
-        other => show::body(other),
-    }
 }
 
 /// Wraps a caption to lines that fit; the second and later ones are indented.

@@ -1,10 +1,11 @@
-//! Milestones: events that the exploration must reach somewhere, or a property that holds proves
-//! nothing. They are counted while it runs.
+//! Milestones: events that the exploration must reach at least once, so that the properties do not
+//! hold vacuously. The report lists them under `sometimes`.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use crate::bounds::Bounds;
 
+/// An event that shows that the exploration exercised a part of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Milestone {
     /// A new writer committed an entry of an older epoch that no member had committed.
@@ -48,6 +49,7 @@ impl Milestone {
         }
     }
 
+    /// Description in reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::RolledForward => "an election rolls a prepared entry forward",
@@ -66,7 +68,7 @@ impl Milestone {
 /// Number of times that each milestone was reached. Each thread has counters of its own, to avoid
 /// contention.
 #[derive(Debug, Default)]
-pub struct Marks([Counts; THREADS]);
+pub struct MilestoneCounts([Counts; THREADS]);
 
 /// Counters of one thread, aligned so that threads share no cache line.
 #[derive(Debug, Default)]
@@ -85,7 +87,8 @@ fn thread() -> usize {
     OWN.with(|own| *own)
 }
 
-impl Marks {
+impl MilestoneCounts {
+    /// Counts one occurrence of a milestone.
     pub fn hit(&self, milestone: Milestone) {
         self.0[thread()].0[milestone as usize].fetch_add(1, Ordering::Relaxed);
     }

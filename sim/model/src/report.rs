@@ -14,16 +14,15 @@ pub enum Outcome {
     Holds,
     /// No property is violated in the visited part of the states.
     Unknown,
-    /// No property is violated, but the bounds did not reach a required milestone, so the result
-    /// proves nothing.
+    /// No property is violated, but a required milestone was not reached, so the properties may
+    /// hold vacuously.
     Vacuous,
     Violated,
 }
 
 impl Outcome {
-    /// Classifies the findings. `demands_all` requires every milestone. Only the presets set it,
-    /// and only if the properties must hold; smaller bounds cannot reach every milestone, and the
-    /// table shows that.
+    /// Classifies the findings. With `demands_all`, every milestone must have been reached. Only
+    /// unchanged presets of the fenced protocol set it, since smaller bounds cannot reach them all.
     pub fn of(findings: &Findings, demands_all: bool) -> Self {
         let is_complete = findings.ending == Ending::Complete;
         let all_reached = findings
@@ -41,6 +40,7 @@ impl Outcome {
         }
     }
 
+    /// Exit code of `cargo model`.
     pub fn exit_code(self) -> u8 {
         match self {
             Self::Holds => 0,
@@ -49,6 +49,7 @@ impl Outcome {
         }
     }
 
+    /// Name in the JSON output.
     pub fn name(self) -> &'static str {
         match self {
             Self::Holds => "holds",
@@ -141,6 +142,7 @@ fn grouped(number: u64) -> String {
     text
 }
 
+/// Renders the findings for `--json`.
 pub fn as_json(findings: &Findings, outcome: Outcome) -> Value {
     let is_complete = findings.ending == Ending::Complete;
     let always = findings.properties.iter().map(|(property, trace)| {
@@ -199,7 +201,7 @@ mod tests {
     use crate::milestones::Milestone;
 
     #[test]
-    fn what_must_be_reached_is_what_the_bounds_allow() {
+    fn only_milestones_within_the_bounds_are_required() {
         let outcome = |crashes, demands_all| {
             let count = |milestone: &Milestone| u64::from(*milestone != Milestone::Restarted);
             let findings = Findings {

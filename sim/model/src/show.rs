@@ -1,8 +1,8 @@
-//! Text forms of messages and states, for the playground, traces and failing tests.
+//! Text forms of messages and states, for the playground, traces, diagrams and failing tests.
 
 use std::fmt;
 
-use kv_core::{Body, Entry, NodeId, Offset, Operation, SessionId};
+use kv_core::{Body, Entry, NodeId, Offset, SessionId};
 
 use crate::ghost::{Placed, Property};
 use crate::network::Envelope;
@@ -10,38 +10,28 @@ use crate::service::place;
 use crate::state::{ModelMember, State};
 use crate::wal::{Item, offset_of};
 
-pub fn body(body: &Body) -> String {
+/// Abbreviates a message for the label of an arrow. Its `Display` form has all fields.
+pub fn short(body: &Body) -> String {
     match body {
-        Body::Prepare { prev, entries, committed } => {
-            let entries: Vec<_> = entries.iter().map(entry).collect();
-            format!("Prepare after {prev} [{}], committed {committed}", entries.join(", "))
+        Body::Prepare { entries, .. } => {
+            let entries: Vec<_> = entries.iter().map(Entry::to_string).collect();
+            format!("Prepare [{}]", entries.join(", "))
         }
-        Body::Prepared { upto, committed } => {
-            format!("Prepared up to {upto}, committed {committed}")
+        Body::Prepared { upto, committed } if committed.0 > 0 => {
+            format!("Prepared {upto}, committed {committed}")
         }
-        Body::PrepareRejected { prev, hint } => format!("PrepareRejected {prev}, holds {hint}"),
-        Body::Stale { promised } => format!("Stale, promised {promised}"),
-        Body::Commit { upto } => format!("Commit up to {upto}"),
-        Body::Committed { upto } => format!("Committed up to {upto}"),
-        Body::Seal => "Seal".to_owned(),
-        Body::Sealed { end, session } => format!("Sealed at {end} in {session}"),
-        Body::Confirm { round } => format!("Confirm {round}"),
-        Body::Confirmed { round } => format!("Confirmed {round}"),
-        Body::Rollback { after } => format!("Rollback to {after}"),
-        Body::RepairRequest { session } => format!("RepairRequest of {session}"),
-        Body::RepairTarget { session, end } => format!("RepairTarget {end} for {session}"),
-        Body::SnapshotOffer { at, .. } => format!("SnapshotOffer at {at}"),
+        Body::Prepared { upto, .. } => format!("Prepared {upto}"),
+        Body::PrepareRejected { .. } => "PrepareRejected".to_owned(),
+        Body::Commit { upto } => format!("Commit {upto}"),
+        Body::Committed { upto } => format!("Committed {upto}"),
+        Body::Sealed { end, .. } => format!("Sealed at {end}"),
+        other => other.to_string(),
     }
 }
 
-pub fn entry(entry: &Entry) -> String {
-    let name = entry.version;
-    match &entry.operation {
-        Operation::EpochStart => format!("{name} EpochStart"),
-        Operation::Set { value, .. } => format!("{name}={}", String::from_utf8_lossy(value)),
-        Operation::Delete { .. } => format!("{name} delete"),
-        Operation::Slots(_) => format!("{name} slots"),
-    }
+/// A number of steps, such as "1 step" or "9 steps".
+pub fn steps(count: usize) -> String {
+    format!("{count} step{}", if count == 1 { "" } else { "s" })
 }
 
 /// Renders a log, oldest entry first. Entries after the bar are not on disk yet.
@@ -76,6 +66,7 @@ pub fn placed(placed: &Placed) -> String {
     item(placed.offset, placed.item)
 }
 
+/// Renders a member's role, and the election that it runs, if any.
 pub fn role(member: &ModelMember) -> String {
     let replica = &member.replica;
     let mut role = match (replica.role_of(), replica.writer_of()) {
@@ -89,6 +80,7 @@ pub fn role(member: &ModelMember) -> String {
     role
 }
 
+/// Renders a member in one line: role, log, commit offset and promise.
 pub fn member(node: NodeId, member: &ModelMember) -> String {
     let replica = &member.replica;
     let mut line =
@@ -111,6 +103,7 @@ pub fn member(node: NodeId, member: &ModelMember) -> String {
     line
 }
 
+/// Renders the shard record and the election lock.
 pub fn record(state: &State) -> String {
     let service = &state.service;
     let writer = match service.record.writer {
@@ -125,10 +118,10 @@ pub fn record(state: &State) -> String {
     format!("{}, {writer}{lock}", service.record.epoch)
 }
 
+/// Renders a message with its sender, receiver and epoch.
 pub fn envelope(envelope: &Envelope) -> String {
     let Envelope { from, to, message } = envelope;
-    let body = body(&message.body);
-    format!("{from} -> {to} ({}) {body}", message.epoch)
+    format!("{from} -> {to} ({}) {}", message.epoch, message.body)
 }
 
 impl fmt::Display for State {
@@ -169,7 +162,7 @@ impl fmt::Display for State {
     }
 }
 
-/// Text in failing tests.
+/// Uses the `Display` form, so that failing tests are readable.
 impl fmt::Debug for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

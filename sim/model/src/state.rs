@@ -7,7 +7,7 @@ use kv_core::{Fencing, NodeId, Offset, Recovered, Replica, ShardRecord};
 
 use crate::bounds::{Budget, VOTERS_MAX};
 use crate::ghost::{GhostState, ViolatedProperties};
-use crate::interned::{Interned, kept};
+use crate::interned::{Interned, internable};
 use crate::network::Network;
 use crate::service::{Service, place};
 use crate::wal::{Disk, Durable, Items};
@@ -37,7 +37,7 @@ pub struct ModelMember {
     pub backs_off: bool,
 }
 
-kept!(ModelMember);
+internable!(ModelMember);
 
 impl ModelMember {
     /// Starts a process with the data on its disk.
@@ -72,6 +72,7 @@ impl ModelMember {
     }
 }
 
+/// A state of the model. Its parts are interned, so it is cheap to clone and hash.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct State {
     /// The members, n1 first.
@@ -81,7 +82,7 @@ pub struct State {
     pub ghost: Interned<GhostState>,
     /// The remaining budget.
     pub left: Budget,
-    /// The properties that were violated on the way here.
+    /// The properties that were violated on the path to this state.
     pub broken: ViolatedProperties,
 }
 

@@ -12,20 +12,20 @@ use crate::show;
 use crate::state::State;
 use crate::system::System;
 
+/// One action of a trace, with its results.
 #[derive(Clone, Debug)]
 pub struct Step {
     pub action: Action,
     /// Descriptions of its results.
     pub notes: Vec<String>,
     pub sent: Vec<Envelope>,
-    /// Events that happened at once after the action, because their order makes no difference
-    /// (`reduction.rs`).
+    /// Events that the reductions performed immediately after the action (`reduction.rs`).
     pub followed: Vec<Action>,
     /// The properties that this step violates, each with an explanation.
     pub broken: Vec<(Property, String)>,
     pub before: State,
     /// The state after the action, before the events in `followed`.
-    pub at_first: State,
+    pub after_action: State,
     pub after: State,
 }
 
@@ -36,10 +36,10 @@ impl Step {
         let changes = system.transition(&draft, action)?.finish()?;
         let (notes, mut broken) = (changes.notes.clone(), changes.violations.clone());
         draft.take(changes);
-        let at_first = draft.finish();
+        let after_action = draft.finish();
         let mut followed = Vec::new();
         let after =
-            system.settle(before, Draft::of(&at_first), action.node, |event, changes| {
+            system.settle(before, Draft::of(&after_action), action.node, |event, changes| {
                 followed.push(event);
                 broken.extend(changes.violations.iter().cloned());
             })?;
@@ -47,7 +47,8 @@ impl Step {
         broken.sort_by_key(|(property, _)| *property);
         broken.dedup_by_key(|(property, _)| *property);
         let known = before.network.envelopes();
-        let sent = at_first.network.envelopes().iter().filter(|envelope| !known.contains(envelope));
+        let sent =
+            after_action.network.envelopes().iter().filter(|envelope| !known.contains(envelope));
         Some(Self {
             action: *action,
             notes,
@@ -55,7 +56,7 @@ impl Step {
             followed,
             broken,
             before: before.clone(),
-            at_first,
+            after_action,
             after,
         })
     }
@@ -158,14 +159,15 @@ impl Trace {
         lines.join("\n")
     }
 
+    /// Renders the steps for `--json` and trace files.
     pub fn as_json(&self) -> Value {
         let steps = (1..).zip(&self.steps);
         json!(steps.map(|(number, step)| step.as_json(number)).collect::<Vec<_>>())
     }
 
-    /// The step (counted from 0, as `index` is) in which the message was sent that arrives in step
-    /// `index`. It is the last step before which the message was not in the network. `None` if it
-    /// was there in the first state.
+    /// The index of the step that sent the message that arrives in step `index`: the last step
+    /// before which the message was not in the network. `None` if it was there in the initial
+    /// state.
     pub fn sent_in(&self, index: usize, arriving: &Envelope) -> Option<usize> {
         let is_there = |state: &State| {
             let known = state.network.envelopes();

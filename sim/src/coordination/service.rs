@@ -1,9 +1,9 @@
 //! Server side of the service: one task handles requests in order of arrival, and ends overdue
 //! sessions.
 //!
-//! It acts as both follower and leader. It assumes that the follower fails right after the last
-//! message of a session. A deadline therefore rests only on what the leader certainly knows
-//! ([`Connection::hear`]).
+//! The task acts as both ZooKeeper follower and leader. It assumes the worst case, in which the
+//! follower fails right after a session's last message. A session's deadline therefore depends only
+//! on what the leader is certain to know ([`Connection::hear`]).
 
 mod directed;
 
@@ -26,14 +26,14 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::directed::ManualControl;
-use super::{Call, Envelope, POLLS_PER_TIMEOUT, REQUESTS, Reply, Request, WORDS_PER_TIMEOUT};
+use super::{Call, Envelope, POLLS_PER_TIMEOUT, REPORTS_PER_TIMEOUT, REQUESTS, Reply, Request};
 use crate::checks::Checks;
 use crate::lock;
 use crate::tail::Tail;
 
-/// Late replies of a service that is busy now and then.
+/// Tail latency of a busy service's replies.
 const LATE: Tail = Tail { one_in: 100, doublings: 11 };
-/// One call in this many ends with a broken connection. The client connects again at once.
+/// One call in this many ends with a broken connection. The client reconnects immediately.
 const BROKEN_ONE_IN: u32 = 1000;
 
 /// The coordination service. Clones share one state, for the node that serves it and for the tests
@@ -48,8 +48,8 @@ pub struct CoordinationService {
 
 struct Shared {
     state: Mutex<State>,
-    /// Notified when a test has changed the state, which may concern the serving task.
-    meddled: Notify,
+    /// Wakes the serving task after a test has changed the state.
+    changed_by_test: Notify,
 }
 
 struct State {
@@ -64,11 +64,11 @@ struct State {
     outgoing: Vec<(ReplyTo, Reply)>,
     /// Replies that are sent later.
     late: Vec<(Duration, ReplyTo, Reply)>,
-    /// Draws late replies and broken connections, if there are any.
+    /// Random source for late replies and broken connections; `None` disables both.
     rng: Option<StdRng>,
     /// Maximum additional delay of every reply.
     delay_max: Duration,
-    /// They compare the sessions with the leases.
+    /// The checks that compare leases with sessions.
     checks: Arc<Checks>,
 }
 
@@ -87,7 +87,7 @@ struct Connection {
 struct Heard {
     at: Duration,
     /// Time at which the leader knows of the message, unless the follower has failed by then.
-    told_by: Duration,
+    reported_by: Duration,
 }
 
 /// A poll without a reply so far.
@@ -120,15 +120,17 @@ impl CoordinationService {
             delay_max: Duration::ZERO,
             checks,
         };
-        Self { shared: Arc::new(Shared { state: Mutex::new(state), meddled: Notify::new() }) }
+        Self {
+            shared: Arc::new(Shared { state: Mutex::new(state), changed_by_test: Notify::new() }),
+        }
     }
 
     /// Makes some replies late, and breaks some connections.
-    pub fn be_busy(&self, seed: u64) {
+    pub fn make_busy(&self, seed: u64) {
         self.state().rng = Some(StdRng::seed_from_u64(seed));
     }
 
-    /// Delays every reply by up to `max`, if the service is [busy](Self::be_busy).
+    /// Delays every reply by up to `max`. Has an effect only after [`Self::make_busy`].
     pub fn set_delay(&self, max: Duration) {
         self.state().delay_max = max;
     }
@@ -138,15 +140,15 @@ impl CoordinationService {
         self.state().tree.clone()
     }
 
-    /// Replaces the znodes by those of a backup, which has the present sessions, too. Without a
-    /// backup, removes them all and drops the messages of the sessions.
+    /// Replaces the znodes with those of a backup, keeping the current sessions. Without a backup,
+    /// removes all znodes and drops further messages of the current sessions.
     pub fn lose_data(&self, backup: Option<&Tree>) {
         let mut state = self.state();
         state.tree.restore(backup.unwrap_or(&Tree::default()));
         if backup.is_none() {
             state.ignored = state.sessions.keys().copied().collect();
         }
-        self.shared.meddled.notify_one();
+        self.shared.changed_by_test.notify_one();
     }
 
     /// Ends the sessions of all nodes, which must be down.
@@ -160,6 +162,9 @@ impl CoordinationService {
 
     /// Serves at an address of the current node until that node is killed. Call it again after a
     /// restart.
+    ///
+    /// # Errors
+    /// If the address cannot be bound, or the simulated endpoint fails.
     pub async fn serve(&self, address: SocketAddr) -> io::Result<Infallible> {
         let endpoint = Endpoint::bind(address).await?;
         self.state().begin();
@@ -186,7 +191,7 @@ impl CoordinationService {
                     let address = from;
                     self.state().on_request(ReplyTo { address, mailbox }, request);
                 }
-                () = self.shared.meddled.notified() => {}
+                () = self.shared.changed_by_test.notified() => {}
                 () = sleep_until_some(next_deadline) => {}
             }
         }
@@ -196,7 +201,7 @@ impl CoordinationService {
     /// lease: see [the module](super).
     pub fn expire_session(&self, session: SessionId) {
         self.state().end_session(session);
-        self.shared.meddled.notify_one();
+        self.shared.changed_by_test.notify_one();
     }
 
     /// Drops all further messages of a session, so that it expires after its timeout like that of a
@@ -215,7 +220,7 @@ impl CoordinationService {
     pub fn holder_of(&self, lock: &str) -> Option<NodeId> {
         let state = self.state();
         let owner = |path: &str| state.tree.peek(path)?.owner;
-        let holder = *state.queue_of(lock).first()?;
+        let holder = *queue_of(&state.tree, lock).first()?;
         let mut nodes = state.tree.peek_children(NODES);
         nodes.find_map(|name| {
             let path = format!("{NODES}/{name}");
@@ -225,7 +230,7 @@ impl CoordinationService {
 
     /// Sets the cluster's id in advance, so that nodes need not race to set it. Directed runs have
     /// no step for that race.
-    pub fn name_cluster(&self) {
+    pub fn set_cluster_id(&self) {
         let tree = &mut self.state().tree;
         let session = tree.open_session(None);
         let name = Change::Create {
@@ -248,7 +253,7 @@ impl CoordinationService {
     /// Runs a call on the service's data, outside of the simulated network.
     pub(super) fn on_tree<T>(&self, call: impl FnOnce(&mut Tree) -> T) -> T {
         let result = call(&mut self.state().tree);
-        self.shared.meddled.notify_one();
+        self.shared.changed_by_test.notify_one();
         result
     }
 
@@ -271,22 +276,31 @@ impl Connection {
     /// Starts a new connection. The follower asks the leader at once whether the session is alive.
     /// Only a message on the connection shows that the client has it, too.
     fn begin(&mut self, now: Duration) {
-        let told_by = now;
-        self.heard = VecDeque::from([Heard { at: now, told_by }]);
+        let reported_by = now;
+        self.heard = VecDeque::from([Heard { at: now, reported_by }]);
     }
 
     /// Records a message on the current connection. It shows that the follower is alive, so the
     /// leader knows of the earlier messages that were due for a report. Returns the time of the
     /// last of them, from which the leader counts the session's timeout.
-    fn hear(&mut self, now: Duration, words_apart: Duration) -> Option<Duration> {
+    fn hear(&mut self, now: Duration, report_interval: Duration) -> Option<Duration> {
         let mut known = None;
-        while let Some(heard) = self.heard.pop_front_if(|heard| heard.told_by <= now) {
+        while let Some(heard) = self.heard.pop_front_if(|heard| heard.reported_by <= now) {
             known = Some(heard.at);
         }
-        let told_by = now + words_apart;
-        self.heard.push_back(Heard { at: now, told_by });
+        let reported_by = now + report_interval;
+        self.heard.push_back(Heard { at: now, reported_by });
         known
     }
+}
+
+/// The sessions in the queue of a lock. The first one holds it.
+fn queue_of(tree: &Tree, lock: &str) -> Vec<SessionId> {
+    let number = |name: &&str| name.rsplit_once('-')?.1.parse::<u64>().ok();
+    let owner = |name: &str| tree.peek(&format!("{lock}/{name}"))?.owner;
+    let mut queue: Vec<&str> = tree.peek_children(lock).collect();
+    queue.sort_by_key(number);
+    queue.into_iter().filter_map(owner).collect()
 }
 
 async fn sleep_until_some(at: Option<Instant>) {
@@ -359,7 +373,7 @@ impl State {
         if number != connection.number {
             return; // The client has given up this connection, and waits for no reply.
         }
-        if let Some(known) = connection.hear(now, self.session_timeout / WORDS_PER_TIMEOUT) {
+        if let Some(known) = connection.hear(now, self.session_timeout / REPORTS_PER_TIMEOUT) {
             let deadline = known + self.session_timeout;
             let kept = self.tree.keep_session(session, Some(deadline));
             assert!(kept.is_ok(), "a session that is over has no connection");
@@ -401,16 +415,7 @@ impl State {
         self.reply(reply_to, reply.unwrap_or_else(Reply::Failed));
     }
 
-    /// The sessions in the queue of a lock. The first one holds it.
-    fn queue_of(&self, lock: &str) -> Vec<SessionId> {
-        let number = |name: &&str| name.rsplit_once('-')?.1.parse::<u64>().ok();
-        let owner = |name: &str| self.tree.peek(&format!("{lock}/{name}"))?.owner;
-        let mut queue: Vec<&str> = self.tree.peek_children(lock).collect();
-        queue.sort_by_key(number);
-        queue.into_iter().filter_map(owner).collect()
-    }
-
-    /// The service promises no order of children.
+    /// Shuffles the names, since the service guarantees no order of children.
     fn shuffled(&mut self, mut children: Vec<String>) -> Vec<String> {
         if let Some(rng) = &mut self.rng {
             children.shuffle(rng);

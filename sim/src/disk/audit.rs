@@ -1,9 +1,9 @@
-//! Checks of a node's use of its disk. Without them, a missing sync shows only if the power fails
-//! within a few milliseconds, and a file that is never removed only when the disk is full.
+//! Checks of how a node uses its disk. Without them, a missing fsync would show only if the power
+//! failed within a few milliseconds, and a leaked file only when the disk was full.
 
 use std::collections::BTreeSet;
 
-use super::part::{ENGINE, SNAPSHOT, is_of_the_log};
+use super::part::{ENGINE, SNAPSHOT, is_log_segment};
 use super::{SimDisk, State};
 
 impl SimDisk {
@@ -16,7 +16,7 @@ impl SimDisk {
     pub(crate) fn damage(&self) -> u64 {
         let state = self.state();
         let counters = &state.counters;
-        state.replacements + counters.syncs_failed + counters.syncs_lied + counters.bits_flipped
+        state.replacements + counters.syncs_failed + counters.syncs_ignored + counters.bits_flipped
     }
 
     /// Checks that no power loss could change the files whose names begin with the prefix.
@@ -28,7 +28,7 @@ impl SimDisk {
             if is_synced || state.has_ignored_syncs() {
                 return Ok(());
             }
-            Err(format!("counts `{name}` as durable, which is not synced"))
+            Err(format!("treats `{name}` as durable although it is not synced"))
         })
     }
 
@@ -56,21 +56,21 @@ impl State {
     /// records replace only zeros: recovery relies on them to distinguish a torn write from damage
     /// (`kv/src/wal/torn_tail.rs`).
     pub(super) fn audit_write(&mut self, name: &str, inode: usize, position: usize, bytes: &[u8]) {
-        if self.wrong_write.is_some() || !is_of_the_log(name) || self.has_ignored_syncs() {
+        if self.wrong_write.is_some() || !is_log_segment(name) || self.has_ignored_syncs() {
             return;
         }
         let old = self.inodes[inode].content().iter().skip(position);
         let mut pairs = old.zip(bytes);
         if let Some(at) = pairs.position(|(old, new)| *old != 0 && old != new) {
             let byte = position + at;
-            self.wrong_write =
-                Some(format!("has written over old records at byte {byte} of `{name}`"));
+            self.wrong_write = Some(format!("overwrote old records at byte {byte} of `{name}`"));
         } else if !self.names.is_durable(name) {
-            self.wrong_write = Some(format!("has written to `{name}` before its name was synced"));
+            self.wrong_write =
+                Some(format!("wrote to `{name}` before its directory entry was synced"));
         }
     }
 
     fn has_ignored_syncs(&self) -> bool {
-        self.counters.syncs_lied > 0
+        self.counters.syncs_ignored > 0
     }
 }

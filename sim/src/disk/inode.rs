@@ -24,12 +24,11 @@ use rand::rngs::StdRng;
 
 use super::DiskCounters;
 
-/// Bytes that the disk writes at once: a sector. Those of one file survive a power loss
-/// independently of each other.
+/// Size of a sector in bytes. The sectors of a file survive a power loss independently.
 pub const PAGE_BYTES: usize = 512;
 
-/// Minimum number of bytes that a torn sector lacks at its end. Disks write whole sectors, and the
-/// log takes a smaller hole before the next sector for damage (`kv/src/wal/torn_tail.rs`).
+/// Minimum number of bytes missing at the end of a torn sector. Disks write whole sectors, so the
+/// log treats a smaller hole before the next sector as corruption (`kv/src/wal/torn_tail.rs`).
 const HOLE_BYTES_MIN: usize = 16;
 
 /// Bytes of one file, independent of its name.
@@ -53,9 +52,9 @@ enum Operation {
     SetLen(usize),
 }
 
-/// Part of the operations without a sync that a power loss keeps.
+/// Which of the unsynced operations survive a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Leaves {
+pub(super) enum Survivors {
     /// Some of the pages, each as of its own moment, and a length as of another.
     SomePages,
     /// The operations up to some moment, and a part of the next write.
@@ -95,8 +94,8 @@ fn write(content: &mut Vec<u8>, position: usize, bytes: &[u8]) {
     content[position..end].copy_from_slice(bytes);
 }
 
-/// Length of the bytes without the zeros at the end.
-pub(super) fn meaning(bytes: &[u8]) -> usize {
+/// Length of `bytes` without trailing zeros.
+pub(super) fn len_without_zeros(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
@@ -182,11 +181,16 @@ impl Inode {
     }
 
     /// Applies a power loss, and counts its effects.
-    pub(super) fn lose(&mut self, rng: &mut StdRng, leaves: Leaves, counters: &mut DiskCounters) {
+    pub(super) fn lose(
+        &mut self,
+        rng: &mut StdRng,
+        survivors: Survivors,
+        counters: &mut DiskCounters,
+    ) {
         let promised = self.count_up_to(self.promised);
         let pending = std::mem::take(&mut self.pending);
         self.settled += pending.len() as u64;
-        let survival = Survival::draw(&pending, rng, leaves);
+        let survival = Survival::draw(&pending, rng, survivors);
         survival.apply(&pending, promised, &mut self.durable, counters);
         self.cached.clone_from(&self.durable);
     }
@@ -225,22 +229,22 @@ struct Survival {
 }
 
 impl Survival {
-    fn draw(pending: &[Operation], rng: &mut StdRng, leaves: Leaves) -> Self {
-        match leaves {
-            Leaves::Nothing => Self::default(),
-            Leaves::TornWrite => {
+    fn draw(pending: &[Operation], rng: &mut StdRng, survivors: Survivors) -> Self {
+        match survivors {
+            Survivors::Nothing => Self::default(),
+            Survivors::TornWrite => {
                 let last = pending.len().saturating_sub(1);
                 // Zeros at the end are preallocated space. A write that lacks only those is not
                 // torn.
-                let torn = |bytes: &[u8]| rng.random_range(1..meaning(bytes).max(2));
+                let torn = |bytes: &[u8]| rng.random_range(1..len_without_zeros(bytes).max(2));
                 Self::prefix(pending, last, torn)
             }
-            Leaves::SomePrefix => {
+            Survivors::SomePrefix => {
                 let survive = rng.random_range(0..=pending.len());
                 let torn = |bytes: &[u8]| rng.random_range(0..bytes.len().max(1));
                 Self::prefix(pending, survive, torn)
             }
-            Leaves::SomePages => {
+            Survivors::SomePages => {
                 let mut survival =
                     Self { lengths: rng.random_range(0..=pending.len()), ..Self::default() };
                 let mut touched: BTreeMap<usize, usize> = BTreeMap::new();

@@ -50,8 +50,7 @@ pub(super) fn challenges() -> Value {
 /// diagram.
 fn history(play: &Play) -> Vec<Value> {
     let mut number = 0;
-    let played = play.played.iter();
-    let entries = played.map(|played| match played {
+    let entries = play.results.iter().map(|result| match result {
         MoveResult::Step(step) => {
             number += 1;
             let is_broken = !step.broken.is_empty();
@@ -91,7 +90,7 @@ fn last(play: &Play) -> Option<Value> {
 
 fn title(envelope: &Envelope) -> String {
     let Envelope { from, to, message } = envelope;
-    format!("{} from {from} to {to}", diagram::short(&message.body))
+    format!("{} from {from} to {to}", show::short(&message.body))
 }
 
 fn record(state: &State) -> Value {
@@ -166,13 +165,13 @@ fn message(play: &Play, envelope: &Interned<Envelope>) -> Value {
         "from": envelope.from.to_string(),
         "to": envelope.to.to_string(),
         "epoch": envelope.message.epoch.0,
-        "title": diagram::short(&envelope.message.body),
-        "text": show::body(&envelope.message.body),
+        "title": show::short(&envelope.message.body),
+        "text": envelope.message.body.to_string(),
         "fate": fate,
     })
 }
 
-/// A move, with the place on the page to which it belongs: a message, or else a node.
+/// A move, with the element of the page that it belongs to: a message or a node.
 fn as_json(messages: &[Interned<Envelope>], chosen: &Move) -> Value {
     let place = |envelope: &Interned<Envelope>| messages.iter().position(|it| it == envelope);
     let text = chosen.to_string();
@@ -202,8 +201,7 @@ fn as_json(messages: &[Interned<Envelope>], chosen: &Move) -> Value {
     }
 }
 
-/// Whether the action is a rarer form of another one: a part of a message arrives, or the disk is
-/// slow.
+/// Whether the action is a rare variant of another one: a partial delivery, or a slow disk.
 pub(super) fn is_variant(action: &Action) -> bool {
     action.event.is_partial() || action.sync != Sync::AtOnce
 }

@@ -1,7 +1,7 @@
-//! The service in a directed run. A session receives no events and not even its own end until a
-//! directed step allows it. The conditional write of the shard record in a rollback (R9) is held,
-//! too. Two more things can be held: the first read of a new session, and the transfer of a lock to
-//! the next session in its queue.
+//! The service in a directed run. A session receives no events, not even its own expiry, until a
+//! step allows it. The conditional set of a rollback (R9) is also held. Optionally, the service
+//! holds the first read of a new session, and the handoff of a lock to the next session in its
+//! queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use kv::coordination::tree::Tree;
 use kv::coordination::{Change, CoordinationError};
 use kv_core::{Fencing, SessionId, ShardRecord};
 
-use super::{Call, CoordinationService, Reply, ReplyTo, State};
+use super::{Call, CoordinationService, Reply, ReplyTo, State, queue_of};
 
 /// Prefix of the locks' paths.
 const LOCKS: &str = "locks/";
@@ -24,7 +24,7 @@ pub(super) struct ManualControl {
     /// Held calls, in the order in which they are released at the end.
     held: BTreeMap<Hold, Vec<HeldCall>>,
     /// Whether the first read of new sessions is held.
-    opens_blind: bool,
+    holds_first_reads: bool,
     /// Sessions that have read no shard record yet.
     blind: BTreeSet<SessionId>,
     /// Whether a lock passes to the next session only when a directed step allows it.
@@ -57,7 +57,7 @@ struct HeldCall {
 
 impl ManualControl {
     pub(super) fn opened(&mut self, session: SessionId) {
-        if self.opens_blind {
+        if self.holds_first_reads {
             self.blind.insert(session);
         }
     }
@@ -76,14 +76,14 @@ impl ManualControl {
 }
 
 impl CoordinationService {
-    /// Holds back all notifications from now on.
+    /// Starts directed mode: holds back all notifications from now on.
     pub fn direct(&self) {
         self.state().control.get_or_insert_default();
     }
 
     /// Ends the directed run: delivers everything that was held back, and applies the writes that
     /// wait.
-    pub fn direct_no_longer(&self) {
+    pub fn end_directed(&self) {
         let mut state = self.state();
         let Some(control) = state.control.take() else {
             return;
@@ -92,7 +92,7 @@ impl CoordinationService {
             state.finish(held);
         }
         drop(state);
-        self.shared.meddled.notify_one();
+        self.shared.changed_by_test.notify_one();
     }
 
     /// Allows or holds back the notifications of a session from now on.
@@ -109,19 +109,19 @@ impl CoordinationService {
         state.release(Hold::Ended, session);
         state.release_reads(session);
         drop(state);
-        self.shared.meddled.notify_one();
+        self.shared.changed_by_test.notify_one();
     }
 
     /// Sets whether sessions opened from now on wait for the shard record until they are notified
     /// or request a change.
-    pub fn open_blind(&self, blind: bool) {
+    pub fn hold_first_reads(&self, blind: bool) {
         if let Some(control) = &mut self.state().control {
-            control.opens_blind = blind;
+            control.holds_first_reads = blind;
         }
     }
 
-    /// Holds back from now on that a session is the next in a lock's queue, until
-    /// [`take_turn`](Self::take_turn) allows it.
+    /// From now on, holds back the handoff of a lock to the next session in its queue until
+    /// [`take_turn`](Self::take_turn) is called.
     pub fn hold_turns(&self) {
         if let Some(control) = &mut self.state().control {
             control.turns_wait = true;
@@ -137,18 +137,18 @@ impl CoordinationService {
         control.queued.remove(&session);
         state.release(Hold::LockTurn, session);
         drop(state);
-        self.shared.meddled.notify_one();
+        self.shared.changed_by_test.notify_one();
     }
 
     /// Applies the held record writes of a session. Returns whether there were any.
-    pub fn let_sets(&self, session: SessionId) -> bool {
+    pub fn release_sets(&self, session: SessionId) -> bool {
         let mut state = self.state();
         if state.control.is_none() {
             return false;
         }
         let any = state.release(Hold::Rollback, session);
         drop(state);
-        self.shared.meddled.notify_one();
+        self.shared.changed_by_test.notify_one();
         any
     }
 
@@ -248,12 +248,7 @@ fn is_registered(tree: &Tree, session: SessionId) -> bool {
 
 /// Whether a session is the first in the queue of a lock; `None` if it is not in the queue.
 fn is_next(tree: &Tree, session: SessionId, lock: &str) -> Option<bool> {
-    let number = |name: &str| name.rsplit_once('-')?.1.parse::<u64>().ok();
-    let mut queue: Vec<_> = tree.peek_children(lock).collect();
-    queue.sort_by_key(|name| number(name));
-    let owner = |name: &&str| tree.peek(&format!("{lock}/{name}"))?.owner;
-    let mut owners = queue.iter().map(owner);
-    let place = owners.position(|owner| owner == Some(session))?;
+    let place = queue_of(tree, lock).into_iter().position(|owner| owner == session)?;
     Some(place == 0)
 }
 
