@@ -1,5 +1,4 @@
-# ZooKeeper and six nodes: two shards of three members, of which two must have a write before it is
-# acknowledged (N = 3, Q = 2).
+# ZooKeeper and six nodes: two shards with three members each and a write quorum of two.
 #
 #   docker compose up -d                                          (or docker-compose, from 1.29 on)
 #   docker compose exec n1 kv set greeting hello --node n1:7001
@@ -7,10 +6,10 @@
 #
 # See docs/compose.md for more. Without access to a registry, run docker/offline-images.sh first.
 #
-# Environment variables, also in a file .env:
+# Environment variables, which can also be set in .env:
 #   - KV_ENGINE: the storage engine, fixed at the first start: redb, sled, rocksdb or memory
-#   - ZOOKEEPER_IMAGE, RUNTIME_IMAGE, BUILD_IMAGE: other images
-#   - BUILD_TARGET: the stage of the Dockerfile
+#   - ZOOKEEPER_IMAGE, RUNTIME_IMAGE, BUILD_IMAGE: alternative images
+#   - BUILD_TARGET: the Dockerfile stage to build
 
 x-node: &node
   image: splitbrain/kv
@@ -24,11 +23,11 @@ x-node: &node
   depends_on:
     zookeeper:
       condition: service_healthy
-  # A node that crashes is restarted. A node that stops because of a corrupt disk or the wrong
-  # cluster would fail again. After three attempts it stays down, so that an operator can read its
-  # log. A node that was stopped by `kv kill` or `docker stop` stays down.
+  # Restart a crashed node, but only three times: with a corrupt disk or the wrong cluster it would
+  # keep failing, and an operator should read its log. A node stopped by `kv kill` or `docker stop`
+  # stays down.
   restart: on-failure:3
-  # A writer that is stopped waits up to ten seconds for its successor.
+  # Leaves time for a graceful shutdown, in which a writer steps down first.
   stop_grace_period: 15s
   # Healthy means ready for clients: the node is registered, and its shard has a writer. During a
   # failover the nodes of the shard are unhealthy for a few seconds.
@@ -57,9 +56,9 @@ services:
       timeout: 5s
       retries: 15
 
-  # A node listens on the same port inside and outside. So a client on this machine can follow the
-  # nodes' addresses, if /etc/hosts has the line `127.0.0.1 n1 n2 n3 n4 n5 n6`. HTTP does not need
-  # this: any node answers for any key.
+  # Each node uses the same gRPC port inside and outside its container, so a client on the host can
+  # follow redirects if /etc/hosts has the line `127.0.0.1 n1 n2 n3 n4 n5 n6`. HTTP does not need
+  # this, because any node serves any key.
   n1:
     <<: *node
     command: serve --config /etc/kv.toml --node-id 1 --listen 0.0.0.0:7001 --advertise n1:7001 --engine ${KV_ENGINE:-redb}

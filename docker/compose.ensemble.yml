@@ -1,10 +1,9 @@
-# Three ZooKeeper servers instead of one: any one of them may fail. Use this file together with the
-# other one:
+# Three ZooKeeper servers instead of one, so that any one may fail. Use this file as an override:
 #
 #   docker compose -f docker-compose.yml -f docker/compose.ensemble.yml up -d
 #
-# It has its own ZooKeeper data. Start with empty volumes (`docker compose down -v`): nodes that
-# belong to the cluster in the single server would find an empty ensemble, and refuse to join it.
+# The ensemble has its own ZooKeeper data, so start with empty volumes (`docker compose down -v`).
+# Nodes from the single-server setup would find an empty ensemble and refuse to join it.
 
 x-zookeeper: &zookeeper
   image: ${ZOOKEEPER_IMAGE:-zookeeper:3.8}

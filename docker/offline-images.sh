@@ -1,17 +1,17 @@
 #!/bin/bash
-# Makes the images of docker-compose.yml where there is no registry: from Debian's packages, and
-# from the program as it was built here.
+# Builds the images for docker-compose.yml without a registry, from Debian packages and a locally
+# built `kv` binary:
 #
 #   splitbrain/base        Debian bookworm with what `kv` needs (the Dockerfile's RUNTIME_IMAGE)
 #   splitbrain/zookeeper   the same with Java and ZooKeeper, in place of the image `zookeeper`
 #   splitbrain/kv          the Dockerfile's stage `prebuilt`
 #
-# and a file .env that says so to docker-compose. An image that is there already is not made again,
-# but for the last, which takes a second. It needs root, for debootstrap, and a mirror of Debian:
-# the one that this machine installs from.
+# It also writes a .env file that points docker-compose to these images. Existing images are reused,
+# except for splitbrain/kv, which is quick to rebuild. Requires root, for debootstrap, and access to
+# this machine's Debian mirror.
 set -euo pipefail
 
-readonly SUITE=bookworm # As in the Dockerfile: the library's name and version belong to it.
+readonly SUITE=bookworm # As in the Dockerfile; library names and versions depend on it.
 readonly BASE=splitbrain/base ZOOKEEPER=splitbrain/zookeeper KV=splitbrain/kv
 readonly BUILD='ROCKSDB_LIB_DIR=/usr/lib/x86_64-linux-gnu ROCKSDB_INCLUDE_DIR=/usr/include cargo build --release -p kv-server --features rocksdb'
 
@@ -19,11 +19,11 @@ usage() {
     cat <<'END'
 Usage: docker/offline-images.sh [OPTION...]
 
-  --binary PATH   the program, also one of a debug build [default: target/release/kv]
-  --only IMAGE    make only this one: base, zookeeper or kv; may be given several times
-  --force         make anew what is there already
-  --mirror URL    the mirror of Debian [default: the one in this machine's apt sources]
-  --help          this text
+  --binary PATH   use this kv binary, which may be a debug build [default: target/release/kv]
+  --only IMAGE    build only this image: base, zookeeper or kv; may be repeated
+  --force         rebuild images that already exist
+  --mirror URL    use this Debian mirror [default: the one in this machine's apt sources]
+  --help          print this help
 END
 }
 
@@ -36,7 +36,7 @@ say() {
     printf '%4ds  %s\n' "$SECONDS" "$*" >&2
 }
 
-# --- What is asked for ----------------------------------------------------------------------------
+# --- Arguments ------------------------------------------------------------------------------------
 
 arguments=$*
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -47,7 +47,7 @@ mirror=
 while (($# > 0)); do
     case $1 in
         --binary | --only | --mirror)
-            (($# > 1)) || fail "$1 wants a value; see --help"
+            (($# > 1)) || fail "$1 needs a value; see --help"
             case $1 in
                 --binary) binary=$2 ;;
                 --only) only+=("$2") ;;
@@ -79,7 +79,7 @@ is_to_make() {
 
 # --- A root file system ---------------------------------------------------------------------------
 
-# Where this machine gets its packages from, as far as it is Debian; from wherever it is elsewhere.
+# The Debian mirror that this machine uses, or the default mirror if it has none.
 find_mirror() {
     local found
     found=$(cat /etc/apt/sources.list /etc/apt/sources.list.d/*.list /etc/apt/sources.list.d/*.sources 2>/dev/null |
@@ -87,7 +87,7 @@ find_mirror() {
     echo "${found:-http://deb.debian.org/debian}"
 }
 
-# debootstrap downloads with wget, which does not know what apt knows.
+# debootstrap downloads with wget, which does not read apt's config.
 use_proxy_of_apt() {
     local proxy=
     eval "$(apt-config shell proxy Acquire::http::Proxy 2>/dev/null || true)"
@@ -96,27 +96,25 @@ use_proxy_of_apt() {
     fi
 }
 
-# $1: the directory. Packages that it gets on top of the smallest system follow.
+# $1: the target directory. Further arguments: packages to add to the minimal system.
 bootstrap() {
     local root=$1 included
     shift
     included=$(IFS=, && echo "$*")
-    # The messages are for who looks for a mistake.
+    # The output is only needed for debugging.
     if ! debootstrap --variant=minbase --include="$included" "$SUITE" "$root" "$mirror" >"$work/log" 2>&1; then
         tail -n 5 "$work/log" "$root/debootstrap/debootstrap.log" >&2 || true
         fail "debootstrap could not make a system from $mirror; is it the mirror of Debian? (--mirror)"
     fi
 }
 
-# $1: the directory of a system. Packages that are added to it follow.
+# $1: the root directory of a system. Further arguments: packages to install.
 add_packages() {
     local root=$1
     shift
     cp /etc/resolv.conf "$root/etc/resolv.conf"
-    # In a mount namespace of their own the mounts end by themselves, and nobody ever deletes the
-    # files of /dev through them. Nothing has to survive a power failure here, so dpkg need not wait
-    # for the disk.
-    # shellcheck disable=SC2016
+    # A private mount namespace removes the mounts automatically, so a cleanup can never delete the
+    # files of /dev through them. Nothing here has to survive a power failure, so dpkg skips fsync.
     if ! unshare --mount bash -ec '
         root=$1
         shift
@@ -131,7 +129,7 @@ add_packages() {
     fi
 }
 
-# What no container reads.
+# Removes files that no container needs.
 prune() {
     local root=$1
     rm -rf "$root"/usr/share/{doc,info,lintian,locale,man}/* "$root"/var/log/* \
@@ -139,7 +137,7 @@ prune() {
         "$root"/etc/{hostname,resolv.conf,machine-id}
 }
 
-# $1: the directory, $2: the image. What the image starts with follows.
+# $1: the root directory, $2: the image name. Further arguments: Dockerfile instructions.
 import() {
     local root=$1 image=$2 change
     local changes=()
@@ -148,7 +146,7 @@ import() {
         changes+=(--change "$change")
     done
     prune "$root"
-    # /dev is the container's own.
+    # The container runtime provides /dev.
     tar --create --directory "$root" --numeric-owner --exclude='./dev/*' . | docker import "${changes[@]}" - "$image" >/dev/null
     rm -rf "$root"
 }
@@ -156,10 +154,10 @@ import() {
 # --- The images -----------------------------------------------------------------------------------
 
 make_base() {
-    say "$BASE: making a Debian from $mirror"
+    say "$BASE: bootstrapping Debian from $mirror"
     bootstrap "$work/base" librocksdb7.8
     import "$work/base" "$BASE"
-    say "$BASE is made"
+    say "$BASE is ready"
 }
 
 make_zookeeper() {
@@ -169,38 +167,38 @@ make_zookeeper() {
     container=$(docker create "$BASE" true)
     docker export "$container" | tar --extract --directory "$root" --numeric-owner
     docker rm "$container" >/dev/null
-    # Debian's package `zookeeper` itself has only scripts, and would bring a desktop's Java.
+    # Debian's `zookeeper` package contains only scripts, and would pull in a desktop JRE.
     add_packages "$root" openjdk-17-jre-headless libzookeeper-java
-    # As the public image has it: the user, the directories, and how it starts.
+    # Same user, directories and entrypoint as the official image.
     chroot "$root" useradd --uid 1000 --no-create-home --home-dir /data --shell /usr/sbin/nologin zookeeper
     install -d -o 1000 -g 1000 "$root/data"
     install -d "$root/conf"
     install -m 755 docker/zookeeper-entrypoint.sh "$root/docker-entrypoint.sh"
     import "$root" "$ZOOKEEPER" 'USER 1000' 'WORKDIR /data' 'EXPOSE 2181 2888 3888' 'ENTRYPOINT ["/docker-entrypoint.sh"]'
-    say "$ZOOKEEPER is made"
+    say "$ZOOKEEPER is ready"
 }
 
 make_kv() {
     local log=$work/build-log
-    # Debug information would be most of the image.
+    # Debug information would make up most of the image.
     if ! strip -o docker/bin/kv "$binary" 2>/dev/null; then
         cp "$binary" docker/bin/kv
     fi
     chmod 755 docker/bin/kv
-    # BuildKit would not look for images of this engine only.
+    # BuildKit would not find base images that exist only in the local engine.
     if ! DOCKER_BUILDKIT=0 docker build --target prebuilt --build-arg "RUNTIME_IMAGE=$BASE" --tag "$KV" . >"$log" 2>&1; then
         tail -n 5 "$log" >&2
         fail "docker build failed"
     fi
-    # A program that was built on another system may want libraries that this one does not have.
+    # A binary built on another system may need libraries that the image lacks.
     if ! docker run --rm --network none "$KV" --version >"$log" 2>&1; then
         tail -n 1 "$log" >&2
         fail "$binary does not run in the image; build it on Debian $SUITE"
     fi
-    say "$KV is made of $binary"
+    say "$KV is ready, built from $binary"
 }
 
-# For docker-compose. What else there is in the file stays.
+# Updates .env for docker-compose, keeping its other lines.
 write_env() {
     local ours="ZOOKEEPER_IMAGE=$ZOOKEEPER
 RUNTIME_IMAGE=$BASE
@@ -210,12 +208,12 @@ BUILD_TARGET=prebuilt"
     printf '%s\n' ${theirs:+"$theirs"} "$ours" >.env
 }
 
-# --- All of it ------------------------------------------------------------------------------------
+# --- Main -----------------------------------------------------------------------------------------
 
 command -v docker >/dev/null || fail "there is no docker; install Docker (Debian: apt-get install docker.io)"
 problem=$(docker version --format '{{.Server.Version}}' 2>&1 >/dev/null) ||
-    fail "no Docker Engine answers; is it running, and may you use it? Docker says: $(tail -n 1 <<<"$problem")"
-# Before anything takes minutes.
+    fail "cannot reach the Docker daemon; check that it is running and that you may use it: $(tail -n 1 <<<"$problem")"
+# Check the prerequisites before the slow steps.
 if is_asked_for kv && [[ ! -f $binary ]]; then
     fail "$binary is not built; build it with: $BUILD"
 fi
@@ -226,7 +224,7 @@ if is_to_make base "$BASE" || is_to_make zookeeper "$ZOOKEEPER"; then
     use_proxy_of_apt
 fi
 if ! is_asked_for base && ! is_there "$BASE"; then
-    fail "the others are made from $BASE, which is not there: leave --only out, or say --only base, too"
+    fail "the other images need $BASE, which does not exist; omit --only, or add --only base"
 fi
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -234,4 +232,4 @@ if is_to_make base "$BASE"; then make_base; fi
 if is_to_make zookeeper "$ZOOKEEPER"; then make_zookeeper; fi
 if is_asked_for kv; then make_kv; fi
 write_env
-say ".env says so; now: docker-compose up -d"
+say "updated .env; next: docker-compose up -d"
