@@ -1,6 +1,5 @@
-//! Generates the Rust code of `proto/kv.proto` from its descriptors. Compiling those as well would
-//! take a tenth of a clean build, so they are kept beside it; `xtask/tests/it.rs` checks that
-//! they are current.
+//! Generates the Rust code for `proto/kv.proto` from its checked-in descriptors, which saves
+//! building a protobuf compiler. `xtask/tests/it/descriptors.rs` checks that they are up to date.
 
 fn main() -> std::io::Result<()> {
     const DESCRIPTORS: &str = "proto/kv.descriptors";
