@@ -1,4 +1,4 @@
-//! Admission control on a real network: the limits on what callers may use, and who may call.
+//! Admission control on a real network: resource limits and authentication of callers.
 //!
 //! | file | content |
 //! |---|---|
@@ -20,7 +20,7 @@ use crate::security::Security;
 pub(crate) mod connections;
 pub(crate) mod log_limit;
 
-/// Limits of a node: the section `[limits]` of its config. Those on connections hold for each port.
+/// The `[limits]` section of a node's config. Connection limits apply per port.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
@@ -28,17 +28,17 @@ pub struct Limits {
     pub connections: usize,
     /// Maximum connections of other members; clients cannot use these.
     pub peer_connections: usize,
-    /// Maximum connections that have not authenticated. A further one replaces another one.
+    /// Maximum unauthenticated connections. A new one beyond the limit evicts another.
     pub unauthenticated_connections: usize,
-    /// Maximum connections in their handshake. A further one replaces another one.
+    /// Maximum concurrent handshakes. A new one beyond the limit evicts another.
     pub handshakes: usize,
-    /// Maximum duration of a handshake: TLS and the first bytes of the protocol.
+    /// Timeout for the TLS handshake and the protocol preface.
     pub handshake_timeout: HumanDuration,
     /// Maximum requests in flight on one connection.
     pub requests_per_connection: u32,
     /// Maximum requests of clients in flight. Further ones are refused with `Busy`.
     pub requests: usize,
-    /// Maximum bytes of requests and replies, from their arrival until they have left.
+    /// Maximum total size of requests and replies in flight.
     pub request_bytes: ByteSize,
 }
 
@@ -57,7 +57,7 @@ impl Default for Limits {
     }
 }
 
-/// Admission control of a node. A clone is the same one.
+/// Admission control of a node. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Admission {
     pub limits: Limits,

@@ -1,11 +1,11 @@
 //! Backups of a running cluster, and restores into a new one.
 //!
-//! Both are clients. A backup is a scan with values (R38): each key has its state of some moment
-//! during the backup. A restore writes keys, so the shards and engines of the two clusters do not
-//! matter. `files.rs` has the format.
+//! Both run as clients. A backup is a scan with values (R38), so it contains each key as it was at
+//! some moment during the backup. A restore writes keys, so the two clusters may have different
+//! shards and engines. `files.rs` describes the format.
 //!
-//! A restore keeps no state of its own. It accepts a cluster whose keys are all in the backup, with
-//! the same values, and it never replaces another value. So it can be repeated at any time.
+//! A restore is stateless and idempotent. It accepts a cluster whose keys are all in the backup
+//! with the same values, and never overwrites a different value.
 
 mod files;
 
@@ -36,10 +36,10 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The directory of a new backup has other files.
-    #[error("{} is not an empty directory; name a new directory for the backup", .0.display())]
+    #[error("{} is not an empty directory; choose a new directory for the backup", .0.display())]
     NotEmpty(PathBuf),
     /// A file cannot be written. What was written is removed.
-    #[error("cannot write {}: {why}; no backup was made; free some space, or name another directory", path.display())]
+    #[error("cannot write {}: {why}; no backup was made; free some space, or choose another directory", path.display())]
     Unwritable {
         /// The file or directory.
         path: PathBuf,
@@ -55,7 +55,8 @@ pub enum BackupError {
         why: std::io::Error,
     },
     /// The directory has no manifest.
-    #[error("{} is no complete backup: it has no manifest.json, which is written last; use another backup", .0.display())]
+    #[error("{} is not a complete backup: it has no manifest.json, which is written last; use another \
+         backup", .0.display())]
     Incomplete(PathBuf),
     /// A file does not have the content that was written.
     #[error("{} is damaged: {what}; use another copy of the backup", path.display())]
@@ -66,17 +67,18 @@ pub enum BackupError {
         what: String,
     },
     /// The cluster has other data, and nothing was written.
-    #[error("the cluster has other data than the backup, such as the key `{}`; nothing was written; restore into a new cluster", .0.escape_ascii())]
+    #[error("the cluster contains data that differs from the backup, such as the key `{}`; nothing \
+         was written; restore into a new cluster", .0.escape_ascii())]
     OtherData(Bytes),
     /// Another client has written during the restore.
     #[error("another client has changed the key `{}` during the restore; stop it, and restore into a new cluster", .0.escape_ascii())]
     Changed(Bytes),
     /// The cluster has not served a request in time.
-    #[error("{0}; run the command again when the cluster serves (`kv info`)")]
+    #[error("{0}; run the command again when the cluster is available (see `kv info`)")]
     Cluster(String),
 }
 
-/// Progress of a step: its name, and the part that is done, from 0 to 1.
+/// Progress callback: receives the name of the step and the completed fraction, from 0 to 1.
 pub type Progress<'a> = &'a (dyn Fn(&'static str, f64) + Sync);
 
 /// Whether a request that has failed like this may succeed later.
@@ -90,8 +92,8 @@ fn is_transient(error: &ClientError) -> bool {
     )
 }
 
-/// Reads a page, and moves the scan's cursor past it. Repeats the request for up to `patience`, so
-/// that a scan outlasts a failover.
+/// Reads a page and advances the scan's cursor. Retries for up to `retry_for`, so that a scan
+/// survives a failover.
 ///
 /// # Errors
 /// The last error of the client.
@@ -140,8 +142,8 @@ fn share(slot: Slot) -> f64 {
     f64::from(slot.number()) / f64::from(SLOT_COUNT)
 }
 
-/// Copies a cluster into a new or empty directory. A request is repeated for up to `patience`. If
-/// this fails or is dropped, its files are removed.
+/// Backs up a cluster into a new or empty directory, retrying each request for up to `retry_for`.
+/// If the future fails or is dropped, its files are removed.
 ///
 /// # Errors
 /// If the directory has other files or cannot be written, or the cluster does not serve.
@@ -168,8 +170,8 @@ pub fn verify(dir: &Path, progress: Progress<'_>) -> Result<Manifest, BackupErro
     Ok(reader.manifest)
 }
 
-/// Fills a cluster from a backup, and compares the two afterwards. Every key gets a new version. A
-/// request is repeated for up to `patience`.
+/// Restores a backup into a cluster and then compares the two, retrying each request for up to
+/// `retry_for`. Every key gets a new version.
 ///
 /// # Errors
 /// Before any write, if the backup is not intact or the cluster has other data. Later, if the

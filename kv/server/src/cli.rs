@@ -1,11 +1,12 @@
 //! The command line: its commands and exit codes.
 //!
-//! Results go to stdout, everything else to stderr. Exit codes: 0 done; 1 failed, or the key does
-//! not exist; 2 wrong usage; 3 the write may or may not have happened.
+//! Results go to stdout, diagnostics to stderr. Exit codes: 0 success; 1 failure or key not found;
+//! 2 usage error; 3 the outcome of a write is unknown.
 
 use std::fmt::Display;
-use std::io::Write as _;
+use std::io::{ErrorKind, Write as _};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use kv::credentials::error_chain;
@@ -33,33 +34,39 @@ mod serve;
 mod testbed;
 mod wal;
 
-/// Distributed key-value store: server, client, and tools for operators.
+/// Run, use and administer a distributed key-value store.
 #[derive(Debug, Parser)]
 #[command(
     name = "kv",
     version,
     arg_required_else_help = true,
-    after_help = "For a first try, start a cluster in one terminal:\n\n  \
-        kv cluster\n\n\
-        and use it from another one:\n\n  \
-        kv set greeting hello\n  \
-        kv get greeting\n  \
-        kv info\n\n\
-        Exit codes: 0 done; 1 failed, or the key does not exist; 2 wrong usage;\n\
-        3 the write may or may not have happened.\n\n\
-        `kv help COMMAND` describes a command."
+    after_help = "\
+To get started, run a cluster in one terminal:
+
+  kv cluster
+
+and use it from another:
+
+  kv set greeting hello
+  kv get greeting
+  kv info
+
+Exit codes: 0 success; 1 failure or key not found; 2 usage error; 3 the write may or may not have
+happened.
+
+Run `kv help COMMAND` for details on a command."
 )]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     command: Command,
 }
 
-/// A node uses one thread on a machine with up to this many cores. Threads that pass each request
-/// to one another cost more than they gain there (`docs/performance.md`).
+/// On machines with up to this many cores, a node defaults to one thread, because passing requests
+/// between threads costs more than it gains.
 const ONE_THREAD_CORES: usize = 4;
 
 impl Arguments {
-    /// Number of threads for the tasks of the command. Syncs and checkpoints have their own.
+    /// Number of runtime threads for the command. Fsyncs and checkpoints run on separate threads.
     pub(crate) fn threads(&self) -> usize {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         match &self.command {
@@ -95,19 +102,34 @@ enum Command {
     Admin(admin::Admin),
     Certs(certs::Certs),
     Testbed(testbed::Testbed),
-    /// Print the script that completes these commands in a shell.
+    /// Print a shell completion script.
     #[command(after_help = "\
 Examples:
   source <(kv completions bash)
   kv completions fish > ~/.config/fish/completions/kv.fish")]
     Completions {
-        /// The shell.
+        /// Shell to generate the script for.
         shell: clap_complete::Shell,
     },
 }
 
-/// Runs a command to its end.
+impl Command {
+    /// Whether the command fails if its output is lost. The exit code of the others reports their
+    /// effect: for `kv set`, 1 must mean that nothing was written.
+    fn is_output_the_result(&self) -> bool {
+        match self {
+            Self::Serve(_) | Self::Cluster(_) | Self::Set(_) | Self::Delete(_) | Self::Kill(_) => {
+                false
+            }
+            Self::Admin(admin) => !admin.is_change(),
+            _ => true,
+        }
+    }
+}
+
+/// Runs a command and returns its exit code.
 pub(crate) async fn run(arguments: Arguments) -> ExitCode {
+    let is_output_the_result = arguments.command.is_output_the_result();
     let ended = match arguments.command {
         Command::Serve(serve) => serve.run().await,
         Command::Cluster(cluster) => cluster.run().await,
@@ -134,13 +156,15 @@ pub(crate) async fn run(arguments: Arguments) -> ExitCode {
             Ok(Exit::Done)
         }
     };
-    ended
-        .unwrap_or_else(|error| {
-            let hint = error.downcast_ref().and_then(output::hint);
-            print_error(&error_chain(&*error), hint);
-            if error.is::<UsageError>() { Exit::Usage } else { Exit::Failed }
-        })
-        .into()
+    let exit = ended.unwrap_or_else(|error| {
+        let hint = error.downcast_ref().and_then(output::hint);
+        print_error(&error_chain(&*error), hint);
+        if error.is::<UsageError>() { Exit::Usage } else { Exit::Failed }
+    });
+    if exit == Exit::Done && is_output_the_result && STDOUT_FAILED.load(Ordering::Relaxed) {
+        return Exit::Failed.into();
+    }
+    exit.into()
 }
 
 /// Result of a command, as its exit code reports it.
@@ -150,7 +174,7 @@ enum Exit {
     Failed,
     Usage,
     Unknown,
-    /// The command is not possible now.
+    /// The command cannot run yet and should be retried (`EX_TEMPFAIL`).
     TryAgain,
 }
 
@@ -175,22 +199,28 @@ fn usage(error: impl Display) -> anyhow::Error {
     UsageError(format!("{error:#}")).into()
 }
 
-/// Prints a result. A reader that has gone away (`kv info | head`) is no error.
+/// Whether a write to stdout has failed, such as on a full disk.
+static STDOUT_FAILED: AtomicBool = AtomicBool::new(false);
+
+/// Prints a line with [`write_stdout`].
 fn print(text: &str) {
-    let _ = writeln!(std::io::stdout(), "{text}");
+    write_stdout(format!("{text}\n"));
 }
 
-/// Prints data that a command has read. Returns whether its reader is still there.
+/// Writes to stdout, and returns whether further output is possible.
 ///
-/// # Errors
-/// If it cannot be written, as on a full disk.
-fn print_data(data: impl AsRef<[u8]>) -> anyhow::Result<bool> {
+/// A closed pipe (`kv info | head`) is not an error. Any other failure is reported once on stderr,
+/// and [`run`] turns it into the exit code.
+fn write_stdout(data: impl AsRef<[u8]>) -> bool {
     let mut stdout = std::io::stdout().lock();
-    match stdout.write_all(data.as_ref()).and_then(|()| stdout.flush()) {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(anyhow::Error::new(error).context("cannot write to stdout")),
+    let Err(error) = stdout.write_all(data.as_ref()).and_then(|()| stdout.flush()) else {
+        return true;
+    };
+    if error.kind() != ErrorKind::BrokenPipe && !STDOUT_FAILED.swap(true, Ordering::Relaxed) {
+        // Unlike `eprintln!`, this does not panic if stderr is on the same full disk.
+        let _ = writeln!(std::io::stderr(), "error: cannot write to stdout: {error}");
     }
+    false
 }
 
 /// Prints an error and, if there is one, a hint.

@@ -1,5 +1,5 @@
-//! Parts that a node needs on a real network, around the library `kv`. The `kv` program consists of
-//! them.
+//! The parts of the `kv` program that a node needs on a real network, on top of the library `kv`.
+//! This is not a stable API; applications use `kv::client`.
 //!
 //! | file | content |
 //! |---|---|
@@ -14,7 +14,10 @@
 //! | `json.rs` | keys and values in JSON |
 //! | `main.rs`, `cli.rs` | the program |
 
-#![allow(missing_docs, reason = "only the program uses this library; many names say enough")]
+#![allow(
+    missing_docs,
+    reason = "only the program uses this library; many names are self-explanatory"
+)]
 
 pub mod admission;
 pub mod backup;

@@ -1,4 +1,4 @@
-//! The `kv` command: a node, a whole cluster for a first try, and a client of either.
+//! The `kv` program: server, local cluster, client and admin tools.
 
 mod cli;
 
@@ -31,6 +31,6 @@ fn run(arguments: cli::Arguments) -> anyhow::Result<ExitCode> {
         _ => Builder::new_multi_thread(),
     };
     let runtime = runtime.worker_threads(arguments.threads()).enable_all().build();
-    let runtime = runtime.context("cannot start the threads that the program needs")?;
+    let runtime = runtime.context("cannot start the runtime threads")?;
     Ok(runtime.block_on(cli::run(arguments)))
 }

@@ -158,7 +158,7 @@ async fn fetch(
         let is_next = chunk.position == received && at.is_none_or(|at| at == chunk.at);
         ensure!(
             is_next && crc32fast::hash(&chunk.bytes) == chunk.crc,
-            "{peer} sent a damaged part of its snapshot; run the command again"
+            "{peer} sent a damaged snapshot chunk; run the command again"
         );
         file.write_at(received, &chunk.bytes).context("cannot write the snapshot")?;
         at = Some(chunk.at);

@@ -59,7 +59,7 @@ pub struct SecurityFiles {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TlsFiles {
-    /// The node's certificate, with those between it and its CA.
+    /// The node's certificate, followed by any intermediate certificates.
     pub cert: Option<PathBuf>,
     /// Its private key.
     pub key: Option<PathBuf>,
@@ -69,7 +69,7 @@ pub struct TlsFiles {
     pub peer_ca: Option<PathBuf>,
 }
 
-/// The section `[auth]` of the config. Each file has one token a line.
+/// The `[auth]` section of the config. Each file has one token per line.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AuthFiles {
@@ -129,7 +129,7 @@ pub enum AuthError {
     NoPeerCredentials,
     #[error("permission denied: only members of the cluster may do this")]
     NotAMember,
-    #[error("the node has reached its limit of connections; use another node, or try again later")]
+    #[error("the node has reached its connection limit; use another node, or try again later")]
     TooManyConnections,
 }
 
@@ -205,16 +205,16 @@ impl Security {
         }
     }
 
-    /// Expiry of the first certificate that secures a connection, in seconds since 1970. This
-    /// includes the node's own certificates and those that the caller has `shown`.
+    /// The earliest expiry, as Unix time in seconds, among the node's own certificates and those
+    /// that the caller presented (`shown`).
     #[must_use]
     pub fn expires(&self, shown: Option<&[CertificateDer<'_>]>) -> Option<u64> {
         let own = self.server.as_ref().and_then(|server| server.expires);
         shown.unwrap_or_default().iter().filter_map(certificates::expires).chain(own).min()
     }
 
-    /// The caller of a request over a connection that has `shown` a certificate, with this
-    /// `Authorization`, if it has permission.
+    /// Authorizes a request by the connection's certificate (`shown`) and the `Authorization`
+    /// header, and returns its caller.
     ///
     /// # Errors
     /// If the caller has no permission. The error names the required credentials.

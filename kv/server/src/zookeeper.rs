@@ -2,9 +2,9 @@
 //!
 //! The crate differs from the contract of [`Session`] in four areas, and each has its file:
 //!
-//! - `session.rs`: the crate gives a session up by its own clock after 7/5 of the timeout without
-//!   contact to a server. Only a server can end a session, so this module resumes it. It reports
-//!   `Expired` only when a server does.
+//! - `session.rs`: the crate abandons a session after 7/5 of the timeout without contact to a
+//!   server. Only a server can expire a session, so this module resumes it, and reports `Expired`
+//!   only when a server does.
 //! - `watches.rs`: the crate has a watcher for each call; the contract has one event for each path
 //!   and change.
 //! - `calls.rs`: the crate waits for a connection without a limit; here every call has a timeout. A

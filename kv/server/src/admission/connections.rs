@@ -1,18 +1,17 @@
-//! Places for the connections of a port, by class.
+//! Connection limits of a port, by class.
 //!
 //! ```text
 //! Handshake ──spoke the protocol──▶ Unauthenticated ──first request that was admitted──▶ Client or Peer
 //! ```
 //!
 //! A connection with a certificate skips the second class. Each class has its own limit, so
-//! unauthenticated callers cannot use the places of clients, nor clients those of members. When a
-//! class is full, a further connection replaces another one:
+//! unauthenticated callers cannot crowd out clients, nor clients members. When a class is full, a
+//! new connection evicts another:
 //!
-//! - Of those that have not authenticated, a random one of the source address that has most of
-//!   them. The newer half of these is spared, so that a flood leaves others the time for their
-//!   handshake.
-//! - Of clients and members, the one that has made no request for the longest time, if that is long
-//!   enough. Otherwise the further connection is refused.
+//! - Among unauthenticated connections, a random one from the source address that has the most. The
+//!   newer half is spared, so that others can finish their handshake during a flood.
+//! - Among clients and members, the one that has been idle longest, if it has been idle long
+//!   enough. Otherwise the new connection is refused.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};

@@ -1,4 +1,4 @@
-//! `kv admin`: the commands of operators, which go to any node, and the recovery of lost records.
+//! `kv admin`: operator commands, which any node accepts, and recovery of lost records.
 
 mod recovery;
 
@@ -12,17 +12,17 @@ use kv_core::{NodeId, ShardId, SlotRange};
 use serde_json::json;
 
 use super::arguments::{self, Target, node_id, seed};
-use super::{Exit, print, print_error, usage};
+use super::{Exit, print, print_error};
 
-/// Change the shards, their slots and their replicas, or recover a cluster that cannot recover by
-/// itself.
+/// Manage shards, slots and replicas, or recover a cluster.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A command becomes a request, which the nodes carry out even if the command is interrupted. A command that
-contradicts a pending request is refused. docs/runbook.md says which command helps in which situation.
+Each command submits a request, which the cluster completes even if the command is interrupted. A
+command that conflicts with a pending request is refused. The runbook (docs/runbook.md) explains
+when to use which command.
 
-Exit codes: 0 the requested state was observed; 1 the command was refused, withdrawn, or is not done yet;
-2 wrong usage; 3 the command may or may not have been accepted.")]
+Exit codes: 0 the change is in effect; 1 the request was refused, withdrawn, or is still pending;
+2 usage error; 3 the request may or may not have been accepted.")]
 pub(super) struct Admin {
     #[command(subcommand)]
     action: Action,
@@ -30,7 +30,7 @@ pub(super) struct Admin {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Show the shards, the nodes without a role, and what each pending request waits for.
+    /// Show shards, idle nodes and pending requests.
     Status(Cluster),
     #[command(flatten)]
     Change(Change),
@@ -40,65 +40,65 @@ enum Action {
 
 #[derive(Debug, Subcommand)]
 enum Change {
-    /// Form new shards of idle nodes, and spread the slots evenly over all shards.
+    /// Create shards from idle nodes and spread the slots evenly over all shards.
     Rebalance(Options),
-    /// Form new shards of idle nodes, and give them their share of the slots.
+    /// Create shards from idle nodes and move their share of the slots to them.
     #[command(after_help = "\
-Start the nodes first, with new directories. A new shard has as many replicas as the first one, and the same
-write quorum. Clients continue to read and write while the slots move.")]
+Start the new nodes first, with empty data directories. A new shard gets the replication factor and
+write quorum of the first shard. Clients can read and write while the slots move.")]
     AddShards(Options),
     /// Move slots to a shard.
     #[command(after_help = "\
 Example:
   kv admin move 0..256 --to 1
 
-A key belongs to slot crc32(key) % 1024. The slot after `..` does not move.")]
+A key belongs to slot crc32(key) % 1024. The end of a range is exclusive.")]
     Move {
-        /// Move these slots, such as `0..256`.
+        /// Slot ranges to move, such as `0..256`.
         #[arg(value_name = "FIRST..END", value_parser = slots, required = true)]
         slots: Vec<SlotRange>,
-        /// Move them to this shard.
+        /// Move the slots to this shard.
         #[arg(long, value_name = "SHARD", value_parser = shard_id)]
         to: ShardId,
         #[command(flatten)]
         options: Options,
     },
-    /// Move all slots of a shard to the others, and end the shard.
-    #[command(after_help = "\
-The number of the shard is not used again. Its nodes can join another shard with new directories.")]
+    /// Move a shard's slots to the other shards, then remove it.
+    #[command(
+        after_help = "The shard ID is never reused. The nodes need empty data directories to join another \
+         shard."
+    )]
     RemoveShard {
-        /// Remove this shard.
+        /// Shard to remove.
         #[arg(value_parser = shard_id)]
         shard: ShardId,
         #[command(flatten)]
         options: Options,
     },
-    /// Replace a node by an idle one, and give it no other role until `undrain`.
+    /// Replace a node with an idle one, and keep it idle until `undrain`.
     Drain(OfNode),
-    /// Let a drained node have roles again.
+    /// Allow a drained node to join a shard again.
     Undrain(OfNode),
     /// Add a replica to a shard.
     #[command(after_help = "\
 Example:
   kv admin add-replica 4
 
-The node must run and be idle. It copies the data first, and counts only after that. The shard serves
-meanwhile.")]
+The node must be running and idle. It counts towards quorums only after it has copied the data. The
+shard stays available during the change.")]
     AddReplica(Replica),
     /// Remove a replica from a shard.
-    #[command(
-        after_help = "The node may be down. If it is the writer, it hands over its role first."
-    )]
+    #[command(after_help = "The node may be down. If it is the writer, it steps down first.")]
     RemoveReplica(Replica),
-    /// Replace a replica of a shard by another node.
+    /// Replace a replica with another node.
     #[command(after_help = "\
 Example:
   kv admin replace 3 --with 4
 
-The new node copies the data before the old one leaves. The old one may be down, even if writes need all
-replicas.")]
+The new node copies the data before the old one is removed. The old node may be down, even if the
+write quorum includes all replicas.")]
     Replace {
-        /// Remove this node.
+        /// Node to remove.
         #[arg(value_parser = node_id)]
         node: NodeId,
         /// Add this node.
@@ -107,45 +107,49 @@ replicas.")]
         #[command(flatten)]
         of: OfShard,
     },
-    /// Change the number of replicas that must have a write before it is acknowledged.
+    /// Change the write quorum of a shard.
     SetQuorum {
-        /// The new write quorum, the writer included.
+        /// Number of members, including the writer, that must store a write before it is
+        /// acknowledged.
         #[arg(value_name = "NUMBER")]
         quorum: usize,
         #[command(flatten)]
         of: OfShard,
     },
-    /// Set whether idle nodes get roles without a command.
+    /// Choose whether idle nodes are assigned to shards automatically.
     SetPlacement {
         mode: Mode,
         #[command(flatten)]
         options: Options,
     },
-    /// Withdraw a pending request. What is in effect by then stays.
+    /// Withdraw a pending request; completed steps are not undone.
     Withdraw {
-        /// The number that `kv admin status` shows.
+        /// Request number, as shown by `kv admin status`.
         request: u64,
         #[command(flatten)]
         options: Options,
     },
-    /// Withdraw the request to which a migration belongs. The slots stay where they are.
+    /// Abort a migration by withdrawing its request; the slots stay where they are.
     Abort {
-        /// The number that `kv admin status` shows.
+        /// Migration number, as shown by `kv admin status`.
         migration: u64,
         #[command(flatten)]
         options: Options,
     },
-    /// Let a shard elect a writer without data that is permanently lost.
+    /// Accept permanent data loss so that a shard can elect a writer.
     #[command(after_help = "\
 Example:
   kv admin accept-loss --lost 1,2 --dry-run
 
-An election needs enough members with intact disks. `kv info` shows which are missing. If their data is
-permanently lost, this command gives it up: acknowledged writes that only they had are lost. Enough members
-must run, so start the lost ones with new directories first. If an abandoned disk returns later, its node
-moves the data aside, and copies the data of the others. This cannot be withdrawn.")]
+An election needs a quorum of members with intact disks; `kv info` shows which are missing. If their
+data is gone for good, this command lets the shard continue without it. Acknowledged writes that
+only those members stored are lost. This cannot be undone.
+
+An election quorum must be running, so first restart the lost members with empty data directories.
+If an abandoned disk comes back later, its node moves the old data aside and copies the current data
+from the other members.")]
     AcceptLoss {
-        /// Give up the data of these nodes: all members that do not run or run on a replaced disk.
+        /// Give up the data of these nodes; list every member that is down or has a replaced disk.
         #[arg(long, value_name = "NODE[,NODE...]", value_delimiter = ',', value_parser = node_id, required = true)]
         lost: Vec<NodeId>,
         #[command(flatten)]
@@ -155,15 +159,15 @@ moves the data aside, and copies the data of the others. This cannot be withdraw
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Mode {
-    /// Idle nodes replace missing members, and form new shards
+    /// Idle nodes replace missing members and form new shards
     Automatic,
-    /// Only commands change the placement
+    /// Only `kv admin` commands change the placement
     OnRequest,
 }
 
 #[derive(Debug, Args)]
 struct OfNode {
-    /// The node.
+    /// Node ID.
     #[arg(value_parser = node_id)]
     node: NodeId,
     #[command(flatten)]
@@ -172,10 +176,10 @@ struct OfNode {
 
 #[derive(Debug, Args)]
 struct Replica {
-    /// The node.
+    /// Node ID.
     #[arg(value_parser = node_id)]
     node: NodeId,
-    /// Change the write quorum in the same step [default: it stays].
+    /// Change the write quorum in the same step [default: unchanged].
     #[arg(long, value_name = "NUMBER")]
     write_quorum: Option<usize>,
     #[command(flatten)]
@@ -184,7 +188,7 @@ struct Replica {
 
 #[derive(Debug, Args)]
 struct OfShard {
-    /// Change this shard [default: that of the named node, or the only one].
+    /// Change this shard [default: the shard of the given node, or the only shard].
     #[arg(long, value_name = "NUMBER", value_parser = shard_id)]
     shard: Option<ShardId>,
     #[command(flatten)]
@@ -193,11 +197,10 @@ struct OfShard {
 
 #[derive(Debug, Args)]
 struct Options {
-    /// Print what would change, and change nothing.
+    /// Print the plan without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Wait at most this long until the change is in effect. The cluster continues with it in any
-    /// case.
+    /// Wait this long for the change to take effect; the cluster continues with it afterwards.
     #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "1h")]
     wait: Duration,
     #[command(flatten)]
@@ -208,9 +211,6 @@ struct Options {
 struct Cluster {
     #[command(flatten)]
     target: Target,
-    /// Only for an error message: earlier versions took this option.
-    #[arg(long, hide = true)]
-    zookeeper: Option<String>,
 }
 
 fn slots(text: &str) -> Result<SlotRange, &'static str> {
@@ -218,23 +218,28 @@ fn slots(text: &str) -> Result<SlotRange, &'static str> {
         let (start, end) = text.split_once("..")?;
         SlotRange::new(start.parse().ok()?, end.parse().ok()?)
     };
-    parse().ok_or("expected two rising numbers from 0 to 1024, such as 0..256")
+    parse().ok_or("expected START..END with START < END <= 1024, such as 0..256")
 }
 
-/// Reads a shard's number, with or without the `s` that it is printed with.
+/// Parses a shard ID, with or without the prefix `s`.
 fn shard_id(text: &str) -> Result<ShardId, &'static str> {
     let number = text.strip_prefix('s').unwrap_or(text).parse();
-    number.map(ShardId).map_err(|_| "expected the number of a shard, such as 1 or s1")
+    number.map(ShardId).map_err(|_| "expected a shard ID, such as 1 or s1")
 }
 
 impl Admin {
+    /// Whether the command submits a request to change the cluster.
+    pub(super) fn is_change(&self) -> bool {
+        matches!(&self.action, Action::Change(_))
+    }
+
     pub(super) async fn run(self) -> anyhow::Result<Exit> {
         match self.action {
             Action::Status(cluster) => {
                 let overview = cluster.client()?.overview().await?;
                 if overview.shards.is_empty() {
                     anyhow::bail!(
-                        "there are no shards yet; they are created once enough nodes run"
+                        "there are no shards yet; they are created once enough nodes are running"
                     );
                 }
                 let is_json = cluster.target.json;
@@ -300,11 +305,6 @@ impl Change {
 
 impl Cluster {
     fn client(&self) -> anyhow::Result<Client> {
-        if self.zookeeper.is_some() {
-            return Err(usage(
-                "this command goes to a node, not to ZooKeeper; replace --zookeeper by --node HOST:PORT",
-            ));
-        }
         let config = self.target.config(&self.target.credentials.load()?);
         Ok(Client::new(self.target.nodes(), config))
     }

@@ -20,25 +20,25 @@ use serde::{Deserialize, Serialize};
 
 use super::usage;
 
-/// The ports on which a command looks for a node if it is given none: those of `kv cluster`.
+/// Ports to try when no node is given: those that `kv cluster` uses.
 const DEFAULT_PORTS: RangeInclusive<u16> = 7001..=7009;
 
-/// Time for which a long command waits for a cluster.
+/// Retry timeout of long-running commands.
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct Patience {
-    /// Repeat a request for this long while a shard does not serve, as during a failover.
+    /// Retry a request for this long while a shard is unavailable, such as during a failover.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30s")]
     pub(super) retry_for: Duration,
 }
 
-/// Nodes to connect to, the timeout, and the form of the result.
+/// Nodes to connect to, timeout and output format.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Target {
-    /// Connect to this node of the cluster. Repeat the option to name alternatives for when one of
-    /// them is down [default: the first of 127.0.0.1:7001 to 7009 that is up].
+    /// Connect to this node; repeat to add fallbacks [default: the first reachable of
+    /// 127.0.0.1:7001 to 7009].
     #[arg(long = "node", value_name = "HOST:PORT", value_parser = address)]
     nodes: Vec<String>,
-    /// Wait at most this long for the result, such as `5s` or `300ms`.
+    /// Time out after this long, such as `5s` or `300ms`.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "5s")]
     pub(super) timeout: Duration,
     /// Print the result as one line of JSON.
@@ -51,13 +51,13 @@ pub(super) struct Target {
 /// Client credentials and trusted CA.
 #[derive(Clone, Debug, Args)]
 pub(super) struct CredentialFlags {
-    /// Use TLS, and trust the nodes whose certificates this CA has issued: a file in PEM.
+    /// Use TLS, and verify the nodes against the CA certificate in this PEM file.
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// Authenticate with this certificate: a file in PEM.
+    /// Authenticate with the client certificate in this PEM file.
     #[arg(long, value_name = "FILE", requires_all = ["tls_ca", "tls_key"])]
     tls_cert: Option<PathBuf>,
-    /// Use this private key of the certificate: a file in PEM.
+    /// Read the private key of --tls-cert from this PEM file.
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
     /// Authenticate with the first token in this file.
@@ -66,7 +66,7 @@ pub(super) struct CredentialFlags {
 }
 
 impl CredentialFlags {
-    /// Reads the files.
+    /// Loads the credentials from their files.
     pub(super) fn load(&self) -> anyhow::Result<Credentials> {
         let files = ClientFiles {
             ca: self.tls_ca.clone(),
@@ -82,7 +82,7 @@ impl CredentialFlags {
 }
 
 impl Target {
-    /// The addresses of the nodes to ask first.
+    /// Addresses of the seed nodes.
     pub(super) fn nodes(&self) -> Vec<String> {
         if !self.nodes.is_empty() {
             return self.nodes.clone();
@@ -93,7 +93,7 @@ impl Target {
         let first = *DEFAULT_PORTS.start();
         let port = DEFAULT_PORTS.into_iter().find(is_open).unwrap_or(first);
         if port != first {
-            eprintln!("note: 127.0.0.1:{first} is down; asking 127.0.0.1:{port}");
+            eprintln!("note: 127.0.0.1:{first} is down; trying 127.0.0.1:{port}");
         }
         vec![format!("127.0.0.1:{port}")]
     }
@@ -108,7 +108,7 @@ impl Target {
         Client::connect(self.nodes(), config).await
     }
 
-    /// Config of the client. What the arguments do not set has its default.
+    /// Client config from these arguments, with defaults for the rest.
     pub(super) fn config(&self, access: &Credentials) -> ClientConfig {
         ClientConfig {
             timeout: self.timeout,
@@ -125,9 +125,9 @@ impl Target {
 pub(super) enum Level {
     /// Served by the writer without a check: may be stale during a failover
     Local,
-    /// Served by the writer while its lease holds: never stale, as long as clocks drift little
+    /// Served by the writer under its lease: linearizable if clock drift is within the bound
     Lease,
-    /// Served by the writer after a quorum has confirmed its role: never stale
+    /// Served by the writer after a quorum has confirmed its role: linearizable
     Quorum,
     /// Served by any member: may be stale, but never older than what this client has seen
     Replica,
@@ -144,19 +144,19 @@ impl From<Level> for kv_core::Level {
     }
 }
 
-/// Reads a key: 1 to 4096 bytes.
+/// Parses a key: 1 to 4096 bytes.
 pub(super) fn key(text: &str) -> Result<Bytes, WireError> {
     check_key(text.as_bytes())?;
     Ok(Bytes::copy_from_slice(text.as_bytes()))
 }
 
-/// Reads a value: up to 1 MiB.
+/// Parses a value: up to 1 MiB.
 pub(super) fn value(text: &str) -> Result<Bytes, WireError> {
     check_value(text.as_bytes())?;
     Ok(Bytes::copy_from_slice(text.as_bytes()))
 }
 
-/// Reads `HOST:PORT`.
+/// Parses `HOST:PORT`.
 pub(super) fn address(text: &str) -> Result<String, &'static str> {
     if is_address(text) {
         Ok(text.to_owned())
@@ -165,21 +165,21 @@ pub(super) fn address(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// Reads a time such as `5s`, `300ms` or `2m`.
+/// Parses a duration such as `5s`, `300ms` or `2m`.
 pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
     let allowed = Duration::from_millis(1)..=Duration::from_secs(3600);
     match text.parse() {
         Ok(HumanDuration(time)) if allowed.contains(&time) => Ok(time),
-        _ => Err("expected a time between 1ms and 1h, such as 300ms, 5s or 2m"),
+        _ => Err("expected a duration between 1ms and 1h, such as 300ms, 5s or 2m"),
     }
 }
 
-/// Reads a node's number, with or without the `n` that it is printed with.
+/// Parses a node ID, with or without the prefix `n`.
 pub(super) fn node_id(text: &str) -> Result<NodeId, String> {
     let number = text.strip_prefix('n').unwrap_or(text);
     match number.parse() {
         Ok(id @ 1..) => Ok(NodeId(id)),
-        _ => Err("expected the number of a node, from 1, such as 3 or n3".to_owned()),
+        _ => Err("expected a node ID of 1 or more, such as 3 or n3".to_owned()),
     }
 }
 

@@ -16,7 +16,7 @@ use super::{Exit, print, shutdown_requested};
 /// Number of positions of the progress bar.
 const BAR_LENGTH: u64 = 1000;
 
-/// Back up a running cluster, verify a backup, or restore one.
+/// Create, verify or restore a backup.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -24,7 +24,8 @@ Examples:
   kv backup verify /backups/monday
   kv backup restore /backups/monday --node 127.0.0.1:8001
 
-A backup has each key as it was at some moment during the backup. It is no snapshot across keys.")]
+A backup contains each key as it was at some moment during the backup. It is not a consistent
+snapshot across keys.")]
 pub(super) struct Backup {
     #[command(subcommand)]
     command: Command,
@@ -34,21 +35,21 @@ pub(super) struct Backup {
 enum Command {
     /// Copy all keys of a running cluster into a new or empty directory.
     Create(Transfer),
-    /// Check that a backup is complete and undamaged. It needs no cluster.
+    /// Check that a backup is complete and undamaged; needs no cluster.
     Verify {
-        /// The directory of the backup.
+        /// Backup directory.
         dir: PathBuf,
         /// Print the result as one line of JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Fill a new cluster from a backup. After an interruption, run it again.
+    /// Restore a backup into a new cluster; safe to run again after an interruption.
     Restore(Transfer),
 }
 
 #[derive(Debug, Args)]
 struct Transfer {
-    /// The directory of the backup.
+    /// Backup directory.
     dir: PathBuf,
     #[command(flatten)]
     patience: Patience,

@@ -1,5 +1,5 @@
-//! `kv certs`: certificates for tests of TLS: a CA for nodes, a CA for clients, and the
-//! certificates that they issue.
+//! `kv certs`: test certificates for TLS: a CA for nodes, a CA for clients, and the certificates
+//! that they issue.
 //!
 //! There are two CAs, so that a client's certificate is never accepted as that of a node. The
 //! private keys of the CAs are stored beside the certificates. That is acceptable for a test
@@ -23,7 +23,7 @@ use time::{Duration, OffsetDateTime};
 
 use super::{Exit, print};
 
-/// Create certificates for tests of TLS: two CAs, nodes, a client, an operator.
+/// Create TLS certificates for a test cluster: two CAs, nodes, a client and an operator.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -42,15 +42,15 @@ and as a client:
 
   kv get greeting --tls-ca certs/peer-ca.pem --tls-cert certs/client.pem --tls-key certs/client.key")]
 pub(super) struct Certs {
-    /// Write the files to this directory, which is created if it does not exist. No file in it is
+    /// Write the files to this directory, creating it if needed; existing files are never
     /// overwritten.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// Create a certificate for a node with these host names and addresses. Repeat the option for
-    /// each node; they are numbered from 1. Each certificate is also valid for localhost.
+    /// Create a node certificate for these host names and IP addresses, plus localhost; repeat for
+    /// each node, starting with node 1.
     #[arg(long = "node", value_name = "HOST,..", default_value = "localhost")]
     nodes: Vec<String>,
-    /// Set the number of days that the certificates are valid.
+    /// Make the certificates valid for this many days.
     #[arg(long, value_name = "NUMBER", default_value_t = 365, value_parser = clap::value_parser!(u16).range(1..))]
     days: u16,
 }
@@ -67,7 +67,8 @@ impl Certs {
         // of the files.
         if let Some((name, ..)) = files.iter().find(|(name, ..)| self.out.join(name).exists()) {
             bail!(
-                "{out} already has a file {name}, which is not overwritten; choose another directory"
+                "{out} already has a file {name}, which is not overwritten; choose another \
+                 directory"
             );
         }
         for (name, content, is_secret) in &files {

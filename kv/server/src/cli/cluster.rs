@@ -1,4 +1,4 @@
-//! `kv cluster`: a whole cluster in one process on loopback, for a first try.
+//! `kv cluster`: a local cluster in one process, for experiments.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -34,14 +34,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of polls without a writer for every shard after which a message is printed.
 const TIMEOUT_POLLS: u32 = 100;
 
-/// Run a whole cluster in this process, for a first try.
+/// Run a local cluster in one process, for experiments.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   kv cluster                                       two shards of three nodes
   kv cluster --shards 1 --replication-factor 5
   kv cluster --data ./cluster --base-port 9001     keep the data
-  kv cluster --http                                also serve HTTP, from port 8001 on
+  kv cluster --http                                also serve HTTP, starting at port 8001
   kv cluster --fencing none                        the unfenced protocol, which can lose writes
 
 Then, in another terminal:
@@ -49,18 +49,18 @@ Then, in another terminal:
   kv info
   kv kill --node 127.0.0.1:7001                    the other nodes then elect a new writer")]
 pub(super) struct Cluster {
-    /// Create this many shards. Each has its own writer and owns its part of the keys.
+    /// Create this many shards, each with its own writer and its share of the keys.
     #[arg(long, value_name = "NUMBER", default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=100))]
     shards: u16,
     #[command(flatten)]
     cluster_flags: ClusterFlags,
-    /// Serve the first node on this port, and the others on the ports after it.
+    /// Serve gRPC on consecutive ports, starting at this one.
     #[arg(long, value_name = "PORT", default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..))]
     base_port: u16,
-    /// Also serve HTTP: the first node on this port, and the others on the ports after it.
+    /// Also serve HTTP on consecutive ports, starting at this one.
     #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "8001", value_parser = clap::value_parser!(u16).range(1..))]
     http: Option<u16>,
-    /// Keep all data in this directory [default: a temporary one, removed when the cluster stops].
+    /// Keep all data in this directory [default: a temporary directory, removed on exit].
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
 }
@@ -157,12 +157,13 @@ impl Cluster {
     }
 }
 
-/// A port for each node, from the first one on. `flag` sets the first one.
+/// Consecutive ports for the nodes. `flag` names the option that set `first`, for the error.
 fn ports(first: u16, count: usize, flag: &str) -> anyhow::Result<Vec<u16>> {
     let ports: Vec<u16> = (first..=u16::MAX).take(count).collect();
     if ports.len() < count {
         return Err(usage(format!(
-            "{count} nodes need {count} ports from {first} on, but the last port is 65535; choose a lower {flag}"
+            "{count} nodes need {count} ports starting at {first}, but the last port is 65535; \
+             choose a lower {flag}"
         )));
     }
     Ok(ports)
@@ -279,7 +280,7 @@ fn greeting(map: &ClusterMap, base_port: u16, http: Option<u16>) -> String {
          kv get greeting{node}\n  \
          kv info{node}\n  \
          {curl}kv kill --node {first}\n\n\
-         Ctrl-C stops the cluster. Changes of its writers are printed below:",
+         Ctrl-C stops the cluster. Writer changes are printed below:",
         addresses.join(" "),
         shard_table(map),
     )

@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 /// Parameters of every shard.
 #[derive(Clone, Debug, Args)]
 pub(super) struct ClusterFlags {
-    /// Set N, the number of members of a shard, the writer included [default: 3; 1 for a node that
-    /// runs alone].
+    /// Set N, the number of members per shard, including the writer [default: 3, or 1 for a
+    /// standalone node].
     #[arg(long, value_name = "NUMBER")]
     pub(super) replication_factor: Option<usize>,
-    /// Set Q, the number of members that must have a write before it is acknowledged [default: a
+    /// Set Q, the number of members that must store a write before it is acknowledged [default: a
     /// majority].
     #[arg(long, value_name = "NUMBER")]
     pub(super) write_quorum: Option<usize>,
-    /// Run this protocol in the shards [default: epoch].
+    /// Choose the replication protocol [default: epoch].
     #[arg(long, value_enum)]
     pub(super) fencing: Option<Fencing>,
 }
@@ -23,9 +23,9 @@ pub(super) struct ClusterFlags {
 #[derive(Clone, Copy, Debug, ValueEnum, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Fencing {
-    /// A new writer first ensures that the old one can no longer acknowledge writes
+    /// Fenced: a new writer first ensures that the old one can no longer acknowledge writes
     Epoch,
-    /// The unfenced protocol: the old writer serves until it notices its successor
+    /// Unfenced: the old writer serves until it notices its successor, which can lose writes
     None,
 }
 

@@ -65,8 +65,8 @@ impl ConfigFile {
     }
 }
 
-/// Error of the TOML library in one line. Of the invalid line it shows only the key, because the
-/// value may be a secret.
+/// Formats a TOML error as one line. Shows only the key of the invalid line, because the value may
+/// be a secret.
 fn in_one_line(text: &str, error: &toml::de::Error) -> anyhow::Error {
     let at = error.span().map_or(0, |span| span.start.min(text.len()));
     let before = text.get(..at).unwrap_or("");

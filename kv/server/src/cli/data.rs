@@ -19,15 +19,15 @@ use serde_json::json;
 use super::arguments::CredentialFlags;
 use super::{Exit, arguments, environment, output, print};
 
-/// Inspect the data directory of a node that is down, or change its engine.
+/// Inspect a stopped node's data directory, or change its storage engine.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   kv data stat ./data
   kv data migrate --to rocksdb ./data
 
-The node must be down. After an interrupted migration, the directory has either the old engine or
-the new one, complete in both cases.")]
+The node must be stopped. A migration is atomic: after an interruption, the directory holds all data
+in either the old engine or the new one.")]
 pub(super) struct Data {
     #[command(subcommand)]
     command: Command,
@@ -35,12 +35,11 @@ pub(super) struct Data {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Print the engine, the checkpoint, the log, and their sizes
+    /// Show the engine, the checkpoint, the log and their sizes
     Stat(Dir),
-    /// Move the data to another engine
+    /// Migrate the data to another storage engine
     Migrate {
-        /// Store the data in this engine: memory, redb, sled, or rocksdb if the program was built
-        /// with it.
+        /// Migrate to this engine: memory, redb, sled, or rocksdb (if compiled in).
         #[arg(long, value_name = "ENGINE")]
         to: EngineKind,
         #[command(flatten)]
@@ -50,10 +49,10 @@ enum Command {
 
 #[derive(Debug, Args)]
 pub(super) struct Dir {
-    /// Data directory of a node, or the directory given to `kv serve --data`.
+    /// Data directory, as passed to `kv serve --data`.
     #[arg(value_name = "DIR")]
     pub(super) dir: PathBuf,
-    /// Print JSON, with one object a line.
+    /// Print JSON, one object per line.
     #[arg(long)]
     pub(super) json: bool,
 }
@@ -159,27 +158,27 @@ async fn migrate(to: EngineKind, dir: &Dir) -> anyhow::Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Repair a node whose log or engine is damaged, with a copy of a peer's data.
+/// Repair a damaged log or engine by copying a peer's data.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   kv repair --from 127.0.0.1:7002 ./data
   kv repair --from 127.0.0.1:7002 --node-id 1 ./empty
 
-The node must be down, and the peer must be a member of its shard. The damaged files are kept in a
-subdirectory. The node then takes part in no election until the writer of its shard has sent it all entries
-that it may have lost, because its promises and acknowledgements are no longer known.")]
+The node must be stopped, and the peer must be a member of the same shard. The damaged files are
+kept in a subdirectory. The node's earlier promises and acknowledgements are unknown, so it does not
+vote in elections until the writer has sent it every entry that it may have lost.")]
 pub(super) struct Repair {
-    /// Copy the data from this member of the same shard, which must be running.
+    /// Copy the data from this running member of the same shard.
     #[arg(long, value_name = "HOST:PORT", value_parser = arguments::address)]
     from: String,
-    /// Set the number of the node, for an empty directory.
+    /// Set the node ID, if the directory is empty.
     #[arg(long, value_name = "NUMBER", value_parser = arguments::node_id)]
     node_id: Option<NodeId>,
-    /// Store the data in this engine, instead of the current one.
+    /// Store the data in this engine instead of the current one.
     #[arg(long, value_name = "ENGINE")]
     engine: Option<EngineKind>,
-    /// Wait at most this long for a reply of the peer, such as `5s` or `300ms`.
+    /// Time out requests to the peer after this long, such as `5s` or `300ms`.
     #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "5s")]
     timeout: Duration,
     #[command(flatten)]

@@ -86,8 +86,8 @@ pub(super) fn open(dir: &Path) -> anyhow::Result<OsFileSystem> {
     OsFileSystem::open(dir).context("cannot use the data directory")
 }
 
-/// Time since the machine's start. It also advances while the machine is suspended, so that a lease
-/// ends meanwhile (R16).
+/// Time since boot. It keeps advancing while the machine is suspended, so leases still expire
+/// (R16).
 struct BootClock;
 
 impl Clock for BootClock {

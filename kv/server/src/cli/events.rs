@@ -1,5 +1,5 @@
-//! Files with every event of a node, for a checker, and with its messages, for the diagram of a
-//! run. Both have one JSON object a line.
+//! The event file of a node, for the checker, and its message file, for the diagram of a run. Both
+//! have one JSON object per line.
 //!
 //! Each line is handed to the operating system before the node continues, so a process that is
 //! killed loses none of its events. If a file can no longer be written, the node continues without
@@ -58,7 +58,7 @@ impl JsonLines {
             && let Err(why) = file.write_all(line.as_bytes())
         {
             let path = self.path.display();
-            error!(%path, %why, "cannot write to this file; nothing more is recorded there");
+            error!(%path, %why, "cannot write to this file; recording to it has stopped");
             self.file = None;
         }
     }

@@ -28,9 +28,10 @@ use watch::Watch;
 Example:
   kv slot greeting
 
-The slot is crc32(key) % 1024. A node supplies the shard and its writer; without one, only the slot is printed.")]
+The slot is crc32(key) % 1024. The shard and its writer are looked up at a node; if none is
+reachable, only the slot is printed.")]
 pub(super) struct Slot {
-    /// The key: 1 to 4096 bytes.
+    /// Key, 1 to 4096 bytes.
     #[arg(value_parser = arguments::key, allow_negative_numbers = true)]
     key: Bytes,
     #[command(flatten)]
@@ -77,7 +78,7 @@ pub(super) fn slot_line(key: &[u8], map: &ClusterMap, json: bool) -> String {
     }
 }
 
-/// Show the nodes and the shards of a cluster.
+/// Show the nodes and shards of a cluster.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -85,12 +86,12 @@ Examples:
   kv info --node 127.0.0.1:7004 --json
   kv info --watch --interval 200ms
 
-The first node that answers supplies the map of the cluster. Every node in the map then reports its status.")]
+The cluster map comes from the first reachable node. Every node in the map then reports its status.")]
 pub(super) struct Info {
     #[command(flatten)]
     target: Target,
-    /// Also request a digest of all data from every node, which reads everything for it. Nodes that
-    /// authenticate clients require an operator's credentials.
+    /// Also request a digest of each node's data; reads all data, and needs operator credentials if
+    /// authentication is enabled.
     #[arg(long)]
     digest: bool,
     #[command(flatten)]
@@ -111,7 +112,7 @@ impl Info {
             }
         };
         let nodes = ask_all(&map, self.target.timeout, self.digest, &access).await;
-        super::print_data(describe(&map, &nodes, self.target.json) + "\n")?;
+        print(&describe(&map, &nodes, self.target.json));
         Ok(Exit::Done)
     }
 }
@@ -348,7 +349,7 @@ fn join<T: ToString>(items: impl Iterator<Item = T>) -> String {
     items.map(|item| item.to_string()).collect::<Vec<_>>().join(" ")
 }
 
-/// Stop one node, to test how the others react.
+/// Stop a node, to test failover.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
@@ -359,7 +360,7 @@ pub(super) struct Kill {
     /// Stop the node at this address.
     #[arg(long, value_name = "HOST:PORT", value_parser = arguments::address)]
     node: String,
-    /// Wait at most this long for the reply, such as `5s` or `300ms`.
+    /// Time out after this long, such as `5s` or `300ms`.
     #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "5s")]
     timeout: Duration,
     /// Print the result as one line of JSON.
@@ -384,7 +385,7 @@ pub(super) fn killed(address: &str, outcome: Outcome<NodeId>, json: bool) -> Exi
             Exit::Done
         }
         Outcome::Ok(node) => {
-            print(&format!("ok: {node} at {address} stops"));
+            print(&format!("ok: {node} at {address} is stopping"));
             Exit::Done
         }
         Outcome::Fail(fail) => {

@@ -40,19 +40,19 @@ use tally::{LoadStats, Progress};
 /// Refresh interval of the progress line.
 const TICK: Duration = Duration::from_millis(200);
 
-/// Put a cluster under load, and measure rates and latencies.
+/// Generate load and measure throughput and latency.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  kv load                                          64 clients, each with one operation at a time
+  kv load                                       64 clients, each with one operation in flight
   kv load --clients 256 --mix set=100 --duration 30s
-  kv load --rate 2000 --level quorum               2000 operations a second, whether the cluster keeps up or not
-  kv load --keys 100 --history history.jsonl       record a history ...
-  cargo splitbrain check history.jsonl                ... and check it
+  kv load --rate 2000 --level quorum            open loop at 2000 operations per second
+  kv load --keys 100 --history history.jsonl    record a history ...
+  splitbrain check history.jsonl                ... and check it
 
-With --rate, a latency counts from the time at which the operation was due. So a slow reply also adds to
-the latencies of the operations that waited for it. Only operations with the outcome `ok` count.
-Ctrl-C ends the run early, and prints the results so far.")]
+With --rate, latency is measured from the time an operation was due, which avoids coordinated
+omission. Throughput and latency include only operations with the outcome `ok`. Ctrl-C ends the run
+early and prints the results so far.")]
 pub(super) struct Load {
     /// Run this many clients concurrently.
     #[arg(long, value_name = "NUMBER", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=65_535))]
@@ -60,12 +60,10 @@ pub(super) struct Load {
     /// Open this many connections to each node.
     #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1024))]
     connections: u32,
-    /// Send every request as a separate call, as the other commands do, instead of over one stream
-    /// per connection.
+    /// Send each request as a unary gRPC call instead of pipelining on one stream per connection.
     #[arg(long)]
     unary: bool,
-    /// Start this many operations per second (open loop) [default: each client waits for its reply,
-    /// then starts the next operation].
+    /// Start this many operations per second (open loop) [default: closed loop].
     #[arg(long, value_name = "NUMBER", value_parser = |text: &str| number(text, 0.01, 10_000_000.0))]
     rate: Option<f64>,
     /// Measure for this long, such as `30s`.
@@ -77,30 +75,30 @@ pub(super) struct Load {
     /// Use this many keys.
     #[arg(long, value_name = "NUMBER", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     keys: u64,
-    /// Set the size of a value, in bytes.
+    /// Write values of this many bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 128, value_parser = value_bytes)]
     value_bytes: usize,
-    /// Set the relative frequency of `get`, `set`, `delete` and `cas`. A `cas` reads a key, and
-    /// sets it if it still has that version; the read counts as a `get`.
+    /// Set the relative frequency of `get`, `set`, `delete` and `cas` (a `get` followed by a
+    /// conditional set).
     #[arg(long, value_name = "PARTS", default_value = "get=50,set=40,delete=10")]
     mix: Mix,
-    /// Choose the distribution of the keys.
+    /// Choose the key distribution.
     #[arg(long, value_enum, default_value = "uniform")]
     distribution: Distribution,
-    /// Set the exponent s of the zipf distribution, from 0.01 to 10. A larger one is more uneven.
+    /// Set the exponent s of the Zipf distribution, 0.01 to 10; larger is more skewed.
     #[arg(long, value_name = "NUMBER", default_value_t = 0.99, value_parser = |text: &str| number(text, 0.01, 10.0))]
     zipf_exponent: f64,
     /// Read at this consistency level.
     #[arg(long, value_enum, default_value = "lease")]
     level: Level,
-    /// Draw all random choices from this seed [default: a new one for each run; it is printed].
+    /// Seed the random choices [default: a random seed, printed in the report].
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
-    /// Write a history for the checker to this file. All keys are deleted first, and read once at
-    /// the end.
+    /// Record a history for the checker in this file; deletes all keys of the run first, and reads
+    /// them at the end.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
-    /// Write the latencies to this file as a log of HdrHistogram, in microseconds.
+    /// Write the latencies to this file as an HdrHistogram log, in microseconds.
     #[arg(long, value_name = "FILE")]
     histogram: Option<PathBuf>,
     #[command(flatten)]
@@ -217,13 +215,15 @@ impl Load {
                 (Err((key, why)), Kind::Get) => {
                     let key = output::text(&key);
                     eprintln!(
-                        "warning: the last read of the key {key} failed ({why}), so the checker may miss lost writes of it"
+                        "warning: the final read of key {key} failed ({why}), so the checker may \
+                         miss lost writes to it"
                     );
                 }
                 (Err((key, why)), _) => {
                     let key = output::text(&key);
                     bail!(
-                        "cannot delete the key {key} before the start of the history ({why}); `kv info` shows the state of the cluster"
+                        "cannot delete key {key} before recording the history ({why}); `kv info` \
+                         shows the state of the cluster"
                     );
                 }
             }

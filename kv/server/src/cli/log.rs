@@ -65,7 +65,8 @@ fn log_event(recorded: &ShardEvent, replica: &Replica) {
                 warn!(node, file, byte, "removed a torn tail that was never synced");
             }
             if let Some((file, byte)) = suspect {
-                let message = "the tail of the log is damaged, and may have been synced; the node takes part in no election until its repair has finished";
+                let message = "the tail of the log is damaged and may have been synced; the node does not \
+                     vote until it is repaired";
                 warn!(node, file, byte, "{message}");
             }
             return;
@@ -77,22 +78,22 @@ fn log_event(recorded: &ShardEvent, replica: &Replica) {
         Event::Slots { change, .. } => match change {
             SlotChange::Begin { .. } => (Level::INFO, "started to import slots"),
             SlotChange::Part { .. } | SlotChange::Copy { .. } => {
-                (Level::DEBUG, "imported a part of slots")
+                (Level::DEBUG, "imported a batch of slot data")
             }
-            SlotChange::Freeze => (Level::INFO, "stopped writes to slots that move away"),
-            SlotChange::Finish { .. } => (Level::INFO, "imported slots completely"),
+            SlotChange::Freeze => (Level::INFO, "froze writes to migrating slots"),
+            SlotChange::Finish { .. } => (Level::INFO, "finished importing slots"),
             SlotChange::Adopt { .. } => (Level::INFO, "took over slots"),
             SlotChange::Reclaim { .. } => {
-                (Level::WARN, "serves slots again after an accepted loss")
+                (Level::WARN, "serving slots again after an accepted loss")
             }
-            SlotChange::Thaw => (Level::WARN, "serves slots again: their migration was aborted"),
-            SlotChange::Drop => (Level::INFO, "removed the data of slots of another shard"),
+            SlotChange::Thaw => (Level::WARN, "serving slots again: their migration was aborted"),
+            SlotChange::Drop => (Level::INFO, "removed the data of slots owned by another shard"),
         },
         Event::RolledBack { .. } => (Level::WARN, "rolled back writes: no quorum"),
-        Event::Released(_) => (Level::INFO, "released the writer role"),
+        Event::Released(_) => (Level::INFO, "stepped down as the writer"),
         Event::Promised(_) => (Level::DEBUG, "promised an epoch"),
         Event::Truncated { .. } => (Level::DEBUG, "removed uncommitted entries"),
-        Event::RefusedStale { .. } => (Level::DEBUG, "refused a message of an older epoch"),
+        Event::RefusedStale { .. } => (Level::DEBUG, "rejected a message from an older epoch"),
         Event::CommitConflict { .. } => {
             let message = "dropped a message that contradicts a committed entry: there is a bug, or the message was forged";
             (Level::ERROR, message)
@@ -107,7 +108,7 @@ fn log_event(recorded: &ShardEvent, replica: &Replica) {
         Event::Installed { .. } => (Level::INFO, "installed a snapshot"),
         Event::SnapshotRefused { .. } => (Level::WARN, "refused an invalid snapshot"),
         Event::Checkpoint(_) => (Level::DEBUG, "completed a checkpoint"),
-        Event::Stopped { .. } => (Level::DEBUG, "the node stops"),
+        Event::Stopped { .. } => (Level::DEBUG, "the node is stopping"),
     };
     let fields = serde_json::to_value(recorded).unwrap_or_default();
     let number = |name| fields.get(name).and_then(Value::as_u64);
@@ -143,10 +144,9 @@ pub(super) async fn follow_agent(node: NodeId, mut state: watch::Receiver<AgentS
     loop {
         match *state.borrow_and_update() {
             AgentState::Connecting => info!(node, "connecting to the coordination service"),
-            AgentState::Registering => info!(
-                node,
-                "registering; this takes until an earlier session of this node has ended"
-            ),
+            AgentState::Registering => {
+                info!(node, "registering; waiting for any earlier session of this node to expire")
+            }
             AgentState::Registered(session) => {
                 info!(node, session = session.0, "registered with the coordination service")
             }

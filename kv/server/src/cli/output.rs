@@ -1,4 +1,4 @@
-//! Output of results: short text for people, one line of JSON for machines.
+//! Formatting of results: short text, or one line of JSON.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use kv::request::Reply;
 use kv_core::{Refusal, Version};
 use serde_json::{Value, json};
 
-use super::{Exit, print, print_data, print_error};
+use super::{Exit, print, print_error, write_stdout};
 
 /// Form in which a value is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,14 +43,16 @@ pub(super) fn read(
         line["token"] = version(read.token);
         line["shard"] = json!(read.shard.0);
         line["node"] = json!(read.node.0);
-        print_data(format!("{line}\n"))?;
+        print(&line.to_string());
     } else if let Some(value) = &read.value {
         match form {
             ValueForm::File(path) => {
                 std::fs::write(path, value)
                     .with_context(|| format!("cannot write {}", path.display()))?;
             }
-            ValueForm::Raw => drop(print_data(value)?),
+            ValueForm::Raw => {
+                write_stdout(value);
+            }
             ValueForm::Text | ValueForm::Json => print(&text(value)),
         }
     } else {
@@ -71,17 +73,15 @@ pub(super) fn write(key: &[u8], outcome: Outcome<Reply>, json: bool) -> Exit {
         return if unknown { Exit::Unknown } else { Exit::Failed };
     };
     if json {
-        print(
-            &json!({
-                           "outcome": "ok",
-                           "key": text(key),
-                           "version": version(written.token),
+        let line = json!({
+            "outcome": "ok",
+            "key": text(key),
+            "version": version(written.token),
             "etag": etag(&written),
-                           "shard": written.shard.0,
-                           "node": written.node.0,
-                       })
-            .to_string(),
-        );
+            "shard": written.shard.0,
+            "node": written.node.0,
+        });
+        print(&line.to_string());
     } else {
         let (version, shard, node) = (version_text(&written), written.shard, written.node);
         print(&format!("ok: version {version} of shard {shard}, written by {node}"));
@@ -135,7 +135,8 @@ pub(super) fn unknown(unsure: &Indeterminate, json: bool) {
 pub(super) fn hint(fail: &ClientError) -> Option<&'static str> {
     match fail {
         ClientError::Unreachable { .. } => Some(
-            "check the address, and that a node runs there (`kv cluster` and `kv serve` start nodes); a node with TLS needs --tls-ca FILE",
+            "check the address and that a node is running there (`kv cluster` and `kv serve` \
+             start nodes); a node with TLS needs --tls-ca FILE",
         ),
         ClientError::NoWriter { .. } => {
             Some("`kv info` shows which nodes are up; an election needs a few seconds")
@@ -153,7 +154,7 @@ pub(super) fn hint(fail: &ClientError) -> Option<&'static str> {
     }
 }
 
-/// Bytes as a person reads them: text as it is, anything else escaped.
+/// Formats bytes for display: printable text unchanged, anything else escaped.
 pub(super) fn text(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) if !text.chars().any(|c| c.is_control() && !"\n\t".contains(c)) => text.to_owned(),
@@ -161,17 +162,17 @@ pub(super) fn text(bytes: &[u8]) -> String {
     }
 }
 
-/// Version for machines.
+/// A version as JSON.
 pub(super) fn version(version: Version) -> Value {
     json!({ "epoch": version.epoch.0, "offset": version.offset.0 })
 }
 
-/// The version as a condition names it, for machines.
+/// The ETag of a reply as JSON.
 fn etag(reply: &Reply) -> Value {
     json!(reply.etag.map(|etag| etag.to_string()))
 }
 
-/// The version of a value as a condition names it, or that of a delete.
+/// The ETag of a value, or the version of a delete.
 fn version_text(reply: &Reply) -> String {
     let deleted = || reply.version.map_or("none".to_owned(), |version| version.to_string());
     reply.etag.map_or_else(deleted, |etag| etag.to_string())

@@ -1,5 +1,4 @@
-//! The process of a node: the file handles that it needs, and the access of other users to its
-//! files.
+//! Process setup of a node: the limit on open files, and file permissions.
 
 use std::path::Path;
 
@@ -13,7 +12,7 @@ use super::environment::open;
 /// The directories in the data directory of a node.
 const DIRS: [&str; 2] = ["node", "coordination"];
 
-/// Keeps new files from other users, and allows the process all file handles that it may have.
+/// Makes new files private to the user, and raises the limit on open files to its maximum.
 pub(super) fn prepare() {
     umask(Mode::RWXG | Mode::RWXO);
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
@@ -30,7 +29,7 @@ pub(super) fn make_private(data: &Path) -> anyhow::Result<()> {
     let names = files.list("")?;
     let is_ours = names.iter().all(|name| DIRS.contains(&name.as_str()));
     if is_ours && files.make_private()? && !names.is_empty() {
-        warn!(dir = %data.display(), "removed the access of other users to the data directory");
+        warn!(dir = %data.display(), "made the data directory private to its owner");
     }
     Ok(())
 }

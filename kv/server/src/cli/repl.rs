@@ -37,20 +37,20 @@ kill HOST:PORT      stop one node
 help                print this list
 exit                end the session, as Ctrl-D does
 
-Commands may have any case. Quote a key or a value that has spaces: \"a b\" or 'a b'. Within double
+Commands are case-insensitive. Quote keys and values with spaces: \"a b\" or 'a b'. Within double
 quotes, \\n, \\t, \\\", \\\\ and \\x00 are escapes.
 Tab completes commands. The arrow keys select earlier lines, and Ctrl-R searches them.";
 
 const COMMANDS: [&str; 10] =
     ["get", "set", "delete", "scan", "level", "slot", "info", "kill", "help", "exit"];
 
-/// Run commands interactively, with history and completion.
+/// Start an interactive shell, with history and completion.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
   kv repl --node 127.0.0.1:7001 --node 127.0.0.1:7002
 
-Reads of level `replica` are never older than what the same session has written or read.")]
+Reads at level `replica` are never older than what the same session has written or read.")]
 pub(super) struct Repl {
     #[command(flatten)]
     target: Target,
@@ -137,9 +137,10 @@ impl Session {
                     print_error(&error.to_string(), Some("`help` lists the arguments"));
                 }
             }
-            _ => {
-                print_error(&format!("there is no command `{command}`"), Some("`help` lists them"))
-            }
+            _ => print_error(
+                &format!("unknown command `{command}`"),
+                Some("`help` lists the commands"),
+            ),
         }
         Some(())
     }
@@ -204,13 +205,13 @@ impl Session {
                 Ok(level) => self.level = level,
                 Err(_) => {
                     return print_error(
-                        &format!("there is no level `{name}`"),
+                        &format!("unknown level `{name}`"),
                         Some("use local, lease, quorum or replica"),
                     );
                 }
             }
         }
-        print(&format!("reads have the level {}", level_name(self.level)));
+        print(&format!("read level: {}", level_name(self.level)));
     }
 }
 

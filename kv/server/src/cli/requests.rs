@@ -27,21 +27,21 @@ Examples:
   kv get picture > cat.png
 
 On a terminal the value is printed as text. Otherwise its bytes are written unchanged.
-Exit codes: 0 found; 1 not found, or failed; 2 wrong usage.")]
+Exit codes: 0 found; 1 not found or failed; 2 usage error.")]
 pub(super) struct Get {
-    /// The key: 1 to 4096 bytes.
+    /// Key, 1 to 4096 bytes.
     #[arg(value_parser = arguments::key, allow_negative_numbers = true)]
     key: Bytes,
     /// Read at this consistency level [default: lease].
     #[arg(long, value_enum)]
     level: Option<Level>,
-    /// Read at level `replica`, from this node instead of a random one.
+    /// Read from this node, at level `replica`.
     #[arg(long, value_name = "NODE", value_parser = arguments::node_id)]
     replica: Option<NodeId>,
     /// Write the value to this file.
     #[arg(long, value_name = "FILE", conflicts_with = "json")]
     output: Option<PathBuf>,
-    /// Print the node that answered, and the value's version, to stderr.
+    /// Print the serving node and the value's version to stderr.
     #[arg(long)]
     verbose: bool,
     #[command(flatten)]
@@ -80,7 +80,7 @@ impl Get {
 #[derive(Debug, Args)]
 #[group(multiple = false)]
 struct ConditionFlags {
-    /// Write only if the key has this version, as `kv set` and `kv get --verbose` print it.
+    /// Write only if the key has this version, as printed by `kv set` and `kv get --verbose`.
     #[arg(long, value_name = "VERSION", value_parser = |text: &str| text.trim_matches('"').parse::<Etag>())]
     if_version: Option<Etag>,
     /// Write only if the key has this value.
@@ -114,14 +114,15 @@ Examples:
   kv set lock mine --if-absent
   kv set counter 8 --if-value 7
 
-`ok` means that a write quorum of nodes has the value. Exit codes: 0 written; 1 definitely not
-written, also if the condition does not hold; 2 wrong usage; 3 unknown (read the key before you
-write it again).")]
+`ok` means that a write quorum has stored the value.
+
+Exit codes: 0 written; 1 definitely not written, including a failed condition; 2 usage error;
+3 unknown (read the key before you write it again).")]
 pub(super) struct Set {
-    /// The key: 1 to 4096 bytes.
+    /// Key, 1 to 4096 bytes.
     #[arg(value_parser = arguments::key, allow_negative_numbers = true)]
     key: Bytes,
-    /// The value: up to 1 MiB.
+    /// Value, up to 1 MiB.
     #[arg(value_parser = arguments::value, required_unless_present = "file", allow_negative_numbers = true)]
     value: Option<Bytes>,
     /// Read the value from this file; `-` is stdin.
@@ -160,9 +161,9 @@ Examples:
   kv delete greeting
   kv delete lock --if-value mine
 
-Deleting a key that does not exist succeeds, too. The exit codes are those of `kv set`.")]
+Deleting a key that does not exist succeeds. The exit codes are the same as for `kv set`.")]
 pub(super) struct Delete {
-    /// The key: 1 to 4096 bytes.
+    /// Key, 1 to 4096 bytes.
     #[arg(value_parser = arguments::key, allow_negative_numbers = true)]
     key: Bytes,
     #[command(flatten)]

@@ -10,7 +10,7 @@ use kv_server::backup::next_page;
 use serde_json::json;
 
 use super::arguments::{Level, Patience, Target};
-use super::{Exit, output, print, print_data, usage};
+use super::{Exit, output, print, usage, write_stdout};
 
 /// List the keys of all shards.
 #[derive(Debug, Args)]
@@ -21,12 +21,13 @@ Examples:
   kv scan --limit 100                      then: kv scan --limit 100 --cursor CURSOR
   kv scan --values --json | jq .key
 
-A key that exists during the whole scan is listed once. A key that is added or deleted meanwhile may
-be listed or not. Keys are ordered by slot, not by name.
+A key that exists throughout the scan is listed exactly once. A key that is added or deleted during
+the scan may or may not be listed. Keys are ordered by slot, not by name.
 
-Each key is one line, with a tab before its value. Control characters and backslashes are escaped.")]
+Each key is printed on one line, with a tab before its value. Control characters and backslashes are
+escaped.")]
 pub(super) struct Scan {
-    /// List only the keys that begin with this text.
+    /// List only keys with this prefix.
     #[arg(
         long,
         value_name = "TEXT",
@@ -35,13 +36,13 @@ pub(super) struct Scan {
         allow_negative_numbers = true
     )]
     prefix: String,
-    /// Print the values, too.
+    /// Also print the values.
     #[arg(long)]
     values: bool,
-    /// Stop after this many keys, and print the cursor of the rest.
+    /// Stop after this many keys and print a cursor to continue from.
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// Continue an earlier scan with the same prefix.
+    /// Continue from the cursor of an earlier scan with the same prefix.
     #[arg(long)]
     cursor: Option<Cursor>,
     /// Read the pages at this consistency level: lease or quorum.
@@ -94,7 +95,7 @@ pub(super) async fn list(
                 return Ok(Exit::Failed);
             }
         };
-        if !print_data(page.rows.iter().map(|row| line(row, json) + "\n").collect::<String>())? {
+        if !write_stdout(page.rows.iter().map(|row| line(row, json) + "\n").collect::<String>()) {
             return Ok(Exit::Done);
         }
         is_empty &= page.rows.is_empty();

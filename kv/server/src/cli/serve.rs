@@ -1,4 +1,4 @@
-//! `kv serve`: one node, which runs alone or, with ZooKeeper, as a member of a cluster.
+//! `kv serve`: one node, either standalone or, with ZooKeeper, as a member of a cluster.
 
 use std::net::IpAddr;
 use std::num::ParseIntError;
@@ -46,7 +46,7 @@ const LAST_REPLIES_TIMEOUT: Duration = Duration::from_millis(250);
 /// Time without contact to ZooKeeper after which a warning is logged.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Run one node.
+/// Run a node.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -56,13 +56,15 @@ Examples:
   kv serve --data ./data --node-id 2 --listen 127.0.0.1:7002 \\
       --zookeeper zk1:2181,zk2:2181,zk3:2181/splitbrain
 
-kv/server/kv.example.toml describes every setting and its default. Flags override the config file.
+Flags override the config file. kv.example.toml describes every setting, and --print-config shows
+the effective values.
 
-Without --zookeeper, the node runs alone and owns every slot. With it, the node joins the cluster whose
-records are there. The cluster creates its shards when enough nodes for all of them are registered.
+Without --zookeeper, the node runs standalone and owns every slot. With it, the node joins the
+cluster registered under that path. The shards are created once enough nodes for all of them have
+registered.
 
-All data is in the data directory. A node that starts again with the same directory continues with that
-data. Ctrl-C stops the node. `kv cluster` runs a whole cluster in one process.")]
+A node keeps all its state in the data directory and recovers from it on restart. Ctrl-C or SIGTERM
+shuts the node down gracefully. To run a whole cluster in one process, use `kv cluster`.")]
 pub(super) struct Serve {
     /// Read the config from this file.
     #[arg(long, value_name = "FILE")]
@@ -70,35 +72,33 @@ pub(super) struct Serve {
     /// Print the effective config and exit.
     #[arg(long)]
     print_config: bool,
-    /// Keep all data in this directory, which is created if it does not exist.
+    /// Keep all data in this directory, creating it if needed.
     #[arg(long, value_name = "DIR", required_unless_present = "config")]
     data: Option<PathBuf>,
     /// Serve gRPC on this address [default: 127.0.0.1:7001].
     #[arg(long, value_name = "HOST:PORT", value_parser = arguments::address)]
     listen: Option<String>,
-    /// Announce this address to clients and other nodes [default: the address that the node listens
-    /// on].
+    /// Advertise this address to clients and other nodes [default: the listen address].
     #[arg(long, value_name = "HOST:PORT", value_parser = arguments::address)]
     advertise: Option<String>,
-    /// Connect to other nodes from this local address [default: chosen by the system].
+    /// Connect to other nodes from this local address [default: chosen by the OS].
     #[arg(long, value_name = "ADDRESS")]
     source_address: Option<IpAddr>,
-    /// Set the number of the node [default: 1]. A data directory belongs to one node permanently.
+    /// Set the node ID; a data directory is permanently tied to its ID [default: 1].
     #[arg(long, value_name = "NUMBER", value_parser = arguments::node_id)]
     node_id: Option<NodeId>,
-    /// Coordinate the cluster through these ZooKeeper servers, under this path.
+    /// Join the cluster coordinated by these ZooKeeper servers, under this chroot.
     #[arg(long, value_name = "HOST:PORT[,HOST:PORT...][/CHROOT]")]
     zookeeper: Option<ZooKeeperAddress>,
-    /// Authenticate to ZooKeeper with the user in this file: one line, USER:PASSWORD. Only this
-    /// user can then read and change the cluster's records.
+    /// Authenticate to ZooKeeper with the credentials in this file (one line, USER:PASSWORD), and
+    /// restrict the cluster's records to that user.
     #[arg(long, value_name = "FILE")]
     zookeeper_auth_file: Option<PathBuf>,
-    /// Accept records in ZooKeeper that anyone can change, although the node authenticates its
-    /// callers.
+    /// Accept world-writable ZooKeeper records even though the node authenticates its callers.
     #[arg(long)]
     allow_open_zookeeper: bool,
-    /// Set the session timeout of ZooKeeper [default: 4s]. A dead writer is replaced after about
-    /// this time.
+    /// Set the ZooKeeper session timeout, which is about the time to detect a dead writer [default:
+    /// 4s].
     #[arg(long, value_name = "TIME", value_parser = arguments::duration)]
     session_timeout: Option<Duration>,
     /// Create the cluster with this many shards [default: 1].
@@ -106,32 +106,32 @@ pub(super) struct Serve {
     shards: Option<u16>,
     #[command(flatten)]
     cluster_flags: ClusterFlags,
-    /// Start a new segment of the write-ahead log at this size, in MiB: 1 to 1024 [default: 64].
+    /// Start a new write-ahead log segment at this size in MiB, 1 to 1024 [default: 64].
     #[arg(long, value_name = "MIB", value_parser = mebibytes)]
     wal_segment_mib: Option<ByteSize>,
-    /// Store the data in this engine: memory, redb, sled, or rocksdb if the program was built with
-    /// it [default: redb]. A directory keeps its engine; `kv data migrate` changes it.
+    /// Use this storage engine: memory, redb, sled, or rocksdb (if compiled in); `kv data migrate`
+    /// changes it for an existing directory [default: redb].
     #[arg(long, value_name = "ENGINE")]
     engine: Option<EngineKind>,
-    /// Limit the engine's cache to this size, in MiB [default: 64].
+    /// Limit the engine's cache to this many MiB [default: 64].
     #[arg(long, value_name = "MIB", value_parser = mebibytes)]
     engine_cache_mib: Option<ByteSize>,
-    /// Apply at most this much log between two checkpoints, in MiB [default: 32]. A restart replays
-    /// at most about twice as much.
+    /// Checkpoint after this many MiB of log; a restart replays at most about twice as much
+    /// [default: 32].
     #[arg(long, value_name = "MIB", value_parser = mebibytes)]
     checkpoint_mib: Option<ByteSize>,
-    /// Keep this much log for members that lack it, in MiB [default: 64]. Members that lack more
-    /// get a snapshot.
+    /// Retain this many MiB of log for lagging members; those further behind get a snapshot
+    /// [default: 64].
     #[arg(long, value_name = "MIB", value_parser = mebibytes)]
     log_retain_mib: Option<ByteSize>,
-    /// Serve HTTP on this address: keys, health and metrics [default: no HTTP].
+    /// Serve the HTTP API (keys, health, metrics) on this address [default: disabled].
     #[arg(long, value_name = "HOST:PORT", value_parser = arguments::address)]
     http: Option<String>,
-    /// Serve requests with this many threads [default: 1 on a machine with up to 4 cores, else one
-    /// for each core].
+    /// Serve requests with this many threads [default: 1 with up to 4 cores, otherwise one per
+    /// core].
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(super) threads: Option<u16>,
-    /// Write every event of the node to this file for a checker, one JSON object a line.
+    /// Append the node's events to this file for the checker, one JSON object per line.
     #[arg(long, value_name = "FILE")]
     events: Option<PathBuf>,
     /// Let clients stop the node with `kv kill`.
@@ -208,7 +208,8 @@ impl Serve {
         loop {
             match process.run().await {
                 Err(error) if matches!(error.downcast_ref(), Some(NodeError::Abandoned)) => warn!(
-                    "an operator has given up the data on this disk; moving it aside, and starting again without data"
+                    "an operator has accepted the loss of this disk's data; moving it aside and \
+                     restarting empty"
                 ),
                 ended => return ended,
             }
@@ -337,7 +338,7 @@ impl Process {
                 eprintln!("{id} is shutting down; press Ctrl-C again to stop now");
                 tokio::select! {
                     biased;
-                    () = shutdown_requested() => print(&format!("{id} stops at once")),
+                    () = shutdown_requested() => print(&format!("{id} is stopping immediately")),
                     result = node.stop(HAND_OVER_TIMEOUT) => {
                         let result = result?;
                         if let Some(http) = http {

@@ -1,7 +1,7 @@
 //! `kv testbed`: the commands that `scenarios/systems/kv.toml` runs.
 //!
-//! They share what they know through files in one directory: the cluster at the start, the reports
-//! of the operator, and the placement at the end.
+//! The commands share state through files in one directory: the initial cluster, the operator's
+//! reports, and the final placement.
 
 mod client;
 mod zookeeper;
@@ -39,7 +39,7 @@ const PLACEMENT: &str = "placement.json";
 /// The names of the files with the operator's reports begin with this.
 const REPORTS: &str = "reports-";
 
-/// Serve the test bed `splitbrain`, as its system file `kv` describes.
+/// Run the helper commands that `splitbrain` uses to test this store.
 #[derive(Debug, Args)]
 pub(super) struct Testbed {
     #[command(subcommand)]
@@ -48,62 +48,62 @@ pub(super) struct Testbed {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Be the client of one session: read requests from stdin, and print the replies.
+    /// Run one client session: read requests from stdin and print the replies.
     Client {
         #[command(flatten)]
         nodes: Nodes,
-        /// Draw the jitter of retries from this seed.
+        /// Seed the retry jitter.
         #[arg(long, default_value_t = 0)]
         seed: u64,
     },
-    /// Succeed if every node answers and every shard has a writer.
+    /// Succeed if every node responds and every shard has a writer.
     Ready(Cluster),
-    /// Send the command that an action of a scenario means. Exit with 75 if there is none now, and
-    /// with 3 if it is not done in time.
+    /// Run the admin command for a scenario action; exit with 75 if none applies yet, and with 3 on
+    /// timeout.
     Order {
-        /// The name of the action.
+        /// Action name.
         action: String,
-        /// Its argument, or the id of its node.
+        /// Argument of the action, or the ID of its node.
         value: String,
         #[command(flatten)]
         cluster: Cluster,
-        /// Draw choices from this seed, which must differ for each call.
+        /// Seed the random choices; must differ for each call.
         #[arg(long)]
         seed: u64,
-        /// Wait at most this long until the command is done.
+        /// Wait this long for the command to complete.
         #[arg(long, value_name = "TIME", value_parser = duration)]
         timeout: Duration,
     },
-    /// Wait until all orders are carried out, check the result, and print a key of each shard.
+    /// Wait for all admin commands to complete, check the result, and print a key of each shard.
     Settle {
         #[command(flatten)]
         cluster: Cluster,
-        /// The session timeout of the nodes.
+        /// Session timeout of the nodes.
         #[arg(long, value_name = "TIME", value_parser = duration)]
         session_timeout: Duration,
     },
-    /// Read every range of slots, and print the final state of each member.
+    /// Read every slot range and print the final state of each member.
     Final {
         #[command(flatten)]
         cluster: Cluster,
-        /// Wait at most this long for a read.
+        /// Time out each read after this long.
         #[arg(long, value_name = "TIME", value_parser = duration)]
         timeout: Duration,
     },
-    /// Print an event whenever the lock of a shard's elections changes hands.
+    /// Print an event whenever a shard's election lock gets a new holder.
     Electors {
-        /// The address of ZooKeeper, with the cluster's path.
+        /// ZooKeeper servers and the cluster's chroot.
         #[arg(long)]
         zookeeper: ZooKeeperAddress,
         /// Watch this many shards.
         #[arg(long)]
         shards: u64,
     },
-    /// Wait until the session of a node has ended.
+    /// Wait until a node's session has expired.
     Expiry {
         #[arg(value_parser = node_id)]
         node: NodeId,
-        /// The address of ZooKeeper, with the cluster's path.
+        /// ZooKeeper servers and the cluster's chroot.
         #[arg(long)]
         zookeeper: ZooKeeperAddress,
     },
@@ -111,7 +111,7 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct Nodes {
-    /// The address of a node. Repeat the option for all nodes, in the order of their ids.
+    /// Address of a node; repeat for all nodes, in order of their IDs.
     #[arg(long = "node", value_name = "HOST:PORT", value_parser = address, required = true)]
     addresses: Vec<String>,
 }
@@ -184,7 +184,7 @@ impl Cluster {
         let first = self.nodes.client().overview().await?;
         let slots = first.shards.iter().map(|it| SlotRange::count(&it.slots)).sum::<u16>();
         let is_served = slots == SLOT_COUNT && Placement::from(&first).is_served(&statuses(&infos));
-        ensure!(is_served, "some shard has no writer that serves");
+        ensure!(is_served, "a shard has no serving writer");
         self.write(FIRST, &first)
     }
 
@@ -206,7 +206,7 @@ impl Cluster {
             }
             None => {
                 eprintln!(
-                    "the cluster does not accept the command; the event `admin` has any refusal"
+                    "the cluster did not accept the command; see the `admin` event for the reason"
                 );
                 Exit::TryAgain
             }

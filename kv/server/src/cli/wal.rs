@@ -17,7 +17,7 @@ Examples:
   kv wal dump ./data
   kv wal verify ./data --json
 
-Exit codes: 0 the log is intact; 1 it is damaged, or there is none.")]
+Exit codes: 0 the log is intact; 1 it is damaged or missing.")]
 pub(super) struct Wal {
     #[command(subcommand)]
     command: Command,
@@ -25,9 +25,9 @@ pub(super) struct Wal {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Print every record, with its file and byte
+    /// Print every record with its file and byte offset
     Dump(Dir),
-    /// Read every record, and report whether a node can start on the log
+    /// Check every record and report whether a node can start from the log
     Verify(Dir),
 }
 

@@ -1,8 +1,8 @@
-//! The hosts that a request may name.
+//! Validation of the `Host` header, against DNS rebinding.
 //!
-//! A web page can make a browser send requests to this node: its own host name then resolves to the
-//! node's address (DNS rebinding). To the browser these are requests of the page to its own server.
-//! They still name the page's host, so the node refuses them.
+//! A web page can make a browser send requests to this node by resolving its own host name to the
+//! node's address. The browser treats them as same-origin requests. They still carry the page's
+//! host name, so the node refuses them.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -176,7 +176,7 @@ fn etags(headers: &HeaderMap, name: &HeaderName) -> Result<Vec<Option<Etag>>, Ba
         let why = match quoted.map(str::parse) {
             _ if text == "*" => return Ok(None),
             Some(Ok(etag)) => return Ok(Some(etag)),
-            _ if text.starts_with("W/") => "a weak ETag, which names no exact version",
+            _ if text.starts_with("W/") => "a weak ETag, which does not identify an exact version",
             _ => "a malformed ETag",
         };
         Err(BadRequest(format!(

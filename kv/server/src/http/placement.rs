@@ -57,7 +57,7 @@ pub(super) async fn change(
     let command = match serde_json::from_slice(&body) {
         Ok(command) => command,
         Err(error) => {
-            let why = format!("not a change: {error}; docs/resharding.md lists them");
+            let why = format!("invalid change: {error}; docs/resharding.md lists the valid ones");
             return refused(StatusCode::BAD_REQUEST, "invalid", &why);
         }
     };

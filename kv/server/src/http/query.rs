@@ -54,7 +54,7 @@ impl Parameters {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let Some(known) = names.iter().find(|known| **known == name) else {
                 let names = names.join(", ");
-                return Err(BadRequest(format!("unknown parameter `{name}`; there are: {names}")));
+                return Err(BadRequest(format!("unknown parameter `{name}`; allowed: {names}")));
             };
             if found.insert(*known, decoded(&value.replace('+', " "))?).is_some() {
                 return Err(BadRequest(format!("the parameter `{name}` occurs twice")));
@@ -83,7 +83,7 @@ impl Parameters {
             Some("local") => Ok(Level::Local),
             Some("replica") => Ok(Level::Replica),
             Some(other) => Err(BadRequest(format!(
-                "there is no level `{other}`; use writer (or lease), quorum, local or replica"
+                "unknown level `{other}`; use writer (or lease), quorum, local or replica"
             ))),
         }
     }

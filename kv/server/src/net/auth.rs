@@ -1,7 +1,7 @@
-//! Admits requests to a service: authentication, the place of the connection, and the time and the
-//! bytes of the request.
+//! Admission of requests to a service: authentication, the connection's class, and limits on time
+//! and size.
 //!
-//! The head of a request decides, before anything of its body has been read.
+//! The decision is based on the request headers, before any of the body is read.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -176,7 +176,7 @@ where
                 Ok(Err(never)) => match never {},
                 Err(_) => {
                     admission.requests.count(AdmissionResult::Timeout);
-                    let late = Status::deadline_exceeded("the request took too long to arrive");
+                    let late = Status::deadline_exceeded("timed out reading the request");
                     Ok(late.into_http())
                 }
             }

@@ -143,7 +143,7 @@ where
             && deadline.as_mut().poll(context).is_ready()
         {
             this.limiter.count(AdmissionResult::Timeout);
-            let late = Status::deadline_exceeded("the request took too long to arrive");
+            let late = Status::deadline_exceeded("timed out reading the request");
             return Poll::Ready(Some(Err(late)));
         }
         let frame = ready!(Pin::new(&mut this.body).poll_frame(context));

@@ -1,4 +1,4 @@
-//! A connection that is served: its bytes in the clear, and its caller.
+//! An admitted connection: its decrypted stream and its caller.
 
 use std::fmt::Debug;
 use std::io;
@@ -20,8 +20,7 @@ pub(super) trait Stream: AsyncRead + AsyncWrite + Debug + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Debug + Send + Unpin> Stream for T {}
 
-/// A connection that is served. It ends when another connection takes its place, and when a
-/// certificate expires.
+/// An admitted connection. It is closed when it is evicted or when a certificate expires.
 #[derive(Debug)]
 pub struct Connection {
     pub(super) stream: Box<dyn Stream>,

@@ -1,4 +1,4 @@
-//! The end of a connection's certificates: the caller's and the node's own.
+//! Closes a connection when the caller's or the node's certificate expires.
 
 use std::future::Future as _;
 use std::pin::Pin;

@@ -1,7 +1,7 @@
 //! Accepts the connections of a port, within the limits of its admission control.
 //!
-//! Each handshake runs in a task of its own (`handshake.rs`). `admission/connections.rs` decides
-//! which connection loses its place when there are too many.
+//! Each handshake runs in its own task (`handshake.rs`). `admission/connections.rs` decides which
+//! connection to evict when there are too many.
 
 use std::io;
 use std::net::SocketAddr;
@@ -80,7 +80,7 @@ impl Listener {
         self.address
     }
 
-    /// The next connection. Cancel-safe. Nothing after a panic of the task that accepts them.
+    /// Returns the next connection, or `None` if the accept task has panicked. Cancel-safe.
     pub async fn accept(&mut self) -> Option<Connection> {
         self.ready.recv().await
     }

@@ -89,7 +89,7 @@ fn check_time(certificate: &CertificateDer<'_>, path: &Path) -> anyhow::Result<(
     let file = path.display();
     let (_, parsed) = X509Certificate::from_der(certificate)
         .ok()
-        .with_context(|| format!("the certificate in {file} is damaged, or not supported"))?;
+        .with_context(|| format!("the certificate in {file} is damaged or unsupported"))?;
     let (validity, now) = (parsed.validity(), ASN1Time::now());
     ensure!(
         now >= validity.not_before,
@@ -98,7 +98,7 @@ fn check_time(certificate: &CertificateDer<'_>, path: &Path) -> anyhow::Result<(
     );
     ensure!(
         now <= validity.not_after,
-        "the certificate in {file} expired at {}; replace it, and start again",
+        "the certificate in {file} expired at {}; replace it and restart",
         validity.not_after
     );
     Ok(())

@@ -1,4 +1,4 @@
-//! Connections to nodes over TLS, or from a certain address of this machine.
+//! Outgoing connections over TLS, or from a specific local address.
 
 use std::error::Error;
 use std::net::IpAddr;

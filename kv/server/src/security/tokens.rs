@@ -1,8 +1,8 @@
 //! Tokens: secrets with which callers authenticate.
 //!
-//! A file has one token on each line. Empty lines and lines that begin with `#` are skipped.
-//! Several tokens allow a replacement without downtime: add the new one everywhere before you
-//! remove the old one.
+//! A file has one token per line. Empty lines and lines that begin with `#` are skipped. Listing
+//! several tokens allows rotation without downtime: add the new one everywhere before removing the
+//! old one.
 
 use std::path::Path;
 
@@ -47,7 +47,10 @@ impl Tokens {
             tokens.push(token.to_vec());
         }
         let first = tokens.first().with_context(|| {
-            format!("{file} has no token; write one a line, such as the output of `head -c 32 /dev/urandom | base64`")
+            format!(
+                "{file} has no token; write one per line, such as the output of `head -c 32 \
+                 /dev/urandom | base64`"
+            )
         })?;
         let text = [b"Bearer ", first.as_slice()].concat();
         let mut bearer = MetadataValue::try_from(text)?;

@@ -43,7 +43,8 @@ impl FromStr for ZooKeeperAddress {
             "" | "/" => None,
             path if is_chroot(path) => Some(path.to_owned()),
             path => bail!(
-                "`{path}` is not a valid chroot; expected names after slashes, such as /splitbrain or /stores/blue, and not /{RESERVED}"
+                "`{path}` is not a valid chroot; expected an absolute path outside /{RESERVED}, \
+                 such as /splitbrain or /stores/blue"
             ),
         };
         let servers = servers.to_owned();

@@ -221,7 +221,13 @@ fn the_shell_has_the_habits_of_other_stores() {
     drop(watch.stdout.take());
     assert!(watch.wait().unwrap().success(), "it ends with its reader");
     if let Ok(full) = std::fs::File::options().write(true).open("/dev/full") {
-        assert_eq!(cluster.command("get f").stdout(full).status().unwrap().code(), Some(1));
+        // The exit code of a write reports its effect, even if its output is lost.
+        for (command, code) in [("get f", 1), ("slot f", 1), ("delete absent", 0)] {
+            let output =
+                cluster.command(command).stdout(full.try_clone().unwrap()).output().unwrap();
+            assert_eq!(output.status.code(), Some(code), "{command}");
+            assert!(String::from_utf8_lossy(&output.stderr).contains("cannot write to stdout"));
+        }
     }
     let script = kv().args(["completions", "bash"]).output().unwrap().stdout;
     assert!(String::from_utf8(script).unwrap().contains("--if-version"));
@@ -268,7 +274,7 @@ fn a_backup_under_load_is_restored_into_another_cluster() {
     });
     let (target, restore) = (Cluster::start(3), format!("backup restore {}", dir.display()));
     target.ok("set k1 other");
-    assert!(error(&target.run(&restore)).contains("other data"));
+    assert!(error(&target.run(&restore)).contains("data that differs from the backup"));
     assert_eq!(target.contents().len(), 1);
     target.ok("del k1");
     target.ok(&restore);
@@ -296,7 +302,7 @@ fn damaged_backups_are_refused(dir: &Path, empty: &Cluster) {
     assert!(error(&empty.run(&format!("backup restore {}", dir.display()))).contains("damaged"));
     assert!(empty.contents().is_empty());
     std::fs::remove_file(dir.join("manifest.json")).unwrap();
-    assert!(error(&verify()).contains("no complete backup"));
+    assert!(error(&verify()).contains("not a complete backup"));
 }
 
 #[test]

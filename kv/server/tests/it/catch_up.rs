@@ -225,7 +225,7 @@ async fn accepted_loss_restores_writes_and_the_abandoned_disk_starts_over() {
     shard.start_node(replaced).await.unwrap();
     shard.registered(replaced).await;
     let other = accept(&[dead], false).await;
-    assert!(other.contains("name exactly the nodes"), "{other}");
+    assert!(other.contains("list exactly the nodes"), "{other}");
     let planned = accept(&both, true).await;
     assert!(registry::losses(session.as_ref(), ShardId(0)).await.unwrap().1.is_empty());
     assert_eq!(accept(&both, false).await, planned);
@@ -331,7 +331,7 @@ async fn a_repair_asks_only_another_member_of_the_same_shard() {
         done.unwrap_err().to_string()
     };
     let line = refusal(&files).await;
-    assert!(line.contains("no data directory of a node"), "{line}");
+    assert!(line.contains("is not a data directory: it has no file"), "{line}");
     drop(kv::data_dir::lock_dir(files.as_ref(), NodeId(9)).await.unwrap());
     let line = refusal(&files).await;
     assert!(line.contains("n9 is not a member") && line.contains("n1, n2, n3"), "{line}");

@@ -67,7 +67,7 @@ fn wrong_usage_is_named_and_ends_with_2() {
     refused(&["kill"], &["--node <HOST:PORT>"]);
     refused(&["serve"], &["--data <DIR>"]);
     let everywhere = ["serve", "--data", "never-made", "--listen", "0.0.0.0:7001"];
-    refused(&everywhere, &["every address", "--advertise"]);
+    refused(&everywhere, &["a wildcard address", "--advertise"]);
     assert!(!std::path::Path::new("never-made").exists());
 }
 

@@ -164,7 +164,7 @@ fn a_dir_goes_from_engine_to_engine_with_all_its_data() {
         assert!(said.contains(&way) && said.contains(" entries are in the log"), "{said}");
         let old = std::mem::replace(&mut dir.engine, engine.to_owned());
         let line = dir.refuses_to_serve(&["--engine", &old]);
-        assert!(line.contains(&format!("holds engine {engine}, and not {old}")), "{line}");
+        assert!(line.contains(&format!("holds engine {engine}, not {old}")), "{line}");
         assert_eq!(dir.stat()["engine"], engine);
         let engines = std::fs::read_dir(dir.node()).unwrap();
         let names = engines.map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -196,10 +196,7 @@ fn what_is_no_data_dir_is_named() {
         let line = refused(&data(action, &absent));
         assert!(line.contains("there is no directory") && line.ends_with("absent"), "{line}");
         let line = refused(&data(action, top.path()));
-        assert!(
-            line.contains("is no data directory of a node: it has no file `identity`"),
-            "{line}"
-        );
+        assert!(line.contains("is not a data directory: it has no file `identity`"), "{line}");
     }
     assert_eq!(std::fs::read_dir(top.path()).unwrap().count(), 0, "nothing was made");
 }
@@ -348,7 +345,7 @@ fn start_takes_the_access_of_other_users_away() {
         let node = Served::spawn(&data, &address, &["--engine", engine]).wait();
         private(&data);
         let said = node.kill_and_read();
-        let warnings = said.lines().filter(|line| line.contains("access of other users"));
+        let warnings = said.lines().filter(|line| line.contains("private to its owner"));
         assert_eq!(warnings.count(), 1, "{said}");
     }
 }

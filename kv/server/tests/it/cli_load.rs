@@ -227,7 +227,7 @@ fn what_cannot_be_is_refused_before_anything_is_asked() {
         (&["--rate", "0"], &["from 0.01"]),
         (&["--rate", "fast"], &["expected a number"]),
         (&["--mix", "get=50,put=50"], &["`put=50`", "get=50,set=40,delete=10"]),
-        (&["--mix", "get=0"], &["all parts are 0"]),
+        (&["--mix", "get=0"], &["all weights are 0"]),
         (&["--value-bytes", "1048577"], &["from 0 to 1048576"]),
         (&["--keys", "0"], &["1..=100000000"]),
         (&["--duration", "10"], &["300ms"]),

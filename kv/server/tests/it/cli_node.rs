@@ -167,8 +167,8 @@ fn the_repl_takes_lines_from_a_pipe() {
     assert_eq!(output.status.code(), Some(0));
     let said = text(&output.stdout);
     assert_eq!(said.matches("hello, world\n").count(), 2, "{said}");
-    assert!(said.contains("reads have the level quorum"));
-    assert!(text(&output.stderr).contains("no command `nonsense`"));
+    assert!(said.contains("read level: quorum"));
+    assert!(text(&output.stderr).contains("unknown command `nonsense`"));
     assert!(data.path().join("kv/history").exists());
 }
 

@@ -91,7 +91,7 @@ async fn impossible_changes_are_refused_with_the_reason() {
         (add(Some(ShardId(5)), spare), "there is no shard s5"),
         (
             Command::RemoveReplica { shard: None, node: spare, quorum: None },
-            "n4 is a replica of no shard",
+            "n4 is not a replica of any shard",
         ),
         (
             Command::SetQuorum { shard: None, quorum: 4 },

@@ -171,7 +171,7 @@ fn every_mistake_names_its_place_its_value_and_what_is_allowed() {
         ("[node]\ndata = \"d\"\nlisten = \"x\"", &["node.listen is \"x\"", "HOST:PORT"]),
         (
             "[node]\ndata = \"d\"\nlisten = \"0.0.0.0:7001\"",
-            &["node.advertise", "every address", "--advertise"],
+            &["node.advertise", "a wildcard address", "--advertise"],
         ),
         (&format!("{data}[storage]\ncache = \"0B\""), &["storage.cache is 0B", "1MiB to 1024GiB"]),
         (

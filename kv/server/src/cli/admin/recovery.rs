@@ -20,15 +20,16 @@ use crate::cli::{Exit, data, print};
 /// Interval at which a restore checks whether the sessions of the nodes have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Describe the directory of a stopped node for `restore-records`.
+/// Describe a stopped node's data directory for `restore-records`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
   kv admin describe ./n1 > n1.json
 
-The description has a few kilobytes, and no keys or values. It is valid until the node runs again.")]
+The description is a few kilobytes and contains no keys or values. It is valid until the node is
+started again.")]
 pub(super) struct Describe {
-    /// The data directory, as given to `kv serve --data`.
+    /// Data directory, as passed to `kv serve --data`.
     #[arg(value_name = "DIR")]
     directory: PathBuf,
 }
@@ -44,42 +45,43 @@ async fn describe(directory: &Path) -> anyhow::Result<Description> {
     Ok(Description::of(&data::open(directory)?, seed()).await?)
 }
 
-/// Restore the cluster's records in ZooKeeper from the directories of all nodes.
+/// Rebuild the cluster's ZooKeeper records from the nodes' data directories.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
   kv admin restore-records --zookeeper 127.0.0.1:2181/splitbrain ./n1 n2.json n3.json --dry-run
 
-Use this command if ZooKeeper has lost its data, or has returned with an older copy of it:
-  1. Stop all nodes, if possible before ZooKeeper runs again.
+Use this command if ZooKeeper has lost its data or was restored from an older copy:
+  1. Stop all nodes, if possible before ZooKeeper is back.
   2. On each machine, run `kv admin describe DIR > FILE`, and collect the files.
-  3. Run this command once, with all files or directories. It replaces the records, or changes nothing.
+  3. Run this command once with all files or directories. It replaces the records atomically.
   4. Start the nodes.
 
-With the directories of all nodes, no acknowledged write is lost.")]
+If the directories of all nodes are included, no acknowledged write is lost.")]
 pub(super) struct RestoreRecords {
-    /// Data directories of stopped nodes, or files that `kv admin describe` has written.
+    /// Data directories of stopped nodes, or files written by `kv admin describe`.
     #[arg(value_name = "DIR|FILE", required = true)]
     sources: Vec<PathBuf>,
     /// Restore without these nodes, whose directories are permanently lost.
     #[arg(long, value_name = "NODE[,NODE...]", value_delimiter = ',', value_parser = node_id)]
     lost: Vec<NodeId>,
-    /// Restore without all nodes that are not described, also if their ids are unknown.
+    /// Treat every node without a description as lost, even if its ID is unknown.
     #[arg(long, conflicts_with = "lost")]
     others_are_lost: bool,
-    /// Print the result, and change nothing.
+    /// Print the result without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Connect to these ZooKeeper servers, and use the cluster's path in them.
+    /// Connect to these ZooKeeper servers and use this chroot.
     #[arg(long, value_name = "HOST:PORT[,HOST:PORT...][/CHROOT]")]
     zookeeper: ZooKeeperAddress,
-    /// Authenticate to ZooKeeper as the cluster's nodes do. The file has one line, USER:PASSWORD.
+    /// Authenticate to ZooKeeper with the nodes' credentials in this file (one line,
+    /// USER:PASSWORD).
     #[arg(long, value_name = "FILE")]
     zookeeper_auth_file: Option<PathBuf>,
-    /// Wait at most this long for ZooKeeper, such as `5s`.
+    /// Time out ZooKeeper calls after this long, such as `5s`.
     #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "5s")]
     timeout: Duration,
-    /// Wait at most this long until the sessions of the stopped nodes have ended.
+    /// Wait this long for the sessions of the stopped nodes to expire.
     #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "15s")]
     wait: Duration,
     /// Print the result as one line of JSON.
@@ -101,7 +103,10 @@ impl RestoreRecords {
         let service = ZooKeeper::new(self.zookeeper.clone(), identity, self.timeout);
         let session = timeout(self.timeout, service.connect()).await.map_err(|_| {
             let address = &self.zookeeper;
-            anyhow!("no answer from ZooKeeper at {address}; check the address, and that it runs")
+            anyhow!(
+                "no answer from ZooKeeper at {address}; check the address and that ZooKeeper is \
+                 running"
+            )
         })??;
         let deadline = Instant::now() + self.wait;
         let restored = loop {
@@ -142,5 +147,5 @@ async fn read(source: &Path) -> anyhow::Result<Description> {
         return describe(source).await;
     }
     serde_json::from_slice(&std::fs::read(source)?)
-        .context("it is not a complete output of `kv admin describe`")
+        .context("not a complete output of `kv admin describe`")
 }

@@ -32,7 +32,7 @@ pub(in crate::cli) struct CheckedConfig {
 
 const TIME_MIN: HumanDuration = HumanDuration(Duration::from_millis(1));
 const TIME_MAX: HumanDuration = HumanDuration(Duration::from_secs(3600));
-/// Less than this is not enough for a restart.
+/// Minimum of `replace_after`: enough time for a node to restart.
 const REPLACE_AFTER_MIN: Duration = Duration::from_secs(10);
 const DRIFT_PPM_MAX: u32 = 500_000;
 const MIB: u64 = 1024 * 1024;
@@ -70,8 +70,8 @@ impl ConfigFile {
             bail!("node.id is 0; allowed: a number from 1");
         }
         let data = self.node.data.clone();
-        let data = data
-            .context("node.data is not set; set it to the directory for all data (--data DIR)")?;
+        let data =
+            data.context("node.data is not set; set it to the data directory (--data DIR)")?;
         self.check_storage()?;
         self.check_security()?;
         self.check_limits()?;
@@ -172,15 +172,15 @@ impl ConfigFile {
         if let Some(http) = &self.http.listen {
             check_address("http.listen", http)?;
             if http == listen {
-                bail!("http.listen is {http}, as is node.listen; use another port");
+                bail!("http.listen is {http}, the same as node.listen; use another port");
             }
         }
         let advertise = self.node.advertise.as_ref().unwrap_or(listen);
         check_address("node.advertise", advertise)?;
         if advertise.starts_with("0.0.0.0:") || advertise.starts_with("[::]:") {
             bail!(
-                "node.advertise is {advertise}, which stands for every address of this machine; \
-                 set it to an address that others can connect to (--advertise HOST:PORT)"
+                "node.advertise is {advertise}, a wildcard address; set it to an address that \
+                 others can connect to (--advertise HOST:PORT)"
             );
         }
         Ok(advertise.clone())

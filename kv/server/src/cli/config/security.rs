@@ -32,8 +32,8 @@ impl ConfigFile {
         self.tls.peer_ca.is_some() || self.auth.peer_token_file.is_some() || self.is_alone()
     }
 
-    /// Whether the node refuses records in ZooKeeper that anyone can change. They would let anyone
-    /// do what it allows only operators.
+    /// Whether the node refuses world-writable records in ZooKeeper, which would let anyone bypass
+    /// the operator role.
     pub(in crate::cli) fn needs_private_records(&self) -> bool {
         let authenticates = self.authenticates_clients() || self.authenticates_peers();
         authenticates && !self.is_alone() && !self.coordination.allow_open
@@ -45,7 +45,7 @@ impl ConfigFile {
             (Some(_), None) => bail!("tls.key is not set; set it to the private key of tls.cert"),
             (None, Some(_)) => bail!("tls.cert is not set; set it to the certificate of tls.key"),
             (None, None) if tls.client_ca.is_some() || tls.peer_ca.is_some() => bail!(
-                "tls.cert is not set; callers can use certificates only if the node has one, too"
+                "tls.cert is not set; client and peer certificates require a server certificate"
             ),
             _ => {}
         }

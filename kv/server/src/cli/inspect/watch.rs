@@ -10,7 +10,7 @@ use kv::error::ClientError;
 
 use super::{ask_all, describe};
 use crate::cli::arguments::{self, Target};
-use crate::cli::{Exit, print_data, shutdown_requested};
+use crate::cli::{Exit, shutdown_requested, write_stdout};
 
 /// Clears the screen and moves the cursor to its top.
 const CLEAR: &str = "\x1b[2J\x1b[H";
@@ -18,11 +18,10 @@ const CLEAR: &str = "\x1b[2J\x1b[H";
 /// Flags that repeat `kv info`.
 #[derive(Debug, Args)]
 pub(super) struct Watch {
-    /// Repeat until Ctrl-C. On a terminal, each update replaces the previous one. With --json, each
-    /// is one line.
+    /// Refresh until Ctrl-C; with --json, print one line per update.
     #[arg(long, conflicts_with = "digest")]
     pub(super) watch: bool,
-    /// Wait this long between two updates, such as `1s` or `200ms`.
+    /// Refresh at this interval, such as `1s` or `200ms`.
     #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "1s", requires = "watch")]
     interval: Duration,
     /// Stop after this many updates.
@@ -54,7 +53,7 @@ impl Watch {
             };
             let shown = describe(client.cluster(), &nodes, target.json);
             let (fail, is_json) = (refreshed.err(), target.json);
-            let has_reader = print_data(frame(fail.as_ref(), &shown, is_json, clears) + "\n")?;
+            let has_reader = write_stdout(frame(fail.as_ref(), &shown, is_json, clears) + "\n");
             updates += 1;
             if !has_reader || self.count.is_some_and(|count| updates >= count) {
                 return Ok(Exit::Done);

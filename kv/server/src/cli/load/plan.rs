@@ -77,7 +77,7 @@ impl FromStr for Mix {
             let place = Kind::ALL.iter().position(|kind| kind.name() == name);
             let weight: u32 = weight.parse().map_err(|_| wrong())?;
             if weight > 1_000_000 {
-                return Err(format!("`{part}` is too large; a part is at most 1000000"));
+                return Err(format!("`{part}` is too large; the maximum weight is 1000000"));
             }
             if weights[place.ok_or_else(wrong)?].replace(weight).is_some() {
                 return Err(format!("`{name}` occurs twice"));
@@ -85,7 +85,7 @@ impl FromStr for Mix {
         }
         let weights = weights.map(Option::unwrap_or_default);
         match weights.iter().sum() {
-            0_u32 => Err("all parts are 0; at least one must be larger".to_owned()),
+            0_u32 => Err("all weights are 0; at least one must be positive".to_owned()),
             _ => Ok(Self { weights }),
         }
     }
@@ -94,9 +94,9 @@ impl FromStr for Mix {
 /// Distribution of the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Distribution {
-    /// Draw all keys equally often
+    /// Choose all keys equally often
     Uniform,
-    /// Draw a few keys very often and most keys rarely: the key of rank r in proportion to r^-s
+    /// Choose a few hot keys most of the time: the key of rank r in proportion to r^-s
     Zipf,
 }
 
@@ -191,8 +191,8 @@ mod tests {
             ("get=-1", "invalid"),
             ("put=1", "invalid"),
             ("get=1,get=2", "twice"),
-            ("get=0,set=0", "all parts are 0"),
-            ("get=1000001", "at most"),
+            ("get=0,set=0", "all weights are 0"),
+            ("get=1000001", "the maximum weight"),
         ] {
             let error = bad.parse::<Mix>().unwrap_err();
             assert!(error.contains(says), "{bad}: {error}");

@@ -1,5 +1,4 @@
-//! Report of a run: a table for people, one line of JSON for machines, and histograms for other
-//! tools.
+//! Report of a run: as a table, as one line of JSON, and as histograms.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -40,7 +39,7 @@ impl Report {
         rows
     }
 
-    /// Report for people: the parameters, the table, and the reasons of failed operations.
+    /// Human-readable report: the parameters, the table, and why operations failed.
     pub(super) fn text(&self) -> String {
         let headings = [
             "OPERATION",
@@ -91,7 +90,7 @@ impl Report {
         text
     }
 
-    /// Report for machines. Latencies are in microseconds.
+    /// JSON report. Latencies are in microseconds.
     pub(super) fn json(&self) -> Value {
         let mut operations = serde_json::Map::new();
         for (name, stats) in self.rows() {
