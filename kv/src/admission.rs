@@ -73,7 +73,7 @@ impl AdmissionResult {
         (Self::QueueFull, "queue_full"),
     ];
 
-    /// Whether it is the result of a request, not of a connection. Results of requests come last.
+    /// Whether the result concerns a request rather than a connection.
     #[must_use]
     pub fn is_of_request(self) -> bool {
         self as usize >= Self::Unauthenticated as usize
@@ -91,17 +91,18 @@ impl Counters {
     }
 }
 
-/// Refusal of a change by a caller that is no operator.
+/// Error message for a change requested by a caller that is not an operator.
 pub const ONLY_OPERATORS: &str =
     "only operators may change the cluster: use an operator's certificate or token";
 
-/// The authenticated caller of a request. The services find it among the extensions of the request.
+/// The authenticated caller of a request, stored in the request's extensions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Caller {
     #[default]
     Anyone,
     Client,
-    /// An operator: has a client's permissions, and may make requests that cost the node more.
+    /// An operator, who has a client's permissions and may also change the cluster and make
+    /// expensive requests.
     Operator,
     /// A member of the cluster, and its node if a certificate names it.
     Peer(Option<NodeId>),

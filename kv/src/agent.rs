@@ -127,7 +127,7 @@ pub enum AgentState {
     NoDir,
     /// The data on the disk was abandoned. The next start moves it aside.
     Abandoned,
-    /// The node contradicts its cluster.
+    /// The node's config or stored records conflict with the cluster.
     Mismatch(Mismatch),
     /// The service refuses the node, or holds data that the agent cannot read.
     Refused(CoordinationError),
@@ -214,7 +214,7 @@ impl AgentHandle {
         self.joined.clone()
     }
 
-    /// Returns the access of operators, which uses the agent's session.
+    /// Returns a handle for operator commands, which uses the agent's session.
     #[must_use]
     pub fn commands(&self) -> Commands {
         self.commands.clone()

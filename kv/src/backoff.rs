@@ -1,7 +1,8 @@
-//! Waits between retries. They grow, and are jittered so that clients do not retry in step.
+//! Exponential backoff with jitter, so that clients do not retry in lockstep.
 //!
-//! Half of each wait is fixed and half is random ("equal jitter"). The caller passes the random
-//! generator, so a simulated run waits the same on each replay.
+//! Half of each delay is fixed and half is random: "equal jitter" in Brooker, "Exponential Backoff
+//! And Jitter", AWS Architecture Blog, 2015. The caller passes the random generator, so simulated
+//! runs are deterministic.
 
 use std::time::Duration;
 

@@ -1,13 +1,14 @@
-//! Client of a cluster: finds the right node, retries where that helps, and reports the outcome of
-//! each operation.
+//! The cluster client: routes each request to the right node, retries when that is safe, and
+//! reports the outcome.
 //!
-//! An operation is a sequence of attempts within one deadline. After each attempt,
-//! [`Outcome::may_retry`] decides whether there may be another one (R19). So a write that ends as
-//! [`Outcome::Fail`] never happens. A write that may have happened ends as [`Outcome::Info`].
+//! An operation makes one or more attempts within one timeout. After each attempt,
+//! [`Outcome::may_retry`] decides whether another is safe (R19). A write with the outcome
+//! [`Outcome::Fail`] therefore never takes effect; one that may have taken effect has the outcome
+//! [`Outcome::Info`].
 //!
-//! The cluster map of any node gives the writer of a key (`client/routes.rs`). Each `Moved`
-//! corrects the map. The caller sets the seed for the jitter of all waits, so a client behaves the
-//! same on each replay in the simulator.
+//! The client finds a key's writer in the cluster map, which any node provides, and corrects the
+//! map on each `Moved` reply (`client/routes.rs`). All jitter comes from a seed that the caller
+//! sets, so a client is deterministic in the simulator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,36 +41,37 @@ use pool::ConnectionPool;
 use retry::RetryState;
 use routes::Routes;
 
-/// Config of a client.
+/// Configuration of a [`Client`].
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// Deadline of an operation, all attempts and waits included. The writer's own timeout for a
-    /// rollback is shorter, so that a rollback ends as `fail` and not as `info`.
+    /// Timeout of an operation, including all attempts and backoff. Default: 5 s. Keep it longer
+    /// than the writer's commit timeout, so that a rolled-back write ends as `fail` rather than
+    /// `info`.
     pub timeout: Duration,
-    /// Time limit for the connection of one attempt, and for the whole attempt of a read. So an
-    /// unreachable node cannot use up the whole deadline.
+    /// Timeout for connecting to a node, and for one whole attempt of a read, so that an
+    /// unreachable node cannot use up the operation's timeout. Default: 1 s.
     pub attempt_timeout: Duration,
-    /// Number of `Moved` replies that an operation follows before it fails.
+    /// Maximum number of `Moved` redirects that an operation follows. Default: 16.
     pub moved_max: u32,
-    /// First wait before an operation is retried. It doubles with each attempt.
+    /// Backoff before the first retry. It doubles with each attempt. Default: 20 ms.
     pub backoff_first: Duration,
-    /// Longest wait before an operation is retried.
+    /// Maximum backoff between retries. Default: 500 ms.
     pub backoff_max: Duration,
-    /// Replica that answers reads of level `replica`.
+    /// The member that serves reads at level `replica`. Default: a random one.
     pub replica: ReplicaChoice,
-    /// Whether reads of level `replica` require at least the state that this client has written and
-    /// read before (read-your-writes and monotonic reads).
+    /// Whether reads at level `replica` send a session token, which guarantees read-your-writes and
+    /// monotonic reads. Default: `true`.
     pub sessions: bool,
-    /// Whether to open a new connection for every attempt. In the simulator, a kept connection does
-    /// not show that its peer is gone until something is sent. A write that was never sent would
-    /// then end as `info`.
+    /// Whether to open a new connection for every attempt. Default: `false`. The simulator needs
+    /// this: there, an idle connection only notices a dead peer when it sends, so a write that was
+    /// never delivered would end as `info`.
     pub connect_each_time: bool,
-    /// Whether requests go over one stream to each node, which several sessions share, instead of
-    /// separate calls.
+    /// Whether to pipeline requests on one stream per node, shared between sessions, instead of
+    /// making unary calls. Default: `false`.
     pub streams: bool,
-    /// Seed for jitter and for the choice of replicas.
+    /// Seed for the jitter and the choice of replicas. Default: 0.
     pub seed: u64,
-    /// Client credentials.
+    /// Client credentials. Default: none, and no TLS.
     pub access: Credentials,
 }
 
@@ -92,7 +94,7 @@ impl Default for ClientConfig {
     }
 }
 
-/// Replica that answers reads of level `replica`.
+/// The member that serves reads at level `replica`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaChoice {
     /// A random member of the shard for each read. The writer answers only if no other member does.
@@ -101,7 +103,8 @@ pub enum ReplicaChoice {
     Node(NodeId),
 }
 
-/// A client. It runs one operation at a time; use several clients for concurrent operations.
+/// A client session with a cluster. It runs one operation at a time; use [`Client::new_session`]
+/// for concurrent operations. See the [crate documentation](crate) for an example.
 ///
 /// If the future of a write is dropped, its outcome is unknown, as with `Outcome::Info`.
 #[derive(Debug)]
@@ -122,8 +125,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client from the addresses (`HOST:PORT`) of some nodes. It connects when it first
-    /// needs to.
+    /// Creates a client from the addresses (`HOST:PORT`) of one or more nodes. It connects on first
+    /// use.
     #[must_use]
     pub fn new(nodes: Vec<String>, config: ClientConfig) -> Self {
         Self {
@@ -146,15 +149,15 @@ impl Client {
     /// Creates a client and fetches the cluster map from one of the nodes.
     ///
     /// # Errors
-    /// If no node answers before the deadline.
+    /// Same as [`Client::refresh`].
     pub async fn connect(nodes: Vec<String>, config: ClientConfig) -> Result<Self, ClientError> {
         let mut client = Self::new(nodes, config);
         client.refresh().await?;
         Ok(client)
     }
 
-    /// Creates another client with a separate session. It starts with this client's cluster map and
-    /// shares its connections, so many clients need few connections.
+    /// Creates another client with its own session. It starts with this client's cluster map and
+    /// shares its connections.
     #[must_use]
     pub fn new_session(&self, seed: u64) -> Self {
         Self {
@@ -170,41 +173,48 @@ impl Client {
         }
     }
 
-    /// Sets the deadline of further operations.
+    /// Sets the timeout of later operations.
     pub fn set_timeout(&mut self, timeout: Duration) {
         self.config.timeout = timeout;
     }
 
-    /// Continues a session of another or an earlier client: this client sees no older state of the
-    /// shard.
+    /// Continues the session of another client: from now on, this client sees no state of the shard
+    /// older than `token`.
     pub fn resume(&mut self, shard: ShardId, token: Version) {
         self.remember(shard, token);
     }
 
-    /// Returns the session token of the shard that owns a key. Reads of level `replica` send it.
+    /// Returns the session token for the shard that owns a key, which reads at level `replica`
+    /// send.
     #[must_use]
     pub fn token(&self, key: &[u8]) -> Option<Version> {
         let shard = self.routes.shard(slot_of(key))?;
         self.tokens.get(&shard).copied()
     }
 
-    /// Reads a key.
+    /// Reads a key at a consistency level. [`Reply::value`] is `None` if the key does not exist.
+    ///
+    /// The outcome is `Ok` or `Fail`, never `Info`, because a read has no effect.
     pub async fn get(&mut self, key: Bytes, level: Level) -> Outcome<Reply> {
         self.perform(Request::Get { key, level, token: None, since: Epoch(0) }).await
     }
 
-    /// Sets a key to a value.
+    /// Sets a key (1 to 4096 bytes) to a value (up to 1 MiB).
+    ///
+    /// `Ok` means that a write quorum has committed the write, `Fail` that it never takes effect,
+    /// and `Info` that it may have taken effect or may do so later. Exceeding a size limit fails
+    /// with [`ClientError::Limits`].
     pub async fn set(&mut self, key: Bytes, value: Bytes) -> Outcome<Reply> {
         self.perform(Request::Set { key, value }).await
     }
 
-    /// Deletes a key. Deleting an absent key is a write, too.
+    /// Deletes a key. Deleting an absent key succeeds. The outcomes are those of [`Client::set`].
     pub async fn delete(&mut self, key: Bytes) -> Outcome<Reply> {
         self.perform(Request::Delete { key }).await
     }
 
-    /// Sets a key to a value if a condition holds, atomically. Otherwise it fails with
-    /// [`ClientError::Mismatch`], which has the present version.
+    /// Atomically sets a key to a value if a condition holds. Otherwise fails with
+    /// [`ClientError::Mismatch`], which contains the current version.
     pub async fn set_if(
         &mut self,
         key: Bytes,
@@ -214,19 +224,20 @@ impl Client {
         self.perform(Request::WriteIf { key, value: Some(value), condition }).await
     }
 
-    /// Deletes a key if a condition holds, as [`Client::set_if`] sets one.
+    /// Atomically deletes a key if a condition holds. See [`Client::set_if`].
     pub async fn delete_if(&mut self, key: Bytes, condition: Condition) -> Outcome<Reply> {
         self.perform(Request::WriteIf { key, value: None, condition }).await
     }
 
-    /// Reads one page of a scan. For the next one, pass the same scan with the page's cursor, until
-    /// a page has none.
+    /// Reads one page of a scan. To get the next page, pass the same scan with the page's cursor.
+    /// The last page has no cursor.
     ///
-    /// A key that exists during the whole scan is returned once, also across failovers and moves of
-    /// slots. A key that is added or deleted meanwhile may be returned or not.
+    /// A key that exists throughout the scan is returned exactly once, even across failovers and
+    /// slot migrations. A key that is added or deleted during the scan may or may not be returned.
     ///
     /// # Errors
-    /// If the scan is invalid, or no node answers in time. The same page may be requested again.
+    /// Fails if the scan is invalid or no node serves it within the timeout. It is safe to request
+    /// the same page again.
     pub async fn scan(&mut self, scan: &Scan) -> Result<Page, ClientError> {
         match self.perform(Request::Scan(Box::new(scan.clone()))).await {
             Outcome::Ok(reply) => Ok(reply.into_page().expect("a scan returns a page")),
@@ -235,16 +246,17 @@ impl Client {
         }
     }
 
-    /// Returns the cluster map that this client has now, without a request.
+    /// Returns the cached cluster map.
     #[must_use]
     pub fn cluster(&self) -> &ClusterMap {
         self.routes.map()
     }
 
-    /// Fetches the cluster map from any node that answers.
+    /// Fetches the cluster map from any reachable node.
     ///
     /// # Errors
-    /// If no node answers before the deadline.
+    /// Returns [`ClientError::Unreachable`] if no node replies in time, or the reason why a node
+    /// rejected the client, such as invalid credentials.
     pub async fn refresh(&mut self) -> Result<(), ClientError> {
         let mut retry = RetryState::new(&self.config);
         if self.fetch_map(&mut retry).await {
@@ -256,11 +268,11 @@ impl Client {
         }
     }
 
-    /// Fetches the cluster map and status of the node at an address. With `digest`, the node reads
-    /// all data that it stores.
+    /// Fetches the cluster map and the status of the node at `address`. With `digest`, the node
+    /// also reads all its data to compute a digest.
     ///
     /// # Errors
-    /// If the node does not answer in time.
+    /// Fails if the node rejects the request or does not reply within `timeout`.
     pub async fn info(
         address: &str,
         timeout: Duration,
@@ -271,8 +283,8 @@ impl Client {
         pool.info(address, timeout, digest).await
     }
 
-    /// Fetches the statuses of the voters in a map, concurrently. Those that do not answer before
-    /// the deadline are missing.
+    /// Concurrently fetches the status of every voter in `map`. Nodes that do not reply within the
+    /// timeout are omitted.
     pub async fn statuses(&self, map: &ClusterMap) -> BTreeMap<NodeId, Status> {
         let voters = map.shards.values().flat_map(|view| &view.voters);
         let asked = voters.copied().collect::<Vec<_>>().into_iter().map(|id| async move {
@@ -282,12 +294,12 @@ impl Client {
         futures::future::join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Stops the node at an address, if it allows that.
+    /// Stops the node at `address`. Fails unless the node was started with `allow_kill`.
     pub async fn kill(address: &str, timeout: Duration, access: &Credentials) -> Outcome<NodeId> {
         ConnectionPool::new(false, false, access.clone()).kill(address, timeout).await
     }
 
-    /// Runs one operation: makes attempts until one decides the outcome or the deadline has passed.
+    /// Runs one operation, retrying until the outcome is decided or the timeout expires.
     pub async fn perform(&mut self, request: Request) -> Outcome<Reply> {
         if let Err(error) = check_request(&request) {
             return Outcome::Fail(error.into());

@@ -26,8 +26,8 @@ pub struct ClusterConfig {
     pub placement: PlacementMode,
     /// Time after which the automatic placement replaces a missing member.
     pub replace_after: Duration,
-    /// The settings that the operator has stated, unlike defaults. A cluster that has never had
-    /// them refuses the node.
+    /// The settings that the operator set explicitly. The node refuses to join a cluster that has
+    /// never had these values.
     pub stated: Vec<Setting>,
 }
 
@@ -43,7 +43,10 @@ pub enum ConfigError {
 }
 
 impl ClusterConfig {
-    /// Validates the numbers. `election_quorum` is N − Q + 1 unless it is set explicitly.
+    /// Validates the numbers. `election_quorum` defaults to N − Q + 1.
+    ///
+    /// # Errors
+    /// Returns a [`ConfigError`] that names the value out of range and the allowed range.
     pub fn new(
         shards: u16,
         replication_factor: usize,
@@ -78,32 +81,34 @@ impl ClusterConfig {
 /// Timeouts and intervals. The coordination service applies `session_timeout`, the node all others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// Time after which the coordination service ends a silent session. It bounds how fast a dead
-    /// writer is detected.
+    /// Time after which the coordination service expires a silent session. It determines how fast a
+    /// dead writer is detected. Default: 4 s.
     pub session_timeout: Duration,
-    /// Maximum drift between two clocks, in parts per million. The lease is shorter by that (R16).
+    /// Maximum drift between two clocks, in parts per million. The lease is shortened accordingly
+    /// (R16). Default: 10,000.
     pub clock_drift_ppm_max: u32,
     /// Whether the writer serves `lease` reads under its lease (R16). If not, they are `quorum`
     /// reads.
     pub lease_reads: bool,
-    /// Heartbeat interval of an idle writer, which sends empty Prepares (R7).
+    /// Heartbeat interval of an idle writer, which sends empty `Prepare`s (R7). Default: 300 ms.
     pub heartbeat_interval: Duration,
-    /// Time that a write may wait for Q voters before the writer rolls it back (R9). Shorter than
-    /// the clients' deadline. A writer whose commits keep taking about that long is slow (R36).
+    /// How long a write may wait for Q voters before the writer rolls it back (R9). Keep it shorter
+    /// than the clients' timeout. A writer whose commits keep taking about this long counts as slow
+    /// (R36). Default: 1 s.
     pub commit_timeout: Duration,
-    /// Time without Q voters after which a writer releases the role (R17).
+    /// How long a writer may be without Q voters before it steps down (R17). Default: 3 s.
     pub quorum_timeout: Duration,
-    /// Time within which an election must reach E voters. After that, the candidate releases the
-    /// lock (R12).
+    /// How long an election may take to reach E voters before the elector releases the lock (R12).
+    /// Default: 1.5 s.
     pub election_timeout: Duration,
-    /// Interval at which an unanswered seal is repeated.
+    /// Interval at which an unanswered seal is resent. Default: 200 ms.
     pub seal_interval: Duration,
-    /// Delay before the next attempt at an election; jittered.
+    /// Mean delay before an election is retried, with jitter. Default: 300 ms.
     pub election_backoff: Duration,
-    /// Time for which slots may be frozen before their migration is aborted (R29).
+    /// How long slots may stay frozen before their migration is aborted (R29). Default: 2 s.
     pub freeze_timeout: Duration,
-    /// Time for which a member keeps its log for a node that fetches a snapshot or slots, since
-    /// that node's last request.
+    /// How long a member retains its log after the last request of a node that is fetching a
+    /// snapshot or slots. Default: 30 s.
     pub transfer_timeout: Duration,
 }
 
@@ -129,7 +134,7 @@ impl Default for Timing {
 /// Default N of a cluster of several processes.
 pub const REPLICATION_FACTOR: usize = 3;
 
-/// Default number of bytes of log that are kept for members that lack them.
+/// Default amount of log retained for lagging members, in bytes.
 pub const LOG_RETAIN_BYTES: u64 = 64 * 1024 * 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -143,14 +148,13 @@ pub struct NodeConfig {
     pub cluster: ClusterConfig,
     pub timing: Timing,
     pub wal: wal::WalConfig,
-    /// Bytes of log that are kept for members that lack them, beyond what the node's own engine
-    /// needs.
+    /// Bytes of log retained for lagging members, beyond what the node's own engine needs.
     pub log_retain_bytes: u64,
     pub engine: EngineKind,
     pub store: store::StoreConfig,
     /// Whether a client may stop the node with the `Kill` call.
     pub allow_kill: bool,
-    /// Maximum number of bytes that a migration copies to this node in a second.
+    /// Maximum rate at which a migration copies data to this node, in bytes per second.
     pub migration_bytes_per_second: u64,
 }
 
@@ -163,8 +167,7 @@ const DISK_PARTS: u64 = 32;
 const SEGMENT_BYTES_MIN: u64 = 1024 * 1024;
 
 impl NodeConfig {
-    /// Adapts the config to the size of the disk: on a small one, the log and the checkpoints are
-    /// smaller.
+    /// Scales down the log and checkpoint sizes to fit a small disk.
     #[must_use]
     pub fn fitting(mut self, disk: Option<DiskSpace>) -> Self {
         let part = disk.map_or(u64::MAX, |disk| disk.total / DISK_PARTS);

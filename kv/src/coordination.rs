@@ -39,8 +39,8 @@ pub trait Coordination: Send + Sync {
     }
 }
 
-/// Start of the time for which the service keeps a session (its timeout), as proved by an answered
-/// write of that session.
+/// The point in time from which an acknowledged write proves that the session lives for another
+/// session timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseProof {
     /// The send time of that write.
@@ -173,14 +173,14 @@ pub enum CoordinationError {
     Unreachable,
     /// The data that was read is not in the format of this version.
     #[error(
-        "the coordination service holds data that this version cannot read; run the version that wrote it, or use another path for \
-         this cluster"
+        "the coordination service holds data that this version cannot read; run the version that \
+         wrote it, or use another chroot for this cluster"
     )]
     Unreadable,
     /// The service does not permit the call for this identity; nothing happened.
     #[error(
-        "the coordination service refuses this identity: its access lists or quotas do not allow the call; start the node with the \
-         identity that owns the cluster's znodes"
+        "the coordination service refuses this identity: its ACLs or quotas do not allow the \
+         call; start the node with the identity that owns the cluster's znodes"
     )]
     Forbidden,
     /// Anyone may change the cluster's data in the service, and the node's config forbids that.

@@ -34,8 +34,7 @@ pub fn error_chain(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// Whether only this machine can reach an address, `HOST:PORT`. Judges by the text; it does not
-/// resolve names.
+/// Whether an address (`HOST:PORT`) is a loopback address. Does not resolve host names.
 #[must_use]
 pub fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);

@@ -23,8 +23,9 @@ const FORMAT_WITHOUT_DISK_ID: u32 = 1;
 const IDENTITY: &str = "identity";
 const UNFINISHED: &str = "identity.new";
 /// Text of the README beside data that was moved aside.
-const ABANDONED_NOTE: &str = "An operator accepted a loss of data without this copy, so the shard went on without it.\n\
-    The node has copied the present data from the other members. Delete this directory when it is no longer needed.\n";
+const ABANDONED_NOTE: &str = "An operator accepted the loss of this data, and the shard continued without it.\nThe node \
+     has copied the current data from the other members. Delete this directory when it is no \
+     longer needed.\n";
 const SESSION: &str = "session";
 /// Sessions under which the node may be registered, one in each line. It is also the temporary file
 /// of [`remember_session`], which removes them that way.
@@ -62,8 +63,8 @@ pub enum DataDirError {
     NoIdentity { dir: String, file: String },
     /// No node has used the directory.
     #[error(
-        "{dir} is no data directory of a node: it has no file `{IDENTITY}`; check the path, or name the node of an empty directory \
-         with --node-id"
+        "{dir} is not a data directory: it has no file `{IDENTITY}`; check the path, or pass \
+         --node-id for an empty directory"
     )]
     NoNode { dir: String },
     #[error("cannot use the data directory: {0}")]
@@ -126,8 +127,8 @@ struct Format {
 /// Locks a data directory for a node. An empty directory gets the node's identity.
 ///
 /// # Errors
-/// If the directory cannot be used. The message is one line with the reason and what to do. The
-/// directory is unchanged.
+/// Returns a [`DataDirError`] if the directory is locked, belongs to another node or is unreadable.
+/// The directory is left unchanged.
 pub async fn lock_dir(file_system: &dyn FileSystem, node: NodeId) -> Result<DirLock, DataDirError> {
     let dir = || file_system.describe();
     let lock = file_system.lock().map_err(|error| match error.kind() {
@@ -156,7 +157,7 @@ pub async fn lock_dir(file_system: &dyn FileSystem, node: NodeId) -> Result<DirL
         }
     }
     if file_system.make_private()? {
-        tracing::warn!(dir = dir(), "other users had access to the data; removed it");
+        tracing::warn!(dir = dir(), "made the data private to its owner; other users had access");
     }
     // The name may come from a process that was killed before it synced the names.
     file_system.sync_names().await?;

@@ -227,7 +227,7 @@ fn real_dir(
         dir => dir.context("create the engine's directory")?,
     };
     let synced = file_system.sync_names_now();
-    synced.context("sync the name of the engine's directory")?;
+    synced.context("sync the parent of the engine's directory")?;
     Ok(dir)
 }
 

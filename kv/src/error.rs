@@ -1,6 +1,6 @@
 //! Errors of clients and nodes.
 //!
-//! The checker relies on the difference between `fail` and `info`, so in doubt an outcome is
+//! The checker relies on the difference between `fail` and `info`. When in doubt, the outcome is
 //! [`Outcome::Info`].
 
 use kv_core::placement::Setting;
@@ -17,7 +17,7 @@ use crate::wire::WireError;
 /// it has no effect.
 pub type Outcome<T> = kv_core::Outcome<T, ClientError, Indeterminate>;
 
-/// Returns the outcome for the client of a node that replied with this one.
+/// Converts a node's outcome to the client's.
 pub fn client_outcome(outcome: kv_core::Outcome<Reply>) -> Outcome<Reply> {
     match outcome {
         kv_core::Outcome::Ok(reply) if reply.kind == ReplyKind::Mismatch => {
@@ -42,7 +42,7 @@ pub fn reason<T>(outcome: &Outcome<T>) -> Option<&'static str> {
 /// Reason why an operation definitely did not happen.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The condition of a write does not hold. The reply has the present version as `etag`.
+    /// The condition of a write does not hold. The reply's `etag` is the current version.
     #[error("the condition does not hold: {}", match .0.etag {
         Some(etag) => format!("the key has the version {etag}"),
         None => "the key does not exist".to_owned(),
@@ -62,7 +62,9 @@ pub enum ClientError {
     },
     /// A node answered, but the nodes that it named cannot be reached.
     #[error(
-        "{answered} answers, but it sends clients to {}, which cannot be reached from here; if it is not down, start the nodes with an address that clients can reach (--advertise HOST:PORT)",
+        "{answered} answers, but it redirects clients to {}, which cannot be reached from here; \
+         if it is not down, start the nodes with an address that clients can reach (--advertise \
+         HOST:PORT)",
         tried.join(", ")
     )]
     Unresolved {
@@ -79,9 +81,9 @@ pub enum ClientError {
         /// The nodes that the first shards need.
         needed: usize,
     },
-    /// The node was reached, but the TLS handshake failed: one side does not trust the other, or
-    /// does not speak TLS.
-    #[error("cannot speak with {address}: {why}")]
+    /// The node was reached, but the TLS handshake failed: one side does not trust the other or
+    /// does not use TLS.
+    #[error("TLS handshake with {address} failed: {why}")]
     TlsFailed {
         /// Address of the node.
         address: String,
@@ -89,9 +91,7 @@ pub enum ClientError {
         why: String,
     },
     /// No node knew of a writer for the slot before the deadline.
-    #[error(
-        "slot {slot} has no writer that is known and can be reached; try again in a few seconds"
-    )]
+    #[error("slot {slot} has no reachable writer; try again in a few seconds")]
     NoWriter {
         /// The slot of the key.
         slot: Slot,
@@ -100,7 +100,9 @@ pub enum ClientError {
     #[error("there is no node {0} in the cluster")]
     NoSuchNode(NodeId),
     /// The nodes redirected the client too often.
-    #[error("the nodes do not agree on who serves slot {slot}; try again in a few seconds")]
+    #[error(
+        "the nodes disagree about which of them serves slot {slot}; try again in a few seconds"
+    )]
     RedirectLoop {
         /// The slot of the key.
         slot: Slot,
@@ -143,13 +145,13 @@ impl ClientError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Indeterminate {
     /// No reply arrived before the deadline.
-    #[error("no answer from {address} in time; the write may have happened, or may happen yet")]
+    #[error("no answer from {address} in time; the write may have happened, or may still happen")]
     Unanswered {
         /// Address that the write was sent to.
         address: String,
     },
     /// The connection broke, or the reply was invalid, after the write was sent.
-    #[error("lost {address} after sending ({}); the write may have happened", status.message())]
+    #[error("lost the connection to {address} after sending ({}); the write may have happened", status.message())]
     Broken {
         /// Address that the write was sent to.
         address: String,
@@ -173,19 +175,22 @@ impl Indeterminate {
     }
 }
 
-/// Reason why a server does not serve.
+/// Why a server failed to start or stopped serving.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
     /// The address to listen on does not belong to this machine.
     #[error(
-        "cannot listen on {listen}: it is no HOST:PORT of this machine, such as 127.0.0.1:7001"
+        "cannot listen on {listen}: it is not a HOST:PORT of this machine, such as 127.0.0.1:7001"
     )]
     Address {
         /// The address.
         listen: String,
     },
     /// Another process listens on the port.
-    #[error("cannot listen on {listen}: the port is in use; stop its owner or choose another port")]
+    #[error(
+        "cannot listen on {listen}: the port is in use; stop the process that uses it, or choose \
+         another port"
+    )]
     InUse {
         /// The address.
         listen: String,
@@ -221,10 +226,10 @@ impl ServerError {
     }
 }
 
-/// A contradiction between a node and its cluster, because of which the node must not serve.
+/// A conflict between a node and its cluster that prevents the node from serving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {
-    /// R34.
+    /// R34: the coordination service has older records than a node has seen.
     #[error(
         "the records in the coordination service went back in time: a node has seen newer ones; stop all nodes, and restore the \
          records from their directories (`kv admin restore-records --help`)"
@@ -244,8 +249,8 @@ pub enum Mismatch {
     OutdatedDescription,
     /// The directory belongs to another shard than the node.
     #[error(
-        "the data directory belongs to shard {dir}, but the node is a member of shard {member}; start it with the directory that \
-         it used in {member}, or with a new one"
+        "the data directory belongs to shard {dir}, but the node is a member of shard {member}; \
+         start it with the directory that it used in {member}, or with an empty one"
     )]
     OtherShard {
         /// Shard of the directory.
@@ -291,10 +296,10 @@ pub enum NodeError {
     #[error("a client stopped the node")]
     Killed,
     /// The node was shut down.
-    #[error("the node has left")]
+    #[error("the node has shut down")]
     Left,
-    /// Another living process is registered under the same id.
-    #[error("another running node has the id {}; stop it, or give this one an id of its own", .0.0)]
+    /// Another running process is registered under the same id.
+    #[error("another running node has the id {}; stop it, or give this node a different id", .0.0)]
     IdTaken(NodeId),
     /// The data directory belongs to another cluster.
     #[error(
@@ -307,27 +312,28 @@ pub enum NodeError {
         /// Cluster of the coordination service.
         service: u64,
     },
-    /// The node contradicts its cluster.
+    /// The node's config or data conflicts with its cluster.
     #[error(transparent)]
     Mismatch(#[from] Mismatch),
     /// The cluster id cannot be written to the data directory.
     #[error(
-        "the data directory cannot be written; see that there is space and that it is not read-only"
+        "the data directory cannot be written; check that the disk has free space and is not \
+         read-only"
     )]
     NoDir,
     /// An operator has accepted a loss of data without this disk.
     #[error(
-        "the data on this disk was given up when an operator accepted a loss; start the node again: it moves the data aside, and copies \
-         the present data from the other members"
+        "the data on this disk was given up when an operator accepted a loss; restart the node, \
+         which then moves the data aside and copies the current data from the other members"
     )]
     Abandoned,
     /// The coordination service refuses the node, or holds data that the node cannot read.
     #[error(transparent)]
     Coordination(CoordinationError),
     /// The log task ended before the node did.
-    #[error("the log task ended; what it synced is intact, restart the node")]
+    #[error("the log task has stopped; all synced data is intact; restart the node")]
     LogTaskEnded,
     /// A task of the node panicked.
-    #[error("a task of the node panicked; its message is above")]
+    #[error("a task of the node panicked; see the message above")]
     Panicked,
 }

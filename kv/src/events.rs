@@ -1,4 +1,4 @@
-//! Receivers of a node's events.
+//! Sinks for a node's events.
 
 pub mod clock;
 pub mod messages;

@@ -127,17 +127,17 @@ impl NodeHandle {
         }
     }
 
-    /// Sets the access to the coordination service for operators' commands.
+    /// Sets the handle for operator commands.
     #[must_use]
     pub fn with_commands(self, commands: Commands) -> Self {
         let commands = Some(commands);
         Self { commands, ..self }
     }
 
-    /// Returns the access of operators to the cluster.
+    /// Returns the handle for operator commands.
     ///
     /// # Errors
-    /// `Unavailable`, if the node has none.
+    /// Returns `Unavailable` if none was set.
     pub fn commands(&self) -> Result<&Commands, CommandError> {
         self.commands.as_ref().ok_or(CommandError::Unavailable)
     }
@@ -226,8 +226,8 @@ impl NodeHandle {
         status.await.ok()
     }
 
-    /// Returns the status report with the digest of all data, or without one if there are too many
-    /// writes. Reads all data, outside of the driver.
+    /// Returns the status report with a digest of all data. The digest is omitted if concurrent
+    /// writes keep invalidating it. Reads all data, outside the driver.
     pub async fn status_with_digest(&self) -> Option<Status> {
         let mut permit = self.digest.clone().acquire_owned().await.ok()?;
         for _ in 0..DIGEST_ATTEMPTS_MAX {
@@ -275,7 +275,7 @@ impl NodeHandle {
     /// the slots of its shard.
     ///
     /// # Errors
-    /// Returns the reason why they should not.
+    /// Returns the reason why the node is not ready.
     pub async fn readiness(&self) -> Result<&'static str, String> {
         let Some(status) = self.status_soon().await else {
             return Err("the node does not answer, or has stopped".to_owned());
@@ -307,13 +307,7 @@ impl NodeHandle {
         let _ = leaving.await; // An error means that it has already stopped.
     }
 
-    /// Returns the node's cluster map, kept up to date.
-    #[must_use]
-    pub fn watch_cluster(&self) -> watch::Receiver<ClusterMap> {
-        self.cluster.clone()
-    }
-
-    /// Returns the node's present cluster map.
+    /// Returns the node's current cluster map.
     #[must_use]
     pub fn cluster(&self) -> ClusterMap {
         self.cluster.borrow().clone()

@@ -1,6 +1,33 @@
-//! A replicated key-value store around `kv_core::Replica`, as a library: storage, drivers,
-//! services, client. The simulator runs it unchanged. `kv_server` adds the program and the parts
-//! that a real network needs.
+//! A sharded, replicated key-value store as a library: the [`client`], and the [`node`] with its
+//! storage and gRPC services, built around `kv_core::Replica`. The simulator runs this code
+//! unchanged. The crate `kv_server` adds the `kv` program, TLS, HTTP and ZooKeeper.
+//!
+//! # Example
+//!
+//! Start a cluster with `kv cluster`, then write and read a key:
+//!
+//! ```no_run
+//! use kv::client::{Client, ClientConfig};
+//! use kv_core::{Level, Outcome};
+//!
+//! # async fn example() -> Result<(), kv::error::ClientError> {
+//! let nodes = vec!["127.0.0.1:7001".to_owned()];
+//! let mut client = Client::connect(nodes, ClientConfig::default()).await?;
+//!
+//! match client.set("greeting".into(), "hello".into()).await {
+//!     Outcome::Ok(reply) => println!("written at {}", reply.token),
+//!     Outcome::Fail(error) => println!("definitely not written: {error}"),
+//!     Outcome::Info(reason) => println!("may or may not have been written: {reason}"),
+//! }
+//!
+//! if let Outcome::Ok(reply) = client.get("greeting".into(), Level::Lease).await {
+//!     println!("{:?}", reply.value);
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Modules
 //!
 //! | file | content |
 //! |---|---|
@@ -9,15 +36,16 @@
 //! | `message.rs` | messages between the members of a shard |
 //! | `driver.rs` | the event loop: takes the next input, steps the replica, performs the effects in order |
 //! | `agent.rs` | the task that communicates with the coordination service |
-//! | `wal.rs` | the log on disk; `fs.rs` the file system under it; `data_dir.rs` the lock and identity of the data directory;
-//! `integrity.rs` its completeness |
+//! | `wal.rs` | the log on disk; `fs.rs` the file system under it; `data_dir.rs` the lock and identity of the data directory |
+//! | `integrity.rs` | checks that a data directory is complete |
 //! | `store.rs` | the state machine that committed entries are applied to: checkpoints, snapshots |
 //! | `engine.rs` | storage engines for committed data: memory, redb, and with their features sled and rocksdb |
 //! | `coordination.rs` | the coordination service: the trait, the embedded one, and the data in it |
 //! | `server.rs`, `transport.rs` | gRPC for clients and between peers; `wire.rs` translates |
 //! | `admission.rs` | limits on requests in flight |
 //! | `credentials.rs` | credentials of a client, or of a node that calls another one |
-//! | `metrics.rs` | metrics for operators |
+//! | `metrics.rs` | Prometheus metrics |
+//! | `operator.rs`, `stored_records.rs` | operator commands; the node's copy of the cluster's records |
 //! | `client.rs` | slot map, redirects, retries, sessions, outcomes |
 //! | `units.rs` | durations and byte sizes with units, for config files |
 //! | `handle.rs`, `request.rs`, `status.rs` | the interface of a running node; requests of clients; status reports |

@@ -206,7 +206,7 @@ fn register_status(registry: &mut Registry, status: &Status) {
         ),
         (
             "requests_in_flight",
-            "Requests that are accepted and not answered yet",
+            "Requests in flight: accepted but not yet answered",
             stats.requests_in_flight,
         ),
     ] {
@@ -231,7 +231,7 @@ fn register_status(registry: &mut Registry, status: &Status) {
     }
     registry.register(
         "queue_length",
-        "Requests of clients and messages of members that wait for the driver, by queue",
+        "Client requests and peer messages waiting for the driver, by queue",
         queued,
     );
     registry.register(

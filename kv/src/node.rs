@@ -45,7 +45,7 @@ impl Node {
     /// Starts a node: locks and recovers its data directory, joins the cluster, and serves.
     ///
     /// # Errors
-    /// If the directory belongs to another node, is locked, or is damaged; if the node cannot
+    /// Fails if the directory is locked, damaged or belongs to another node, or if the node cannot
     /// listen on its address.
     pub async fn start(config: NodeConfig, environment: Environment) -> Result<Self, NodeError> {
         let requests = RequestLimiter::default();

@@ -1,4 +1,4 @@
-//! A node's part in the commands of operators.
+//! The node's side of operator commands.
 //!
 //! ```text
 //! kv admin ──gRPC──▶ any node: read the cluster, submit the command, write the difference
@@ -31,21 +31,21 @@ use crate::stored_records::StoredRecords;
 /// Attempts to change data that others change, too.
 const ATTEMPTS_MAX: u32 = 20;
 
-/// Reason that a node has no result for a command.
+/// Why a node could not complete a command.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
     /// The command is not possible. Nothing has changed.
     #[error(transparent)]
     Refused(#[from] Refused),
     /// This node cannot use the coordination service now. Nothing has changed.
-    #[error("the node cannot use the coordination service now; check that the service runs")]
+    #[error("the node cannot use the coordination service now; check that the service is running")]
     Unavailable,
     /// The command may have been accepted, or may be later.
     #[error("the node has no confirmation of the change; the command may have been accepted")]
     Unknown,
 }
 
-/// Access of operators to a cluster, through the session of a node.
+/// Runs operator commands through a node's coordination session.
 #[derive(Clone)]
 pub struct Commands {
     session: watch::Receiver<Option<Arc<dyn Session>>>,
@@ -69,15 +69,15 @@ impl Commands {
     /// Summarizes the cluster.
     ///
     /// # Errors
-    /// `Unavailable`.
+    /// Returns `Unavailable` if the node cannot use the coordination service.
     pub async fn overview(&self) -> Result<Overview, CommandError> {
         let overview = self.update(|cluster| Ok(cluster.overview())).await?;
         self.stored.store().await.map_err(|_| CommandError::Unavailable)?;
         Ok(overview)
     }
 
-    /// Adds the request of a command. The nodes carry it out afterwards. A command with the token
-    /// of an earlier one is that command again. With `is_dry_run`, nothing changes.
+    /// Submits a command as a request, which the nodes then carry out. A command with the token of
+    /// an earlier one is treated as a retry of it. With `is_dry_run`, nothing changes.
     pub async fn submit(
         &self,
         command: &Command,

@@ -94,7 +94,7 @@ impl Request {
     }
 }
 
-/// What a [`Reply`] describes.
+/// The kind of a [`Reply`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplyKind {
     /// The key that was read or written.
@@ -109,9 +109,9 @@ pub enum ReplyKind {
 /// Reply to a request that a node has served.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// What it describes.
+    /// The kind of reply.
     pub kind: ReplyKind,
-    /// The version that a [`Condition`] names; `None` if the key has no value.
+    /// The version to use in a [`Condition`]; `None` if the key has no value.
     pub etag: Option<Etag>,
     /// The value that was read, or `None` if the key is absent. Always `None` after a write.
     pub value: Option<Bytes>,

@@ -1,8 +1,8 @@
 //! Scans: the request for a page of keys, the page, and the cursor between two pages (R38).
 //!
-//! All keys have one order: by slot, and then by their bytes. A cursor is a position in this order
-//! and names no shard or node, so it stays valid across failovers and moves of slots. Each page is
-//! a linearizable read of the keys from one cursor to the next.
+//! Keys are ordered by slot, then bytewise. A cursor is a position in this order and does not refer
+//! to a shard or node, so it stays valid across failovers and slot migrations. Each page is a
+//! linearizable read of the keys between two cursors.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,9 +13,9 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use kv_core::limits::KEY_BYTES_MAX;
 use kv_core::{Etag, Level, Slot, slot_of};
 
-/// Default of the most rows of a page.
+/// Default number of rows per page.
 pub const LIMIT_DEFAULT: u32 = 1000;
-/// Maximum of the most rows of a page.
+/// Maximum number of rows per page.
 pub const LIMIT_MAX: u32 = 10_000;
 
 /// Request for one page. The default is the first page of all keys, without values.
@@ -23,11 +23,11 @@ pub const LIMIT_MAX: u32 = 10_000;
 pub struct Scan {
     /// Only keys that begin with these bytes are returned.
     pub prefix: Bytes,
-    /// The cursor of the page before.
+    /// The cursor of the previous page, or `None` for the first page.
     pub cursor: Option<Cursor>,
-    /// Whether the rows have values.
+    /// Whether to return values as well as keys.
     pub values: bool,
-    /// The most rows of the page, from 1 to [`LIMIT_MAX`].
+    /// Maximum number of rows in the page, from 1 to [`LIMIT_MAX`].
     pub limit: u32,
     /// `Lease` or `Quorum`.
     pub level: Level,
@@ -40,7 +40,8 @@ impl Default for Scan {
     }
 }
 
-/// Keys of one shard, as they were at one moment. A page may be empty although more follow.
+/// A page of keys from one shard, read at one point in time. A page may be empty even if more
+/// follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
     /// The keys, by slot and then by their bytes.
@@ -68,7 +69,7 @@ pub struct Row {
     pub etag: Etag,
 }
 
-/// The position at which a scan continues. Its text is safe in a URL.
+/// The position at which a scan continues. Its string form is URL-safe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cursor {
     cluster: u64,
@@ -82,16 +83,19 @@ pub struct Cursor {
 /// Reason why a request for a page is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScanError {
-    /// The text is no cursor.
-    #[error("the cursor is malformed; copy it whole from the page before, or start without one")]
+    /// The string is not a valid cursor.
+    #[error(
+        "the cursor is malformed; copy the whole cursor from the previous page, or start without \
+         one"
+    )]
     Malformed,
-    /// Another cluster has returned the cursor.
+    /// The cursor comes from another cluster.
     #[error("the cursor belongs to another cluster; start the scan again without it")]
     OtherCluster,
-    /// A scan with another prefix has returned the cursor.
+    /// The cursor comes from a scan with another prefix.
     #[error("the cursor belongs to a scan with another prefix; use the same prefix for all pages")]
     OtherPrefix,
-    /// No key is as long as the prefix.
+    /// The prefix is longer than the maximum key size.
     #[error("the prefix has {0} bytes; allowed: up to {KEY_BYTES_MAX}")]
     PrefixLength(usize),
     /// The limit is out of its range.
@@ -103,10 +107,10 @@ pub enum ScanError {
 }
 
 impl Scan {
-    /// Checks the request. `cluster` is the id of the cluster that is asked, if it is known.
+    /// Validates the request. `cluster` is the ID of the cluster that serves it, if known.
     ///
     /// # Errors
-    /// Names the field that is invalid.
+    /// Returns the [`ScanError`] for the invalid field.
     pub fn check(&self, cluster: Option<u64>) -> Result<(), ScanError> {
         Err(match &self.cursor {
             _ if self.prefix.len() > KEY_BYTES_MAX => ScanError::PrefixLength(self.prefix.len()),
@@ -136,7 +140,7 @@ impl Scan {
 }
 
 impl Cursor {
-    /// The id of the cluster that has returned it.
+    /// The ID of the cluster that issued the cursor.
     #[must_use]
     pub fn cluster(&self) -> u64 {
         self.cluster

@@ -31,10 +31,10 @@ pub use peer::PeerService;
 pub use plain::PlainServer;
 pub use shutdown::Shutdown;
 
-/// Time limit of a request if its client does not set one.
+/// Timeout of a request whose client does not set one.
 pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(5);
 
-/// Maximum time limit of a request, even if its client sets a longer one.
+/// Maximum timeout of a request, even if its client sets a longer one.
 pub const DEADLINE_MAX: Duration = Duration::from_secs(60);
 
 /// A running server. Dropping it stops it: it accepts no more requests, and closes the connections
@@ -47,7 +47,7 @@ pub struct Server {
     ends: mpsc::Receiver<ServerEnd>,
 }
 
-/// Reason why a server requests its node to stop.
+/// Why a server asks its node to stop.
 #[derive(Debug)]
 pub enum ServerEnd {
     /// An authorized client requested it, and has received the reply.

@@ -1,4 +1,4 @@
-//! Reports of a node: its own state, and the cluster as it knows it.
+//! Status reports: a node's own state, and its view of the cluster.
 
 mod health;
 mod json;
@@ -52,8 +52,8 @@ impl ClusterMap {
         self.shards.is_empty() && self.nodes.len() < self.nodes_needed
     }
 
-    /// Returns the shard that owns a slot. If two shards seem to own it, the data of one is old,
-    /// and the later owner counts.
+    /// Returns the shard that owns a slot. If two shards claim it, one record is stale and the
+    /// later owner wins.
     #[must_use]
     pub fn owner(&self, slot: Slot) -> Option<ShardId> {
         let owners = self
@@ -90,7 +90,7 @@ pub struct Status {
     pub is_repairing: bool,
     /// Progress of the migrations whose data the node copies.
     pub imports: Vec<ImportProgress>,
-    /// The slots that the record gives to its shard, and that its committed log does not let it
+    /// Slots that the record assigns to this shard, but that the committed log does not allow it to
     /// serve (R23).
     pub unserved: Vec<SlotRange>,
 }

@@ -93,11 +93,10 @@ pub struct StoreConfig {
     pub checkpoint_bytes: u64,
     /// Maximum number of tombstones. The oldest is removed first. Default: 65,536.
     pub tombstones_max: u64,
-    /// Disk space in bytes that writes of clients leave free. Deletes and restarts need some.
-    /// Default: 64 MiB.
+    /// Free disk space in bytes reserved for deletes and restarts. Default: 64 MiB.
     pub reserve_bytes: u64,
-    /// Size in bytes of the messages in which other nodes get entries, a snapshot, or the data of
-    /// slots. No row or entry is divided. Default: 256 KiB.
+    /// Target size in bytes of the messages that carry entries, snapshots or slot data to other
+    /// nodes. Rows and entries are never split. Default: 256 KiB.
     pub part_bytes: usize,
     pub engine: engine::EngineConfig,
 }
@@ -193,7 +192,7 @@ impl Store {
     /// Applies a batch completely, or not at all.
     ///
     /// # Errors
-    /// If it does not follow the last applied entry. The store is poisoned then.
+    /// Fails if the batch does not follow the last applied entry, and poisons the store.
     pub fn apply(&mut self, batch: &Batch) -> Result<(), StoreError> {
         self.refuse_if_poisoned()?;
         let mut last = self.applied.version.offset;

@@ -20,7 +20,7 @@ const FILE: &str = "records";
 /// The file in which earlier versions of the program stored the record of the node's own shard.
 const EARLIER_FILE: &str = "shard";
 
-/// What a node knows of its cluster.
+/// The cluster records that a node has seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Known {
@@ -93,7 +93,7 @@ impl StoredRecords {
         Ok(Arc::new(Self { file_system, state, writing: tokio::sync::Mutex::default() }))
     }
 
-    /// Everything that the node has seen, stored or not.
+    /// All records that the node has seen, whether stored or not.
     #[must_use]
     pub fn known(&self) -> Known {
         self.state().newest.clone()

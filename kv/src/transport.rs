@@ -1,4 +1,4 @@
-//! Links to the other members over gRPC: the [`Transport`] of production.
+//! The production [`Transport`]: links to the other members over gRPC.
 //!
 //! A link has one bounded queue and one stream per peer. Messages that do not fit into the queue
 //! are dropped. So are those in the queue while the peer is unreachable: they would be stale on

@@ -37,7 +37,7 @@ pub struct HumanDuration(pub Duration);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);
 
-/// Error of a text that is not a number with a unit.
+/// Error returned when a string is not a number with a unit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("\"{text}\" is invalid; write {expected}")]
 pub struct ParseQuantityError {

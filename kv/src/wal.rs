@@ -28,10 +28,10 @@
 //!                        └ first                                └ end
 //! ```
 //!
-//! The log need not keep entries that the engine holds durably, up to the **checkpoint**. Leading
-//! files whose entries are all in the checkpoint may be dropped ([`Wal::trim`]). When a snapshot
-//! was installed that is ahead of the log, the log restarts after it ([`Wal::restart`]). The
-//! versions of dropped entries stay known, since the protocol compares logs by their versions.
+//! The log need not keep entries up to the **checkpoint**, which the engine holds durably. Leading
+//! segments that the checkpoint covers may be dropped ([`Wal::trim`]). After a snapshot that is
+//! ahead of the log has been installed, the log restarts after it ([`Wal::restart`]). The versions
+//! of dropped entries are kept, because the protocol compares logs by version.
 //!
 //! Recovery (`recovery.rs`) accepts records by R21 (`kv_core::follows`). `torn_tail.rs`
 //! distinguishes a torn tail from damage.
@@ -304,8 +304,8 @@ impl Wal {
         self.shared.clone()
     }
 
-    /// Finishes the repair: the log again has all that it may have lost in a damaged tail.
-    /// [`Synced`] does not count this. If a crash loses it, the node repeats the repair.
+    /// Records that the repair has finished: the log has regained everything that it may have lost.
+    /// [`Synced`] does not count this. If a crash loses the record, the node repeats the repair.
     pub fn finish_repair(&mut self) {
         let _ = self.commands.send(Command::Whole);
     }

@@ -93,7 +93,7 @@ pub enum WireError {
     #[error("the value has {0} bytes; allowed: up to {VALUE_BYTES_MAX}")]
     ValueLength(usize),
     /// A conditional write has no condition, or several.
-    #[error("the write has {0} conditions; state exactly one")]
+    #[error("the write has {0} conditions; set exactly one")]
     Conditions(usize),
     /// A version is malformed.
     #[error(transparent)]
@@ -102,14 +102,14 @@ pub enum WireError {
     #[error(transparent)]
     Scan(#[from] crate::scan::ScanError),
     /// The reply does not match the request.
-    #[error("the answer does not belong to the request")]
+    #[error("the reply does not match the request")]
     Mismatch,
 }
 
 /// Checks the length of a key.
 ///
 /// # Errors
-/// Names the length and the limits.
+/// Returns [`WireError::KeyLength`] unless the key has 1 to 4096 bytes.
 pub fn check_key(key: &[u8]) -> Result<(), WireError> {
     if (1..=KEY_BYTES_MAX).contains(&key.len()) {
         Ok(())
@@ -121,7 +121,7 @@ pub fn check_key(key: &[u8]) -> Result<(), WireError> {
 /// Checks the length of a value.
 ///
 /// # Errors
-/// Names the length and the limit.
+/// Returns [`WireError::ValueLength`] if the value exceeds 1 MiB.
 pub fn check_value(value: &[u8]) -> Result<(), WireError> {
     if value.len() <= VALUE_BYTES_MAX { Ok(()) } else { Err(WireError::ValueLength(value.len())) }
 }
@@ -129,7 +129,7 @@ pub fn check_value(value: &[u8]) -> Result<(), WireError> {
 /// Checks a request against the limits.
 ///
 /// # Errors
-/// Names the field that exceeds them.
+/// Returns a [`WireError`] for the field that exceeds its limit.
 pub fn check_request(request: &Request) -> Result<(), WireError> {
     match request {
         Request::Scan(scan) => return Ok(scan.check(None)?),

@@ -1,5 +1,5 @@
-//! Load generator: each client asks again as soon as its last request is answered. It is the same
-//! for every store.
+//! Closed-loop load generator, the same for every store: each client sends its next request as soon
+//! as the previous one is answered.
 
 use std::time::{Duration, Instant};
 

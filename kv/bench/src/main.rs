@@ -83,7 +83,7 @@ impl Compare {
         let (etcd, redis) = (Etcd::start(&self.dir).await?, redis::start(&self.dir)?);
         println!("{}", machine::describe(&etcd.members.data(1))?);
         println!(
-            "three processes each: kv serve (N = 3, Q = 2), etcd {}, Redis (appendfsync always, WAIT 1); {} bytes a value, {} rounds of {} s in turn, {} connection(s)\n",
+            "three processes each: kv serve (N = 3, Q = 2), etcd {}, Redis (appendfsync always, WAIT 1); {} bytes per value, {} rounds of {} s in turn, {} connection(s)\n",
             etcd.version, self.value_bytes, self.rounds, self.seconds, self.connections
         );
         load::fill(kv.clients(CLIENTS, 1, false).await?, self.value_bytes).await?;

@@ -1,5 +1,5 @@
-//! A primary of Redis with two replicas and `appendfsync always`; and a client that follows each
-//! write with `WAIT 1`.
+//! A Redis primary with two replicas and `appendfsync always`, and a client that follows each write
+//! with `WAIT 1`.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Conditions of writes (R37), and the versions that they name.
+//! Conditions for conditional writes (R37), and the value versions that they refer to.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use crate::{Epoch, Offset, Version};
 
-/// The version of a key's value, as clients name it: `e3.o117-5f0c91d2a7b3e468`.
+/// The version of a key's value as clients see it, such as `e3.o117-5f0c91d2a7b3e468`.
 ///
-/// The versions of a key only rise within a cluster (R30). The id of the cluster makes them differ
-/// from those of any other, such as one that was restored from a backup.
+/// Within a cluster, the versions of a key only increase (R30). The cluster ID distinguishes them
+/// from versions in any other cluster, such as one restored from a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Etag {
     /// The id of the cluster.
@@ -25,14 +25,15 @@ impl fmt::Display for Etag {
     }
 }
 
-/// Error for a text that is no [`Etag`].
+/// Error returned when a string is not a valid [`Etag`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MalformedEtag;
 
 impl fmt::Display for MalformedEtag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(
-            "the version is malformed; copy it whole from a reply, such as e3.o117-5f0c91d2a7b3e468",
+            "the version is malformed; copy the whole version from a reply, such as \
+             e3.o117-5f0c91d2a7b3e468",
         )
     }
 }
@@ -78,7 +79,7 @@ pub enum Condition {
 pub type Versioned = (Etag, Bytes);
 
 impl Condition {
-    /// Whether it is true of a key with this value, or without one.
+    /// Evaluates the condition against a key's current value, or `None` if the key is absent.
     #[must_use]
     pub fn holds(&self, present: Option<&Versioned>) -> bool {
         match self {

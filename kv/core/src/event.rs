@@ -1,7 +1,7 @@
 //! Events of a node, for the checker, the simulator and logs.
 //!
-//! A node writes them into a file as JSON, and the checker reads it (`checker/FORMAT.md`). Fields
-//! that are only for the log are not written.
+//! A node writes them to a file as JSON, which the checker reads (`checker/FORMAT.md`). Fields that
+//! only appear in log lines are not serialized.
 
 mod message;
 
@@ -109,9 +109,9 @@ pub enum Event {
         /// The last entry of the recovered log.
         after: Offset,
     },
-    /// The member has again all data that its disk may have lost.
+    /// The member has restored all data that its disk may have lost.
     RepairFinished,
-    /// An operator accepted the loss of data that disks of the shard had held.
+    /// An operator accepted the loss of data that was stored on the shard's disks.
     LossAccepted,
     /// The member installed a snapshot that covers everything up to this entry.
     Installed {
@@ -135,7 +135,7 @@ pub enum Event {
     },
 }
 
-/// Configuration of a shard, as one revision of its record has it.
+/// Configuration of a shard in one revision of its record.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 pub struct Configuration {
     /// The epoch.
@@ -158,8 +158,8 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// Order in which configurations of a shard were published. Nodes may observe them later, and
-    /// so in another order.
+    /// Sort key for the order in which a shard's configurations were published. Nodes may observe
+    /// them in a different order.
     #[must_use]
     pub fn order(&self) -> (Epoch, Option<u64>) {
         (self.epoch, self.revision)

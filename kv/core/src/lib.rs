@@ -1,8 +1,33 @@
-//! The replication protocol of Splitbrain, sans-IO: [`Replica::step`] is the whole protocol.
+//! The replication protocol of Splitbrain as a sans-IO state machine: [`Replica::step`] takes an
+//! [`Input`] and emits the [`Effect`]s that its caller, the *driver*, must perform.
 //!
-//! The comments and assertions refer to the numbered rules of `docs/protocol.md`. This crate owns
-//! no socket, file, thread, clock or random source. So the same type runs in the server, in the
-//! simulator and in the model checker.
+//! The crate uses no sockets, files, threads, clocks or randomness, so the same code runs in the
+//! server, the simulator and the model checker. Comments and assertions refer to the numbered rules
+//! in `docs/protocol.md`.
+//!
+//! The protocol replicates a log from one writer, like Raft (Ongaro and Ousterhout, "In Search of
+//! an Understandable Consensus Algorithm", ATC 2014). Unlike Raft, it keeps the epoch, the writer
+//! and the membership in an external coordination service, like Vertical Paxos (Lamport, Malkhi and
+//! Zhou, "Vertical Paxos and Primary-Backup Replication", PODC 2009).
+//!
+//! # Example
+//!
+//! A new replica is not the writer, so it refuses a write:
+//!
+//! ```
+//! use kv_core::{
+//!     Effect, Fencing, Input, NodeId, Operation, Outcome, Recovered, Replica, RequestId,
+//! };
+//!
+//! let mut replica = Replica::new(Recovered::empty(NodeId(1), Fencing::Epoch));
+//! let set = Operation::Set { key: "greeting".into(), value: "hello".into() };
+//!
+//! let mut effects = Vec::new();
+//! replica.step(Input::Write(vec![(RequestId(1), set)]), &mut effects);
+//!
+//! // A driver performs every effect in order, and passes the results back as further inputs.
+//! assert!(matches!(effects[..], [Effect::Reply { outcome: Outcome::Fail(_), .. }]));
+//! ```
 //!
 //! # Duties of the driver
 //!

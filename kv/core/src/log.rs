@@ -12,8 +12,8 @@
 
 use crate::{Epoch, Offset, Version};
 
-/// Whether an entry may directly follow another in a log (R21): the offset rises by one, the epoch
-/// never falls.
+/// Whether `next` may directly follow `previous` in a log (R21): the offset increases by one, and
+/// the epoch does not decrease.
 ///
 /// After a truncation, old bytes may follow new ones on a disk. Recovery detects them with this
 /// function.

@@ -10,10 +10,9 @@
 //! served by      the source          │ neither                         │ the target
 //! ```
 //!
-//! The state of a slot in a shard follows from that shard's log alone ([`SlotState::after`]), so
-//! every new writer knows it (R23). One table says what a writer does next
-//! ([`SlotState::next_step`]): it depends on this state and on the shard's own record. No shard
-//! reads the record of the other one.
+//! The state of a slot in a shard is derived from that shard's log alone ([`SlotState::after`]), so
+//! every new writer knows it (R23). The writer's next step ([`SlotState::next_step`]) depends only
+//! on this state and the shard's own record. Neither shard reads the other's record.
 
 mod record;
 mod restore;
@@ -30,14 +29,14 @@ pub use record::{EndedMigration, Migration};
 pub use restore::{last_migration, owner_by_logs, restore_slots};
 pub use table::{LogSlots, SlotTable};
 
-/// Number of a migration. It is never used again (R24).
+/// ID of a migration. IDs are never reused (R24).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct MigrationId(pub u64);
 
 impl MigrationId {
-    /// The number of entries that belong to no migration.
+    /// The ID used by entries that are not part of a migration.
     pub const NONE: Self = Self(0);
 }
 
@@ -56,7 +55,7 @@ pub struct SlotEntry {
     pub slots: Vec<SlotRange>,
     /// The change.
     pub change: SlotChange,
-    /// The copied rows, which the protocol does not look at.
+    /// The copied rows, opaque to the protocol.
     #[serde(skip)]
     pub rows: Bytes,
 }
@@ -90,7 +89,7 @@ pub enum SlotState {
         /// The epoch in which the shard got the slot.
         since: Epoch,
     },
-    /// The shard has stopped to serve the slot, so that the target can take it.
+    /// The shard has stopped serving the slot, so that the target can take it over.
     Frozen {
         /// The migration.
         migration: MigrationId,
@@ -147,21 +146,21 @@ pub enum SlotChange {
     },
 }
 
-/// The part of a shard's own record that is about one slot.
+/// The part of a shard's own record that concerns one slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct SlotRecord {
     /// The epoch in which the shard got the slot, if the slot belongs to it.
     pub since: Option<Epoch>,
-    /// The migration that takes the slot away.
+    /// The migration that moves the slot out of this shard.
     pub leaving: Option<MigrationId>,
-    /// The migration that brings the slot.
+    /// The migration that moves the slot into this shard.
     pub arriving: Option<MigrationId>,
 }
 
 /// The next step of a ready writer for a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NextStep {
-    /// There is none.
+    /// Nothing to do.
     Nothing,
     /// Append this entry.
     Append(SlotChange),
@@ -176,8 +175,8 @@ pub enum NextStep {
 }
 
 impl SlotState {
-    /// The state after an entry of this epoch. `None` if a correct writer appends no such entry in
-    /// this state.
+    /// The state after appending an entry in this epoch, or `None` if a correct writer would never
+    /// append that entry in this state.
     #[must_use]
     pub fn after(self, epoch: Epoch, migration: MigrationId, change: SlotChange) -> Option<Self> {
         let is_in_migration = self.migration() == Some(migration);
@@ -221,7 +220,7 @@ impl SlotState {
         Self::Importing { migration, copied: at, is_complete: false }
     }
 
-    /// The migration that the slot is in, by the log.
+    /// The migration that the slot is part of, according to the log.
     #[must_use]
     pub fn migration(self) -> Option<MigrationId> {
         match self {
@@ -232,8 +231,8 @@ impl SlotState {
         }
     }
 
-    /// R26 to R29: the next step of the shard's writer. `self` is the state by its whole log, and
-    /// `record` is the newest one that it has read.
+    /// R26 to R29: the next step of the shard's writer. `self` is the state according to its whole
+    /// log, and `record` is the newest record that it has read.
     #[must_use]
     pub fn next_step(self, record: SlotRecord) -> NextStep {
         let is_leaving = record.leaving.is_some() && record.leaving == self.migration();
@@ -260,13 +259,14 @@ impl SlotState {
         }
     }
 
-    /// R23: whether a write is admitted when it is appended. `self` is the state by the whole log.
+    /// R23: whether the writer may append a write to this slot. `self` is the state according to
+    /// the whole log.
     #[must_use]
     pub fn admits_write(self) -> bool {
         matches!(self, Self::Owned { .. })
     }
 
-    /// R31: the refusal of a request that the writer does not admit. It is definite.
+    /// R31: the definite refusal for a request that the writer does not admit.
     #[must_use]
     pub fn refusal(self) -> Refusal {
         match self {
@@ -275,8 +275,8 @@ impl SlotState {
         }
     }
 
-    /// R23: whether the writer may return a value that it reads now. `self` is the state by the
-    /// committed log.
+    /// R23: whether the writer may return a value that it reads now. `self` is the state according
+    /// to the committed log.
     #[must_use]
     pub fn admits_read(self) -> bool {
         matches!(self, Self::Owned { .. })
@@ -291,17 +291,17 @@ impl SlotState {
         }
     }
 
-    /// R23, R30: whether a member answers a `replica` read of a session that has seen an owner
-    /// since the epoch `seen`. `self` is the state by the committed log. What the member has
-    /// applied may be older than the latest write, but not older than the session's token.
+    /// R23, R30: whether a member may serve a `replica` read for a session that has seen an owner
+    /// from epoch `seen`. `self` is the state according to the committed log. The member's data may
+    /// be older than the latest write, but not older than the session's token.
     #[must_use]
     pub fn admits_replica_read(self, seen: Epoch) -> bool {
         self.since().is_some_and(|since| since >= seen)
     }
 
-    /// R25: whether a member may give its data to a migration that takes the slot from the
-    /// ownership since `since`. `self` is the state by the committed log. A member that is still in
-    /// an earlier ownership lacks later writes.
+    /// R25: whether a member may serve data to a migration that moves the slot from the ownership
+    /// that began in epoch `since`. `self` is the state according to the committed log. A member
+    /// still in an earlier ownership lacks later writes.
     #[must_use]
     pub fn gives_copies(self, migration: MigrationId, since: Epoch) -> bool {
         match self {
@@ -314,8 +314,8 @@ impl SlotState {
     }
 }
 
-/// R27: the epoch of the target after the flip. It is above that of the `Freeze`, so that versions
-/// of a key rise from owner to owner.
+/// R27: the target's epoch after the flip. It is higher than the epoch of the `Freeze`, so a key's
+/// versions keep increasing from one owner to the next.
 #[must_use]
 pub fn epoch_after_flip(target: Epoch, frozen_in: Epoch) -> Epoch {
     if target > frozen_in { target } else { frozen_in.next() }

@@ -6,8 +6,8 @@ use crate::NodeId;
 
 /// Outcome of a request. The replica, the node and the client all use this type.
 ///
-/// A node has a [`Refusal`] for `fail`, and no reason for `info`. A client has further reasons: `F`
-/// and `I`.
+/// `F` is the reason for `fail`, and `I` the reason for `info`. At a node these are a [`Refusal`]
+/// and `()`; a client has more detailed reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[must_use]
 pub enum Outcome<T, F = Refusal, I = ()> {
@@ -15,14 +15,13 @@ pub enum Outcome<T, F = Refusal, I = ()> {
     Ok(T),
     /// The request had no effect and never will have one.
     Fail(F),
-    /// The write may have taken effect, or may do so later. Reads have no effect, so they never end
-    /// like this.
+    /// The write may have taken effect, or may do so later. Reads never have this outcome.
     Info(I),
 }
 
 impl<T, F, I> Outcome<T, F, I> {
-    /// R19: a client retries on its own only requests that were definitely refused. An unanswered
-    /// operation that is sent again takes effect twice.
+    /// R19: whether a client may retry automatically. Only definitely refused requests qualify;
+    /// resending an unanswered write could apply it twice.
     #[must_use]
     pub fn may_retry(&self) -> bool {
         matches!(self, Self::Fail(_))
@@ -69,8 +68,8 @@ pub enum Refusal {
     Behind,
     /// Too few voters confirmed the writer's epoch in time.
     Unconfirmed,
-    /// The node is at its limit of requests in flight. It refuses at once, so that no client waits
-    /// in vain.
+    /// The node has reached its limit of requests in flight, and refuses further ones instead of
+    /// queueing them.
     Busy,
     /// The disk has no space for more data. The node still serves deletes and reads.
     DiskFull,
@@ -104,13 +103,15 @@ impl fmt::Display for Refusal {
                 "the replica has not caught up with this session; try again, or read at the writer"
             }
             Self::Unconfirmed => {
-                "the writer could not confirm that it still is the writer; try again in a few seconds"
+                "the writer could not confirm that it is still the writer; try again in a few \
+                 seconds"
             }
             Self::Busy => {
                 "the node has too many requests in flight; send fewer at a time, or try again in a few seconds"
             }
             Self::DiskFull => {
-                "the writer's disk is full: it takes no further values; delete keys, or give it more space"
+                "the writer's disk is full, so it refuses new values; delete keys or add disk \
+                 space"
             }
         })
     }

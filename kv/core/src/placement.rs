@@ -6,9 +6,10 @@
 //!                        └──── a request is done once they show it ─┘
 //! ```
 //!
-//! The design is that of a Kubernetes controller. A command changes the desired state, and one
-//! function compares that state with the shard records and takes the next steps. Both are pure: a
-//! node reads the [`Cluster`], changes its copy, and writes the difference by one conditional set.
+//! The design follows a Kubernetes controller. A command changes the desired state, and the
+//! reconciler compares that state with the shard records and takes the next steps. Both are pure
+//! functions: a node reads the [`Cluster`], changes its copy, and writes the difference with one
+//! conditional set.
 //!
 //! | file | content |
 //! |---|---|
@@ -40,14 +41,14 @@ pub use desired::{Change, Desired, PlacementMode, Request, RequestState, Setting
 pub use overview::{Overview, ShardOverview, quorum_warning};
 pub use submit::Accepted;
 
-/// Names of nodes as a list for people.
+/// Formats nodes as a human-readable list.
 #[must_use]
 pub fn names(nodes: &BTreeSet<NodeId>) -> String {
     let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     if names.is_empty() { "no node".to_owned() } else { names.join(", ") }
 }
 
-/// Slots as a list for people.
+/// Formats slots as a human-readable list.
 #[must_use]
 pub fn slot_list(slots: &[SlotRange]) -> String {
     let slots: Vec<String> = slots.iter().map(SlotRange::to_string).collect();

@@ -17,8 +17,7 @@ pub struct ShardRecord {
     pub epoch: Epoch,
     /// The writer. `None` while an election runs and after a release.
     pub writer: Option<WriterRecord>,
-    /// The writer that released the role last (R17). It is not chosen again at once if others can
-    /// be.
+    /// The last writer that stepped down (R17). The next election prefers other members.
     pub released_by: Option<NodeId>,
     /// The node that was published last as the writer. Its disk has everything that is committed
     /// (R6), even after the node has lost the role (R18).
@@ -36,7 +35,7 @@ pub struct ShardRecord {
     pub fencing: Fencing,
     /// The members that an operator has requested. The writer brings them into effect (R18).
     pub requested: Option<Membership>,
-    /// The migrations that take slots from the shard, or bring some (R24).
+    /// The migrations that move slots into or out of the shard (R24).
     pub migrations: Vec<Migration>,
     /// The members whose disks were replaced, with the id of the present disk of each. The process
     /// on the earlier disk may still run, and must get no messages of later epochs (R18).
@@ -92,7 +91,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// N - Q + 1: the smallest election quorum that meets every write quorum.
+    /// N - Q + 1: the smallest election quorum that intersects every write quorum.
     #[must_use]
     pub fn least_election_quorum(&self) -> usize {
         (self.voters.len() + 1).saturating_sub(self.write_quorum)
@@ -130,7 +129,8 @@ impl ShardRecord {
         }
     }
 
-    /// Whether E is higher than it must be: it was set by hand, or by an accepted loss (R35).
+    /// Whether E is above its minimum, because it was configured or raised by an accepted loss
+    /// (R35).
     #[must_use]
     pub fn is_election_quorum_raised(&self) -> bool {
         self.election_quorum + self.write_quorum > self.voters.len() + 1
@@ -170,7 +170,7 @@ impl ShardRecord {
         OwnedSlots::since(&self.slots, slot)
     }
 
-    /// The part of the record that is about one slot.
+    /// The part of the record that concerns one slot.
     #[must_use]
     pub fn slot(&self, slot: Slot) -> SlotRecord {
         let found =
@@ -204,8 +204,8 @@ pub struct WriterRecord {
 /// afterwards (R12).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ObservedRecord {
-    /// The revision of the record. It rises with every set; a conditional set names the revision
-    /// that it replaces.
+    /// Revision of the record, incremented by every set. A conditional set states the revision that
+    /// it replaces.
     pub revision: u64,
     /// The record.
     pub record: ShardRecord,

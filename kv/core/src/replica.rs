@@ -94,7 +94,7 @@ impl Recovered {
     }
 }
 
-/// One shard member as a pure state machine: no clock, no socket, no disk, no randomness.
+/// One shard member as a pure state machine, without clock, network, disk or randomness.
 ///
 /// The driver passes [`Input`]s and performs the [`Effect`]s in order; the crate's documentation
 /// lists its duties. The type is `Eq + Hash`, so that the model checker can explore it directly.
@@ -157,11 +157,12 @@ impl Replica {
         Self { member: Member::new(recovered), role: Role::Follower(Follower::default()) }
     }
 
-    /// Handles one input completely. Malformed network input is dropped and never causes a panic.
+    /// Handles one input and appends the resulting effects to `effects`. Malformed network input is
+    /// dropped and never causes a panic.
     ///
     /// # Panics
-    /// On a broken invariant, which is a bug in this crate or in the driver. The node stops so that
-    /// the error does not spread.
+    /// If an invariant is broken, which indicates a bug in this crate or in the driver. The node
+    /// stops so that the error cannot spread.
     pub fn step(&mut self, input: Input, effects: &mut Vec<Effect>) {
         let (promised_before, committed_before) = (self.member.promised, self.member.committed);
         self.on_input(input, effects);

@@ -93,7 +93,7 @@ impl SlotRange {
         ranges.iter().map(|range| range.end - range.start).sum()
     }
 
-    /// The slots of `all` that are not in `some`.
+    /// Set difference: the slots of `all` that are not in `some`.
     #[must_use]
     pub fn without(all: &[Self], some: &[Self]) -> Vec<Self> {
         let mut rest = all.to_vec();
@@ -108,7 +108,7 @@ impl SlotRange {
         rest
     }
 
-    /// The slots that are in both.
+    /// Set intersection: the slots that are in both.
     #[must_use]
     pub fn common(one: &[Self], other: &[Self]) -> Vec<Self> {
         Self::without(one, &Self::without(one, other))
@@ -121,7 +121,7 @@ impl SlotRange {
         Self::joined(slots.map(Self::of).collect())
     }
 
-    /// The slots of some ranges, in order. Ranges that touch or overlap are joined.
+    /// Sorts the ranges and merges those that touch or overlap.
     #[must_use]
     pub fn joined(mut ranges: Vec<Self>) -> Vec<Self> {
         ranges.sort_unstable();
@@ -154,7 +154,7 @@ impl TryFrom<(u16, u16)> for SlotRange {
     type Error = String;
 
     fn try_from((start, end): (u16, u16)) -> Result<Self, String> {
-        Self::new(start, end).ok_or_else(|| format!("{start}..{end} is no range of slots"))
+        Self::new(start, end).ok_or_else(|| format!("{start}..{end} is not a valid slot range"))
     }
 }
 

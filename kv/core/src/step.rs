@@ -7,7 +7,7 @@ use crate::{
     RequestId, SessionId, ShardRecord, Version,
 };
 
-/// Event outside the replica.
+/// An event that the driver passes to the replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Input {
     /// A message arrived.
@@ -17,8 +17,8 @@ pub enum Input {
         /// The message.
         message: Message,
     },
-    /// The given number of durable effects (`Append`, `Truncate`, `Promise`) are durable: the
-    /// oldest ones that were not reported yet.
+    /// This many more durable effects (`Append`, `Truncate`, `Promise`) have been synced, oldest
+    /// first.
     Synced(usize),
     /// Clients request these writes.
     Write(Vec<(RequestId, Operation)>),
@@ -83,7 +83,7 @@ pub enum SetResult {
     Done(u64),
     /// The record had another revision; nothing was changed.
     Conflict,
-    /// No answer: the set may have taken effect, or may do so later (R12: read again).
+    /// Timeout: the set may have taken effect, or may do so later (R12: read again).
     Unknown,
 }
 
@@ -93,31 +93,32 @@ pub enum SetResult {
 pub enum Timer {
     /// The writer sends its next round of `Prepare`s.
     Heartbeat,
-    /// The writer has not heard Q voters for too long (R17).
+    /// The writer has not heard from Q voters within the quorum timeout (R17).
     Release,
-    /// A write has not reached Q voters for too long (R9).
+    /// A write has not reached Q voters within the commit timeout (R9).
     Rollback,
-    /// The election has taken too long (R12).
+    /// The election has timed out (R12).
     Election,
     /// The elector repeats its seals and no longer waits for more than E replies.
     Seal,
     /// The member may start the next election attempt.
     Backoff,
-    /// Slots have been frozen for too long (R29).
+    /// Slots have been frozen for longer than the freeze timeout (R29).
     Freeze,
 }
 
 /// Action for the driver. Effects are performed in order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
-    /// Durable: append these entries to the WAL. Ends as [`Input::Synced`].
+    /// Durable: append these entries to the WAL. Completion is reported by [`Input::Synced`].
     Append(Vec<Entry>),
-    /// Durable: remove every entry above `after` from the WAL. Ends as [`Input::Synced`].
+    /// Durable: remove every entry above `after` from the WAL. Completion is reported by
+    /// [`Input::Synced`].
     Truncate {
         /// The last entry that stays.
         after: Offset,
     },
-    /// Durable: store the promise. Ends as [`Input::Synced`].
+    /// Durable: store the promise. Completion is reported by [`Input::Synced`].
     Promise(Epoch),
     /// Send a message; it may get lost.
     Send {
@@ -143,10 +144,11 @@ pub enum Effect {
         /// The writer's commit offset.
         committed: Offset,
     },
-    /// Durable: replace the log by this one. The WAL has none of its entries, since a snapshot
-    /// holds their effects. The promise stays. Ends as [`Input::Synced`].
+    /// Durable: replace the log with this one. The WAL stores none of its entries, because a
+    /// snapshot covers them. The promise is kept. Completion is reported by [`Input::Synced`].
     ResetLog(LogEpochs),
-    /// Durable, but not reported: this member has again all data that its disk may have lost.
+    /// Durable, but not reported: record that this member has restored all data that its disk may
+    /// have lost.
     FinishRepair,
     /// Fetch this snapshot from a member. After the installation, the driver passes
     /// [`Input::Installed`].
@@ -190,14 +192,15 @@ pub enum Effect {
     SetTimer(Timer),
     /// Cancel a timer.
     CancelTimer(Timer),
-    /// Take the shard's election lock. Ends as [`Input::Lock`].
+    /// Acquire the shard's election lock. The result is reported by [`Input::Lock`].
     Lock,
     /// Release the lock, or stop waiting for it.
     Unlock,
-    /// Read the shard record, then the liveness of the session that it names (R12). Ends as
-    /// [`Input::Record`].
+    /// Read the shard record, then the liveness of the session that it names (R12). The result is
+    /// reported by [`Input::Record`].
     ReadRecord,
-    /// Replace the shard record if it still has that revision. Ends as [`Input::Set`].
+    /// Replace the shard record if it still has that revision. The result is reported by
+    /// [`Input::Set`].
     SetRecord {
         /// The revision that is replaced.
         revision: u64,

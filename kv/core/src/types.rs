@@ -30,7 +30,8 @@ number!(
     ShardId, "s"
 );
 number!(
-    /// A shard's configuration number; a new writer, a rollback or a new membership is a new epoch.
+    /// A shard's configuration number, like a term in Raft. A new writer, a rollback or a
+    /// membership change starts a new epoch.
     Epoch, "e"
 );
 number!(
@@ -158,10 +159,11 @@ pub enum Level {
     /// Served by the writer while its lease holds (R16): linearizable as long as clocks drift less
     /// than the bound.
     Lease,
-    /// Served by the writer after Q members confirmed its epoch: linearizable whatever the clocks
-    /// do.
+    /// Served by the writer after Q members have confirmed its epoch: linearizable regardless of
+    /// clocks.
     Quorum,
-    /// Served by any member: eventual. With a session token: read-your-writes and monotonic reads.
+    /// Served by any member: eventually consistent. With a session token: read-your-writes and
+    /// monotonic reads.
     Replica,
 }
 

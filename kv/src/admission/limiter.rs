@@ -1,13 +1,12 @@
-//! Limits on requests: their number in flight, and the bytes that they and their replies take.
+//! Limits on the number of requests in flight, and on the memory that they and their replies use.
 //!
-//! Bytes count from their arrival until they have left: in an unfinished message, in the request,
-//! and in the reply until the connection has sent it. All of them share one budget. A request
-//! beyond the budget does not wait: it is refused with `Busy`.
+//! Bytes are charged to one shared budget from the moment they arrive until the reply has been
+//! sent. A request that exceeds the budget is refused with `Busy` instead of waiting.
 //!
-//! A caller can hold bytes without making progress: it sends half a message, or does not read its
-//! reply. The limiter releases such bytes when other requests need them, those without progress for
-//! the longest time first. Small requests and replies need no bytes of the budget, so they are
-//! served even when it is used up. Their number is limited.
+//! A caller can stall while holding bytes, by sending half a message or not reading its reply. When
+//! other requests need the budget, the limiter evicts stalled holders, longest stalled first. Small
+//! requests and replies are not charged, so they are served even when the budget is exhausted; only
+//! their number is limited.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,14 +24,14 @@ pub const REQUESTS_MAX: usize = 4096;
 /// Default maximum of the bytes of requests and replies in flight.
 pub const REQUEST_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// Maximum size of requests and replies that do not count, in bytes.
+/// Requests and replies up to this size, in bytes, are not charged to the budget.
 pub const SMALL_BYTES: usize = 1024;
 /// The limiter may release bytes that made no progress for this long.
 const STALL_TIME: Duration = Duration::from_millis(100);
 /// Minimum number of further bytes of a message that count as progress.
 const PROGRESS_BYTES: u64 = 16 * 1024;
 
-/// Limits the requests of a node. A clone is the same limiter.
+/// Limits the requests of a node. Clones share the same limits.
 #[derive(Clone, Debug)]
 pub struct RequestLimiter {
     requests: Arc<Semaphore>,
@@ -60,7 +59,7 @@ impl Default for RequestLimiter {
 }
 
 impl RequestLimiter {
-    /// Returns a limiter with these maxima that counts its refusals.
+    /// Creates a limiter that counts its refusals in `counters`.
     #[must_use]
     pub fn new(requests_max: usize, bytes_max: u64, counters: Arc<Counters>) -> Self {
         Self {
@@ -127,7 +126,7 @@ impl RequestLimiter {
         share.resize(bytes as u64).then_some(Some(share))
     }
 
-    /// Returns an empty share that the limiter may release. It then sets `stop`.
+    /// Returns an empty share that the limiter may revoke if it stalls, by setting `stop`.
     pub fn stallable(&self, stop: Arc<StopSignal>) -> ByteShare {
         self.share(Some(stop))
     }
@@ -204,7 +203,7 @@ pub struct ByteShare {
 }
 
 impl ByteShare {
-    /// Changes the bytes of a share. Returns whether there is room for them.
+    /// Resizes the share to `bytes`. Returns whether the budget has room for them.
     pub fn resize(&self, bytes: u64) -> bool {
         let mut shares = self.budget.lock();
         let Some(share) = shares.by_number.get_mut(&self.number) else {
@@ -222,7 +221,7 @@ impl ByteShare {
         self.set(&mut shares, bytes)
     }
 
-    /// Changes the bytes of a share that are already in memory, even if there is no room for them.
+    /// Resizes the share to `bytes` that are already in memory, even if this exceeds the budget.
     pub fn charge(&self, bytes: u64) {
         self.set(&mut self.budget.lock(), bytes);
     }

@@ -2,8 +2,9 @@
 //! call, and the task makes it. One call is in progress at a time. A failed call is retried after a
 //! pause. This matters most for releases: an abandoned position would delay every node behind it.
 //!
-//! The lock only keeps nodes from disturbing each other. So a node does not wait forever for a
-//! holder that has failed: it goes on without the lock when everyone before it has had enough time.
+//! The lock only prevents contention and is not needed for safety. A node therefore does not wait
+//! forever for a failed holder: it proceeds without the lock once everyone ahead of it has had
+//! enough time.
 
 use std::time::Duration;
 

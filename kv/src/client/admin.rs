@@ -1,5 +1,5 @@
-//! The client's side of the commands of operators. Any node takes them, so the client tries one
-//! after the other.
+//! Operator commands on the client side. Any node accepts them, so the client tries the nodes in
+//! turn.
 
 use std::time::Duration;
 
@@ -15,13 +15,13 @@ use crate::wire::{command_to_proto, proto};
 /// Interval at which the state of a request is read, and pause before the next node is tried.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Reason that the state which a command asks for was not observed.
+/// Why a command was not observed to complete.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error)]
 pub enum AdminError {
     /// The command is not possible, or not allowed. Nothing has changed.
     #[error("{0}")]
     Refused(String),
-    /// No node could take the command. Nothing has changed.
+    /// No node could accept the command. Nothing has changed.
     #[error("{0}")]
     Unavailable(String),
     /// The command may have been accepted.
@@ -46,7 +46,8 @@ impl Client {
     /// Fetches a summary of the cluster.
     ///
     /// # Errors
-    /// `Refused` without an operator's credentials, otherwise `Unavailable`.
+    /// Returns [`AdminError::Refused`] without operator credentials, and
+    /// [`AdminError::Unavailable`] if no node can provide the summary.
     pub async fn overview(&mut self) -> Result<Overview, AdminError> {
         let call = async |mut rpc: Rpc, request| rpc.placement(request).await;
         let reply = self.operate(proto::PlacementRequest {}, false, call).await?;
@@ -55,11 +56,13 @@ impl Client {
         })
     }
 
-    /// Sends a command, and returns the number of its request. `token` must be random: the command
-    /// may be sent to several nodes, and takes effect once. With `is_dry_run`, nothing changes.
+    /// Submits a command and returns its request number and plan. `token` is a random idempotency
+    /// token: the command may be sent to several nodes, but takes effect once. With `is_dry_run`,
+    /// nothing changes.
     ///
     /// # Errors
-    /// `Refused`, `Unavailable` or `Unknown`.
+    /// Nothing has changed after [`AdminError::Refused`] or [`AdminError::Unavailable`]. After
+    /// [`AdminError::Unknown`], the command may have been accepted.
     pub async fn submit(
         &mut self,
         command: &Command,
@@ -74,12 +77,14 @@ impl Client {
         Ok(Accepted { request, plan, warnings })
     }
 
-    /// Waits until the request of a command is done, and returns the cluster as it was seen then.
-    /// After an accepted loss, it also waits for a writer. `show` gets what the request waits for,
-    /// whenever that changes.
+    /// Waits until a request is done, and returns the state of the cluster at that point. After an
+    /// accepted loss, also waits for a writer. Calls `show` whenever what the request is waiting
+    /// for changes.
     ///
     /// # Errors
-    /// `Withdrawn`; after the time limit `Pending`, or `Unknown` if no node has reported the state.
+    /// Returns [`AdminError::Withdrawn`] if the request was withdrawn. On timeout, returns
+    /// [`AdminError::Pending`], or [`AdminError::Unknown`] if no node has reported the request's
+    /// state.
     pub async fn wait_for(
         &mut self,
         request: u64,

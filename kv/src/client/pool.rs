@@ -1,9 +1,9 @@
-//! The connections of a client, and the result of one attempt over them.
+//! A client's connection pool, and single attempts over its connections.
 //!
-//! The outcome of a failed write depends on whether it was sent. So connecting and sending are two
-//! steps here. A failure to connect is definite. Once the request has been handed to a connection,
-//! a failure is indeterminate, whatever gRPC's status is (`Unavailable`, `Cancelled`,
-//! `DeadlineExceeded`): the request may still have been executed. The exceptions are:
+//! The outcome of a failed write depends on whether it was sent, so connecting and sending are
+//! separate steps. A failure to connect is definite. Once the request has been handed to a
+//! connection, any failure is indeterminate, whatever the gRPC status (`Unavailable`, `Cancelled`,
+//! `DeadlineExceeded`), because the request may still have been executed. The exceptions are:
 //!
 //! - the status codes with which a node refuses an invalid or unauthorized request;
 //! - connection errors of a kept connection that was found closed and could not be reopened:
@@ -11,9 +11,8 @@
 //! - HTTP/2's report that a stopping node has not accepted the request, and will not
 //!   (`was_turned_away`).
 //!
-//! A connection that failed in any way is dropped, so that the next attempt starts with connecting.
-//! Clients that share connections share this, too: one of them connects while the others wait, and
-//! only the failed connection is dropped.
+//! A failed connection is dropped, so the next attempt reconnects. When clients share a pool, one
+//! of them connects while the others wait.
 
 use std::collections::BTreeMap;
 use std::io;

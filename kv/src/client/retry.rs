@@ -1,4 +1,4 @@
-//! State of one operation over its attempts: deadline, waits, and errors so far.
+//! Retry state of one operation: its deadline, backoff, and errors so far.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

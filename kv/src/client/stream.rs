@@ -1,10 +1,12 @@
-//! A stream to one node that many clients share. A number in each request identifies its reply.
+//! A pipelined stream to one node, shared by many clients. Replies are matched to requests by
+//! number.
 //!
-//! A request over a stream costs one message, and messages that are ready together are sent
-//! together. A separate call costs more than the request's way through the store. A stopping node
-//! answers the requests that it has accepted and then ends the stream without an error, so it has
-//! not accepted the others. If the stream breaks, the outcome of every unanswered request on it is
-//! unknown.
+//! A unary gRPC call costs more than the store spends on the request. On a stream, a request is one
+//! message, and messages that are ready together are sent together.
+//!
+//! A stopping node answers the requests that it has accepted and then ends the stream without an
+//! error, so the remaining requests were not accepted. If the stream breaks, the outcome of every
+//! unanswered request is unknown.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -26,7 +26,8 @@ pub enum LockPosition {
 /// a watch on the child before it.
 ///
 /// # Errors
-/// Those of the session. After `Unknown` it may be in the queue; the next call finds out.
+/// Returns any error of the session. After `Unknown`, the session may be in the queue; the next
+/// call finds out.
 pub async fn acquire(session: &dyn Session, lock: &str) -> Result<LockPosition, CoordinationError> {
     loop {
         match look(session, lock).await? {

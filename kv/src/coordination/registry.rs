@@ -370,8 +370,8 @@ pub async fn is_outdated(session: &dyn Session) -> Result<bool, CoordinationErro
     Ok(session.read(OUTDATED).await?.is_some())
 }
 
-/// R34: tells the nodes that never saw newer records that these went back in time. Only a restore
-/// removes the mark.
+/// R34: marks the records as outdated, which also informs nodes that never saw newer ones. Only a
+/// restore removes the mark.
 pub async fn mark_outdated(session: &dyn Session, by: NodeId) -> Result<(), CoordinationError> {
     let text = format!("{by} has seen newer records; see `kv admin restore-records --help`");
     match session.multi(vec![write(OUTDATED.to_owned(), None, encode(&text))]).await {

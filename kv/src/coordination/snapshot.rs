@@ -1,4 +1,4 @@
-//! Reads everything on which the placement depends, and writes the changes to it by one conditional
+//! Reads the cluster state that placement depends on, and writes changes back with one conditional
 //! set.
 
 use std::collections::BTreeMap;
@@ -39,7 +39,8 @@ impl Snapshot {
     /// Reads the cluster. The liveness of the writers is read after the records (R12).
     ///
     /// # Errors
-    /// Errors of the session. `Conflict` if a migration began or ended meanwhile.
+    /// Returns any error of the session, or `Conflict` if a migration began or ended during the
+    /// read.
     pub async fn read(session: &dyn Session) -> Result<Self, CoordinationError> {
         let ((desired_version, records), ids) =
             try_join!(read_records(session), registry::known_nodes(session))?;
@@ -77,11 +78,12 @@ impl Snapshot {
         Ok(Self { cluster, records, desired_version, disks, losses_versions })
     }
 
-    /// Replaces the cluster by a changed copy of it, and returns the new records. Every write
-    /// changes the desired state, so of two writes from the same reading only one succeeds.
+    /// Writes a modified copy of the cluster and returns the new records. Every write changes the
+    /// desired state, so at most one write based on the same snapshot succeeds.
     ///
     /// # Errors
-    /// Errors of the session. `Conflict` if something that changes has changed since it was read.
+    /// Returns any error of the session, or `Conflict` if a znode to be written has changed since
+    /// it was read.
     pub async fn write(
         &self,
         session: &dyn Session,

@@ -1,5 +1,5 @@
-//! The target's side of a migration: the writer requests the data of the slots, and puts it through
-//! its own log (R25).
+//! The target's side of a migration: the writer requests the data of the slots and replicates it
+//! through its own log (R25).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

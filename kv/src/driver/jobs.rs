@@ -1,4 +1,4 @@
-//! Work on the engine's disk, beside the driver.
+//! Background work on the engine's disk.
 //!
 //! Writes to that disk are slow, so each runs as a *job* on a separate thread, one at a time: a
 //! checkpoint, a snapshot to offer, or the loading of a fetched snapshot.

@@ -1,5 +1,5 @@
-//! R36: a writer that is slow by its own fault hands its role over. If the others are no faster, it
-//! stays.
+//! R36: a writer steps down if it is the cause of slow commits. If the other members are no faster,
+//! it keeps its role.
 //!
 //! ```text
 //!   writer                           voter                        other voters
@@ -9,10 +9,10 @@
 //!           a commit without you
 //! ```
 //!
-//! From its own measurements a writer cannot tell its own slow links from those of everyone. So
-//! while a commit is late it probes the voters, and these probe each other. A probe is answered at
-//! once, without the disk. The replies also tell slow voters from dead ones: a rollback or an
-//! election would need the same slow disks, so the writer waits for them instead.
+//! A writer cannot tell from its own measurements whether only its links are slow or everyone's.
+//! While a commit is late, it therefore probes the voters, which probe each other. Probes are
+//! answered immediately, without disk I/O. The replies also distinguish slow voters from dead ones:
+//! a rollback or an election would need the same slow disks, so the writer waits for them instead.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -195,7 +195,7 @@ impl Driver {
         };
         if self.pace.replies.values().any(is_faster) && self.reaches_coordination() {
             let waited_ms = late.longest.as_millis();
-            tracing::warn!(waited_ms, "commits are slow because of this node; handing over");
+            tracing::warn!(waited_ms, "commits are slow because of this node; stepping down");
             // As the elector, this member would hear few voters in time, and might choose itself.
             self.elections.not_before = Some(Instant::now() + timeout);
             self.step(Input::TooSlow)?;

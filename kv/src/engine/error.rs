@@ -14,7 +14,8 @@ pub enum EngineError {
     #[error(transparent)]
     Io(#[from] FsError),
     #[error(
-        "the engine's file {file} is damaged: {found}; take the data from another member: `kv repair --from PEER DIR`"
+        "the engine's file {file} is damaged: {found}; copy the data from another member: `kv \
+         repair --from PEER DIR`"
     )]
     Damaged {
         file: String,

@@ -65,7 +65,7 @@ impl RedbEngine {
         let begun = if is_new { &format!("{name}{UNFINISHED}") } else { name };
         let file = file_system.open(begun).context("open the engine's file")?;
         if is_new {
-            file.set_len(0).context("empty an unfinished file of the engine")?;
+            file.set_len(0).context("truncate an incomplete engine file")?;
         }
         let blocks = attempt(name, || open_blocks(&file, is_new))?;
         let failure = blocks.failure();

@@ -1,4 +1,4 @@
-//! Clocks of the machine that all its processes share.
+//! Clocks shared by all processes on the machine.
 
 use std::time::Duration;
 
@@ -11,15 +11,15 @@ const SINCE_BOOT: ClockId = ClockId::Boottime;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const SINCE_BOOT: ClockId = ClockId::Monotonic;
 
-/// Returns nanoseconds since an arbitrary moment before the processes of the machine began. Orders
-/// the events of all of them.
+/// Returns nanoseconds since an arbitrary point that is the same for all processes on the machine,
+/// so that their events can be ordered.
 #[must_use]
 pub fn monotonic() -> u64 {
     let now = duration(clock_gettime(ClockId::Monotonic));
     u64::try_from(now.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Returns the time since the machine's start, suspended time included. It measures leases (R16).
+/// Returns the time since boot, including time spent suspended. Used for leases (R16).
 #[must_use]
 pub fn since_boot() -> Duration {
     duration(clock_gettime(SINCE_BOOT))

@@ -1,10 +1,10 @@
 //! Graceful shutdown: the writer steps down, clients learn the address of the new writer, and then
 //! the session ends.
 //!
-//! No request is finally refused meanwhile. The writer acknowledges the writes that it has
-//! accepted. Clients may retry later requests, and the new writer answers them. Replicas have no
-//! role to transfer. At the end, the server closes its connections only after all replies have been
-//! sent. Clients can tell which requests it no longer accepted (`client/pool.rs`).
+//! No request fails permanently during a shutdown. The writer acknowledges the writes that it has
+//! accepted, and clients retry later requests at the new writer. A replica has no role to give up.
+//! Finally, the server closes its connections after all replies have been sent. Clients can tell
+//! which requests were not accepted (`client/pool.rs`).
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ const DRAIN: Duration = Duration::from_millis(500);
 /// client does not delay the shutdown.
 const CLOSE: Duration = Duration::from_millis(250);
 
-/// Result of a shutdown for the writer role.
+/// What happened to the writer role during a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShutdownResult {
     NotWriter,
@@ -35,7 +35,7 @@ pub enum ShutdownResult {
     /// The given node is the writer now, and its first commit has reached the stopped node.
     SteppedDown(NodeId),
     /// No other member became the writer in time. The others hold an election as soon as the
-    /// session has ended, which is at once.
+    /// session ends, which happens immediately.
     NoSuccessor,
 }
 
@@ -43,7 +43,7 @@ impl Node {
     /// Shuts down gracefully. Waits at most `timeout` for another member to become the writer.
     ///
     /// # Errors
-    /// If the node stopped by itself first, the reason.
+    /// If the node stopped by itself first, returns the reason.
     pub async fn stop(mut self, timeout: Duration) -> Result<ShutdownResult, NodeError> {
         let handle = self.handle.clone();
         handle.begin_to_leave();

@@ -1,5 +1,5 @@
-//! The description of a stopped node's directory: all that a restore of the records needs of it
-//! (R32), in a few kilobytes. It has no keys and no values.
+//! The description of a stopped node's directory: the few kilobytes that are needed to restore the
+//! records (R32). It contains no keys or values.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ impl Description {
     /// Describes the directory of a stopped node. `seed` gives an id to a disk that has none.
     ///
     /// # Errors
-    /// If the node runs, or its directory cannot be read.
+    /// Fails if the node is running or its directory cannot be read.
     pub async fn of(directory: &Arc<dyn FileSystem>, seed: u64) -> Result<Self, NodeError> {
         let files = directory.as_ref();
         let (_lock, node) = data_dir::claim_as_owner(files).await?;

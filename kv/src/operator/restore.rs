@@ -34,15 +34,19 @@ const NUMBERS_AHEAD: u64 = 1_000_000;
 pub enum RestoreError {
     #[error(transparent)]
     Coordination(#[from] CoordinationError),
-    #[error("none of the directories has a shard record; add that of a member of a shard")]
+    #[error("none of the directories has a shard record; add the directory of a shard member")]
     NoRecord,
-    #[error("there are two different descriptions of {0}; name only that of its present directory")]
+    #[error(
+        "there are two different descriptions of {0}; pass only the one of its current directory"
+    )]
     Twice(NodeId),
-    #[error("{0} is both described and declared lost; leave out one of the two")]
+    #[error(
+        "{0} is both described and declared lost; remove its description, or remove it from --lost"
+    )]
     DescribedAndLost(NodeId),
-    #[error("no description names {0}; leave it out of --lost")]
+    #[error("no description mentions {0}; remove it from --lost")]
     UnknownLost(NodeId),
-    #[error("{0} and {1} belong to different clusters; name the nodes of one cluster")]
+    #[error("{0} and {1} belong to different clusters; pass only the nodes of one cluster")]
     OtherCluster(NodeId, NodeId),
     #[error(
         "the coordination service has the shards of cluster {}, but the directories belong to {}; use another chroot",
@@ -64,7 +68,7 @@ pub enum RestoreError {
     MissingShard(Vec<SlotRange>),
     #[error("no log has the data of slots {}; describe the nodes again after they have all stopped", slot_list(.0))]
     MissingData(Vec<SlotRange>),
-    #[error("{} still run, or their sessions have not ended yet; stop all nodes first", names(.0))]
+    #[error("{} are still running, or their sessions have not expired yet; stop all nodes first", names(.0))]
     Running(BTreeSet<NodeId>),
     #[error("{0} has run since it was described; describe it again")]
     Outdated(NodeId),

@@ -176,7 +176,8 @@ impl Kv for KvService {
         let digest = request.get_ref().digest;
         if digest && !is_operator(&request) {
             return Err(Status::permission_denied(
-                "only operators may ask for a digest, which reads all data: use an operator's certificate or token",
+                "only operators may request a digest, which reads all data: use an operator's \
+                 certificate or token",
             ));
         }
         let status = async {

@@ -40,7 +40,7 @@ impl PeerService {
         }
         let other = other.to_str().unwrap_or("?");
         let why = format!(
-            "this node is of cluster {own}, and a node of cluster {other} wants to speak with it"
+            "this node belongs to cluster {own}, but the caller belongs to cluster {other}"
         );
         tracing::warn!("refused a peer: {why}");
         Err(Status::failed_precondition(why))
@@ -56,9 +56,9 @@ impl PeerService {
             && node != from
         {
             let who = format!(
-                "the certificate is that of {node}, and the message says that it is from {from}"
+                "the certificate identifies {node}, but the message claims to be from {from}"
             );
-            tracing::warn!("cut a peer off: {who}");
+            tracing::warn!("disconnected a peer: {who}");
             return Err(Status::permission_denied(who));
         }
         if to == self.handle.node {

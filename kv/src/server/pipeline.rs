@@ -1,9 +1,9 @@
-//! Many requests on one stream. Each is answered as soon as its result is known, independent of the
-//! order of the requests.
+//! Pipelining: many requests on one stream, each answered as soon as its result is known, in any
+//! order.
 //!
-//! A separate call costs more than the request's way through the store: headers, a task, and frames
-//! for each. On a stream, a request is one message, and messages that are ready together are sent
-//! together.
+//! A unary call needs headers, a task and several frames, which cost more than the store spends on
+//! the request. On a stream, a request is one message, and messages that are ready together are
+//! sent together.
 //!
 //! If a stream ends without an error, all requests that were accepted from it have been answered.
 //! The client may repeat the others. So a stopping server accepts no more requests. It ends the

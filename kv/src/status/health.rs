@@ -1,4 +1,4 @@
-//! Why slots cannot be served, for `kv info` and for the checks of readiness.
+//! Diagnosis of unavailable slots, for `kv info` and the readiness checks.
 
 use kv_core::placement::{names, slot_list};
 use kv_core::{NodeId, OwnedSlots, ShardId, SlotRange};
@@ -8,14 +8,14 @@ use super::{ClusterMap, ShardView, Status};
 /// Reason that a member does not serve the slots of its shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// One or two words, for a table.
+    /// Short label for a table.
     pub name: &'static str,
-    /// A sentence.
+    /// Explanation in one sentence.
     pub why: String,
 }
 
 impl ClusterMap {
-    /// The reasons for which the map shows that some slots cannot be served.
+    /// Describes each outage that is visible in the map.
     #[must_use]
     pub fn outages(&self) -> Vec<String> {
         if self.shards.is_empty() {
@@ -33,8 +33,8 @@ impl ClusterMap {
         outages
     }
 
-    /// The same, and the reasons that only the members know. `status` is that of a node, if it
-    /// answers.
+    /// Like [`Self::outages`], but includes outages that only the members know of. `status` returns
+    /// a node's status report, if it replied.
     #[must_use]
     pub fn outages_by<'a>(&self, status: impl Fn(&NodeId) -> Option<&'a Status>) -> Vec<String> {
         let mut outages = self.outages();
@@ -97,7 +97,8 @@ impl Status {
         } else if view.fencing == kv_core::Fencing::Epoch && !has_started {
             ("behind", format!("{node} has no committed entry of the writer of shard {shard} yet"))
         } else if !self.unserved.is_empty() {
-            let why = format!("the log of {node} has frozen them or lacks them, as during a move");
+            let why =
+                format!("the log of {node} has frozen them or lacks them, as during a migration");
             ("moving", unserved(&self.unserved, &why))
         } else {
             return None;

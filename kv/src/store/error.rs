@@ -17,26 +17,27 @@ pub enum StoreError {
     Gap { starts: Offset, applied: Offset },
     /// The engine holds bytes that this store never wrote.
     #[error(
-        "the engine holds {what} that is malformed: its files are damaged, or were not written by a node; take the data from another \
-         member: `kv repair --from PEER DIR`"
+        "the engine holds {what} that is malformed: its files are damaged or were not written by \
+         a node; copy the data from another member: `kv repair --from PEER DIR`"
     )]
     Malformed { what: &'static str },
     /// The directory was written with another engine.
     #[error(
-        "{dir} holds engine {held}, and not {wanted}; start the node with `--engine {held}`, or change the directory: \
-         `kv data migrate --to {wanted} {dir}`"
+        "{dir} holds engine {held}, not {wanted}; start the node with `--engine {held}`, or \
+         migrate the directory: `kv data migrate --to {wanted} {dir}`"
     )]
     OtherEngine { dir: String, held: EngineKind, wanted: EngineKind },
     /// A file that the directory must have is missing.
     #[error(
-        "{dir} lacks `{file}`: it was removed, or the directory was copied in part; restore the whole directory from a copy, or take \
-         the data from another member: `kv repair --from PEER {dir}`"
+        "{dir} lacks `{file}`: it was removed, or the directory is a partial copy; restore the \
+         whole directory from a copy, or copy the data from another member: `kv repair --from \
+         PEER {dir}`"
     )]
     Missing { dir: String, file: String },
     /// The file that names the engine is malformed.
     #[error(
-        "the file `{file}` in {dir} is unreadable: {why}; restore the directory from a copy, or take the data from another member: \
-         `kv repair --from PEER {dir}`"
+        "the file `{file}` in {dir} is unreadable: {why}; restore the directory from a copy, or \
+         copy the data from another member: `kv repair --from PEER {dir}`"
     )]
     Pointer { dir: String, file: &'static str, why: serde_json::Error },
     #[error(

@@ -3,9 +3,9 @@
 //! The number of tombstones is limited. Which ones are kept depends only on the log. A tombstone is
 //! removed together with its row, unless the row was written again since.
 //!
-//! The rows of a slot that has moved away are *stale*. A batch that removed all of them would keep
-//! the disk from the log for seconds. So each checkpoint removes a part, and the position lists the
-//! slots that are left.
+//! The rows of a slot that has moved away are *stale*. Removing all of them in one batch could
+//! block the log's disk for seconds, so each checkpoint removes some, and the position lists the
+//! remaining slots.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

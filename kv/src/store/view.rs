@@ -1,5 +1,4 @@
-//! A consistent view of a store's content, for a thread that reads all of it while the store
-//! continues.
+//! A consistent view of a store, for a thread that reads all its content while writes continue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -13,8 +13,9 @@ pub enum WalError {
     Io(#[from] FsError),
     /// Bytes that had been synced are damaged.
     #[error(
-        "{file} is damaged at byte {byte}, in a part that had been synced: {why}. Entries that other members rely on may be lost; take \
-         them from another member: `kv repair --from PEER DIR`"
+        "{file} is damaged at byte {byte}, in a part that had been synced: {why}. Entries that \
+         other members rely on may be lost; copy them from another member: `kv repair --from PEER \
+         DIR`"
     )]
     Damaged {
         file: String,
@@ -23,8 +24,8 @@ pub enum WalError {
         why: Refusal,
     },
     #[error(
-        "{file} is damaged at byte 0: it does not begin with the header of a log file; take the log from another member: \
-         `kv repair --from PEER DIR`"
+        "{file} is damaged at byte 0: it does not begin with the header of a log file; copy the \
+         log from another member: `kv repair --from PEER DIR`"
     )]
     Header { file: String },
     /// Another version of this program wrote the file.
@@ -34,14 +35,15 @@ pub enum WalError {
     Version { file: String, version: u8 },
     /// A file between two others is missing.
     #[error(
-        "{file} is missing, and the log cannot be read without it; restore the whole directory from a copy, or take the log from \
-         another member: `kv repair --from PEER DIR`"
+        "{file} is missing, and the log cannot be read without it; restore the whole directory \
+         from a copy, or copy the log from another member: `kv repair --from PEER DIR`"
     )]
     Missing { file: String },
     /// The log has dropped entries that the engine does not hold.
     #[error(
-        "the entries {} to {} are missing: the engine ends before them, and the log begins after them; restore the whole directory \
-         from a copy, or take them from another member: `kv repair --from PEER DIR`", .from.0, .upto.0
+        "the entries {} to {} are missing: the engine ends before them, and the log begins after \
+         them; restore the whole directory from a copy, or copy them from another member: `kv \
+         repair --from PEER DIR`", .from.0, .upto.0
     )]
     MissingEntries { from: Offset, upto: Offset },
     #[error(
@@ -49,7 +51,7 @@ pub enum WalError {
     )]
     NoLog { dir: String },
     #[error(
-        "{file} is no log file of this version; move it away, or run the version that wrote it"
+        "{file} is not a log file of this version; move it away, or run the version that wrote it"
     )]
     UnknownFile { file: String },
 }

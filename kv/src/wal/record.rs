@@ -96,7 +96,7 @@ pub enum Record<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The bytes end before the record does.
-    #[error("the record ends after the file")]
+    #[error("the record extends past the end of the file")]
     Short,
     /// The length is damaged, or beyond the limits.
     #[error("the length of the record is damaged")]

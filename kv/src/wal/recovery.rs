@@ -101,12 +101,12 @@ pub(super) async fn recover(
     }
     let sequence = last.header.sequence + 1;
     let next = segment::begin(file_system, sequence, kind, &state.log_state).await;
-    let next = next.context("start a new file of the log")?;
+    let next = next.context("start a new log segment")?;
     state.on_file(&next);
     if is_restarted {
         let old = found.segments.drain(..).map(|segment| segment.name);
         let removed = segment::remove(file_system, &old.collect::<Vec<_>>()).await;
-        removed.context("remove old files of the log")?;
+        removed.context("remove old log segments")?;
     }
     found.segments.push(next);
     Ok((state, found.segments))
@@ -116,14 +116,14 @@ pub(super) async fn recover(
 async fn tidy(file_system: &dyn FileSystem, found: &Found) -> Result<(), WalError> {
     for file in &found.unfinished {
         let removed = file_system.remove(file);
-        removed.context("remove unfinished files of the log")?;
+        removed.context("remove incomplete log segments")?;
     }
     // If a process was killed between a rename and the sync of the names, the new name is not
     // durable yet.
     let synced = file_system.sync_names().await;
-    synced.context("sync the names of the log's files")?;
+    synced.context("sync the log directory")?;
     let removed = segment::remove(file_system, &found.outdated).await;
-    Ok(removed.context("remove old files of the log")?)
+    Ok(removed.context("remove old log segments")?)
 }
 
 /// Callback for the start of each file and for each accepted record: the file, the first byte and

@@ -41,7 +41,7 @@ pub async fn start_over(
     let begun = segment::begin(file_system, sequence, Kind::Restart, &log_state).await;
     begun.context("restart the log")?;
     let removed = segment::remove(file_system, &old).await;
-    removed.context("remove the damaged files of the log")?;
+    removed.context("remove the damaged log segments")?;
     Ok(copies)
 }
 

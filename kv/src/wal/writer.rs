@@ -122,7 +122,7 @@ impl WalWriter {
             }
             Command::Remove(files) => {
                 let removed = segment::remove(self.file_system.as_ref(), &files).await;
-                removed.context("remove old files of the log")?;
+                removed.context("remove old log segments")?;
                 Ok(Synced(0))
             }
             command => self.write_and_sync(command).await,
@@ -132,7 +132,7 @@ impl WalWriter {
     async fn write_and_sync(&mut self, first: Command) -> Result<Synced, WalError> {
         if self.end >= self.full_from() {
             let begun = self.begin_next().await;
-            begun.context("start a new file of the log")?;
+            begun.context("start a new log segment")?;
         }
         self.batch.bytes.clear();
         self.batch.commands = 0;

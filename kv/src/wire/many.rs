@@ -1,4 +1,4 @@
-//! Conversion of requests and replies on a stream. They are those of single calls, with a number.
+//! Conversion of pipelined requests and replies: those of unary calls, plus a request number.
 
 use std::time::Duration;
 

@@ -1,5 +1,14 @@
-//! The store's side of the test bed. The simulator calls this code directly, and a system file
-//! reaches it through `kv testbed`. So both test the same things.
+//! The store's adapter to the test bed. The simulator calls this code directly, and the system file
+//! `kv.toml` calls it through `kv testbed`, so both run the same checks.
+//!
+//! ```
+//! use kv_testbed::order::{Order, Resharding};
+//!
+//! // `reshard = "remove 1"` in a scenario:
+//! let order = Order::parse("reshard", "remove 1")?;
+//! assert!(matches!(order, Order::Reshard(Resharding::Remove(1))));
+//! # Ok::<(), String>(())
+//! ```
 //!
 //! | file | content |
 //! |---|---|

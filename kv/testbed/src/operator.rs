@@ -1,5 +1,5 @@
-//! The operator of a run: sends the scenario's commands as `kv admin` does, and remembers what each
-//! one reported. At the end, `operator/expected.rs` compares the cluster with that.
+//! The simulated operator: sends a scenario's commands as `kv admin` does, and records the result
+//! of each. At the end of the run, `operator/expected.rs` compares the cluster with these results.
 
 mod expected;
 
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::order::{AdminAction, Order, Resharding};
 
-/// Pause before a command is tried again, or the cluster is looked at again.
+/// Delay between retries of a command, and poll interval for the state of the cluster.
 pub const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Time after the last fault within which all requests must end.
 const REST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,7 +30,7 @@ pub struct Operator {
     reports: Mutex<Vec<Report>>,
 }
 
-/// A command that was sent, and what the operator was told.
+/// A command that was sent, and its reported result.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
     command: Command,
@@ -41,13 +41,13 @@ pub struct Report {
 }
 
 impl Operator {
-    /// Creates an operator who has got these reports so far, and passes events to `note`.
+    /// Creates an operator with the reports so far. It passes events to `note`.
     pub fn new(reports: Vec<Report>, note: impl Fn(Value) + Send + Sync + 'static) -> Self {
         Self { note: Box::new(note), reports: Mutex::new(reports) }
     }
 
-    /// Sends the command that an order means now, and waits until it is done. `None` if there is no
-    /// such command, or it was definitely not accepted.
+    /// Turns an order into a command for the current cluster, sends it, and waits until it is done.
+    /// Returns `None` if no command applies, or if it was definitely not accepted.
     pub async fn attempt(
         &self,
         client: &mut Client,
@@ -93,8 +93,8 @@ impl Operator {
     /// the cluster of that many nodes before the first command.
     ///
     /// # Errors
-    /// The request that does not end, the report that was not true, or the difference between the
-    /// cluster and what was requested.
+    /// Describes a request that does not finish, a false report, or a difference between the
+    /// cluster and the requested state.
     pub async fn check_rest(
         &self,
         mut client: Client,
@@ -114,10 +114,7 @@ impl Operator {
                     return Ok(it);
                 }
                 _ if Instant::now() >= give_up_at => {
-                    return Err(format!(
-                        "the cluster does not come to rest: {}",
-                        one_line(&overview?)
-                    ));
+                    return Err(format!("the cluster does not converge: {}", one_line(&overview?)));
                 }
                 _ => before = overview.ok(),
             }

@@ -1,5 +1,5 @@
-//! What a scenario tells an operator to do: `drain = "any"`, `reshard = "move 0..512 to 1"`. The
-//! operator turns an order into a command by the state of the cluster.
+//! Operator actions in a scenario, such as `drain = "any"` or `reshard = "move 0..512 to 1"`. The
+//! operator turns each into a command, depending on the state of the cluster.
 
 use std::fmt;
 use std::str::FromStr;

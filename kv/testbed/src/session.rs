@@ -161,7 +161,7 @@ impl Session {
             }
         };
         let ended = tokio::time::timeout(self.deadline, pages).await;
-        if let Err(error) = ended.unwrap_or_else(|_| Err("the scan took too long".to_owned())) {
+        if let Err(error) = ended.unwrap_or_else(|_| Err("the scan timed out".to_owned())) {
             return Answer { error: Some(error), ..Answer::default() };
         }
         let is_ordered =

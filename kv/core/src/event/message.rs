@@ -24,9 +24,9 @@ pub struct RecordedMessage {
     pub to: NodeId,
     /// The epoch of the message.
     pub epoch: Epoch,
-    /// Its content in a few words.
+    /// Short description of its content.
     pub text: Cow<'static, str>,
-    /// First and last offset of the log entries that it is about.
+    /// First and last offset of the log entries that it refers to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entries: Option<(u64, u64)>,
 }
@@ -35,8 +35,8 @@ impl RecordedMessage {
     /// Text of a heartbeat.
     pub const HEARTBEAT: &str = "Prepare";
 
-    /// Describes a message, without its times. Returns `None` for commits and confirmations, which
-    /// explain no violation.
+    /// Describes a message, without timestamps. Returns `None` for commits and confirmations, which
+    /// do not help to explain a violation.
     #[must_use]
     pub fn new(from: NodeId, to: NodeId, message: &Message) -> Option<Self> {
         let mut entries = None;
@@ -69,12 +69,6 @@ impl RecordedMessage {
             Body::Rollback { after } => format!("Rollback after {}", after.0).into(),
         };
         Some(Self { sent: None, received: None, from, to, epoch: message.epoch, text, entries })
-    }
-
-    /// Converts the times to another clock.
-    pub fn map_times(&mut self, convert: impl Fn(u64) -> u64) {
-        self.sent = self.sent.map(&convert);
-        self.received = self.received.map(&convert);
     }
 
     /// Whether both records describe the same message, apart from their times.

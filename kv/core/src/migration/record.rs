@@ -1,4 +1,4 @@
-//! The part of the shard records that is about migrations (R24, R27).
+//! The part of the shard records that describes migrations (R24, R27).
 
 use serde::{Deserialize, Serialize};
 
@@ -6,15 +6,15 @@ use super::MigrationId;
 use crate::record::OwnedSlots;
 use crate::{Epoch, ShardId, ShardRecord, SlotRange};
 
-/// A migration, as the records of both shards name it.
+/// A migration, as stored in the records of both shards.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Migration {
-    /// Its number.
+    /// ID of the migration.
     pub id: MigrationId,
-    /// The shard that the slots leave.
+    /// The shard that the slots move from.
     pub source: ShardId,
-    /// The shard that gets them.
+    /// The shard that the slots move to.
     pub target: ShardId,
     /// The slots.
     pub slots: Vec<SlotRange>,
@@ -27,7 +27,7 @@ pub struct Migration {
 pub struct EndedMigration {
     /// The migration.
     pub migration: Migration,
-    /// The epoch from which on the target owns the slots. `None` if the migration was aborted.
+    /// The first epoch in which the target owns the slots, or `None` if the migration was aborted.
     pub since: Option<Epoch>,
 }
 

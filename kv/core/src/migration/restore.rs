@@ -1,16 +1,16 @@
 //! R32: the owners of the slots after the coordination service has lost the shard records.
 //!
-//! A shard that serves a slot has it as `Owned` in its log, and no other shard has, so it stays the
-//! owner. During a migration there may be none. Then the last migration decides: its source has all
-//! data if it has not dropped the slot, and otherwise its target has.
+//! At most one shard has a slot as `Owned` in its log, and that shard stays the owner. During a
+//! migration there may be none. In that case the source owns the slot if it has not dropped it yet,
+//! and the target otherwise.
 
 use super::{SlotState, SlotTable};
 use crate::migration::MigrationId;
 use crate::{Epoch, OwnedSlots, SLOT_COUNT, ShardRecord, Slot, SlotRange};
 
-/// Returns the owner of a slot, and the epoch since which it owns the slot. Each shard is given
-/// with its new epoch and the state of the slot by its log. `None` if no shard has all data of the
-/// slot.
+/// Returns the owner of a slot and the epoch in which its ownership began, or `None` if no shard
+/// has all of the slot's data. Each shard is passed with its new epoch and the slot's state
+/// according to its log.
 #[must_use]
 pub fn owner_by_logs<S>(
     shards: impl IntoIterator<Item = (S, Epoch, SlotState)>,
@@ -28,10 +28,12 @@ pub fn owner_by_logs<S>(
     Some((owner.1, owner.2))
 }
 
-/// Gives each slot to its owner by the logs, removes the migrations, and sets the new epoch. Each
-/// record is the newest that is known of its shard, and each log is that of a member which an
-/// election could choose. A slot of which no log has all data stays with its owner by the records.
-/// Returns such slots.
+/// Assigns each slot to its owner according to the logs, removes the migrations, and sets the new
+/// epoch.
+///
+/// Each record must be the newest known one of its shard, and each log must come from a member that
+/// could win an election. Returns the slots for which no log has all data; these stay with the
+/// owner in the records.
 #[must_use]
 pub fn restore_slots(shards: &mut [(ShardRecord, SlotTable)], epoch: Epoch) -> Vec<SlotRange> {
     let mut restored: Vec<Vec<OwnedSlots>> = vec![Vec::new(); shards.len()];
@@ -79,7 +81,7 @@ pub fn restore_slots(shards: &mut [(ShardRecord, SlotTable)], epoch: Epoch) -> V
     SlotRange::joined(missing)
 }
 
-/// The highest number of a migration that a record or a log names.
+/// The highest migration ID in any record or log.
 #[must_use]
 pub fn last_migration(shards: &[(ShardRecord, SlotTable)]) -> MigrationId {
     let known = shards.iter().flat_map(|(record, log)| {

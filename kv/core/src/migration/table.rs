@@ -1,4 +1,4 @@
-//! The states of a shard's slots, as its log shows them (R23).
+//! The states of a shard's slots, as derived from its log (R23).
 
 use serde::{Deserialize, Serialize};
 
@@ -6,9 +6,11 @@ use super::{MigrationId, SlotChange, SlotEntry, SlotState};
 use crate::record::OwnedSlots;
 use crate::{Epoch, Offset, ShardRecord, Slot, SlotRange, Version};
 
-/// The states of slots by a log. The log has no entry for the slots that a shard was created with.
-/// While they have no state here, they belong to the shard exactly if its record names it as their
-/// first owner: they cannot leave without a `Freeze`.
+/// Slot states derived from a log.
+///
+/// The log has no entry for the slots that a shard was created with. A slot without a state here
+/// belongs to the shard if and only if its record lists it as the first owner, because a slot
+/// cannot leave without a `Freeze`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SlotTable(Vec<(SlotRange, SlotState)>);
 
@@ -19,7 +21,7 @@ impl SlotTable {
         Some(*state)
     }
 
-    /// Whether no entry has changed a slot.
+    /// Whether no entry has changed any slot.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -34,7 +36,7 @@ impl SlotTable {
         })
     }
 
-    /// The state of some slots. `None` if they have different ones.
+    /// The state shared by these slots, or `None` if their states differ.
     #[must_use]
     pub fn common_state(&self, slots: &[SlotRange], record: &ShardRecord) -> Option<SlotState> {
         // A state can change only where a range begins or ends.
@@ -74,13 +76,13 @@ impl SlotTable {
         Some((changed.map(|(range, _)| *range).collect(), *state))
     }
 
-    /// The migrations that some slot is in.
+    /// The migrations that involve any slot.
     pub fn migrations(&self) -> impl Iterator<Item = MigrationId> + '_ {
         self.0.iter().filter_map(|(_, state)| state.migration())
     }
 
-    /// Applies an entry of an epoch. No correct writer appends one that is impossible in the
-    /// present state; such an entry changes nothing.
+    /// Applies an entry of this epoch. An entry that is invalid in the current state changes
+    /// nothing; a correct writer never appends one.
     pub fn apply(&mut self, epoch: Epoch, entry: &SlotEntry) {
         let Some(first) = entry.slots.first() else {
             return;
@@ -112,7 +114,7 @@ impl SlotTable {
     }
 }
 
-/// The states of slots by the committed log and by the whole log.
+/// Slot states according to the committed log and to the whole log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LogSlots {
     committed: SlotTable,
@@ -122,25 +124,25 @@ pub struct LogSlots {
 }
 
 impl LogSlots {
-    /// The states by a log whose entries are all committed.
+    /// Creates the states for a log whose entries are all committed.
     #[must_use]
     pub fn new(committed: SlotTable) -> Self {
         Self { whole: committed.clone(), committed, changes: Vec::new() }
     }
 
-    /// The states by the committed log.
+    /// The states according to the committed log.
     #[must_use]
     pub fn committed(&self) -> &SlotTable {
         &self.committed
     }
 
-    /// The states by the whole log.
+    /// The states according to the whole log, including uncommitted entries.
     #[must_use]
     pub fn whole(&self) -> &SlotTable {
         &self.whole
     }
 
-    /// An entry was appended to the log.
+    /// Records that an entry was appended to the log.
     pub fn append(&mut self, version: Version, entry: &SlotEntry) {
         self.whole.apply(version.epoch, entry);
         let rows = bytes::Bytes::new();
@@ -148,7 +150,7 @@ impl LogSlots {
         self.changes.push((version, entry));
     }
 
-    /// All entries up to an offset are committed.
+    /// Records that all entries up to `upto` are committed.
     pub fn commit(&mut self, upto: Offset) {
         let is_committed = |(version, _): &(Version, SlotEntry)| version.offset <= upto;
         let count = self.changes.partition_point(is_committed);
@@ -157,7 +159,7 @@ impl LogSlots {
         }
     }
 
-    /// All entries above an offset were removed.
+    /// Records that all entries above `after` were removed.
     pub fn truncate(&mut self, after: Offset) {
         let before = self.changes.len();
         self.changes.retain(|(version, _)| version.offset <= after);

@@ -1,4 +1,4 @@
-//! Everything on which a decision about the placement depends.
+//! The cluster state that placement decisions are based on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use super::{Change, Desired};
 use crate::migration::{Migration, MigrationId};
 use crate::{NodeId, SessionId, ShardId, ShardRecord, SlotRange};
 
-/// A cluster as the coordination service has it.
+/// A cluster as stored in the coordination service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
     /// The desired state.
@@ -24,9 +24,9 @@ pub struct Cluster {
 /// A node, with the disk that it used last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Node {
-    /// The session under which it is registered, if it runs.
+    /// The session under which the node is registered, if it is running.
     pub session: Option<SessionId>,
-    /// The shard to which its disk belongs. It joins no other one.
+    /// The shard that its disk belongs to. The node cannot join another one.
     pub home: Option<ShardId>,
     /// Whether its disk may lack data that it had synced (R18).
     pub is_repairing: bool,
@@ -38,7 +38,7 @@ pub struct Node {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LossRecord {
-    /// Time in seconds since 1970, by the operator's clock.
+    /// Unix time in seconds, according to the operator's clock.
     pub at: u64,
     /// The nodes whose data was abandoned.
     pub lost: BTreeSet<NodeId>,
@@ -54,8 +54,8 @@ impl Cluster {
         migrations.map(|migration| (migration.id, migration)).collect()
     }
 
-    /// Whether both shards of each migration name it. They do unless it began or ended between the
-    /// reads of their records.
+    /// Whether each migration appears in the records of both its shards. False if a migration began
+    /// or ended between the reads of the two records.
     #[must_use]
     pub fn is_consistent(&self) -> bool {
         self.migrations().into_values().all(|migration| {

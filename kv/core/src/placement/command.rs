@@ -1,4 +1,4 @@
-//! The commands of operators. Their JSON is that of `POST /placement`.
+//! Operator commands. Their JSON form is the body of `POST /placement`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,7 +9,7 @@ use super::PlacementMode;
 use crate::migration::MigrationId;
 use crate::{NodeId, ShardId, SlotRange};
 
-/// A command of an operator. A shard may be left out if only one can be meant.
+/// An operator command. The shard may be omitted if it is unambiguous.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[expect(missing_docs, reason = "the variants describe their fields")]
@@ -20,28 +20,28 @@ pub enum Command {
     AddShards,
     /// Moves slots to a shard.
     Move { slots: Vec<SlotRange>, to: ShardId },
-    /// Moves all slots of a shard to the others, and ends the shard.
+    /// Moves a shard's slots to the other shards, then removes it.
     RemoveShard(ShardId),
-    /// Replaces a node by an idle one, and gives it no other role.
+    /// Replaces a node with an idle one, and keeps it idle.
     Drain(NodeId),
-    /// Lets a drained node have roles again.
+    /// Allows a drained node to join a shard again.
     Undrain(NodeId),
     /// Adds a replica. With a quorum, Q changes in the same step.
     AddReplica { shard: Option<ShardId>, node: NodeId, quorum: Option<usize> },
     /// Removes a replica. With a quorum, Q changes in the same step.
     RemoveReplica { shard: Option<ShardId>, node: NodeId, quorum: Option<usize> },
-    /// Replaces a replica by another node.
+    /// Replaces a replica with another node.
     Replace { shard: Option<ShardId>, node: NodeId, with: NodeId },
     /// Changes Q.
     SetQuorum { shard: Option<ShardId>, quorum: usize },
-    /// Sets who changes the placement.
+    /// Sets the placement mode.
     SetPlacement(PlacementMode),
     /// Withdraws the pending request with this number.
     Withdraw(u64),
     /// Withdraws the request to which a migration belongs.
     Abort(MigrationId),
-    /// Lets a shard continue without the data of the `lost` members. `at` is the time in seconds
-    /// since 1970, for the list of losses.
+    /// Lets a shard continue without the data of the `lost` members. `at` is the Unix time in
+    /// seconds, recorded with the loss.
     AcceptLoss {
         shard: Option<ShardId>,
         lost: BTreeSet<NodeId>,
@@ -50,7 +50,7 @@ pub enum Command {
     },
 }
 
-/// The arguments of `kv admin` that mean this command.
+/// Formats the command as arguments of `kv admin`.
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let option = |name: &str, value: Option<u64>| {
@@ -89,7 +89,7 @@ impl fmt::Display for Command {
     }
 }
 
-/// Reason that a command is not possible, and what to do instead. Nothing has changed.
+/// Why a command was refused, and what to do instead. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused(pub String);
 

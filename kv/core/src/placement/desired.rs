@@ -12,30 +12,31 @@ use crate::{Membership, NodeId, ShardId, SlotRange, Version};
 /// Number of ended requests that are kept, so that their commands can learn the outcome.
 const ENDED_REQUESTS_MAX: usize = 64;
 
-/// The desired state. Whatever no pending request names is to stay as the shard records have it.
+/// The desired state. Anything not mentioned in a pending request stays as it is in the shard
+/// records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Desired {
     /// Number of times that the cluster's records were restored (R32).
     pub generation: u64,
-    /// Rises with every change. It is 0 until this version of the program has written the state.
+    /// Incremented on every change. 0 if the state was written by a version without revisions.
     pub revision: u64,
     /// The existing shards.
     pub shards: BTreeSet<ShardId>,
-    /// The number of the next new shard. No number is used again.
+    /// ID of the next new shard. IDs are never reused.
     pub next_shard: ShardId,
-    /// The last migration. No number is used again (R24).
+    /// ID of the last migration. IDs are never reused (R24).
     pub last_migration: MigrationId,
-    /// Whether nodes make requests by themselves. `None` until a node has set it from its config.
+    /// Whether nodes submit requests automatically. `None` until a node has set it from its config.
     pub mode: Option<PlacementMode>,
     /// Every value that the settings of the cluster have had. Empty if an earlier version of the
     /// program created the cluster.
     pub settings: BTreeSet<Setting>,
-    /// The nodes that get no role.
+    /// Drained nodes, which are not assigned to any shard.
     pub drained: BTreeSet<NodeId>,
     /// Missing members whose automatic replacement an operator has withdrawn, until they run again.
     pub kept: BTreeSet<NodeId>,
-    /// The pending requests and the last ended ones, by number.
+    /// Pending and recently finished requests, ordered by number.
     pub requests: Vec<Request>,
     /// Unfinished commands of an earlier version of the program. They become requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -79,13 +80,13 @@ pub enum Setting {
 pub struct Request {
     /// Its number, from 1.
     pub number: u64,
-    /// Random number by which a command that is sent again is recognized.
+    /// Random idempotency token, which identifies a resent command.
     pub token: Option<u64>,
     /// The command.
     pub command: Command,
-    /// Whether a node has made the request by itself.
+    /// Whether automatic placement submitted the request.
     pub is_automatic: bool,
-    /// What has to hold for the request to be done. Empty once it has ended.
+    /// The changes that must be in effect for the request to be done. Empty once it has finished.
     pub changes: Vec<Change>,
     /// Its state.
     pub state: RequestState,
@@ -97,9 +98,9 @@ pub struct Request {
 pub enum RequestState {
     /// The nodes are carrying it out.
     Pending,
-    /// The shard records have shown all of its changes.
+    /// All of its changes have appeared in the shard records.
     Done,
-    /// It was withdrawn. The changes that were in effect by then stay.
+    /// The request was withdrawn. Changes already in effect are not undone.
     Withdrawn,
 }
 
@@ -123,19 +124,19 @@ impl Desired {
         self.requests.iter().filter(|request| request.state == RequestState::Pending)
     }
 
-    /// Whether a shard has existed and was removed.
+    /// Whether a shard once existed and was removed.
     #[must_use]
     pub fn is_removed(&self, shard: ShardId) -> bool {
         shard < self.next_shard && !self.shards.contains(&shard)
     }
 
-    /// Position among the states of a cluster: a later one has a higher position.
+    /// Sort key among the states of a cluster: a later state has a higher position.
     #[must_use]
     pub fn position(&self) -> (u64, u64) {
         (self.generation, self.revision)
     }
 
-    /// Whether the cluster has only had other values of a setting.
+    /// Whether the cluster has had this setting, but never with the stated value.
     #[must_use]
     pub fn excludes(&self, stated: Setting) -> bool {
         let is_known = self.settings.iter().any(|known| known.name() == stated.name());
@@ -159,7 +160,7 @@ impl Desired {
 }
 
 impl Change {
-    /// The shard that it is about.
+    /// The shard that the change concerns.
     #[must_use]
     pub fn shard(&self) -> ShardId {
         match self {

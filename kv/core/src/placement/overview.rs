@@ -1,4 +1,4 @@
-//! What an operator sees of a cluster: the text of `kv admin status`, and its JSON.
+//! The operator's view of a cluster: the text and JSON of `kv admin status`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,23 +16,23 @@ pub struct Overview {
     pub shards: Vec<ShardOverview>,
     /// The running migrations.
     pub migrations: Vec<Migration>,
-    /// Running nodes that can get any role.
+    /// Running nodes that can join any shard.
     pub idle: BTreeSet<NodeId>,
     /// Running nodes without a role, with the shard to which the directory of each belongs.
     pub retired: BTreeMap<NodeId, ShardId>,
-    /// Nodes that get no role.
+    /// Drained nodes.
     pub drained: BTreeSet<NodeId>,
-    /// Members that do not run.
+    /// Members that are down.
     pub down: BTreeSet<NodeId>,
     /// Members whose disks may lack data.
     pub repairing: BTreeSet<NodeId>,
     /// Who changes the placement.
     pub placement: Option<PlacementMode>,
-    /// The pending requests and the last ended ones.
+    /// Pending and recently finished requests.
     pub requests: Vec<Request>,
     /// What each pending request waits for, by its number.
     pub waits_for: BTreeMap<u64, String>,
-    /// What the operator may not expect.
+    /// Warnings for the operator.
     pub warnings: Vec<String>,
 }
 
@@ -45,13 +45,14 @@ pub struct ShardOverview {
     pub voters: BTreeSet<NodeId>,
     /// Q.
     pub write_quorum: usize,
-    /// The writer, if there is one that runs.
+    /// The writer, if there is one and it is running.
     pub writer: Option<NodeId>,
     /// The slots that it owns.
     pub slots: Vec<SlotRange>,
 }
 
-/// A warning if the failure of one node stops a shard with `count` voters, although it has several.
+/// Returns a warning if a shard has several voters (`count`) but cannot tolerate the failure of
+/// one.
 #[must_use]
 pub fn quorum_warning(shard: ShardId, count: usize, write_quorum: usize) -> Option<String> {
     let stops = match write_quorum {
@@ -89,7 +90,7 @@ impl Cluster {
         let waits_for = |request: &Request| {
             let open = request.changes.iter().find(|change| !self.shows(change));
             let awaited = open.map(|change| self.awaited_by(change));
-            (request.number, awaited.unwrap_or_else(|| "a node to notice its end".to_owned()))
+            (request.number, awaited.unwrap_or_else(|| "a node to mark it as done".to_owned()))
         };
         Overview {
             migrations: self.migrations().into_values().cloned().collect(),

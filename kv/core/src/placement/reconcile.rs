@@ -1,4 +1,4 @@
-//! The steps towards the desired state.
+//! The reconciler, which moves a cluster towards its desired state.
 //!
 //! The reconciler only asks: it writes the requested members and the migrations into the shard
 //! records, and the writers carry them out (R18, R24). It removes what no request asks for any
@@ -15,7 +15,7 @@ use crate::{NodeId, ShardId, SlotRange};
 const MIGRATIONS_MAX: usize = 2;
 
 impl Cluster {
-    /// Takes all steps that are possible now. A second call changes nothing.
+    /// Takes all steps that are currently possible. Idempotent.
     pub fn reconcile(&mut self) {
         self.inherit();
         self.abort_unwanted_migrations();
@@ -50,8 +50,9 @@ impl Cluster {
         self.note_shards();
     }
 
-    /// Makes the requests of the automatic placement, if it is on, and reconciles. `lost` are the
-    /// members that have been missing for too long. `mode` applies to a cluster that has none yet.
+    /// Submits the requests of automatic placement, if it is enabled, and reconciles. `lost` are
+    /// the members that have been down for too long. `mode` is the default for a cluster that has
+    /// no placement mode yet.
     pub fn automate(&mut self, mode: PlacementMode, lost: &BTreeSet<NodeId>) {
         self.desired.mode.get_or_insert(mode);
         self.reconcile();

@@ -1,5 +1,5 @@
-//! Which slots move, so that the shards have about equally many. No slot leaves a shard that may
-//! keep it.
+//! Chooses the slots to move so that all shards own about the same number. No slot moves
+//! unnecessarily.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! From a command to a request. All choices are made here, such as the idle node that replaces a
-//! drained one, so a dry run shows exactly what will happen.
+//! Turns a command into a request. All choices, such as which idle node replaces a drained one, are
+//! made here, so a dry run shows exactly what will happen.
 
 use std::collections::BTreeSet;
 
@@ -17,24 +17,24 @@ use crate::{
     WriterRecord,
 };
 
-/// Reply to a command that is possible.
+/// Reply to an accepted command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accepted {
     /// The number of its request.
     pub request: u64,
-    /// What changes, one text for each step.
+    /// Description of each planned step.
     pub plan: Vec<String>,
-    /// What the operator may not expect of the result.
+    /// Warnings about the result.
     pub warnings: Vec<String>,
 }
 
 impl Cluster {
-    /// Adds the request of a command, and takes its first steps. A command that is pending already,
-    /// or whose token is known, adds nothing and gets the number of that request.
+    /// Adds a request for the command and takes its first steps. If the same command is already
+    /// pending, or its token is known, returns the number of the existing request instead.
     ///
     /// # Errors
-    /// If the command is not possible, or contradicts a pending request. The cluster is unchanged
-    /// then.
+    /// Returns [`Refused`] if the command is not possible or conflicts with a pending request. The
+    /// cluster is left unchanged.
     pub fn submit(&mut self, command: &Command, token: Option<u64>) -> Result<Accepted, Refused> {
         let mut next = self.clone();
         next.reconcile();
@@ -57,7 +57,7 @@ impl Cluster {
         if let Some(known) = self.desired.requests.iter().find(is_repeated) {
             if known.command != *command {
                 refuse!(
-                    "request {} ({}) has this token; use another one",
+                    "request {} ({}) already has this token; use another one",
                     known.number,
                     known.command
                 );
@@ -65,10 +65,12 @@ impl Cluster {
             return Ok(accepted(known.number, &known.changes));
         }
         if self.shards.is_empty() {
-            refuse!("there are no shards yet; the first ones are created once enough nodes run");
+            refuse!("there are no shards yet; they are created once enough nodes are running");
         }
         if self.shards.values().any(|record| record.fencing != Fencing::Epoch) {
-            refuse!("the cluster has fencing = none, under which members and slots cannot change");
+            refuse!(
+                "the cluster has fencing = none, which does not support changing members or slots"
+            );
         }
         let changes = self.changes_of(command)?;
         self.refuse_if_pending(|pending| changes.iter().any(|it| it.contradicts(pending)))?;
@@ -92,8 +94,8 @@ impl Cluster {
     fn refuse_if_pending(&self, contradicts: impl Fn(&Change) -> bool) -> Result<(), Refused> {
         match self.pending_with(contradicts) {
             Some(Request { number, command, .. }) => refuse!(
-                "this contradicts request {number} ({command}), which is pending; wait for it, or \
-                 run `kv admin withdraw {number}`"
+                "this contradicts request {number} ({command}), which is pending; wait for it, \
+                 or run `kv admin withdraw {number}`"
             ),
             None => Ok(()),
         }
@@ -105,7 +107,9 @@ impl Cluster {
             Command::Rebalance => return self.grow(true),
             Command::AddShards => return self.grow(false),
             Command::RemoveShard(shard) => return self.shrink(shard),
-            Command::Move { ref slots, .. } if slots.is_empty() => refuse!("name some slots"),
+            Command::Move { ref slots, .. } if slots.is_empty() => {
+                refuse!("no slots given; specify at least one range")
+            }
             Command::Move { ref slots, to } => {
                 Change::MoveSlots(self.record(Some(to))?.shard, SlotRange::joined(slots.clone()))
             }
@@ -113,7 +117,7 @@ impl Cluster {
                 let Some(shard) = self.shard_with(node) else { return Ok(Vec::new()) };
                 self.refuse_if_changing(shard)?;
                 let Some(&with) = self.idle().first() else {
-                    refuse!("no node is idle that could replace {node}; start one first");
+                    refuse!("no idle node can replace {node}; start one first");
                 };
                 self.members(Some(shard), Some(node), Some(with), None)?
             }
@@ -186,7 +190,7 @@ impl Cluster {
                 None => refuse!("there is no shard {shard}"),
             },
             (None, Some(only)) if self.shards.len() == 1 => Ok(only),
-            (None, _) => refuse!("there are {} shards; name one with --shard", self.shards.len()),
+            (None, _) => refuse!("there are {} shards; choose one with --shard", self.shards.len()),
         }
     }
 
@@ -194,7 +198,7 @@ impl Cluster {
     fn shard_of(&self, named: Option<ShardId>, member: NodeId) -> Result<ShardId, Refused> {
         match named.or_else(|| self.shard_with(member)) {
             Some(shard) => Ok(shard),
-            None => refuse!("{member} is a replica of no shard"),
+            None => refuse!("{member} is not a replica of any shard"),
         }
     }
 
@@ -232,7 +236,7 @@ impl Cluster {
             refuse!("{node} is the only replica of shard {shard}; add another one first");
         }
         if !(1..=count).contains(&write_quorum) {
-            let hint = if quorum.is_none() { "; name another one with --write-quorum" } else { "" };
+            let hint = if quorum.is_none() { "; set another one with --write-quorum" } else { "" };
             refuse!(
                 "a write quorum of {write_quorum} is not possible with {count} replicas; allowed: \
                  1 to {count}{hint}"
@@ -277,7 +281,7 @@ impl Cluster {
         }
         if changes.is_empty() && !evens_out_all {
             let (needed, idle) = (like.voters.len(), idle.len());
-            refuse!("a shard needs {needed} idle nodes, and there are {idle}; start more first");
+            refuse!("a shard needs {needed} idle nodes, but there are {idle}; start more first");
         }
         let mut owners = self.owners();
         let mut takers: Vec<ShardId> = changes.iter().map(Change::shard).collect();
@@ -294,7 +298,7 @@ impl Cluster {
         self.record(Some(shard))?;
         let owners = self.owners();
         if owners.len() == 1 {
-            refuse!("shard {shard} is the only one; its slots have no other place");
+            refuse!("shard {shard} is the only one and cannot be removed");
         }
         // Its slots could go to the other shard that is being removed.
         self.refuse_if_pending(|it| matches!(it, Change::RemoveShard(_)))?;
@@ -322,14 +326,14 @@ impl Cluster {
         down.retain(|node| !self.is_running(*node));
         if new.voters.len() - down.len() < new.write_quorum {
             warnings.push(format!(
-                "shard {shard} then takes no writes while {} do not run",
+                "shard {shard} will accept no writes while these nodes are down: {}",
                 names(&down)
             ));
         }
         if record.is_election_quorum_raised() {
             let least = new.least_election_quorum();
             warnings.push(format!(
-                "the election quorum of shard {shard} becomes {least}, the least that is safe"
+                "the election quorum of shard {shard} becomes {least}, the smallest safe value"
             ));
         }
         warnings
@@ -363,7 +367,7 @@ impl Cluster {
     fn withdraw(&mut self, number: u64) -> Result<Vec<String>, Refused> {
         let request = match self.desired.requests.iter().find(|it| it.number == number) {
             Some(request) if request.state == RequestState::Done => {
-                refuse!("request {number} ({}) is done already", request.command)
+                refuse!("request {number} ({}) is already done", request.command)
             }
             Some(request) => request.clone(),
             None => {
@@ -437,7 +441,7 @@ impl Cluster {
         let given_up = &record.voters - &intact;
         if given_up != *lost {
             refuse!(
-                "this would give up the data of {}, but --lost names {}; name exactly the nodes \
+                "this would give up the data of {}, but --lost names {}; list exactly the nodes \
                  whose data is permanently lost",
                 names(&given_up),
                 names(lost)
@@ -448,8 +452,8 @@ impl Cluster {
         let contradicts = |pending: &Change| removal.iter().any(|it| it.contradicts(pending));
         if let Some(Request { number, command, .. }) = self.pending_with(contradicts) {
             refuse!(
-                "request {number} ({command}) is pending, and cannot end without a writer; first \
-                 run `kv admin withdraw {number}`"
+                "request {number} ({command}) is pending and cannot finish without a writer; \
+                 first run `kv admin withdraw {number}`"
             );
         }
         let since = record.epoch.next();

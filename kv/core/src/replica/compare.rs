@@ -1,4 +1,5 @@
-//! Conditional writes (R37). The writer compares, and the log gets a plain write.
+//! Conditional writes (R37). The writer evaluates the condition, and appends a plain write to the
+//! log.
 
 use std::collections::BTreeMap;
 
@@ -12,20 +13,21 @@ use crate::{Condition, Entry, Etag, Level, Operation, RequestId, Version, Versio
 pub type Write = (RequestId, Operation, Option<Condition>);
 
 impl Replica {
-    /// Decides the conditions of a batch of writes. Returns the inputs that the driver must pass
-    /// next, in this order and before any other.
+    /// Evaluates the conditions of a batch of writes. Returns the inputs that the driver must pass
+    /// next, in this order and before any other input.
     ///
-    /// Each condition is compared with the last write of its key: in the batch before it, else in
-    /// `uncommitted`, the entries of the log above the commit offset, else in the store, which
-    /// `stored` reads. If it holds, the write is passed on as a plain one.
+    /// Each condition is checked against the latest write to its key: first among the earlier
+    /// writes of the batch, then in `uncommitted` (the log entries above the commit offset), then
+    /// in the store, which `stored` reads. If the condition holds, the write is passed on as a
+    /// plain write.
     ///
-    /// Any other request becomes a `lease` read that waits for the entry that it saw. At its
-    /// `Effect::Read` the driver compares again, since that entry may have been rolled back or
-    /// overwritten. So a client is told only of a committed value. A member that cannot compare
-    /// refuses the read.
+    /// Otherwise the request becomes a `lease` read that waits for the entry that it saw. On the
+    /// `Effect::Read`, the driver evaluates the condition again, because that entry may have been
+    /// rolled back or overwritten. A client therefore only learns of committed values. A member
+    /// that cannot evaluate conditions refuses the read.
     ///
     /// # Errors
-    /// Those of `stored`.
+    /// Returns any error from `stored`.
     pub fn compare<E>(
         &self,
         cluster: u64,

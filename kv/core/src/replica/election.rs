@@ -6,9 +6,9 @@
 //!                                             └──────────────────────┴───────────────────────────────────┘
 //! ```
 //!
-//! Any member may run one. The lock only keeps elections from disturbing each other: the
-//! conditional set and the seals make them safe. If an election takes too long, the elector
-//! releases the lock, so that a member that reaches more voters can try.
+//! Any member may run an election. Safety comes from the conditional set and the seals; the lock
+//! only prevents competing elections. If an election times out, the elector releases the lock, so
+//! that a better connected member can try.
 
 use std::collections::{BTreeMap, BTreeSet};
 

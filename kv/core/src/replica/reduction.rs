@@ -1,6 +1,6 @@
-//! Removal of state that no longer makes a difference, so that the model checker recognizes
-//! equivalent states. The model checker, which sees the whole cluster, decides whether it makes a
-//! difference.
+//! State reduction for the model checker: removes state that can no longer affect behaviour, so
+//! that equivalent states compare equal. The model checker, which sees the whole cluster, decides
+//! when that is safe.
 
 use super::{Election, Replica, Role};
 use crate::{NodeId, SessionId};

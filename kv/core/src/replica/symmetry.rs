@@ -1,5 +1,5 @@
-//! Renaming of nodes and sessions, so that the model checker recognizes states that differ only in
-//! identifiers.
+//! Symmetry reduction for the model checker: renames nodes and sessions, so that states that differ
+//! only in identifiers compare equal.
 
 use std::collections::BTreeSet;
 

@@ -109,7 +109,7 @@ impl BatchFile {
         let mut opened = Self { file: Arc::clone(&file), len: end, next_seal };
         if reader.len > end || end > sealed {
             let settled = opened.settle(sealed);
-            settled.context("cut the unfinished end of the engine's file")?;
+            settled.context("truncate the torn tail of the engine's file")?;
         }
         Ok(Some(opened))
     }
