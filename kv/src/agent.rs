@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_touch_proves_the_one_before_even_on_a_slow_clock() {
+    fn each_lease_write_proves_the_previous_one_on_a_slow_clock() {
         let timeout = Duration::from_secs(4);
         let pause = timeout * TOUCH_AFTER_PERCENT / 100;
         assert!(lease_renewal_interval(timeout, 10_000) < pause * 990_000 / 1_000_000);

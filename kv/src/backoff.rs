@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_grow_to_the_bound_and_start_over() {
+    fn backoff_grows_to_its_maximum_and_resets() {
         let ms = Duration::from_millis;
         let mut backoff = Backoff::new(ms(20), ms(100));
         let mut rng = StdRng::seed_from_u64(1);
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_waits_the_same() {
+    fn same_seed_gives_the_same_delays() {
         let draw = |seed| {
             let mut rng = StdRng::seed_from_u64(seed);
             let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(9));

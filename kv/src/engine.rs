@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn engines_have_the_names_that_they_are_written_with() {
+    fn engine_names_round_trip() {
         for kind in EngineKind::ALL {
             assert_eq!(kind.name().parse(), Ok(kind));
         }

@@ -25,9 +25,9 @@ use crate::store::{Store, StoreError};
 use crate::stored_records::StoredRecords;
 use crate::{data_dir, integrity, wal};
 
-/// Maximum number of requests about the node itself that wait for the driver, beside clients'
-/// requests. Further ones wait for a free slot in the same queue.
-const QUESTIONS_MAX: usize = 64;
+/// Maximum number of control requests (status, snapshot, shutdown) that wait for the driver, in
+/// addition to client requests. Further ones wait for room in the same queue.
+const CONTROL_REQUESTS_MAX: usize = 64;
 /// Maximum number of messages of other members that wait for the driver. Further ones are dropped,
 /// and the protocol repeats them.
 const MESSAGES_MAX: usize = 16 * 1024;
@@ -99,7 +99,8 @@ impl Node {
         let started = ShardEvent { shard: None, event };
         environment.events.record(started, &replica);
 
-        let (to_driver, driver_requests) = mpsc::channel(requests.requests_max() + QUESTIONS_MAX);
+        let (to_driver, driver_requests) =
+            mpsc::channel(requests.requests_max() + CONTROL_REQUESTS_MAX);
         let (messages_sender, messages) = mpsc::channel(MESSAGES_MAX);
         let (synced_sender, synced) = mpsc::unbounded_channel();
         let (done_sender, done) = mpsc::unbounded_channel();

@@ -105,7 +105,7 @@ impl Commands {
         self.update(automate).await
     }
 
-    /// Reads the cluster, changes it, and writes it. Starts again if others were faster.
+    /// Reads the cluster, changes it, and writes it back. Retries on a conflict.
     async fn update<T>(
         &self,
         change: impl Fn(&mut Cluster) -> Result<T, Refused>,

@@ -40,8 +40,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEPALIVE: Duration = Duration::from_secs(2);
 
 /// Time after which a stream that accepts no messages is reconnected, even if its connection is
-/// alive. In three of a hundred runs with real processes, the messages of a restarted member no
-/// longer arrived: its link hung without an error.
+/// alive. A link can hang without an error, for example after a member restarts.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
 /// Links to the other members. Dropping it closes them.
@@ -282,10 +281,10 @@ mod tests {
     use crate::wire::proto::{DeliverReply, FetchSnapshotRequest, SnapshotChunk};
 
     /// Peer that answers every ping, accepts every call, and never reads a message.
-    struct Deaf(mpsc::UnboundedSender<()>);
+    struct StalledPeer(mpsc::UnboundedSender<()>);
 
     #[tonic::async_trait]
-    impl Peer for Deaf {
+    impl Peer for StalledPeer {
         type FetchSnapshotStream = BoxStream<'static, Result<SnapshotChunk, Status>>;
 
         async fn fetch_snapshot(
@@ -308,12 +307,13 @@ mod tests {
     /// Regression test: a link hung for the rest of a run, although its connection was alive. No
     /// further messages of the member arrived.
     #[tokio::test]
-    async fn a_stream_that_takes_no_messages_is_made_anew() {
+    async fn stalled_stream_is_reconnected() {
         let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = free.local_addr().unwrap();
         drop(free);
         let (called, mut calls) = mpsc::unbounded_channel();
-        let server = tonic::transport::Server::builder().add_service(PeerServer::new(Deaf(called)));
+        let server =
+            tonic::transport::Server::builder().add_service(PeerServer::new(StalledPeer(called)));
         tokio::spawn(server.serve(address));
         let transport = GrpcTransport::new(NodeId(1), 7);
         transport.set_addresses(&BTreeMap::from([(NodeId(2), address.to_string())]));

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_duration_is_refused() {
+    fn invalid_duration_is_refused() {
         for text in ["", "30", "s", "-1s", "1 s", "1d", "9999999h", "1.2.3s"] {
             assert_eq!(parse(text), None, "{text}");
         }
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_size_is_refused() {
+    fn invalid_size_is_refused() {
         for text in ["", "8", "KiB", "8 KiB", "8kb", "-1B", "1.5MiB", "99999999999GiB"] {
             assert!(text.parse::<ByteSize>().is_err(), "{text}");
         }

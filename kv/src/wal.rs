@@ -193,7 +193,7 @@ enum Command {
     /// Marks the log as one that may lack synced data. The sender is notified once the mark is
     /// durable.
     DataLost(oneshot::Sender<()>),
-    Whole,
+    RepairFinished,
     /// Removes files that the log has dropped.
     Remove(Vec<String>),
 }
@@ -307,7 +307,7 @@ impl Wal {
     /// Records that the repair has finished: the log has regained everything that it may have lost.
     /// [`Synced`] does not count this. If a crash loses the record, the node repeats the repair.
     pub fn finish_repair(&mut self) {
-        let _ = self.commands.send(Command::Whole);
+        let _ = self.commands.send(Command::RepairFinished);
     }
 
     /// The first entry that can be read; the offset after the last entry if there is none.

@@ -86,34 +86,34 @@ fn whole_snapshot() -> Vec<u8> {
 
 /// Change to valid bytes.
 #[derive(Clone, Debug)]
-enum Wound {
+enum Corruption {
     Flip(Index, u8),
     Set(Index, u8),
     Cut(Index),
     Repeat(Index, Index),
 }
 
-fn wounds() -> impl Strategy<Value = Vec<Wound>> {
-    let wound = prop_oneof![
-        4 => (any::<Index>(), 0..8_u8).prop_map(|(at, bit)| Wound::Flip(at, bit)),
-        4 => (any::<Index>(), any::<u8>()).prop_map(|(at, byte)| Wound::Set(at, byte)),
-        1 => any::<Index>().prop_map(Wound::Cut),
-        1 => any::<(Index, Index)>().prop_map(|(from, to)| Wound::Repeat(from, to)),
+fn wounds() -> impl Strategy<Value = Vec<Corruption>> {
+    let corruption = prop_oneof![
+        4 => (any::<Index>(), 0..8_u8).prop_map(|(at, bit)| Corruption::Flip(at, bit)),
+        4 => (any::<Index>(), any::<u8>()).prop_map(|(at, byte)| Corruption::Set(at, byte)),
+        1 => any::<Index>().prop_map(Corruption::Cut),
+        1 => any::<(Index, Index)>().prop_map(|(from, to)| Corruption::Repeat(from, to)),
     ];
-    vec(wound, 0..4)
+    vec(corruption, 0..4)
 }
 
-fn wounded(mut bytes: Vec<u8>, wounds: Vec<Wound>) -> Vec<u8> {
-    for wound in wounds {
+fn wounded(mut bytes: Vec<u8>, wounds: Vec<Corruption>) -> Vec<u8> {
+    for corruption in wounds {
         if bytes.is_empty() {
             break;
         }
         let len = bytes.len();
-        match wound {
-            Wound::Flip(at, bit) => bytes[at.index(len)] ^= 1 << bit,
-            Wound::Set(at, byte) => bytes[at.index(len)] = byte,
-            Wound::Cut(at) => bytes.truncate(at.index(len)),
-            Wound::Repeat(from, to) => {
+        match corruption {
+            Corruption::Flip(at, bit) => bytes[at.index(len)] ^= 1 << bit,
+            Corruption::Set(at, byte) => bytes[at.index(len)] = byte,
+            Corruption::Cut(at) => bytes.truncate(at.index(len)),
+            Corruption::Repeat(from, to) => {
                 let (from, to) = (from.index(len), to.index(len));
                 bytes.extend_from_within(from.min(to)..from.max(to));
             }
@@ -158,7 +158,7 @@ fn records() -> impl Strategy<Value = Vec<u8>> {
                 Err((4, version)) => Record::Truncate(*version),
                 Err((5, version)) => Record::Promise(version.epoch),
                 Err((6, version)) => Record::SyncMark(HEADER_BYTES + 16 * version.offset.0),
-                Err((7, _)) => Record::Whole,
+                Err((7, _)) => Record::RepairFinished,
                 Err(_) => Record::DataLost,
             };
             record.encode(HEADER_BYTES + bytes.len() as u64, &mut bytes);

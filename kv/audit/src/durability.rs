@@ -46,7 +46,7 @@ fn check_promise(process: Incarnation, epoch: Epoch, on_disk: Option<Epoch>) -> 
 #[derive(Debug, Default)]
 pub(crate) struct Disk {
     promised: Epoch,
-    /// The last offset up to which the disk holds the present log.
+    /// The last offset up to which the disk holds the current log.
     synced: Offset,
     /// The durable effects in flight, oldest first: the promise and the offset that each syncs.
     unsynced: VecDeque<(Epoch, Offset)>,

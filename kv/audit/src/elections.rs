@@ -178,7 +178,7 @@ fn check_raised(step: &Step<'_>, old: &ShardRecord, new: &ShardRecord) -> Checke
     Ok(())
 }
 
-/// Whether the record names this process in its present session.
+/// Whether the record names this process in its current session.
 fn is_own(step: &Step<'_>, writer: WriterRecord) -> bool {
     writer.node == step.process.node && Some(writer.session) == step.replica.session()
 }

@@ -130,7 +130,7 @@ struct Shard {
 struct Process {
     /// Whether it has read the record of a shard.
     has_joined: bool,
-    /// The epoch in which it had the writer role before the present step.
+    /// The epoch in which it had the writer role before the current step.
     role_before: Option<Epoch>,
     disk: durability::Disk,
     received: replication::Received,

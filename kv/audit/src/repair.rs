@@ -11,7 +11,7 @@ use crate::{Checked, Step, require};
 /// The repair of a process's own disk, and its knowledge of the losses of others.
 #[derive(Debug, Default)]
 pub(crate) struct Repair {
-    /// The lowest end of the log that the writer of each epoch has sent for the present repair.
+    /// The lowest end of the log that the writer of each epoch has sent for the current repair.
     targets: BTreeMap<Epoch, Offset>,
     is_loss_accepted: bool,
     /// The follower that rejects a `Prepare` in this step, and the entry that it lacks.

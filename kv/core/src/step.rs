@@ -44,7 +44,7 @@ pub enum Input {
     /// The session with the coordination service: a new one, once the node is registered under it,
     /// or `None` after the last one has expired.
     Session(Option<SessionId>),
-    /// Whether the lease of the present session holds (R16).
+    /// Whether the lease of the current session holds (R16).
     Lease(bool),
     /// The shard record was read.
     Record(ObservedRecord),

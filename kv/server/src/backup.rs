@@ -100,7 +100,7 @@ fn is_transient(error: &ClientError) -> bool {
 pub async fn next_page(
     client: &mut Client,
     scan: &mut Scan,
-    patience: Duration,
+    retry_for: Duration,
 ) -> Result<Page, ClientError> {
     let began = Instant::now();
     loop {
@@ -109,7 +109,7 @@ pub async fn next_page(
                 scan.cursor.clone_from(&page.cursor);
                 return Ok(page);
             }
-            Err(error) if is_transient(&error) && began.elapsed() < patience => {
+            Err(error) if is_transient(&error) && began.elapsed() < retry_for => {
                 tokio::time::sleep(RETRY_AFTER).await;
             }
             Err(error) => return Err(error),
@@ -120,14 +120,14 @@ pub async fn next_page(
 /// Passes all keys and values of a cluster to `take`, in order.
 async fn read_all(
     client: &mut Client,
-    patience: Duration,
+    retry_for: Duration,
     progress: impl Fn(f64),
     mut take: impl FnMut(Vec<(Bytes, Bytes)>) -> Result<(), BackupError>,
 ) -> Result<(), BackupError> {
     // A confirmation for each page costs little, and the result does not depend on clocks.
     let mut scan = Scan { values: true, limit: LIMIT_MAX, level: Level::Quorum, ..Scan::default() };
     loop {
-        let page = next_page(client, &mut scan, patience).await;
+        let page = next_page(client, &mut scan, retry_for).await;
         let page = page.map_err(|error| BackupError::Cluster(error.to_string()))?;
         take(page.rows.into_iter().map(|it| (it.key, it.value.unwrap_or_default())).collect())?;
         if scan.cursor.is_none() {
@@ -150,11 +150,11 @@ fn share(slot: Slot) -> f64 {
 pub async fn create(
     client: &mut Client,
     dir: &Path,
-    patience: Duration,
+    retry_for: Duration,
     progress: Progress<'_>,
 ) -> Result<Manifest, BackupError> {
     let mut writer = Writer::create(dir)?;
-    read_all(client, patience, |done| progress("copying", done), |rows| writer.add(&rows)).await?;
+    read_all(client, retry_for, |done| progress("copying", done), |rows| writer.add(&rows)).await?;
     writer.finish()
 }
 
@@ -179,11 +179,11 @@ pub fn verify(dir: &Path, progress: Progress<'_>) -> Result<Manifest, BackupErro
 pub async fn restore(
     client: &mut Client,
     dir: &Path,
-    patience: Duration,
+    retry_for: Duration,
     progress: Progress<'_>,
 ) -> Result<Manifest, BackupError> {
     let manifest = verify(dir, progress)?;
-    let before = compare(client, dir, patience, |done| progress("checking the cluster", done));
+    let before = compare(client, dir, retry_for, |done| progress("checking the cluster", done));
     if let Some(key) = before.await?.other {
         return Err(BackupError::OtherData(key));
     }
@@ -193,12 +193,12 @@ pub async fn restore(
         while let Some((key, value)) = next()? {
             let _in_flight = bytes.acquire_many(value.len() as u32).await;
             progress("writing", share(slot_of(&key)));
-            put(&mut session, key, value, patience).await?;
+            put(&mut session, key, value, retry_for).await?;
         }
         Ok::<_, BackupError>(())
     };
     try_join_all((0..WRITES_MAX).map(|seed| write(client.new_session(seed)))).await?;
-    let after = compare(client, dir, patience, |done| progress("comparing", done)).await?;
+    let after = compare(client, dir, retry_for, |done| progress("comparing", done)).await?;
     after.other.or(after.missing).map_or(Ok(manifest), |key| Err(BackupError::Changed(key)))
 }
 
@@ -207,7 +207,7 @@ async fn put(
     client: &mut Client,
     key: Bytes,
     value: Bytes,
-    patience: Duration,
+    retry_for: Duration,
 ) -> Result<(), BackupError> {
     let (began, mut condition) = (Instant::now(), Condition::Absent);
     loop {
@@ -225,7 +225,7 @@ async fn put(
             // With its condition, the write does no harm if it happens twice.
             Outcome::Info(reason) => reason.to_string(),
         };
-        if began.elapsed() >= patience {
+        if began.elapsed() >= retry_for {
             return Err(BackupError::Cluster(why));
         }
         tokio::time::sleep(RETRY_AFTER).await;
@@ -244,7 +244,7 @@ struct Difference {
 async fn compare(
     client: &mut Client,
     dir: &Path,
-    patience: Duration,
+    retry_for: Duration,
     progress: impl Fn(f64),
 ) -> Result<Difference, BackupError> {
     let (mut saved, mut missing) = (Reader::open(dir)?.peekable(), None);
@@ -259,7 +259,7 @@ async fn compare(
         }
         Ok(())
     };
-    match read_all(client, patience, progress, take).await {
+    match read_all(client, retry_for, progress, take).await {
         Err(BackupError::OtherData(key)) => Ok(Difference { other: Some(key), missing }),
         Err(error) => Err(error),
         Ok(()) => {

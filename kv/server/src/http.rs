@@ -67,7 +67,7 @@ struct HttpState {
     /// Number of these sessions so far.
     sessions: Arc<AtomicU64>,
     /// What the other nodes have last reported, for `/readyz`.
-    survey: Arc<health::Survey>,
+    outages: Arc<health::OutageCache>,
 }
 
 impl HttpState {
@@ -107,7 +107,7 @@ impl HttpServer {
             agent,
             client: Arc::new(client),
             sessions: Arc::default(),
-            survey: Arc::default(),
+            outages: Arc::default(),
         };
         let address = server::resolve(listen).await?;
         let listener = Listener::bind(address, Protocol::Http, admission).await;

@@ -8,8 +8,8 @@ use anyhow::Context as _;
 use clap::Parser as _;
 use tokio::runtime::Builder;
 
-/// The system's allocator does not reuse memory that another thread has freed. With a large store,
-/// this costs some hundred megabytes.
+/// The system allocator does not reuse memory freed by another thread, which wastes hundreds of
+/// megabytes with a large store.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

@@ -25,7 +25,7 @@
 //!
 //! If an operator has accepted a loss of data since, the disk may hold writes that the shard has
 //! dropped. Unless the operator counted this disk in, the node abandons its data: it moves the data
-//! aside, and copies the present data from the other members.
+//! aside, and copies the current data from the other members.
 
 use std::collections::BTreeSet;
 

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_is_granted_once_and_given_back() {
+    fn lock_is_granted_once_and_released() {
         let (mut queue, now) = queue();
         queue.on_entered(Ok(LockPosition::Holder), now);
         assert_eq!(queue.next(now), Some(Step::Granted));
@@ -203,7 +203,7 @@ mod tests {
     /// Regression test: the holder lost its session, and the shard waited until the service had
     /// ended it.
     #[test]
-    fn a_node_goes_on_without_a_lock_whose_holder_has_failed() {
+    fn node_proceeds_without_the_lock_of_a_failed_holder() {
         let (mut queue, now) = queue();
         queue.on_entered(behind("locks/a/x1-0", 2), now);
         assert_eq!(queue.next(now + HOLD_MAX), None);
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_the_one_before_is_a_reason_to_look_again() {
+    fn queue_is_read_again_when_the_predecessor_leaves() {
         let (mut queue, now) = queue();
         queue.on_entered(behind("locks/a/x1-0", 1), now);
         queue.on_changed("locks/a/x0-0");
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_answered_is_tried_again_after_a_pause() {
+    fn unanswered_call_is_retried_after_a_delay() {
         let (mut queue, now) = queue();
         queue.release();
         queue.on_entered(Err(CoordinationError::Unknown), now);
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_that_is_wanted_again_while_it_is_given_back_is_entered_anew() {
+    fn lock_requested_during_release_is_queued_again() {
         let (mut queue, now) = queue();
         queue.on_entered(Ok(LockPosition::Holder), now);
         assert_eq!(queue.next(now), Some(Step::Granted));

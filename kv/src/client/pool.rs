@@ -9,7 +9,7 @@
 //! - connection errors of a kept connection that was found closed and could not be reopened:
 //!   nothing was sent;
 //! - HTTP/2's report that a stopping node has not accepted the request, and will not
-//!   (`was_turned_away`).
+//!   (`was_not_accepted`).
 //!
 //! A failed connection is dropped, so the next attempt reconnects. When clients share a pool, one
 //! of them connects while the others wait.
@@ -247,7 +247,7 @@ fn unanswered<T>(address: &str) -> Outcome<T> {
     Outcome::Info(Indeterminate::Unanswered { address: address.to_owned() })
 }
 
-/// Returns the node's part of an attempt's time limit. The rest is for the reply to arrive in.
+/// Returns the node's part of an attempt's timeout. The rest is for the reply to arrive in.
 fn deadline_in(time: Duration) -> Duration {
     time.mul_f64(0.9)
 }
@@ -353,7 +353,7 @@ fn was_never_taken(status: &Status) -> bool {
         if let Some(error) = error.downcast_ref::<io::Error>() {
             return error.kind() == io::ErrorKind::ConnectionRefused;
         }
-        if was_turned_away(error) {
+        if was_not_accepted(error) {
             return true;
         }
         cause = error.source();
@@ -369,7 +369,7 @@ fn was_never_taken(status: &Status) -> bool {
 ///   node accepts, and for requests whose body it has not begun to send. If the connection breaks
 ///   later, the others end with an I/O error.
 /// - The connection was closed while the request still waited for it: `hyper` cancels the request.
-fn was_turned_away(error: &(dyn std::error::Error + 'static)) -> bool {
+fn was_not_accepted(error: &(dyn std::error::Error + 'static)) -> bool {
     if let Some(error) = error.downcast_ref::<h2::Error>() {
         let was_refused = error.is_reset() && error.reason() == Some(h2::Reason::REFUSED_STREAM);
         return error.is_remote() && (error.is_go_away() || was_refused);
@@ -388,7 +388,7 @@ mod tests {
     /// A kept connection that was found closed reconnects by itself. Only the error shows that this
     /// failed.
     #[tokio::test]
-    async fn a_refused_connection_is_told_from_one_that_broke() {
+    async fn refused_connection_differs_from_a_broken_one() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         drop(listener);

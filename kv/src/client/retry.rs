@@ -54,7 +54,7 @@ impl RetryState {
         self.time() > self.reserve
     }
 
-    /// Returns the time limit of one attempt that may be repeated.
+    /// Returns the timeout of one attempt that may be repeated.
     pub(super) fn attempt_time(&self) -> Duration {
         self.time().min(self.attempt_timeout)
     }

@@ -39,7 +39,7 @@ fn refused(refusal: Refusal) -> kv_core::Outcome<Reply> {
 }
 
 #[tokio::test]
-async fn a_write_and_a_read_tell_what_they_found_and_who_answered() {
+async fn replies_contain_the_result_and_the_node() {
     let address = free_address();
     let cluster = one_shard(&[&address], Some(1), 1);
     let handler = |_, request: &Request| match request {
@@ -126,7 +126,7 @@ async fn write_after_unanswered_write_finds_the_new_writer() {
 }
 
 #[tokio::test]
-async fn nodes_that_point_at_each_other_are_followed_a_bounded_number_of_times() {
+async fn redirect_loop_fails_after_moved_max() {
     let (a, b) = (free_address(), free_address());
     let cluster = one_shard(&[&a, &b], Some(1), 1);
     let at_a = MockNode::start(1, &a, cluster.clone(), Box::new(|_, _| Some(moved(Some(2))))).await;
@@ -140,7 +140,7 @@ async fn nodes_that_point_at_each_other_are_followed_a_bounded_number_of_times()
 }
 
 #[tokio::test]
-async fn a_writer_that_is_not_ready_is_asked_again_until_the_deadline_and_no_longer() {
+async fn unready_writer_is_retried_until_the_deadline() {
     let address = free_address();
     let cluster = one_shard(&[&address], Some(1), 1);
     let handler = Box::new(|_, _: &Request| Some(refused(Refusal::NotReady)));
@@ -221,7 +221,7 @@ async fn a_write_to_a_dead_node_goes_to_the_next_writer() {
 }
 
 #[tokio::test]
-async fn no_node_at_all_is_a_failure_that_names_them() {
+async fn unreachable_nodes_are_named_in_the_error() {
     let unused = free_address();
     let failed = Client::connect(vec![unused.clone()], config(500)).await;
     let error = failed.err().unwrap().to_string();
@@ -237,7 +237,7 @@ async fn no_node_at_all_is_a_failure_that_names_them() {
 /// Regression test: a node in a container answered, and sent the client to a host name that only
 /// the other containers can resolve.
 #[tokio::test]
-async fn writer_with_an_unknown_name_is_told_from_a_node_that_is_down() {
+async fn unresolvable_writer_differs_from_a_node_that_is_down() {
     let address = free_address();
     let map = one_shard(&["no-such-host.invalid:7001"], Some(1), 1);
     let _node = MockNode::start(1, &address, map, Box::new(|_, _| None)).await;
@@ -287,7 +287,7 @@ async fn a_write_over_a_connection_that_breaks_is_info_and_is_not_repeated() {
 }
 
 #[tokio::test]
-async fn a_read_over_a_connection_that_breaks_is_asked_again() {
+async fn read_is_retried_after_a_broken_connection() {
     let (broken, sent_count) = hangs_up_after(KEY).await;
     let map_server = free_address();
     let cluster = one_shard(&[&broken, &map_server], None, 1);
@@ -376,7 +376,7 @@ async fn a_replica_read_carries_what_the_session_has_seen() {
 }
 
 #[tokio::test]
-async fn a_replica_that_is_behind_is_left_for_another() {
+async fn read_at_a_lagging_replica_is_retried_elsewhere() {
     let (a, b, c) = (free_address(), free_address(), free_address());
     let cluster = one_shard(&[&a, &b, &c], Some(1), 1);
     let behind = || Box::new(|_, _: &Request| Some(refused(Refusal::Behind)));

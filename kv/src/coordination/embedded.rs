@@ -192,7 +192,7 @@ impl Session for EmbeddedSession {
             changes.borrow_and_update();
             let next_deadline = {
                 let mut state = self.shared.settled().await;
-                if !state.tree.lives(self.id) {
+                if !state.tree.is_alive(self.id) {
                     return SessionEvent::Expired;
                 }
                 if let Some((number, path)) = state.tree.events(self.id).into_iter().next() {

@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn what_this_version_does_not_understand_is_unreadable() {
+    fn unknown_format_is_unreadable() {
         let json = String::from_utf8(encode_shard(&record())).unwrap();
         for (from, to) in [
             ("{\"shard\"", "{\"migration\":1,\"shard\""),

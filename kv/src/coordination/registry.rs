@@ -576,7 +576,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_what_certainly_did_not_happen_is_a_conflict() {
+    async fn only_definite_failures_are_conflicts() {
         let done = Changed { path: "shards/0".to_string(), version: 10 };
         for (answer, result) in [
             (Ok(vec![done]), SetResult::Done(10)),

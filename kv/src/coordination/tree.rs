@@ -252,7 +252,7 @@ impl Tree {
     }
 
     #[must_use]
-    pub fn lives(&self, session: SessionId) -> bool {
+    pub fn is_alive(&self, session: SessionId) -> bool {
         self.sessions.contains_key(&session)
     }
 
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_no_session_owns_survives_the_process() {
+    fn only_persistent_znodes_survive_a_restart() {
         let mut tree = Tree::default();
         let session = tree.open_session(None);
         let changes = vec![
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_is_not_heard_of_ends_at_its_deadline() {
+    fn silent_session_expires_at_its_deadline() {
         let mut tree = Tree::default();
         let second = Duration::from_secs(1);
         let quiet = tree.open_session(Some(second));

@@ -24,12 +24,12 @@ use super::Driver;
 use crate::error::NodeError;
 use crate::message::PeerMessage;
 
-/// Number of commit timeouts for which every commit must be late before the writer hands over.
+/// Number of commit timeouts for which every commit must be late before the writer steps down.
 const LATE_TIMEOUTS: u32 = 2;
-/// Factor by which another writer must be faster. So the role never moves between equals.
+/// Factor by which another writer must be faster, so that the role never moves between equals.
 const SPEEDUP_MIN: u32 = 2;
 /// Number of quorum timeouts for which the writer waits for slow voters. Its log grows meanwhile.
-const PATIENCE_TIMEOUTS: u32 = 4;
+const SLOW_QUORUM_TIMEOUTS: u32 = 4;
 
 /// How fast this member and the other voters are.
 pub(super) struct Pace {
@@ -149,7 +149,7 @@ impl Pace {
 }
 
 impl Driver {
-    /// The record of the shard, if its protocol lets a writer hand over.
+    /// The record of the shard, if its protocol lets a slow writer step down.
     fn paced_record(&self) -> Option<&ShardRecord> {
         let record = &self.replica.observed()?.record;
         (record.fencing == Fencing::Epoch).then_some(record)
@@ -167,7 +167,7 @@ impl Driver {
         Some(due.max(self.pace.next_probe))
     }
 
-    /// Probes the voters while a commit is late, and hands the role over if one of them is faster.
+    /// Probes the voters while a commit is late, and steps down if one of them is faster.
     pub(super) fn check_pace(&mut self) -> Result<(), NodeError> {
         let Some(epoch) = self.replica.role_of() else {
             self.pace.appends.clear();
@@ -212,7 +212,7 @@ impl Driver {
         };
         let is_voter = |node: &NodeId| record.voters.contains(node);
         let commit = pace.commit_time(record.write_quorum - 1, timing.commit_timeout, is_voter);
-        since.elapsed() < timing.quorum_timeout * PATIENCE_TIMEOUTS
+        since.elapsed() < timing.quorum_timeout * SLOW_QUORUM_TIMEOUTS
             && commit.is_some_and(|time| time >= timing.commit_timeout / 2)
     }
 

@@ -23,7 +23,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time for which clients are redirected to the new writer before the session ends.
 const DRAIN: Duration = Duration::from_millis(500);
-/// Time limit for sending the last replies and closing the connections, so that an unresponsive
+/// Timeout for sending the last replies and closing the connections, so that an unresponsive
 /// client does not delay the shutdown.
 const CLOSE: Duration = Duration::from_millis(250);
 

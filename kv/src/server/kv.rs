@@ -225,7 +225,7 @@ impl From<CommandError> for Status {
     }
 }
 
-/// The time limit of a request that asks for this one.
+/// The timeout of a request that asks for this one.
 fn limited(deadline: Option<Duration>) -> Duration {
     deadline.unwrap_or(DEADLINE_DEFAULT).min(DEADLINE_MAX)
 }

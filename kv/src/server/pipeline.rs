@@ -21,7 +21,7 @@ use crate::admission::ReplyPermit;
 use crate::wire::proto;
 
 /// Maximum number of requests in flight on one stream. Further ones wait in the connection.
-const UNDER_WAY_MAX: usize = 1024;
+const IN_FLIGHT_MAX: usize = 1024;
 
 /// Time that a stopping server waits for the last replies. If the node has stopped before, all
 /// requests are already answered.
@@ -37,7 +37,7 @@ struct Requests<F> {
     incoming: Streaming<proto::PipelineRequest>,
     /// The requests in flight. Each reply holds its permit until it is part of the stream, which
     /// counts its bytes from then on.
-    under_way: FuturesUnordered<Answer>,
+    in_flight: FuturesUnordered<Answer>,
     /// No more requests are accepted.
     is_over: bool,
     /// Completes when the server stops, and again when the time for the last replies is over.
@@ -57,7 +57,7 @@ pub(super) fn replies(
         is_stopping: false,
         answer,
         incoming,
-        under_way: FuturesUnordered::new(),
+        in_flight: FuturesUnordered::new(),
         is_over: false,
     };
     stream::unfold(requests, Requests::next)
@@ -66,19 +66,19 @@ pub(super) fn replies(
 impl<F: Fn(proto::PipelineRequest) -> Answer> Requests<F> {
     async fn next(mut self) -> Option<(Result<proto::PipelineReply, Status>, Self)> {
         loop {
-            if self.is_over && self.under_way.is_empty() {
+            if self.is_over && self.in_flight.is_empty() {
                 return None;
             }
-            let takes_more = !self.is_over && self.under_way.len() < UNDER_WAY_MAX;
+            let takes_more = !self.is_over && self.in_flight.len() < IN_FLIGHT_MAX;
             tokio::select! {
                 biased;
-                Some((reply, _permit)) = self.under_way.next(), if !self.under_way.is_empty() => {
+                Some((reply, _permit)) = self.in_flight.next(), if !self.in_flight.is_empty() => {
                     return Some((Ok(reply), self));
                 }
                 () = &mut self.stop => {
                     self.is_over = true;
                     if self.is_stopping {
-                        self.under_way.clear(); // Dropped without a reply, like a separate call.
+                        self.in_flight.clear(); // Dropped without a reply, like a separate call.
                         self.stop = std::future::pending().boxed();
                         return Some((Err(stopping()), self));
                     }
@@ -86,12 +86,12 @@ impl<F: Fn(proto::PipelineRequest) -> Answer> Requests<F> {
                     self.stop = tokio::time::sleep(LAST_REPLIES).boxed();
                 }
                 request = self.incoming.message(), if takes_more => match request {
-                    Ok(Some(request)) => self.under_way.push((self.answer)(request)),
+                    Ok(Some(request)) => self.in_flight.push((self.answer)(request)),
                     Ok(None) => self.is_over = true,
                     Err(status) => {
                         // The client has ended the stream and reads no more replies.
                         self.is_over = true;
-                        self.under_way.clear();
+                        self.in_flight.clear();
                         return Some((Err(status), self));
                     }
                 },

@@ -98,7 +98,7 @@ async fn a_write_that_the_node_leaves_unanswered_is_unknown_when_its_deadline_ha
 }
 
 #[tokio::test]
-async fn a_write_that_finds_no_place_is_refused_at_once() {
+async fn write_beyond_the_limit_is_refused_at_once() {
     let (asks, mut asked) = mpsc::channel(1);
     let (_cluster, known) = watch::channel(ClusterMap::default());
     let handle = NodeHandle::new(NodeId(1), asks, known);
@@ -144,7 +144,7 @@ async fn a_port_in_use_is_named() {
 }
 
 #[tokio::test]
-async fn an_address_that_is_none_is_named() {
+async fn invalid_address_is_named_in_the_error() {
     let (asks, _asked) = mpsc::channel(1);
     let (_cluster, known) = watch::channel(ClusterMap::default());
     let handle = NodeHandle::new(NodeId(2), asks, known);
@@ -153,7 +153,7 @@ async fn an_address_that_is_none_is_named() {
 }
 
 #[tokio::test]
-async fn a_dropped_server_gives_its_port_back() {
+async fn dropped_server_releases_its_port() {
     let address = free_address();
     let node = always_written(&address, false).await;
     let mut kept = client(&address).await;
@@ -166,7 +166,7 @@ async fn a_dropped_server_gives_its_port_back() {
 }
 
 #[tokio::test]
-async fn members_hear_each_other_and_nobody_else() {
+async fn messages_reach_only_their_recipient() {
     let address = free_address();
     let heard = Arc::new(Mutex::new(Vec::new()));
     let (told, mut tells) = mpsc::unbounded_channel();

@@ -129,7 +129,7 @@ async fn a_store_reads_what_was_applied_before_during_and_after_a_checkpoint() {
 }
 
 #[tokio::test]
-async fn a_crash_leaves_the_last_checkpoint_and_a_replay_goes_on_from_there() {
+async fn replay_continues_from_the_last_checkpoint_after_a_crash() {
     for kind in kinds() {
         let dir = dir(kind);
         let mut store = open(&dir, kind).await;
@@ -255,7 +255,7 @@ async fn the_oldest_deletes_are_forgotten_first() {
 }
 
 #[tokio::test]
-async fn under_the_plain_protocol_nothing_is_kept_and_a_store_can_go_back() {
+async fn unfenced_store_is_volatile_and_can_rewind() {
     let dir = dir(EngineKind::Redb);
     let open = async || {
         let config = StoreConfig::default();
@@ -298,7 +298,7 @@ async fn a_dir_keeps_its_engine_until_it_is_migrated() {
 }
 
 #[tokio::test]
-async fn a_pointer_that_makes_no_sense_or_is_newer_is_refused() {
+async fn malformed_or_newer_pointer_is_refused() {
     for (content, expected) in [
         ("", "unreadable"),
         ("{", "unreadable"),
@@ -353,7 +353,7 @@ async fn a_snapshot_is_the_store_at_its_last_checkpoint_whatever_engine_takes_it
 }
 
 #[tokio::test]
-async fn a_store_switches_over_to_a_snapshot_and_goes_on() {
+async fn store_continues_after_installing_a_snapshot() {
     let (ahead, _, snapshot) = snapshotted(EngineKind::Redb).await;
     let behind = dir(EngineKind::Redb);
     let mut store = open(&behind, EngineKind::Redb).await;
@@ -411,7 +411,7 @@ proptest! {
     }
 
     #[test]
-    fn a_position_comes_back(
+    fn position_round_trips(
         runs in proptest::collection::vec((1..5_u64, 1..5_u64), 0..20),
         chain: u32,
         tombstones: u64,

@@ -30,7 +30,7 @@ impl LogState {
             Record::Promise(epoch) if epoch >= self.promised => self.promised = epoch,
             Record::Truncate(_) | Record::Promise(_) => return false,
             Record::SyncMark(_) => {}
-            Record::Whole => self.suspect = None,
+            Record::RepairFinished => self.suspect = None,
             Record::DataLost => self.suspect = Some(position),
             Record::EpochStart(version)
             | Record::Set { version, .. }
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_million_epochs_are_no_trouble() {
+    fn million_epochs_are_supported() {
         let runs: Vec<_> = (1..=1_000_000).map(|n| (Epoch(n), Offset(n), Offset(n))).collect();
         let names = LogEpochs::from_runs(&runs);
         assert_eq!(decode_runs(&encode_runs(&names), Offset(1_000_000)), Some(names));

@@ -29,7 +29,7 @@
 //! | 4 | `Truncate`: removes all entries above | the last entry that remains | – |
 //! | 5 | `Promise` | the promised epoch, 0 | – |
 //! | 6 | `SyncMark` | 0, 0 | the byte up to which the file was durable before: u64 |
-//! | 7 | `Whole`: the repair has finished | 0, 0 | – |
+//! | 7 | `RepairFinished`: the repair has finished | 0, 0 | – |
 //! | 8 | `DataLost`: the disk may lack data that an earlier one had synced | 0, 0 | – |
 //! | 9 | `Slots`: a change of slots; the key is the change as JSON | the entry's version | the copied rows |
 
@@ -87,7 +87,7 @@ pub enum Record<'a> {
     SyncMark(u64),
     /// The repair has finished: the node has restored from its peers all that it may have lost in a
     /// damaged tail.
-    Whole,
+    RepairFinished,
     /// The disk was replaced, or is an older copy. It may lack data that the node had synced (R18).
     DataLost,
 }
@@ -163,7 +163,7 @@ impl<'a> Record<'a> {
             Self::Truncate(_)
             | Self::Promise(_)
             | Self::SyncMark(_)
-            | Self::Whole
+            | Self::RepairFinished
             | Self::DataLost => None,
         }
     }
@@ -187,7 +187,7 @@ impl<'a> Record<'a> {
                 mark = synced.to_le_bytes();
                 (6, Version::ZERO, nothing, &mark[..])
             }
-            Self::Whole => (7, Version::ZERO, nothing, nothing),
+            Self::RepairFinished => (7, Version::ZERO, nothing, nothing),
             Self::DataLost => (8, Version::ZERO, nothing, nothing),
         };
         let (key_max, value_max) = match op {
@@ -254,7 +254,7 @@ impl<'a> Record<'a> {
             (6, [], _) if value.len() == 8 && version == Version::ZERO => {
                 Ok(Self::SyncMark(value.get_u64_le()))
             }
-            (7, [], []) if version == Version::ZERO => Ok(Self::Whole),
+            (7, [], []) if version == Version::ZERO => Ok(Self::RepairFinished),
             (8, [], []) if version == Version::ZERO => Ok(Self::DataLost),
             (9, _, _) if decode_change(key, Bytes::new()).is_some() => {
                 Ok(Self::Slots { version, change: Cow::Borrowed(key), rows: value })
@@ -335,7 +335,7 @@ mod tests {
             Record::Truncate(version),
             Record::Promise(version.epoch),
             Record::SyncMark(version.offset.0),
-            Record::Whole,
+            Record::RepairFinished,
             Record::DataLost,
         ]
     }

@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_says_what_the_log_has_come_to() {
+    async fn segment_header_has_the_log_state() {
         let dir = dir(&[7]).await;
         let found = find(&dir).unwrap();
         assert_eq!(found.log_state, log_state());

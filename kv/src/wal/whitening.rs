@@ -58,7 +58,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn twice_is_nothing_and_parts_are_as_the_whole(
+        fn whitening_is_its_own_inverse_and_works_in_parts(
             bytes in proptest::collection::vec(any::<u8>(), 0..100),
             position in 0..1000_u64,
             at: proptest::sample::Index,
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bits_that_are_always_set_are_and_the_others_are_even() {
+    fn fixed_bits_are_set_and_the_others_are_uniform() {
         let mut noise = vec![0; 1 << 20];
         apply(0, &mut noise);
         let count = |bit: u32| noise.iter().filter(|byte| *byte >> bit & 1 == 1).count();

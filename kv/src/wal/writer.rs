@@ -241,8 +241,8 @@ impl WalWriter {
             Command::Promise(epoch) => {
                 self.push(&Record::Promise(epoch));
             }
-            Command::Whole => {
-                self.push(&Record::Whole);
+            Command::RepairFinished => {
+                self.push(&Record::RepairFinished);
                 return; // No caller waits for it.
             }
             Command::DataLost(marked) => {

@@ -36,7 +36,7 @@ pub fn pipeline_request_to_proto(request: Request, deadline: Duration) -> proto:
     proto::PipelineRequest { number: 0, request: Some(request) }
 }
 
-/// Decodes a request from a stream, and its time limit.
+/// Decodes a request from a stream, and its timeout.
 ///
 /// # Errors
 /// Names the field that is missing or exceeds the limits.

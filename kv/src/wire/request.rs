@@ -38,7 +38,7 @@ pub fn get_to_proto(
     }
 }
 
-/// Decodes a read and its time limit. Without a limit, the node chooses one.
+/// Decodes a read and its timeout. Without a limit, the node chooses one.
 ///
 /// # Errors
 /// Names the field that exceeds the limits.
@@ -73,7 +73,7 @@ pub fn set_to_proto(key: Bytes, value: Bytes, deadline: Duration) -> proto::SetR
     proto::SetRequest { key, value, deadline_ms: deadline_to_proto(deadline) }
 }
 
-/// Decodes a set and its time limit.
+/// Decodes a set and its timeout.
 ///
 /// # Errors
 /// Names the field that exceeds the limits.
@@ -93,7 +93,7 @@ pub fn delete_to_proto(key: Bytes, deadline: Duration) -> proto::DeleteRequest {
     proto::DeleteRequest { key, deadline_ms: deadline_to_proto(deadline) }
 }
 
-/// Decodes a delete and its time limit.
+/// Decodes a delete and its timeout.
 ///
 /// # Errors
 /// Names the field that exceeds the limits.
@@ -129,7 +129,7 @@ pub fn write_if_to_proto(
     proto::WriteIfRequest { condition: Some(encoded), write: Some(write) }
 }
 
-/// Decodes a conditional write and its time limit.
+/// Decodes a conditional write and its timeout.
 ///
 /// # Errors
 /// Names the field that is missing, malformed or beyond the limits.

@@ -29,7 +29,7 @@ pub fn scan_to_proto(scan: Scan, deadline: Duration) -> proto::ScanRequest {
     }
 }
 
-/// Decodes a request for a page and its time limit, at a node of this cluster.
+/// Decodes a request for a page and its timeout, at a node of this cluster.
 ///
 /// # Errors
 /// Names the field that is invalid.

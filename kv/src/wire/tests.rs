@@ -328,7 +328,7 @@ fn over_the_wire<M: prost::Message + Default>(message: &M) -> M {
 
 proptest! {
     #[test]
-    fn a_peer_message_comes_off_the_wire_as_it_went_on(message in prop_oneof![4 => any_message(), 1 => any_copy()]) {
+    fn peer_message_round_trips(message in prop_oneof![4 => any_message(), 1 => any_copy()]) {
         prop_assert_eq!(decode(encode(&message)).unwrap(), message.clone());
         let envelope = envelope_to_proto(NodeId(3), NodeId(7), &message);
         prop_assert_eq!(
@@ -338,7 +338,7 @@ proptest! {
     }
 
     #[test]
-    fn a_read_comes_off_the_wire_as_it_went_on(
+    fn read_round_trips(
         key in any_key(), level in any_level(), token in option::of(any_version()), ms in 1u64..u64::MAX
     ) {
         let deadline = Duration::from_millis(ms);
@@ -350,7 +350,7 @@ proptest! {
     }
 
     #[test]
-    fn a_write_comes_off_the_wire_as_it_went_on(key in any_key(), value in any_value()) {
+    fn write_round_trips(key in any_key(), value in any_value()) {
         let deadline = Duration::from_millis(250);
         let sent = set_to_proto(key.clone(), value.clone(), deadline);
         prop_assert_eq!(
@@ -365,7 +365,7 @@ proptest! {
     }
 
     #[test]
-    fn an_outcome_comes_off_the_wire_as_it_went_on(read in any_read_outcome(), write in any_write_outcome()) {
+    fn outcome_round_trips(read in any_read_outcome(), write in any_write_outcome()) {
         let (node, slot) = (node(ClusterMap::default()), Slot::new(0).unwrap());
         let sent = read_reply_to_proto(&node, slot, read.clone());
         prop_assert_eq!(read_reply_from_proto(over_the_wire(&sent)).unwrap(), read);
@@ -374,7 +374,7 @@ proptest! {
     }
 
     #[test]
-    fn the_cluster_map_and_a_status_come_off_the_wire_as_they_went_on(info in any_info()) {
+    fn cluster_map_and_status_round_trip(info in any_info()) {
         prop_assert_eq!(info_from_proto(over_the_wire(&info_to_proto(&info))).unwrap(), info);
     }
 

@@ -134,7 +134,7 @@ pub fn one_line(overview: &Overview) -> String {
     overview.to_string().replace('\n', " | ")
 }
 
-/// The command that an order means in the present cluster. `None` if there is none now.
+/// The command that an order means in the current cluster. `None` if there is none now.
 fn command(order: Order, cluster: &Overview, rng: &mut StdRng) -> Option<Command> {
     let id = |shard: u16| ShardId(shard.into());
     let shard_with = |node: u64| {

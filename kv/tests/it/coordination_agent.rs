@@ -230,7 +230,7 @@ impl Coordination for Relayed {
 }
 
 #[tokio::test]
-async fn a_lease_counts_from_the_write_before_where_that_is_all_that_is_proven() {
+async fn lease_counts_from_the_previous_write_if_only_that_is_proven() {
     let service = Arc::new(Relayed(Embedded::in_memory(SESSION_TIMEOUT)));
     let mut agent = Agent::start_over(service, 1, 1, 1);
     let duration = lease_duration(SESSION_TIMEOUT, Timing::default().clock_drift_ppm_max);

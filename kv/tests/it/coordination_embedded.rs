@@ -182,7 +182,7 @@ async fn the_embedded_service_in_a_dir_conforms() {
 }
 
 #[tokio::test]
-async fn what_was_answered_survives_a_crash_and_the_sessions_do_not() {
+async fn acknowledged_changes_survive_a_crash_but_sessions_do_not() {
     let dir = Dir::default();
     let service = Embedded::open(TIMEOUT, Arc::new(dir.clone())).unwrap();
     let session = service.connect().await.unwrap();
@@ -203,7 +203,7 @@ async fn what_was_answered_survives_a_crash_and_the_sessions_do_not() {
 }
 
 #[tokio::test]
-async fn a_call_that_is_given_up_half_way_is_saved_by_the_next_one() {
+async fn cancelled_call_is_saved_by_the_next_one() {
     let dir = Dir::default();
     let service = Embedded::open(TIMEOUT, Arc::new(dir.clone())).unwrap();
     let session = service.connect().await.unwrap();

@@ -264,7 +264,7 @@ fn a_nodes_storage_recovers_from_every_crash() {
 }
 
 #[test]
-fn a_storage_that_leaves_a_sync_out_is_found() {
+fn omitted_sync_is_detected() {
     for bug in [LeftOut::Sync, LeftOut::SyncOfNewNames] {
         let found = crash_everywhere(EngineKind::Memory, Some(bug));
         println!("{bug:?}: {found:?}");

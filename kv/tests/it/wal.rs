@@ -63,7 +63,7 @@ fn all(log: &Wal) -> Vec<Entry> {
 }
 
 #[tokio::test]
-async fn what_was_synced_is_there_after_a_restart() {
+async fn synced_entries_survive_a_restart() {
     let path = tempfile::tempdir().unwrap();
     let dir: Arc<dyn FileSystem> = Arc::new(OsFileSystem::open(path.path()).unwrap());
     let (mut log, mut reports, recovered) = start(&dir).await;
@@ -156,7 +156,7 @@ async fn a_read_stays_within_its_bounds() {
 }
 
 #[tokio::test]
-async fn what_is_not_written_yet_stays_in_memory_however_much_it_is() {
+async fn unwritten_entries_are_never_evicted() {
     let dir = in_memory();
     let (mut log, _writer, _) =
         open(&dir, WalConfig::default(), &LogEpochs::default()).await.unwrap();
@@ -170,7 +170,7 @@ async fn what_is_not_written_yet_stays_in_memory_however_much_it_is() {
 
 /// Writes 40 MB, far more than the log keeps in memory.
 #[tokio::test]
-async fn old_entries_are_read_from_the_file_while_the_log_goes_on() {
+async fn old_entries_are_read_from_disk_during_appends() {
     const VALUE_BYTES: usize = 20_000;
     let dir = in_memory();
     let (mut log, mut reports, _) = start(&dir).await;
@@ -214,7 +214,7 @@ async fn the_writer_ends_with_the_log() {
 
 #[tokio::test]
 #[should_panic(expected = "R21")]
-async fn a_gap_is_our_own_bug() {
+async fn gap_panics() {
     let dir = in_memory();
     let (mut log, _writer, _) =
         open(&dir, WalConfig::default(), &LogEpochs::default()).await.unwrap();
@@ -223,7 +223,7 @@ async fn a_gap_is_our_own_bug() {
 
 #[tokio::test]
 #[should_panic(expected = "R21")]
-async fn a_lower_epoch_is_our_own_bug() {
+async fn lower_epoch_panics() {
     let dir = in_memory();
     let (mut log, _writer, _) =
         open(&dir, WalConfig::default(), &LogEpochs::default()).await.unwrap();
@@ -232,7 +232,7 @@ async fn a_lower_epoch_is_our_own_bug() {
 
 #[tokio::test]
 #[should_panic(expected = "promises never decrease")]
-async fn a_lower_promise_is_our_own_bug() {
+async fn lower_promise_panics() {
     let dir = in_memory();
     let (mut log, _writer, _) =
         open(&dir, WalConfig::default(), &LogEpochs::default()).await.unwrap();
@@ -241,7 +241,7 @@ async fn a_lower_promise_is_our_own_bug() {
 }
 
 #[tokio::test]
-async fn a_log_goes_on_in_the_next_file_and_is_read_across_them() {
+async fn log_is_written_and_read_across_segments() {
     let dir = in_memory();
     let options = WalConfig { segment_bytes: 4096, preallocate_bytes: 8192 };
     let mut expected = Vec::new();
@@ -271,7 +271,7 @@ async fn a_log_goes_on_in_the_next_file_and_is_read_across_them() {
 }
 
 #[tokio::test]
-async fn log_marked_as_lacking_data_is_suspect_until_it_is_declared_whole() {
+async fn data_loss_mark_stays_until_the_repair_finishes() {
     let dir = in_memory();
     let options = WalConfig {
         segment_bytes: 200, // Each batch goes into another file, whose header must match.

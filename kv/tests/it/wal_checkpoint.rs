@@ -144,7 +144,7 @@ fn an_engine_without_a_log_misses_it() {
 }
 
 #[test]
-fn a_log_goes_on_behind_an_installed_snapshot() {
+fn log_continues_after_an_installed_snapshot() {
     let dir = dir_with(10);
     let (mut log, writer, _) = start(&dir, &LogEpochs::default()).unwrap();
     log.promise(Epoch(3));
@@ -238,7 +238,7 @@ proptest! {
     /// After any removals, truncations and restarts, the versions of all entries are known, and
     /// every entry that must be kept is there.
     #[test]
-    fn all_is_there_that_may_not_be_gone(steps in steps()) {
+    fn entries_after_the_checkpoint_are_never_dropped(steps in steps()) {
         let dir: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::default());
         let (mut checkpoint, mut expected) = (LogEpochs::default(), LogEpochs::default());
         let mut epoch = 1;

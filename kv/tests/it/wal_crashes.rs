@@ -31,7 +31,7 @@ fn the_log_recovers_from_every_crash() {
 /// The enumeration is effective: each of these planted bugs omits one operation of the log, and is
 /// found.
 #[test]
-fn whatever_the_log_leaves_out_is_found() {
+fn every_omitted_step_is_detected() {
     let bugs = [
         LeftOut::Sync,
         LeftOut::SyncOfNewNames,

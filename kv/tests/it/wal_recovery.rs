@@ -167,7 +167,7 @@ fn recovered(bytes: &[u8]) -> Result<Outcome, WalError> {
 
 proptest! {
     #[test]
-    fn a_torn_log_is_recovered_as_a_beginning_of_it(
+    fn torn_log_recovers_to_a_prefix(
         commands in commands(),
         at: Index,
         zeros in 0..100_usize,
@@ -250,7 +250,7 @@ proptest! {
     }
 
     #[test]
-    fn any_mutilation_is_recovered_as_a_beginning_or_refused(
+    fn any_corruption_recovers_to_a_prefix_or_is_refused(
         commands in commands(),
         wounds in proptest::collection::vec(any::<(Index, Index, Index, u8)>(), 1..4),
     ) {
@@ -355,7 +355,7 @@ fn a_truncation_or_promise_that_does_not_fit_is_refused() {
         (Record::Promise(Epoch(2)), false),
         (Record::SyncMark(HEADER_BYTES as u64), true),
         (Record::SyncMark(u64::MAX), false),
-        (Record::Whole, true),
+        (Record::RepairFinished, true),
         (Record::DataLost, false),
     ];
     for (last, is_accepted) in last_records {

@@ -128,7 +128,7 @@ fn removing_a_shard_moves_only_its_slots() {
 }
 
 #[test]
-fn a_shard_is_guessed_only_if_no_other_can_be_meant() {
+fn shard_is_inferred_only_if_unambiguous() {
     assert!(refusal(&mut cluster(2, 7), adding(7)).contains("--shard"));
     run(&mut cluster(1, 4), adding(4));
 }
@@ -165,7 +165,7 @@ fn a_former_member_does_not_return_with_writes_that_were_given_up() {
 }
 
 #[test]
-fn what_an_earlier_version_left_unfinished_is_finished() {
+fn inherited_commands_are_completed() {
     let mut cluster = cluster(2, 7);
     let members = Membership { voters: [1, 2, 7].map(NodeId).into(), write_quorum: 2 };
     cluster.shards.get_mut(&ShardId(0)).unwrap().requested = Some(members.clone());

@@ -25,7 +25,7 @@ use kv_core::{
 use ledger::{Answer, Ledger};
 use network::Network;
 use node::{Durable, Node};
-use service::{Fate, Question, Service};
+use service::{Delivery, Service, ServiceCall};
 
 /// The shard of all tests.
 pub(crate) const SHARD: ShardId = ShardId(1);
@@ -47,7 +47,7 @@ pub(crate) struct Cluster {
     /// Nodes without a connection to the coordination service.
     pub(crate) cut_off: BTreeSet<NodeId>,
     /// The first error.
-    pub(crate) trouble: Option<String>,
+    pub(crate) violation: Option<String>,
     /// The transcript of the run, if the test wants one.
     pub(crate) transcript: Option<Vec<String>>,
     pub(crate) round: u64,
@@ -69,7 +69,7 @@ impl Cluster {
             events: Vec::new(),
             slow_disks: BTreeSet::new(),
             cut_off: BTreeSet::new(),
-            trouble: None,
+            violation: None,
             transcript: None,
             round: 0,
         }
@@ -106,11 +106,11 @@ impl Cluster {
     }
 
     pub(crate) fn check<E: std::fmt::Display>(&mut self, result: Result<(), E>) {
-        if let Err(trouble) = result
-            && self.trouble.is_none()
+        if let Err(violation) = result
+            && self.violation.is_none()
         {
-            self.note(|| format!("!! {trouble}"));
-            self.trouble = Some(trouble.to_string());
+            self.note(|| format!("!! {violation}"));
+            self.violation = Some(violation.to_string());
         }
     }
 
@@ -220,7 +220,7 @@ impl Cluster {
         self.node(id).start(fencing);
         let applied = self.nodes[&id].applied();
         self.committed(id, Offset::ZERO, applied);
-        self.service.ask(id, Question::Record);
+        self.service.ask(id, ServiceCall::Record);
     }
 
     /// Ends the session of a node. The node learns of it when the news is delivered.
@@ -235,7 +235,7 @@ impl Cluster {
         let granted = self.service.end_session(id);
         self.grant(granted);
         self.node(id).session_news.push_back(None);
-        self.tell_everybody();
+        self.notify_all();
     }
 
     /// Gives a node a new session.
@@ -244,7 +244,7 @@ impl Cluster {
         let session = self.service.open_session(id);
         self.note(|| format!("{id} gets session {session}"));
         self.node(id).session_news.push_back(Some(session));
-        self.tell_everybody();
+        self.notify_all();
     }
 
     pub(crate) fn set_lease(&mut self, id: NodeId, holds: bool) {
@@ -269,21 +269,21 @@ impl Cluster {
     }
 
     /// Handles a request of a node.
-    pub(crate) fn serve_question(&mut self, index: usize, fate: Fate) {
-        let (id, question) = self.service.questions.remove(index);
-        let answer = match question {
-            Question::Record => Input::Record(self.service.observe()),
-            Question::Set { revision, record } => {
-                self.note(|| format!("{id}'s set on revision {revision}: {fate:?}"));
+    pub(crate) fn serve_call(&mut self, index: usize, delivery: Delivery) {
+        let (id, call) = self.service.calls.remove(index);
+        let answer = match call {
+            ServiceCall::Record => Input::Record(self.service.observe()),
+            ServiceCall::Set { revision, record } => {
+                self.note(|| format!("{id}'s set on revision {revision}: {delivery:?}"));
                 let unknown = Input::Set(kv_core::SetResult::Unknown);
-                match fate {
-                    Fate::Answered => Input::Set(self.set(revision, record)),
-                    Fate::AnswerLost => {
+                match delivery {
+                    Delivery::Answered => Input::Set(self.set(revision, record)),
+                    Delivery::AnswerLost => {
                         self.set(revision, record);
                         unknown
                     }
-                    Fate::Lost => unknown,
-                    Fate::Late => {
+                    Delivery::Lost => unknown,
+                    Delivery::Late => {
                         self.service.late.push((revision, record));
                         unknown
                     }
@@ -305,15 +305,15 @@ impl Cluster {
         if matches!(result, kv_core::SetResult::Done(_)) {
             let seen = self.service.observe();
             self.note(|| words::record(&seen));
-            self.tell_everybody();
+            self.notify_all();
         }
         result
     }
 
-    fn tell_everybody(&mut self) {
+    fn notify_all(&mut self) {
         for id in self.nodes.keys() {
             if self.is_up(*id) {
-                self.service.ask(*id, Question::Record);
+                self.service.ask(*id, ServiceCall::Record);
             }
         }
     }
@@ -403,10 +403,10 @@ impl Cluster {
                 let granted = self.service.unlock(id);
                 self.grant(granted);
             }
-            Effect::ReadRecord => self.service.ask(id, Question::Record),
+            Effect::ReadRecord => self.service.ask(id, ServiceCall::Record),
             Effect::SetRecord { revision, record, .. } => {
                 let record = *record;
-                self.service.ask(id, Question::Set { revision, record });
+                self.service.ask(id, ServiceCall::Set { revision, record });
             }
             Effect::Emit(event) => self.observe(id, event),
         }

@@ -228,7 +228,7 @@ fn event() -> impl Strategy<Value = Event> {
 struct Driver {
     replica: Replica,
     fencing: Fencing,
-    /// The present log.
+    /// The current log.
     entries: Vec<Entry>,
     unsynced_count: usize,
     applied: Offset,

@@ -45,11 +45,11 @@ fn the_fenced_protocol_keeps_its_promises_in_random_runs() {
                 total.crash_count += tally.crash_count;
                 total.install_count += tally.install_count;
                 total.rot_count += tally.rot_count;
-                total.hand_over_count += tally.hand_over_count;
+                total.step_down_count += tally.step_down_count;
                 total.epoch += tally.epoch;
             }
-            Err(trouble) => panic!(
-                "{}\nseed {seed}: {trouble}\nreplay: SEED={seed} cargo test -p kv-core random::",
+            Err(violation) => panic!(
+                "{}\nseed {seed}: {violation}\nreplay: SEED={seed} cargo test -p kv-core random::",
                 transcript(seed, Fencing::Epoch)
             ),
         }
@@ -60,7 +60,7 @@ fn the_fenced_protocol_keeps_its_promises_in_random_runs() {
         assert!(total.rolled_back_count > 0, "vacuous: no write was rolled back");
         assert!(total.install_count > count / 20, "vacuous: hardly a snapshot was taken over");
         assert!(total.rot_count > count / 20, "vacuous: hardly a disk lost anything");
-        assert!(total.hand_over_count > count / 20, "vacuous: hardly a writer was asked to go");
+        assert!(total.step_down_count > count / 20, "vacuous: hardly a writer was asked to go");
         assert!(total.quorum_read_count > count / 10, "vacuous: hardly a read was served");
         assert!(total.crash_count > count / 10, "vacuous: hardly a crash");
         assert!(total.epoch > 2 * count, "vacuous: hardly an election");
@@ -80,11 +80,11 @@ fn members_that_change_at_any_time_lose_no_write() {
                 change_count += tally.change_count;
                 acknowledged_count += tally.acknowledged_count;
             }
-            Err(trouble) => {
+            Err(violation) => {
                 let mut run = run(true);
                 let _ended = catch_unwind(AssertUnwindSafe(|| run.finish()));
                 let transcript = run.cluster.transcript.unwrap_or_default().join("\n");
-                panic!("{transcript}\nseed {seed}: {trouble}");
+                panic!("{transcript}\nseed {seed}: {violation}");
             }
         }
     }
@@ -99,7 +99,9 @@ fn the_plain_protocol_loses_an_acknowledged_write_and_it_is_seen() {
     for seed in 0..RUN_COUNT / 3 {
         match explore(seed, Fencing::None) {
             Ok(tally) => losing_count += u64::from(tally.lost_count > 0),
-            Err(trouble) => panic!("{}\nseed {seed}: {trouble}", transcript(seed, Fencing::None)),
+            Err(violation) => {
+                panic!("{}\nseed {seed}: {violation}", transcript(seed, Fencing::None))
+            }
         }
     }
     println!("{losing_count} runs of {} lose an acknowledged write", RUN_COUNT / 3);

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use super::Limits;
 
-/// A connection of a client or member that made no request for this long can be replaced.
+/// A client or peer connection that has been idle for this long may be evicted.
 const IDLE_TIME: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 10_000 });
 
 /// Requests in flight on one connection that need no authentication.
@@ -86,7 +86,7 @@ impl Connections {
         Arc::new(Self { counters, classes: Mutex::new(limits.map(Class::new)) })
     }
 
-    /// A place for a new connection. `number` rises from one to the next.
+    /// Admits a new connection. `number` increases with each connection.
     pub(crate) fn accept(self: &Arc<Self>, number: u64, address: IpAddr) -> ConnectionPermit {
         let stop = Arc::<StopSignal>::default();
         let entry = Entry {
@@ -107,8 +107,8 @@ impl Connections {
         self.classes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a connection to a class, in the place of another one if the class is full. Returns
-    /// whether there is a place.
+    /// Adds a connection to a class, evicting another one if the class is full. Returns whether the
+    /// connection was admitted.
     fn make_room(
         &self,
         classes: &mut [Class; 4],
@@ -179,8 +179,8 @@ impl Class {
 }
 
 impl ConnectionPermit {
-    /// Notes a request, by which the connection belongs to at least that class. Returns whether it
-    /// has a place there.
+    /// Records a request, which promotes the connection to at least that class. Returns whether the
+    /// class has room for it.
     pub(crate) fn request(&self, class: ConnectionClass) -> bool {
         let mut classes = self.connections.lock();
         let mut known = classes.iter_mut().enumerate().rev();

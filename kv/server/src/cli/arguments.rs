@@ -25,7 +25,7 @@ const DEFAULT_PORTS: RangeInclusive<u16> = 7001..=7009;
 
 /// Retry timeout of long-running commands.
 #[derive(Clone, Copy, Debug, Args)]
-pub(super) struct Patience {
+pub(super) struct RetryFlags {
     /// Retry a request for this long while a shard is unavailable, such as during a failover.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30s")]
     pub(super) retry_for: Duration,

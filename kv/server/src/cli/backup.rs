@@ -10,7 +10,7 @@ use kv::units::ByteSize;
 use kv_server::backup::{self, Manifest};
 use serde_json::json;
 
-use super::arguments::{Patience, Target};
+use super::arguments::{RetryFlags, Target};
 use super::{Exit, print, shutdown_requested};
 
 /// Number of positions of the progress bar.
@@ -52,7 +52,7 @@ struct Transfer {
     /// Backup directory.
     dir: PathBuf,
     #[command(flatten)]
-    patience: Patience,
+    retry: RetryFlags,
     #[command(flatten)]
     target: Target,
 }
@@ -73,16 +73,14 @@ impl Backup {
                 Command::Verify { dir, json } => {
                     report("verified", dir, &backup::verify(dir, &progress)?, *json)
                 }
-                Command::Create(it @ Transfer { dir, patience, target }) => {
+                Command::Create(it @ Transfer { dir, retry, target }) => {
                     let client = &mut it.connect().await?;
-                    let manifest =
-                        backup::create(client, dir, patience.retry_for, &progress).await?;
+                    let manifest = backup::create(client, dir, retry.retry_for, &progress).await?;
                     report("saved", dir, &manifest, target.json)
                 }
-                Command::Restore(it @ Transfer { dir, patience, target }) => {
+                Command::Restore(it @ Transfer { dir, retry, target }) => {
                     let client = &mut it.connect().await?;
-                    let manifest =
-                        backup::restore(client, dir, patience.retry_for, &progress).await?;
+                    let manifest = backup::restore(client, dir, retry.retry_for, &progress).await?;
                     report("restored", dir, &manifest, target.json)
                 }
             })

@@ -204,7 +204,7 @@ impl ClusterMonitor {
                         self.print_changes(&map);
                     } else if self.is_ready(&map) {
                         ready = true;
-                        print(&greeting(&map, self.base_port, self.http));
+                        print(&banner(&map, self.base_port, self.http));
                     } else if poll_count == TIMEOUT_POLLS {
                         eprintln!("still waiting: not every shard has a writer yet ...");
                     }
@@ -264,7 +264,7 @@ fn change(shard: ShardId, before: Option<&ShardView>, now: &ShardView) -> Option
     }
 }
 
-fn greeting(map: &ClusterMap, base_port: u16, http: Option<u16>) -> String {
+fn banner(map: &ClusterMap, base_port: u16, http: Option<u16>) -> String {
     let addresses: Vec<&str> = map.nodes.values().map(String::as_str).collect();
     let first = addresses.first().copied().unwrap_or("127.0.0.1:7001");
     let node = match base_port {

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn every_life_goes_on_behind_the_one_before_and_counts_from_nothing() {
+    fn each_incarnation_appends_and_restarts_its_sequence() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("events.jsonl");
         for _ in 0..2 {
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_line_does_not_spoil_the_next_one() {
+    fn partial_line_does_not_corrupt_the_next() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("events.jsonl");
         stop(&EventFile::open(&path, NodeId(3)).unwrap(), "one");

@@ -111,14 +111,14 @@ impl Info {
                 return Ok(Exit::Failed);
             }
         };
-        let nodes = ask_all(&map, self.target.timeout, self.digest, &access).await;
+        let nodes = fetch_statuses(&map, self.target.timeout, self.digest, &access).await;
         print(&describe(&map, &nodes, self.target.json));
         Ok(Exit::Done)
     }
 }
 
 /// A node of the map, and the status that it reports.
-pub(super) struct Seen {
+pub(super) struct NodeReport {
     id: NodeId,
     address: String,
     answers: bool,
@@ -126,16 +126,16 @@ pub(super) struct Seen {
 }
 
 /// Requests the status of all nodes of the map, concurrently.
-pub(super) async fn ask_all(
+pub(super) async fn fetch_statuses(
     map: &ClusterMap,
     timeout: Duration,
     digest: bool,
     access: &Credentials,
-) -> Vec<Seen> {
+) -> Vec<NodeReport> {
     let timeout = timeout.min(Duration::from_secs(2)); // One dead node must not delay the result.
     let asked = map.nodes.iter().map(async |(id, address)| {
         let info = Client::info(address, timeout, digest, access).await;
-        Seen {
+        NodeReport {
             id: *id,
             address: address.clone(),
             answers: info.is_ok(),
@@ -146,10 +146,10 @@ pub(super) async fn ask_all(
 }
 
 /// Describes the map and its nodes.
-pub(super) fn describe(map: &ClusterMap, nodes: &[Seen], json: bool) -> String {
+pub(super) fn describe(map: &ClusterMap, nodes: &[NodeReport], json: bool) -> String {
     let status = |id: &NodeId| nodes.iter().find(|node| node.id == *id)?.status.as_ref();
     let (lags, outages) = (lags(nodes), map.outages_by(status));
-    let health = |node: &Seen| health(map, node, &outages);
+    let health = |node: &NodeReport| health(map, node, &outages);
     if json {
         let nodes = nodes.iter().map(|node| node_json(map, &lags, node, health(node)));
         let nodes: Vec<Value> = nodes.collect();
@@ -172,7 +172,7 @@ pub(super) fn describe(map: &ClusterMap, nodes: &[Seen], json: bool) -> String {
 }
 
 /// A line for each migration, with its progress as the target's writer reports it.
-fn migrations(map: &ClusterMap, nodes: &[Seen]) -> Option<String> {
+fn migrations(map: &ClusterMap, nodes: &[NodeReport]) -> Option<String> {
     let imports = nodes.iter().filter_map(|node| node.status.as_ref());
     let imports: Vec<&ImportProgress> = imports.flat_map(|status| &status.imports).collect();
     let targets = map.shards.iter().flat_map(|(shard, view)| {
@@ -204,7 +204,7 @@ fn progress_of(import: &ImportProgress, slots: u16) -> String {
 
 /// Message about shards that cannot elect a writer because too few of their members have intact
 /// disks.
-fn missing_disks(map: &ClusterMap, nodes: &[Seen]) -> Option<String> {
+fn missing_disks(map: &ClusterMap, nodes: &[NodeReport]) -> Option<String> {
     let state = |voter: &NodeId| {
         let node = nodes.iter().find(|node| node.id == *voter);
         let status = node.and_then(|node| node.status.as_ref());
@@ -266,7 +266,7 @@ pub(super) fn shard_table(map: &ClusterMap) -> String {
 }
 
 /// Role of a node as it reports it. Without a report, the map decides.
-fn role(map: &ClusterMap, node: &Seen) -> &'static str {
+fn role(map: &ClusterMap, node: &NodeReport) -> &'static str {
     let member = map.shards.values().any(|view| view.voters.contains(&node.id));
     let joins = |view: &ShardView| view.joining.contains(&node.id);
     match &node.status {
@@ -281,7 +281,7 @@ fn role(map: &ClusterMap, node: &Seen) -> &'static str {
     }
 }
 
-fn health(map: &ClusterMap, node: &Seen, outages: &[String]) -> &'static str {
+fn health(map: &ClusterMap, node: &NodeReport, outages: &[String]) -> &'static str {
     match node.status.as_ref().map(|status| status.problem(map)) {
         None if node.answers => "busy",
         None => "down",
@@ -292,7 +292,7 @@ fn health(map: &ClusterMap, node: &Seen, outages: &[String]) -> &'static str {
 }
 
 /// Number of entries that each replica's disk lacks, as reported by its writer.
-fn lags(nodes: &[Seen]) -> BTreeMap<NodeId, u64> {
+fn lags(nodes: &[NodeReport]) -> BTreeMap<NodeId, u64> {
     let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
     let writers = statuses.filter(|status| status.writer_of.is_some());
     let of_each = writers.flat_map(|status| {
@@ -304,7 +304,7 @@ fn lags(nodes: &[Seen]) -> BTreeMap<NodeId, u64> {
 fn node_row(
     map: &ClusterMap,
     lags: &BTreeMap<NodeId, u64>,
-    node: &Seen,
+    node: &NodeReport,
     health: &str,
 ) -> Vec<String> {
     let dash = || "-".to_owned();
@@ -322,7 +322,12 @@ fn node_row(
     ]
 }
 
-fn node_json(map: &ClusterMap, lags: &BTreeMap<NodeId, u64>, node: &Seen, health: &str) -> Value {
+fn node_json(
+    map: &ClusterMap,
+    lags: &BTreeMap<NodeId, u64>,
+    node: &NodeReport,
+    health: &str,
+) -> Value {
     let mut line = json!({
         "node": node.id.0,
         "address": node.address,
@@ -392,8 +397,8 @@ pub(super) fn killed(address: &str, outcome: Outcome<NodeId>, json: bool) -> Exi
             output::failed(&fail, json);
             Exit::Failed
         }
-        Outcome::Info(unsure) => {
-            output::unknown(&unsure, json);
+        Outcome::Info(reason) => {
+            output::unknown(&reason, json);
             Exit::Unknown
         }
     }

@@ -97,8 +97,8 @@ fn settle<T>(outcome: Outcome<T>, json: bool) -> Option<T> {
             failed(&fail, json);
             None
         }
-        Outcome::Info(unsure) => {
-            unknown(&unsure, json);
+        Outcome::Info(reason) => {
+            unknown(&reason, json);
             None
         }
     }
@@ -119,11 +119,11 @@ pub(super) fn failed(fail: &ClientError, json: bool) {
 }
 
 /// Prints the reason of the outcome `info`.
-pub(super) fn unknown(unsure: &Indeterminate, json: bool) {
-    let message = unsure.to_string();
+pub(super) fn unknown(reason: &Indeterminate, json: bool) {
+    let message = reason.to_string();
     if json {
         print(
-            &json!({ "outcome": "info", "error": unsure.name(), "message": message }).to_string(),
+            &json!({ "outcome": "info", "error": reason.name(), "message": message }).to_string(),
         );
     } else {
         eprintln!("unknown: {message}");

@@ -19,7 +19,7 @@ use rustyline::validate::Validator;
 use rustyline::{Context, Editor, Helper};
 
 use super::arguments::{self, Level, Target};
-use super::inspect::{ask_all, describe, killed, slot_line};
+use super::inspect::{describe, fetch_statuses, killed, slot_line};
 use super::output::ValueForm;
 use super::{Exit, output, print, print_error, scan};
 
@@ -182,7 +182,8 @@ impl Session {
     async fn info(&mut self) {
         match self.client.refresh().await {
             Ok(()) => {
-                let nodes = ask_all(self.client.cluster(), self.timeout, false, &self.access).await;
+                let nodes =
+                    fetch_statuses(self.client.cluster(), self.timeout, false, &self.access).await;
                 print(&describe(self.client.cluster(), &nodes, self.json));
             }
             Err(fail) => output::failed(&fail, self.json),

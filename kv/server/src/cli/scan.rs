@@ -9,7 +9,7 @@ use kv::scan::{self, Cursor, LIMIT_DEFAULT, Row};
 use kv_server::backup::next_page;
 use serde_json::json;
 
-use super::arguments::{Level, Patience, Target};
+use super::arguments::{Level, RetryFlags, Target};
 use super::{Exit, output, print, usage, write_stdout};
 
 /// List the keys of all shards.
@@ -49,7 +49,7 @@ pub(super) struct Scan {
     #[arg(long, value_enum, default_value = "lease", hide_possible_values = true)]
     level: Level,
     #[command(flatten)]
-    patience: Patience,
+    retry: RetryFlags,
     #[command(flatten)]
     target: Target,
 }
@@ -66,9 +66,7 @@ impl Scan {
         scan.check(None).map_err(usage)?;
         let (access, json) = (self.target.credentials.load()?, self.target.json);
         match self.target.connect(ReplicaChoice::Random, &access).await {
-            Ok(mut client) => {
-                list(&mut client, scan, self.limit, self.patience.retry_for, json).await
-            }
+            Ok(mut client) => list(&mut client, scan, self.limit, self.retry.retry_for, json).await,
             Err(fail) => {
                 output::failed(&fail, json);
                 Ok(Exit::Failed)
@@ -82,13 +80,13 @@ pub(super) async fn list(
     client: &mut Client,
     mut scan: scan::Scan,
     limit: Option<u64>,
-    patience: Duration,
+    retry_for: Duration,
     json: bool,
 ) -> anyhow::Result<Exit> {
     let (mut left, mut is_empty) = (limit.unwrap_or(u64::MAX), scan.cursor.is_none());
     loop {
         scan.limit = left.min(LIMIT_DEFAULT.into()) as u32;
-        let page = match next_page(client, &mut scan, patience).await {
+        let page = match next_page(client, &mut scan, retry_for).await {
             Ok(page) => page,
             Err(fail) => {
                 output::failed(&fail, json);

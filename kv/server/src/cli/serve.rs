@@ -38,7 +38,7 @@ use super::{Exit, log, print, process, shutdown_requested, usage};
 /// Time that a node waits during a graceful shutdown for another one to take over the writer role.
 /// With a quorum this takes about 0.3 s. No accepted write waits longer than the rollback timeout,
 /// 1 s by default. Without a quorum, waiting longer would not help.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(1500);
+const STEP_DOWN_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Maximum time for the last replies over HTTP.
 const LAST_REPLIES_TIMEOUT: Duration = Duration::from_millis(250);
@@ -339,7 +339,7 @@ impl Process {
                 tokio::select! {
                     biased;
                     () = shutdown_requested() => print(&format!("{id} is stopping immediately")),
-                    result = node.stop(HAND_OVER_TIMEOUT) => {
+                    result = node.stop(STEP_DOWN_TIMEOUT) => {
                         let result = result?;
                         if let Some(http) = http {
                             http.stop(LAST_REPLIES_TIMEOUT).await;

@@ -117,7 +117,9 @@ fn describe(part: &Part<'_>) -> (Value, String) {
             let fields = json!({ "record": "sync_mark", "synced": byte });
             (fields, format!("synced up to byte {byte}"))
         }
-        Part::Record(Record::Whole) => (json!({ "record": "whole" }), "repair finished".to_owned()),
+        Part::Record(Record::RepairFinished) => {
+            (json!({ "record": "whole" }), "repair finished".to_owned())
+        }
         Part::Record(Record::DataLost) => {
             let text = "repair started: the disk was replaced, or is an older copy";
             (json!({ "record": "data_lost" }), text.to_owned())

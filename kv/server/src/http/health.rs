@@ -15,22 +15,23 @@ use serde_json::{Value, json};
 use super::{HttpState, as_json, refused};
 
 /// Time for which other nodes may take to report their status.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for which their reports are used again, since anyone may call `/readyz`.
-const SURVEY_INTERVAL: Duration = Duration::from_millis(250);
+const CACHE_TTL: Duration = Duration::from_millis(250);
 
-/// The time at which the members were last asked, and the first outage that they reported.
+/// Cached result of polling the members: the time of the poll, and the first outage that they
+/// reported.
 #[derive(Debug, Default)]
-pub(super) struct Survey(tokio::sync::Mutex<Option<(Instant, Option<String>)>>);
+pub(super) struct OutageCache(tokio::sync::Mutex<Option<(Instant, Option<String>)>>);
 
-impl Survey {
+impl OutageCache {
     /// The reason that some slots cannot be served. The records do not show a writer that is cut
     /// from its replicas, and may be old.
     async fn outage(&self, state: &HttpState) -> Option<String> {
         let mut last = self.0.lock().await;
-        if last.as_ref().is_none_or(|(at, _)| at.elapsed() > SURVEY_INTERVAL) {
+        if last.as_ref().is_none_or(|(at, _)| at.elapsed() > CACHE_TTL) {
             let map = state.node.cluster();
-            let statuses = state.session(SURVEY_TIMEOUT).statuses(&map).await;
+            let statuses = state.session(STATUS_TIMEOUT).statuses(&map).await;
             let outage = map.outages_by(|node| statuses.get(node)).into_iter().next();
             *last = Some((Instant::now(), outage));
         }
@@ -76,7 +77,7 @@ pub(super) async fn readiness(
     };
     let ready = match state.node.readiness().await {
         Ok(ready) if scope == Scope::Cluster => {
-            state.survey.outage(&state).await.map_or(Ok(ready), Err)
+            state.outages.outage(&state).await.map_or(Ok(ready), Err)
         }
         result => result,
     };

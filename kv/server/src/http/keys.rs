@@ -16,7 +16,7 @@
 //! | 304 | a read with `If-None-Match`: the value has not changed |
 //! | 404 | the key does not exist |
 //! | 400, 413 | the request is invalid, and had no effect |
-//! | 412 | the condition does not hold, and nothing was written; `ETag` is the present version |
+//! | 412 | the condition does not hold, and nothing was written; `ETag` is the current version |
 //! | 421 | the request names a host that the node does not know as its own, and had no effect |
 //! | 503 | refused: it did not happen and will not; try again, after `Retry-After` |
 //! | 504 | unknown whether the write happened or will happen |

@@ -19,7 +19,7 @@ pub(super) struct Options {
     /// Whether nothing changes, and only the plan is returned.
     #[serde(default)]
     dry_run: bool,
-    /// A random number. A change that is sent again with the same one takes effect once.
+    /// A random idempotency token. A change that is resent with the same token takes effect once.
     token: Option<u64>,
 }
 

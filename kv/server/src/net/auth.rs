@@ -32,7 +32,7 @@ pub(crate) const TOO_MANY_REQUESTS: &str =
 /// Admits a request, and notes its caller among its extensions.
 ///
 /// # Errors
-/// When the caller has no permission, or the connection no place.
+/// Fails if the caller has no permission, or if its class has reached its connection limit.
 pub(crate) fn admit(
     admission: &Admission,
     allowed: AllowedCallers,

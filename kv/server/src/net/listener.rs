@@ -21,8 +21,7 @@ use crate::admission::connections::{ConnectionClass, ConnectionPermit, Connectio
 /// Connections that wait for the server to take them.
 const READY_MAX: usize = 16;
 
-/// Pause after the operating system has refused a connection: most likely the process has no file
-/// handle left.
+/// Delay after `accept` fails, most likely because the process has run out of file descriptors.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// A port on which the node listens. Dropping it closes the port.
@@ -101,7 +100,7 @@ struct Acceptor {
 }
 
 impl Acceptor {
-    /// Does the handshake of a connection, and hands it to the server if there is a place for it.
+    /// Performs the handshake, and passes the connection to the server if it is admitted.
     async fn run(self, tcp: TcpStream, address: SocketAddr, permit: ConnectionPermit) {
         let counters = self.admission.requests.counters().clone();
         let _ = tcp.set_nodelay(true); // Without it, it is only slower.

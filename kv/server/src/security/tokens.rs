@@ -58,8 +58,7 @@ impl Tokens {
         Ok(Some(Self { tokens, bearer }))
     }
 
-    /// Whether a token is one of these. The time that this takes does not reveal how much of the
-    /// token is right.
+    /// Whether a token is one of these, compared in constant time.
     pub(super) fn hold(&self, token: &[u8]) -> bool {
         let mut found = subtle::Choice::from(0);
         for known in &self.tokens {
@@ -86,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_holds_one_a_line() {
+    fn file_has_one_token_per_line() {
         let known = "# ours\n\n  0123456789abcdef  \nfedcba9876543210\r\n";
         let known = tokens(known).unwrap().unwrap();
         assert!(known.hold(b"0123456789abcdef") && known.hold(b"fedcba9876543210"));
@@ -96,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_be_guessed_is_refused_and_not_shown() {
+    fn weak_token_is_refused_and_not_printed() {
         for (text, says) in [
             ("", "has no token"),
             ("# only this\n", "has no token"),

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused_by_name() {
+    fn invalid_address_is_named_in_the_error() {
         for bad in [
             "",
             "zk",

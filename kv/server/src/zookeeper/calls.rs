@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_server_has_refused_certainly_did_not_happen() {
+    fn only_server_refusals_are_definite_failures() {
         for (error, expected) in [
             (Error::BadVersion, CoordinationError::Conflict),
             (Error::NodeExists, CoordinationError::Conflict),

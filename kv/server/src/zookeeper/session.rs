@@ -83,7 +83,7 @@ async fn keep(link: Arc<Link>, events: mpsc::UnboundedSender<SessionEvent>) {
         if !link.resume().await {
             break;
         }
-        link.watches.doubt_all();
+        link.watches.invalidate_all();
         link.enter(State::Connected, &events);
     }
     link.enter(State::Expired, &events);

@@ -72,7 +72,7 @@ impl Watches {
 
     /// Reports all watched paths as changed: the session continues with a new client, which has no
     /// watches yet.
-    pub(super) fn doubt_all(&self) {
+    pub(super) fn invalidate_all(&self) {
         let mut state = self.state();
         let armed = std::mem::take(&mut state.armed).into_keys();
         let mut doubted = std::mem::take(&mut state.lost);

@@ -39,7 +39,7 @@ fn guarded(request_bytes: &str) -> Watched {
 
 /// Regression: the health service buffered 4 MiB for each unauthenticated call, without a deadline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unfinished_calls_of_a_stranger_cost_little() {
+async fn unfinished_unauthenticated_calls_use_little_memory() {
     let node = guarded("256MiB");
     let before = node.memory_mib();
     let mut connection = Connection::open(&node.address).await;
@@ -69,7 +69,7 @@ async fn unfinished_calls_of_a_stranger_cost_little() {
 
 /// Regression: a stream counted only until its first reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn health_streams_of_a_stranger_count_while_they_are_open() {
+async fn unauthenticated_health_streams_count_while_open() {
     let node = guarded("256MiB");
     let endpoint = Endpoint::from_shared(format!("http://{}", node.address)).unwrap();
     let mut health = HealthClient::new(endpoint.connect().await.unwrap());
@@ -151,7 +151,7 @@ async fn unread_replies_take_no_more_than_their_budget() {
 /// Regression: idle connections without credentials locked out clients, health checks and the other
 /// members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn idle_strangers_lock_nobody_out() {
+async fn idle_unauthenticated_connections_lock_nobody_out() {
     let certs = Certs::make();
     let files = [1, 2, 3].map(|number| certs.of_node(number));
     let limits = Limits {

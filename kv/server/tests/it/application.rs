@@ -117,7 +117,7 @@ fn the_commands_write_only_if_their_condition_holds() {
 }
 
 #[test]
-fn http_keeps_to_its_preconditions() {
+fn http_honors_preconditions() {
     let cluster = Cluster::start(2);
     // The keys belong to both shards, so some requests are forwarded.
     for path in ["/kv/a", "/kv/b", "/kv/c", "/kv/d"] {
@@ -170,7 +170,7 @@ async fn one_of_many_writes_with_one_condition_succeeds() {
 }
 
 #[test]
-fn a_scan_continues_only_with_a_cursor_of_its_own() {
+fn scan_rejects_a_foreign_cursor() {
     let (cluster, other) = (Cluster::start(2), Cluster::start(1));
     let keys: Vec<String> = (10..30).map(|number| format!("user/{number}")).collect();
     for key in keys.iter().map(String::as_str).chain(["other"]) {
@@ -204,7 +204,7 @@ fn a_scan_continues_only_with_a_cursor_of_its_own() {
 }
 
 #[test]
-fn the_shell_has_the_habits_of_other_stores() {
+fn shell_follows_redis_cli_conventions() {
     let (cluster, state) = (Cluster::start(1), tempfile::tempdir().unwrap());
     let mut shell = cluster.command("repl");
     shell.env("XDG_STATE_HOME", state.path()).stdin(Stdio::piped()).stdout(Stdio::null());

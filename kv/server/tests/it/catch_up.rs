@@ -136,7 +136,7 @@ async fn member_with_a_replaced_disk_does_not_vote_before_it_is_repaired() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replaced_disk_is_repaired_while_the_same_writer_goes_on() {
+async fn replaced_disk_is_repaired_without_a_failover() {
     let mut shard = Shard::start(EngineKind::Redb).await;
     let [writer, replaced, _] = shard.roles().await;
     let mut client = shard.client();

@@ -49,12 +49,12 @@ fn every_command_has_a_help_with_an_example() {
 }
 
 #[test]
-fn no_command_at_all_shows_the_help() {
+fn missing_command_prints_help() {
     refused(&[], &["Usage: kv <COMMAND>", "kv cluster"]);
 }
 
 #[test]
-fn wrong_usage_is_named_and_ends_with_2() {
+fn usage_error_exits_with_2() {
     refused(&["frobnicate"], &["frobnicate"]);
     refused(&["get"], &["<KEY>"]);
     refused(&["get", ""], &["the key has 0 bytes; allowed: 1 to 4096"]);
@@ -72,7 +72,7 @@ fn wrong_usage_is_named_and_ends_with_2() {
 }
 
 #[test]
-fn a_cluster_that_cannot_be_is_refused_before_it_starts() {
+fn invalid_cluster_is_refused_before_it_starts() {
     refused(&["cluster", "--write-quorum", "4"], &["write_quorum is 4", "allowed: 1 to 3"]);
     refused(&["cluster", "--replication-factor", "0"], &["replication_factor is 0"]);
     refused(&["cluster", "--shards", "0"], &["0"]);
@@ -81,7 +81,7 @@ fn a_cluster_that_cannot_be_is_refused_before_it_starts() {
 }
 
 #[test]
-fn no_node_to_reach_is_named_with_what_helps() {
+fn unreachable_node_is_reported_with_a_hint() {
     let unused = unused_address();
     for command in [
         &["get", "key"][..],
@@ -100,7 +100,7 @@ fn no_node_to_reach_is_named_with_what_helps() {
 }
 
 #[test]
-fn machines_get_failures_as_json_too() {
+fn failures_are_printed_as_json() {
     let output = kv(&["set", "key", "value", "--json", "--node", &unused_address()]);
     assert_eq!(output.status.code(), Some(1));
     let line: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -119,7 +119,7 @@ fn a_slot_needs_no_node() {
 }
 
 #[test]
-fn a_file_that_is_not_there_is_named() {
+fn missing_file_is_named_in_the_error() {
     let output = kv(&["set", "key", "--file", "no/such/file"]);
     assert_eq!(output.status.code(), Some(1));
     assert!(stderr(&output).contains("no/such/file"));
@@ -156,7 +156,7 @@ fn write_log(dir: &std::path::Path) {
 }
 
 #[test]
-fn a_log_can_be_looked_at() {
+fn wal_can_be_inspected() {
     let dir = tempfile::tempdir().unwrap();
     write_log(dir.path());
     let path = dir.path().to_str().unwrap();
@@ -219,7 +219,7 @@ fn change_log(
 }
 
 #[test]
-fn a_log_tells_what_it_has_dropped_and_what_is_damaged() {
+fn wal_reports_dropped_entries_and_damage() {
     use kv_core::{Epoch, LogEpochs, Offset};
 
     let dir = tempfile::tempdir().unwrap();
@@ -255,7 +255,7 @@ fn a_log_tells_what_it_has_dropped_and_what_is_damaged() {
 }
 
 #[test]
-fn where_there_is_no_log_none_is_made() {
+fn inspection_does_not_create_a_missing_log() {
     let dir = tempfile::tempdir().unwrap();
     let absent = dir.path().join("absent");
     for (path, says) in [(dir.path(), "has no log"), (&absent, "there is no directory")] {

@@ -129,7 +129,7 @@ fn refused(output: &Output) -> String {
 }
 
 #[test]
-fn stat_tells_what_a_dir_holds() {
+fn stat_describes_the_directory() {
     let dir = Dir::used("redb");
     let told = dir.stat();
     assert_eq!((&told["engine"], &told["node"]), (&"redb".into(), &1.into()));
@@ -153,7 +153,7 @@ fn stat_tells_what_a_dir_holds() {
 }
 
 #[test]
-fn a_dir_goes_from_engine_to_engine_with_all_its_data() {
+fn engine_migration_keeps_all_data() {
     let mut dir = Dir::used("redb");
     for engine in ["memory", "sled", "redb"] {
         let output = data(&["migrate", "--to", engine], &dir.data());
@@ -189,7 +189,7 @@ fn a_dir_in_use_is_left_alone() {
 }
 
 #[test]
-fn what_is_no_data_dir_is_named() {
+fn invalid_data_dir_is_named_in_the_error() {
     let top = tempfile::tempdir().unwrap();
     let absent = top.path().join("absent");
     for action in [&["stat"][..], &["migrate", "--to", "sled"]] {
@@ -257,7 +257,7 @@ fn a_dir_of_a_newer_version_is_refused() {
 /// empty one and reported on that. An incomplete directory must never be initialized again. Once
 /// the missing part is restored, all data is there.
 #[test]
-fn half_a_dir_is_refused_and_left_as_it_is() {
+fn incomplete_dir_is_refused_and_left_unchanged() {
     for engine in ["redb", "memory", "sled"] {
         let dir = Dir::used(engine);
         let file = format!("engine-0000000001.{engine}");
@@ -288,7 +288,7 @@ fn half_a_dir_is_refused_and_left_as_it_is() {
 /// The same for a new directory whose engine is still empty. There, replacing the log by an empty
 /// one would go unnoticed.
 #[test]
-fn half_of_a_young_dir_is_refused_too() {
+fn incomplete_new_dir_is_refused() {
     let top = tempfile::tempdir().unwrap();
     let dir = Dir { top, engine: "redb".to_owned() };
     let (node, address) = dir.serve();
@@ -309,7 +309,7 @@ fn half_of_a_young_dir_is_refused_too() {
 /// Regression: any local user could copy the data, or hold the lock of a stopped node.
 #[cfg(unix)]
 #[test]
-fn start_takes_the_access_of_other_users_away() {
+fn start_makes_the_data_dir_private() {
     use std::os::unix::fs::PermissionsExt as _;
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");

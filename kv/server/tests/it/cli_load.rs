@@ -103,7 +103,7 @@ fn make_stale(events: &mut [Event]) {
 const FEW_KEYS: [&str; 6] = ["--keys", "20", "--clients", "8", "--duration", "1s"];
 
 #[test]
-fn what_a_cluster_answers_under_load_is_recorded_and_a_stale_value_in_it_is_found() {
+fn load_records_a_history_in_which_a_stale_read_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(&dir.path().join("cluster"));
     let file = dir.path().join("history.jsonl");
@@ -126,7 +126,7 @@ fn what_a_cluster_answers_under_load_is_recorded_and_a_stale_value_in_it_is_foun
 }
 
 #[test]
-fn replica_reads_are_recorded_with_the_token_that_they_asked_with() {
+fn replica_reads_are_recorded_with_their_session_token() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(&dir.path().join("cluster"));
     let file = dir.path().join("history.jsonl");
@@ -143,7 +143,7 @@ fn replica_reads_are_recorded_with_the_token_that_they_asked_with() {
 }
 
 #[test]
-fn an_open_loop_asks_at_its_rate_and_the_latencies_are_written_for_other_tools() {
+fn open_loop_keeps_its_rate_and_writes_histograms() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(&dir.path().join("cluster"));
     let file = dir.path().join("latencies.hlog");
@@ -197,7 +197,7 @@ fn base64(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn ctrl_c_sums_up_what_was_done_so_far() {
+fn ctrl_c_prints_partial_results() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(&dir.path().join("cluster"));
     let file = dir.path().join("history.jsonl");
@@ -221,7 +221,7 @@ fn ctrl_c_sums_up_what_was_done_so_far() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_before_anything_is_asked() {
+fn invalid_flags_are_refused_before_any_request() {
     for (arguments, words) in [
         (&["--clients", "0"][..], &["1..=65535"][..]),
         (&["--rate", "0"], &["from 0.01"]),
@@ -248,7 +248,7 @@ fn what_cannot_be_is_refused_before_anything_is_asked() {
 }
 
 #[test]
-fn a_cluster_that_is_not_there_and_a_file_that_cannot_be_are_named() {
+fn unreachable_cluster_and_unwritable_file_are_reported() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let unused = listener.local_addr().unwrap().to_string();
     drop(listener);

@@ -47,7 +47,7 @@ fn line(output: &Output) -> Value {
 }
 
 #[test]
-fn what_was_set_is_read_until_it_is_deleted() {
+fn value_is_readable_until_deleted() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path(), &[]);
     let set = node.ask(&["set", "greeting", "hello"]);
@@ -71,7 +71,7 @@ fn what_was_set_is_read_until_it_is_deleted() {
 }
 
 #[test]
-fn the_node_tells_where_a_key_lives_and_how_it_is() {
+fn node_reports_key_location_and_status() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path(), &["--node-id", "7"]);
     assert_eq!(node.ask(&["set", "a", "1"]).status.code(), Some(0));
@@ -208,7 +208,7 @@ async fn undecided(address: &str) -> kv::server::Server {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_that_nobody_knows_the_end_of_ends_with_3() {
+async fn indeterminate_write_exits_with_3() {
     let address = free_address();
     let _server = undecided(&address).await;
     let run = |json: bool| {

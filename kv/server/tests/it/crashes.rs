@@ -211,7 +211,7 @@ fn copy(from: &Path, to: &Path) {
 /// Shows that the check is effective: a disk that is reset to its state at an earlier kill has lost
 /// writes, and the checker reports them.
 #[test]
-fn a_disk_that_goes_back_is_found_out() {
+fn rolled_back_disk_is_detected() {
     let mut run = Run::start("redb", seed());
     run.live();
     let old = run.dir.path().join("old");

@@ -108,7 +108,7 @@ fn full_disk_refuses_values_and_lets_the_node_restart_read_and_delete() {
 /// The disk is full of other programs' data.
 #[test]
 #[ignore = "needs user namespaces"]
-fn a_full_disk_ends_the_node_and_more_space_lets_it_go_on() {
+fn full_disk_stops_the_node_until_space_is_freed() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let disk = dir.path().join("disk");
@@ -149,7 +149,7 @@ fn a_full_disk_ends_the_node_and_more_space_lets_it_go_on() {
 /// replies. The node continued without an error, and served no requests.
 #[test]
 #[ignore = "needs user namespaces"]
-fn a_disk_that_is_full_from_the_start_is_said() {
+fn full_disk_at_startup_is_reported() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let (data, disk) = (dir.path().join("data"), dir.path().join("disk"));
@@ -171,7 +171,7 @@ fn a_disk_that_is_full_from_the_start_is_said() {
 /// Regression: a read used the engine after its checkpoint had failed, and before the node knew of
 /// that. The node then stopped without an error about the disk.
 #[test]
-fn a_file_that_may_not_grow_ends_the_node() {
+fn file_size_limit_stops_the_node() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");

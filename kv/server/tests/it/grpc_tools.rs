@@ -19,7 +19,7 @@ use crate::support::nodes::{start, timing};
 use crate::support::ports::free_address;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn health_is_told_and_the_services_are_listed() {
+async fn health_check_and_reflection_work() {
     let cluster = ClusterConfig::new(1, 1, 1, None, Fencing::Epoch).unwrap();
     let service = Embedded::in_memory(timing().session_timeout);
     let address = free_address();

@@ -80,7 +80,7 @@ async fn work(mut client: Client, number: usize, is_over: Arc<AtomicBool>) -> (u
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_request_fails_while_the_writer_stops_in_good_order() {
+async fn no_request_fails_during_graceful_shutdown_of_the_writer() {
     let mut cluster = Cluster::start(3, 2).await;
     let mut client = cluster.client(0);
     let first = writer(&mut client).await;
@@ -106,7 +106,7 @@ async fn no_request_fails_while_the_writer_stops_in_good_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_others_go_on_when_a_follower_stops() {
+async fn shard_keeps_serving_when_a_follower_stops() {
     let mut cluster = Cluster::start(3, 2).await;
     let mut client = cluster.client(0);
     let first = writer(&mut client).await;
@@ -117,7 +117,7 @@ async fn the_others_go_on_when_a_follower_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_a_shard_by_itself_just_stops() {
+async fn only_member_of_a_shard_stops() {
     let mut cluster = Cluster::start(1, 1).await;
     let mut client = cluster.client(0);
     let only = writer(&mut client).await;
@@ -126,7 +126,7 @@ async fn a_node_that_is_a_shard_by_itself_just_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_writer_that_nobody_can_follow_stops_all_the_same() {
+async fn writer_without_a_successor_still_stops() {
     let mut cluster = Cluster::start(3, 2).await;
     let mut client = cluster.client(0);
     let first = writer(&mut client).await;

@@ -78,7 +78,7 @@ fn garbage(seed: u8) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn garbage_is_hung_up_on_and_counted() {
+async fn garbage_closes_the_connection_and_is_counted() {
     let (nodes, mut good) = lone(Limits::default()).await;
     serves(&mut good, "kept").await;
     let address = nodes[0].address.clone();
@@ -99,7 +99,7 @@ async fn garbage_is_hung_up_on_and_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn http_at_the_grpc_port_is_told_what_the_port_speaks() {
+async fn http_request_on_the_grpc_port_gets_an_explanation() {
     let (nodes, mut good) = lone(Limits::default()).await;
     let address = nodes[0].address.clone();
     let heard = tokio::task::spawn_blocking(move || {
@@ -113,7 +113,7 @@ async fn http_at_the_grpc_port_is_told_what_the_port_speaks() {
 
 /// Sends plain text to a TLS port, and garbage after the first bytes of a handshake.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn plain_text_and_garbage_at_a_port_of_tls_are_hung_up_on() {
+async fn tls_port_closes_plain_text_and_garbage_connections() {
     let certs = Certs::make();
     let nodes = start(&[certs.of_node(1)], &Limits::default()).await;
     let mut good = client(&nodes, certs.access("client"), TIMEOUT);
@@ -135,7 +135,7 @@ async fn plain_text_and_garbage_at_a_port_of_tls_are_hung_up_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn half_open_connections_by_the_thousand_shut_nobody_out() {
+async fn flood_of_half_open_connections_locks_nobody_out() {
     let limits = Limits {
         handshakes: 32,
         handshake_timeout: HumanDuration(Duration::from_secs(1)),
@@ -226,7 +226,7 @@ fn messages_of_a_gib_are_refused_before_they_are_buffered() {
 /// Callers that request much data and read none of it fill their own flow control windows, not the
 /// node's memory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readers_that_do_not_read_cost_little_and_hold_up_nobody() {
+async fn stalled_readers_use_little_memory_and_block_nobody() {
     let node = Watched::start("limits.request_bytes = \"16MiB\"");
     let large = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(large.path(), vec![b'v'; 1 << 20]).unwrap();
@@ -295,7 +295,7 @@ async fn next_request(asked: &mut mpsc::Receiver<DriverRequest>) -> ReplyTo {
 /// A node at its request limit: further requests are refused at once, and accepted ones get their
 /// reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_node_says_busy_at_once_and_serves_again_afterwards() {
+async fn overloaded_node_replies_busy_and_recovers() {
     let (asks, mut asked) = mpsc::channel(16);
     let (_cluster, known) = watch::channel(ClusterMap::default());
     let limits = Limits { requests: 2, ..Limits::default() };

@@ -170,7 +170,7 @@ async fn a_wrong_request_is_refused_and_nothing_happens() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_sees_health_readiness_the_cluster_and_numbers() {
+async fn health_readiness_info_and_metrics_are_served() {
     let mut cluster = Cluster::start(Limits::default()).await;
     let addresses = cluster.addresses();
     for address in &addresses {
@@ -205,7 +205,7 @@ async fn an_operator_sees_health_readiness_the_cluster_and_numbers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_says_half_a_request_is_cut_off_and_others_are_served() {
+async fn partial_request_times_out_while_others_are_served() {
     let limits = Limits {
         connections: 8,
         handshake_timeout: HumanDuration(Duration::from_millis(300)),

@@ -56,7 +56,7 @@ fn url(scheme: &str, address: SocketAddr, path: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn over_tls_a_client_shows_its_certificate_and_health_is_for_everybody() {
+async fn tls_requires_a_client_certificate_except_for_health() {
     let certs = Certs::make();
     let files = [1, 2, 3].map(|number| certs.of_node(number));
     let nodes = start(&files, &Limits::default()).await;
@@ -91,7 +91,7 @@ async fn over_tls_a_client_shows_its_certificate_and_health_is_for_everybody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_opens_the_face_and_a_wrong_one_does_not() {
+async fn http_api_accepts_only_valid_tokens() {
     let certs = Certs::make();
     let tokens = certs.path("tokens");
     write(&tokens, &format!("{TOKEN}\n"));

@@ -46,7 +46,7 @@ fn refused(settings: &str) -> String {
 
 /// Checks that the example file contains every config key with its default, and no others.
 #[test]
-fn the_example_says_every_setting_and_its_default() {
+fn example_config_lists_every_setting_and_default() {
     let dir = tempfile::tempdir().unwrap();
     let least = written(dir.path(), "node.data = \"data\"");
     let mut example = printed(&example(), &[]);
@@ -71,7 +71,7 @@ fn the_example_says_every_setting_and_its_default() {
 }
 
 #[test]
-fn what_is_printed_can_be_read_again() {
+fn printed_config_round_trips() {
     let dir = tempfile::tempdir().unwrap();
     let flags = ["--node-id", "7", "--engine", "memory", "--listen", "127.0.0.1:7007"];
     let once = printed(&example(), &flags);
@@ -80,7 +80,7 @@ fn what_is_printed_can_be_read_again() {
 }
 
 #[test]
-fn a_flag_counts_more_than_the_file_and_the_rest_stays() {
+fn flags_override_only_their_own_settings() {
     let dir = tempfile::tempdir().unwrap();
     let file = written(
         dir.path(),
@@ -116,7 +116,7 @@ fn a_node_runs_from_its_file() {
 }
 
 #[test]
-fn a_node_tells_what_happens_as_json_if_it_shall() {
+fn node_logs_json_when_configured() {
     let dir = tempfile::tempdir().unwrap();
     let address = free_address();
     let settings = format!(
@@ -154,7 +154,7 @@ fn a_node_tells_what_happens_as_json_if_it_shall() {
 }
 
 #[test]
-fn every_mistake_names_its_place_its_value_and_what_is_allowed() {
+fn config_errors_name_key_value_and_allowed_range() {
     let data = "[node]\ndata = \"d\"\n";
     for (settings, says) in [
         ("node = 5", &["line 1", "`node`", "integer `5`"][..]),
@@ -212,7 +212,7 @@ fn every_mistake_names_its_place_its_value_and_what_is_allowed() {
 
 /// Without an explicit config, plain text and unauthenticated access are limited to this machine.
 #[test]
-fn a_node_is_not_opened_to_the_world_by_accident() {
+fn public_address_requires_security_or_insecure_flag() {
     let open = "[node]\ndata = \"d\"\nlisten = \"10.0.0.1:7001\"\n";
     let tls = "[tls]\ncert = \"c\"\nkey = \"k\"\n";
     let zookeeper = "[coordination]\nkind = \"zookeeper\"\nservers = \"zk:2181\"\n";
@@ -322,7 +322,7 @@ fn a_node_with_certificates_and_tokens_serves_the_command_line_and_shows_no_secr
 }
 
 #[test]
-fn a_file_that_is_not_there_is_named() {
+fn missing_file_is_named_in_the_error() {
     let output = print_config(Path::new("never-made.toml"), &[]);
     let line = refusal(output.status.code(), text(&output.stderr));
     assert!(line.contains("never-made.toml"), "{line}");

@@ -93,7 +93,7 @@ async fn three_nodes_with_certificates_serve_a_client_with_one_through_the_loss_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_shows_a_token_or_a_certificate_and_is_told_so_if_it_does_not() {
+async fn client_needs_a_token_or_a_certificate() {
     let certs = Certs::make();
     let nodes = start(&[either(&certs)], &Limits::default()).await;
     let mut known = client(&nodes, token(&certs, TOKEN), TIMEOUT);
@@ -130,7 +130,7 @@ async fn a_client_shows_a_token_or_a_certificate_and_is_told_so_if_it_does_not()
 /// A caller with an invalid certificate is refused in the handshake. The client learns this from
 /// its first request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_of_another_ca_and_one_that_has_expired_open_nothing() {
+async fn foreign_and_expired_certificates_are_refused() {
     let (certs, others) = (Certs::make(), Certs::make());
     certs.issue("client-ca", "expired", None, PAST);
     for end in ["pem", "key"] {
@@ -161,7 +161,7 @@ async fn a_certificate_of_another_ca_and_one_that_has_expired_open_nothing() {
 }
 
 #[tokio::test]
-async fn a_client_sees_that_a_node_has_expired() {
+async fn client_rejects_an_expired_node_certificate() {
     let certs = Certs::make();
     certs.issue("peer-ca", "expired", Some("kv://node/1"), PAST);
     let pem = |end: &str| std::fs::read(certs.path(&format!("expired.{end}"))).unwrap();
@@ -189,7 +189,7 @@ async fn a_client_sees_that_a_node_has_expired() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_client_speaks_as_a_member_and_no_member_as_another() {
+async fn callers_cannot_impersonate_a_member() {
     let certs = Certs::make();
     certs.issue("client-ca", "sly", Some("kv://node/2"), NOW);
     certs.issue("peer-ca", "nameless", None, NOW);
@@ -257,7 +257,7 @@ async fn a_node_of_another_cluster_is_refused() {
 
 /// Errors in a node's own files are reported before it starts, with the file and the solution.
 #[test]
-fn files_that_do_not_go_together_are_refused_by_name() {
+fn mismatched_tls_files_are_named_in_the_error() {
     let certs = Certs::make();
     certs.issue("peer-ca", "expired", Some("kv://node/1"), PAST);
     certs.issue("peer-ca", "early", Some("kv://node/1"), (2089, 2090));
@@ -289,7 +289,7 @@ fn files_that_do_not_go_together_are_refused_by_name() {
 
 #[cfg(unix)]
 #[test]
-fn a_secret_that_others_can_read_is_worth_a_warning() {
+fn world_readable_secret_causes_a_warning() {
     use std::os::unix::fs::PermissionsExt as _;
     let certs = Certs::make();
     let key = certs.path("node-1.key");

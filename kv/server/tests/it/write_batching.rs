@@ -26,28 +26,28 @@ const LONG: Duration = Duration::from_secs(20);
 
 /// Control over the syncs of a disk: they wait while the gate is closed.
 #[derive(Debug)]
-struct Gate {
+struct SyncBarrier {
     is_open: watch::Sender<bool>,
     begun: AtomicUsize,
 }
 
 /// Disk whose syncs wait for a gate.
 #[derive(Debug)]
-struct Gated {
+struct BlockingFs {
     disk: MemoryFileSystem,
-    gate: Arc<Gate>,
+    barrier: Arc<SyncBarrier>,
 }
 
-struct GatedFile {
+struct BlockingFile {
     file: Arc<dyn File>,
-    gate: Arc<Gate>,
+    barrier: Arc<SyncBarrier>,
 }
 
 #[async_trait]
-impl FileSystem for Gated {
+impl FileSystem for BlockingFs {
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        let (file, gate) = (self.disk.open(name)?, Arc::clone(&self.gate));
-        Ok(Arc::new(GatedFile { file, gate }))
+        let (file, barrier) = (self.disk.open(name)?, Arc::clone(&self.barrier));
+        Ok(Arc::new(BlockingFile { file, barrier }))
     }
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
         self.disk.list(dir)
@@ -76,7 +76,7 @@ impl FileSystem for Gated {
 }
 
 #[async_trait]
-impl File for GatedFile {
+impl File for BlockingFile {
     fn len(&self) -> io::Result<u64> {
         self.file.len()
     }
@@ -90,9 +90,9 @@ impl File for GatedFile {
         self.file.set_len(len)
     }
     async fn sync(&self) -> io::Result<()> {
-        self.gate.begun.fetch_add(1, Ordering::SeqCst);
-        let mut gate = self.gate.is_open.subscribe();
-        let _ = gate.wait_for(|is_open| *is_open).await;
+        self.barrier.begun.fetch_add(1, Ordering::SeqCst);
+        let mut barrier = self.barrier.is_open.subscribe();
+        let _ = barrier.wait_for(|is_open| *is_open).await;
         self.file.sync().await
     }
     fn sync_now(&self) -> io::Result<()> {
@@ -101,9 +101,10 @@ impl File for GatedFile {
 }
 
 /// Starts a single node, waits until it serves, and returns it with the gate of its disk.
-async fn node_behind_a_gate() -> (Node, Arc<Gate>) {
-    let gate = Arc::new(Gate { is_open: watch::Sender::new(true), begun: AtomicUsize::new(0) });
-    let disk = Gated { disk: MemoryFileSystem::default(), gate: Arc::clone(&gate) };
+async fn node_with_blocked_sync() -> (Node, Arc<SyncBarrier>) {
+    let barrier =
+        Arc::new(SyncBarrier { is_open: watch::Sender::new(true), begun: AtomicUsize::new(0) });
+    let disk = BlockingFs { disk: MemoryFileSystem::default(), barrier: Arc::clone(&barrier) };
     let cluster = ClusterConfig::new(1, 1, 1, None, Fencing::Epoch).unwrap();
     let service = Embedded::in_memory(LONG);
     let address = ports::free_address();
@@ -111,7 +112,7 @@ async fn node_behind_a_gate() -> (Node, Arc<Gate>) {
     while !matches!(set(node.handle(), 0, LONG).await, Outcome::Ok(_)) {
         tokio::task::yield_now().await;
     }
-    (node, gate)
+    (node, barrier)
 }
 
 async fn set(node: &NodeHandle, key: usize, deadline: Duration) -> Outcome<Reply> {
@@ -142,28 +143,28 @@ async fn are_waiting(node: &NodeHandle, count: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_that_come_during_a_sync_share_the_next_one() {
-    let (node, gate) = node_behind_a_gate().await;
+    let (node, barrier) = node_with_blocked_sync().await;
     let handle = node.handle();
-    gate.is_open.send_replace(false);
-    let before = gate.begun.load(Ordering::SeqCst);
+    barrier.is_open.send_replace(false);
+    let before = barrier.begun.load(Ordering::SeqCst);
     let writes = join_all((1..=101).map(|key| set(handle, key, LONG)));
     let opened = async {
         are_waiting(handle, 101).await;
-        gate.is_open.send_replace(true);
+        barrier.is_open.send_replace(true);
     };
     let (answers, ()) = tokio::join!(writes, opened);
     for answer in answers {
         assert!(matches!(answer, Outcome::Ok(_)), "{answer:?}");
     }
-    let syncs = gate.begun.load(Ordering::SeqCst) - before;
+    let syncs = barrier.begun.load(Ordering::SeqCst) - before;
     assert!(syncs <= 2, "the first one's, and one for all others: {syncs}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_that_never_reached_the_log_in_time_has_not_happened() {
-    let (node, gate) = node_behind_a_gate().await;
+    let (node, barrier) = node_with_blocked_sync().await;
     let handle = node.handle();
-    gate.is_open.send_replace(false);
+    barrier.is_open.send_replace(false);
     let short = Duration::from_millis(300);
     let second = async {
         are_waiting(handle, 1).await;
@@ -172,7 +173,7 @@ async fn a_write_that_never_reached_the_log_in_time_has_not_happened() {
     let (logged, held) = tokio::join!(set(handle, 1, short), second);
     assert_eq!(logged, Outcome::Info(()), "it is in the log, and may become durable");
     assert_eq!(held, Outcome::Fail(Refusal::NotReady));
-    gate.is_open.send_replace(true);
+    barrier.is_open.send_replace(true);
     assert!(matches!(set(handle, 3, LONG).await, Outcome::Ok(_)));
     assert!(is_there(handle, 1).await);
     assert!(!is_there(handle, 2).await);

@@ -167,7 +167,7 @@ async fn a_restart_of_the_server_forgets_nothing() {
 
 #[tokio::test]
 #[ignore = "long, needs ZooKeeper"]
-async fn who_is_cut_off_loses_its_session_after_its_lease_and_learns_it_when_back() {
+async fn partitioned_session_expires_after_its_lease() {
     let server = Server::start();
     let proxy = Proxy::start(server.address()).await;
     let service = client(&proxy.address());
@@ -258,7 +258,7 @@ async fn clusters_in_two_chroots_do_not_see_each_other() {
 
 #[tokio::test]
 #[ignore = "long, needs ZooKeeper"]
-async fn what_one_identity_keeps_is_closed_to_every_other() {
+async fn znodes_are_private_to_their_identity() {
     let server = Server::start();
     let dir = tempfile::tempdir().unwrap();
     let identity = |text: &str| {

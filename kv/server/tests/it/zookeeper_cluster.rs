@@ -36,7 +36,7 @@ fn a_cluster_over_zookeeper_outlives_its_writers() {
 /// The writer's session ends at once, not by a timeout.
 #[test]
 #[ignore = "long, needs ZooKeeper"]
-fn a_writer_that_is_asked_to_stop_hands_over_and_leaves_nothing_behind() {
+fn stopped_writer_steps_down_and_cleans_up() {
     let mut cluster = Cluster::start(Server::with_tick(zookeeper::TICK * 2), "4s", 3);
     let (node, said) = cluster.stop_writer();
     assert!(said.contains("is the writer now"), "{said}");
@@ -111,7 +111,7 @@ fn all_nodes_asked_to_stop_at_once_stop_soon() {
 
 #[test]
 #[ignore = "long, needs ZooKeeper"]
-fn a_cluster_goes_on_when_zookeeper_comes_back() {
+fn cluster_recovers_when_zookeeper_returns() {
     let mut cluster = Cluster::start(Server::start(), SESSION_TIMEOUT, 2);
     cluster.zookeeper.kill();
     // Longer than a session survives without a server. The writer's lease ends, so `lease` reads
@@ -201,7 +201,7 @@ fn a_node_waits_for_zookeeper_and_says_so_once() {
 
 #[test]
 #[ignore = "long, needs ZooKeeper"]
-fn whoever_does_not_belong_is_turned_away_by_name() {
+fn foreign_node_is_refused_with_the_reason() {
     let server = Server::start();
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name);
@@ -282,7 +282,7 @@ fn until_joined(data: &Path) {
 
 /// Wrong flags are detected without a server.
 #[test]
-fn flags_that_make_no_sense_are_wrong_usage() {
+fn invalid_flags_are_usage_errors() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("never-made");
     let missing = dir.path().join("missing").display().to_string();

@@ -37,7 +37,7 @@ async fn each_of_many_clients_gets_its_own_answer() {
 }
 
 #[tokio::test]
-async fn a_request_that_is_not_answered_holds_no_other_up_and_is_info() {
+async fn unanswered_request_is_info_and_blocks_no_other() {
     let address = free_address();
     let cluster = one_shard(&[&address], Some(1), 1);
     let handler = |_, request: &Request| answer_by_key(request);

@@ -66,7 +66,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_batch_comes_back_as_it_was(changes in any_changes()) {
+        fn batch_round_trips(changes in any_changes()) {
             let frame = encode(&changes);
             let body_bytes = (frame.len() - HEADER_BYTES) as u64;
             prop_assert_eq!(parts(&frame), (body_bytes, Some(changes)));

@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_come_back_as_they_were_across_groups() {
+    fn blocks_round_trip_across_groups() {
         let file = file();
         let blocks = Blocks::open(Arc::clone(&file)).unwrap();
         blocks.set_len(2100 * BLOCK_BYTES).unwrap();
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cut_off_comes_back_as_zeros() {
+    fn truncated_blocks_read_as_zeros() {
         let file = file();
         let blocks = Blocks::open(Arc::clone(&file)).unwrap();
         blocks.write(0, &[7; 3 * BLOCK_BYTES as usize]).unwrap();

@@ -1,7 +1,7 @@
 //! One simulated node: a replica, its disk and its engine.
 //!
 //! *Synced* data survives a crash; all durable effects after the last sync are lost. Effects change
-//! `entries`, the present log, at once, since `SendEntries` reads it.
+//! `entries`, the current log, at once, since `SendEntries` reads it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -169,7 +169,7 @@ impl Node {
         &self.entries[usize::try_from(offset.0).unwrap() - 1]
     }
 
-    /// Records a durable effect and applies it to the present log.
+    /// Records a durable effect and applies it to the current log.
     pub(crate) fn write(&mut self, durable: Durable) {
         match &durable {
             Durable::Append(entries) => self.entries.extend(entries.iter().cloned()),

@@ -13,14 +13,14 @@ use kv_core::{
 
 /// A request of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Question {
+pub(crate) enum ServiceCall {
     Record,
     Set { revision: u64, record: ShardRecord },
 }
 
 /// Fate of a conditional set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum Delivery {
     /// It is tried, and its result is delivered.
     Answered,
     /// It is tried, but its result is lost.
@@ -40,7 +40,7 @@ pub(crate) struct Service {
     sessions_count: u64,
     pub(crate) lock: Option<NodeId>,
     waiting: VecDeque<NodeId>,
-    pub(crate) questions: Vec<(NodeId, Question)>,
+    pub(crate) calls: Vec<(NodeId, ServiceCall)>,
     /// Sets whose result is no longer awaited, but which may still take effect.
     pub(crate) late: Vec<(u64, ShardRecord)>,
 }
@@ -74,7 +74,7 @@ impl Service {
             sessions_count: 0,
             lock: None,
             waiting: VecDeque::new(),
-            questions: Vec::new(),
+            calls: Vec::new(),
             late: Vec::new(),
         }
     }
@@ -137,22 +137,22 @@ impl Service {
         self.lock
     }
 
-    pub(crate) fn ask(&mut self, node: NodeId, question: Question) {
+    pub(crate) fn ask(&mut self, node: NodeId, call: ServiceCall) {
         let known =
-            question == Question::Record && self.questions.contains(&(node, Question::Record));
+            call == ServiceCall::Record && self.calls.contains(&(node, ServiceCall::Record));
         if !known {
-            self.questions.push((node, question));
+            self.calls.push((node, call));
         }
     }
 
     /// Handles a crash of the node: its requests get no replies, but its sets may still take
     /// effect.
     pub(crate) fn forget(&mut self, node: NodeId) {
-        for (from, question) in std::mem::take(&mut self.questions) {
-            match question {
-                question if from != node => self.questions.push((from, question)),
-                Question::Set { revision, record } => self.late.push((revision, record)),
-                Question::Record => {}
+        for (from, call) in std::mem::take(&mut self.calls) {
+            match call {
+                call if from != node => self.calls.push((from, call)),
+                ServiceCall::Set { revision, record } => self.late.push((revision, record)),
+                ServiceCall::Record => {}
             }
         }
     }

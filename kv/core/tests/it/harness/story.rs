@@ -9,7 +9,7 @@ use kv_core::{
 use super::Cluster;
 use super::ledger::Answer;
 use super::network::Link;
-use super::service::{Fate, Question};
+use super::service::{Delivery, ServiceCall};
 
 /// The number of rounds until a timer fires.
 pub(crate) fn delay(id: NodeId, timer: Timer) -> u64 {
@@ -39,7 +39,7 @@ pub(crate) fn cluster_of(voter_count: u64, write_quorum: usize, fencing: Fencing
     }
     if cluster.writer() != Some(n(1)) {
         let instead = cluster.writer().map(|writer| format!("{writer} is the writer"));
-        let instead = cluster.trouble.or(instead).unwrap_or("no member serves".to_owned());
+        let instead = cluster.violation.or(instead).unwrap_or("no member serves".to_owned());
         panic!("{voter_count} new members start, and n1 must become their writer. But\n{instead}");
     }
     cluster
@@ -128,12 +128,12 @@ impl Cluster {
     /// Runs all events that do not depend on time.
     pub(crate) fn settle(&mut self) {
         for _ in 0..100_000 {
-            if self.trouble.is_some() || !self.settle_one() {
+            if self.violation.is_some() || !self.settle_one() {
                 return;
             }
         }
-        let trouble = Err("it never settles".to_owned());
-        self.check(trouble);
+        let violation = Err("it never settles".to_owned());
+        self.check(violation);
     }
 
     pub(crate) fn settle_one(&mut self) -> bool {
@@ -164,12 +164,12 @@ impl Cluster {
                 return true;
             }
         }
-        let reaches = |(id, _): &(NodeId, Question)| !self.cut_off.contains(id);
-        let question = self.service.questions.iter().position(reaches);
-        if let Some(index) = question {
-            self.serve_question(index, Fate::Answered);
+        let reaches = |(id, _): &(NodeId, ServiceCall)| !self.cut_off.contains(id);
+        let call = self.service.calls.iter().position(reaches);
+        if let Some(index) = call {
+            self.serve_call(index, Delivery::Answered);
         }
-        question.is_some()
+        call.is_some()
     }
 
     /// A round of time passes: all events settle, then the timers that are due fire.
@@ -293,8 +293,8 @@ impl Cluster {
     /// Asserts that no invariant is broken.
     #[track_caller]
     pub(crate) fn assert_fine(&self) {
-        if let Some(trouble) = &self.trouble {
-            panic!("an invariant is broken: {trouble}");
+        if let Some(violation) = &self.violation {
+            panic!("an invariant is broken: {violation}");
         }
     }
 }

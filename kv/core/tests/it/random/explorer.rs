@@ -8,7 +8,7 @@ use kv_core::{Event, Fencing, Input, Level, NodeId, RequestId, Timer};
 use super::chance::Chance;
 use crate::harness::Cluster;
 use crate::harness::network::Link;
-use crate::harness::service::{Fate, Question};
+use crate::harness::service::{Delivery, ServiceCall};
 
 /// The rounds after healing within which a write must be acknowledged.
 const RECOVERY_ROUNDS_MAX: usize = 60;
@@ -29,7 +29,7 @@ pub(crate) struct Tally {
     /// Disks that lost synced data.
     pub(crate) rot_count: u64,
     /// The number of times that a serving writer was asked to step down.
-    pub(crate) hand_over_count: u64,
+    pub(crate) step_down_count: u64,
     /// Changes of the members that took effect.
     pub(crate) change_count: u64,
     pub(crate) epoch: u64,
@@ -90,7 +90,7 @@ pub(crate) struct Run {
     chance: Chance,
     crash_count: u64,
     rot_count: u64,
-    hand_over_count: u64,
+    step_down_count: u64,
     turns_a_blind_eye: bool,
     changes_members: bool,
     /// Whether the record had requested members after the last event.
@@ -115,7 +115,7 @@ impl Run {
             chance,
             crash_count: 0,
             rot_count: 0,
-            hand_over_count: 0,
+            step_down_count: 0,
             turns_a_blind_eye: false,
             changes_members: false,
             is_requested: false,
@@ -165,8 +165,8 @@ impl Run {
     }
 
     fn outcome(&self) -> Result<(), String> {
-        match &self.cluster.trouble {
-            Some(trouble) => Err(trouble.clone()),
+        match &self.cluster.violation {
+            Some(violation) => Err(violation.clone()),
             None => Ok(()),
         }
     }
@@ -186,7 +186,7 @@ impl Run {
             crash_count: self.crash_count,
             install_count: count(installed.count()),
             rot_count: self.rot_count,
-            hand_over_count: self.hand_over_count,
+            step_down_count: self.step_down_count,
             change_count: self.change_count,
             epoch: self.cluster.service.record.epoch.0,
             lost_count: count(lost),
@@ -289,7 +289,7 @@ impl Run {
                 }
             }
             4 => self.sync(id),
-            5 => self.question(),
+            5 => self.call(),
             6 => self.news(id),
             7 => {
                 let timers: Vec<_> = self.cluster.nodes[&id].timers.keys().copied().collect();
@@ -345,18 +345,18 @@ impl Run {
         }
     }
 
-    fn question(&mut self) {
+    fn call(&mut self) {
         let service = &self.cluster.service;
-        let reaches = |index: &usize| !self.cluster.cut_off.contains(&service.questions[*index].0);
-        let open: Vec<_> = (0..service.questions.len()).filter(reaches).collect();
+        let reaches = |index: &usize| !self.cluster.cut_off.contains(&service.calls[*index].0);
+        let open: Vec<_> = (0..service.calls.len()).filter(reaches).collect();
         if let Some(index) = self.chance.pick(&open).copied() {
-            let is_set = matches!(service.questions[index].1, Question::Set { .. });
-            let fate = if is_set && self.chance.percent(25) {
-                [Fate::AnswerLost, Fate::Lost, Fate::Late][self.chance.below(3)]
+            let is_set = matches!(service.calls[index].1, ServiceCall::Set { .. });
+            let delivery = if is_set && self.chance.percent(25) {
+                [Delivery::AnswerLost, Delivery::Lost, Delivery::Late][self.chance.below(3)]
             } else {
-                Fate::Answered
+                Delivery::Answered
             };
-            self.cluster.serve_question(index, fate);
+            self.cluster.serve_call(index, delivery);
         }
     }
 
@@ -502,7 +502,7 @@ impl Run {
 
     fn hand_over(&mut self, id: NodeId) {
         if self.cluster.is_up(id) {
-            self.hand_over_count += u64::from(self.cluster.replica(id).writer_of().is_some());
+            self.step_down_count += u64::from(self.cluster.replica(id).writer_of().is_some());
             self.cluster.input(id, Input::StepDown);
         }
     }
@@ -510,9 +510,9 @@ impl Run {
     /// At most one disk at a time loses synced data, and none if a single disk is a quorum.
     fn rot(&mut self, id: NodeId) {
         let is_whole = |id: &NodeId| !self.cluster.nodes[id].disk.suspect;
-        let all_whole = self.cluster.ids().iter().all(is_whole);
+        let all_intact = self.cluster.ids().iter().all(is_whole);
         let write_quorum = self.cluster.service.record.write_quorum;
-        if !self.cluster.is_strict() || !all_whole || write_quorum == 1 || self.cluster.is_up(id) {
+        if !self.cluster.is_strict() || !all_intact || write_quorum == 1 || self.cluster.is_up(id) {
             return;
         }
         let disk = &self.cluster.nodes[&id].disk;

@@ -234,7 +234,7 @@ fn r4_follower_that_lost_synced_entries_unnoticed_catches_up_in_the_same_epoch()
     cluster.start(n(2));
     cluster.open_session(n(2));
     cluster.settle();
-    let noticed = cluster.trouble.take();
+    let noticed = cluster.violation.take();
     assert!(noticed.is_some_and(|it| it.ends_with("(R4)")), "only the audit notices the loss");
     cluster.pass_rounds(5);
     assert_eq!(cluster.role_at(n(1)), Some(Epoch(1)));

@@ -5,7 +5,7 @@ use kv_core::{Body, Epoch, Fencing, Input, NodeId, Offset, Outcome, Refusal, Set
 
 use crate::harness::Cluster;
 use crate::harness::network::Link;
-use crate::harness::service::{Fate, Question};
+use crate::harness::service::{Delivery, ServiceCall};
 use crate::harness::story::{cluster, cluster_of, message, n, version};
 
 fn recorded_writer(cluster: &Cluster) -> Option<NodeId> {
@@ -82,11 +82,8 @@ fn r12_of_two_electors_one_gets_the_epoch() {
         cluster.input(id, Input::Lock(true)); // The lock is not needed for safety.
         cluster.input(id, Input::Record(cluster.service.observe()));
     }
-    let sets = cluster
-        .service
-        .questions
-        .iter()
-        .filter(|(_, question)| matches!(question, Question::Set { .. }));
+    let sets =
+        cluster.service.calls.iter().filter(|(_, call)| matches!(call, ServiceCall::Set { .. }));
     assert_eq!(sets.count(), 2, "both have asked for epoch 2");
     cluster.slow_disks.clear();
     cluster.settle();
@@ -97,17 +94,17 @@ fn r12_of_two_electors_one_gets_the_epoch() {
 
 #[test]
 fn r12_an_epoch_whose_set_has_an_unknown_outcome_is_not_taken_for_granted() {
-    for fate in [Fate::AnswerLost, Fate::Lost, Fate::Late] {
+    for delivery in [Delivery::AnswerLost, Delivery::Lost, Delivery::Late] {
         let mut cluster = cluster(3, 2);
         cluster.end_session(n(1));
         let set = serve_until_set(&mut cluster);
-        cluster.serve_question(set, fate);
+        cluster.serve_call(set, delivery);
         cluster.settle();
         if !cluster.service.late.is_empty() {
             cluster.set_late(0);
         }
         cluster.pass_rounds(20);
-        assert!(cluster.writer().is_some(), "{fate:?}");
+        assert!(cluster.writer().is_some(), "{delivery:?}");
         cluster.assert_fine();
     }
 }
@@ -115,9 +112,8 @@ fn r12_an_epoch_whose_set_has_an_unknown_outcome_is_not_taken_for_granted() {
 /// Everything happens except the reply to the next conditional set.
 fn serve_until_set(cluster: &mut Cluster) -> usize {
     loop {
-        let questions = &cluster.service.questions;
-        let set =
-            questions.iter().position(|(_, question)| matches!(question, Question::Set { .. }));
+        let calls = &cluster.service.calls;
+        let set = calls.iter().position(|(_, call)| matches!(call, ServiceCall::Set { .. }));
         if let Some(set) = set {
             return set;
         }
@@ -133,16 +129,16 @@ fn r12_an_elector_that_was_overtaken_does_not_seal_the_epoch_of_another() {
     cluster.cut_off.insert(other);
     cluster.end_session(n(1));
     let set = serve_until_set(&mut cluster);
-    assert_eq!(cluster.service.questions[set].0, elector);
+    assert_eq!(cluster.service.calls[set].0, elector);
     cluster.cut_off.clear();
-    cluster.serve_question(set, Fate::Answered); // Epoch 2 is set; the reply is delayed.
+    cluster.serve_call(set, Delivery::Answered); // Epoch 2 is set; the reply is delayed.
     let done = cluster.node(elector).inbox.pop_back().unwrap();
     assert!(matches!(done, Input::Set(SetResult::Done(_))));
     cluster.cut_off.insert(elector);
     cluster.input(other, Input::Record(cluster.service.observe()));
     cluster.input(other, Input::Lock(true)); // The lock is not needed for safety.
     let set = serve_until_set(&mut cluster);
-    cluster.serve_question(set, Fate::Answered); // The other one sets epoch 3...
+    cluster.serve_call(set, Delivery::Answered); // The other one sets epoch 3...
     cluster.input(elector, Input::Record(cluster.service.observe()));
     cluster.input(elector, done); // ...and the news of that overtakes the delayed reply.
     cluster.settle();

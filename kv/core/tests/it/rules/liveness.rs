@@ -4,7 +4,7 @@
 use kv_core::{Input, Level, NodeId, Outcome, Refusal, Timer};
 
 use crate::harness::network::Link;
-use crate::harness::service::{Fate, Question};
+use crate::harness::service::{Delivery, ServiceCall};
 use crate::harness::story::{cluster, n};
 
 #[test]
@@ -57,11 +57,11 @@ fn a_rollback_that_was_refused_is_tried_again() {
     cluster.fire(n(1), Timer::Rollback);
     let set = cluster
         .service
-        .questions
+        .calls
         .iter()
         .clone()
-        .position(|(_, question)| matches!(question, Question::Set { .. }));
-    cluster.serve_question(set.unwrap(), Fate::Lost);
+        .position(|(_, call)| matches!(call, ServiceCall::Set { .. }));
+    cluster.serve_call(set.unwrap(), Delivery::Lost);
     cluster.settle();
     assert!(cluster.nodes[&n(1)].timers.contains_key(&Timer::Rollback), "it still waits");
     cluster.fire(n(1), Timer::Rollback);
@@ -81,11 +81,11 @@ fn a_writer_that_stepped_down_while_the_record_still_names_it_releases_the_role(
     assert_eq!(cluster.role_at(n(1)), None);
     let set = cluster
         .service
-        .questions
+        .calls
         .iter()
         .clone()
-        .position(|(_, question)| matches!(question, Question::Set { .. }));
-    cluster.serve_question(set.unwrap(), Fate::Lost);
+        .position(|(_, call)| matches!(call, ServiceCall::Set { .. }));
+    cluster.serve_call(set.unwrap(), Delivery::Lost);
     cluster.settle();
     cluster.pass_rounds(20);
     cluster.assert_writer_in(&[n(2), n(3)]);
@@ -100,9 +100,9 @@ fn r17_rollback_set_that_succeeds_after_the_release_does_not_restore_the_writer(
     cluster.settle();
     cluster.fire(n(1), Timer::Rollback);
     cluster.fire(n(1), Timer::Release);
-    let is_set = |(_, question): &(NodeId, Question)| matches!(question, Question::Set { .. });
-    let set = cluster.service.questions.iter().position(is_set);
-    cluster.serve_question(set.unwrap(), Fate::Answered);
+    let is_set = |(_, call): &(NodeId, ServiceCall)| matches!(call, ServiceCall::Set { .. });
+    let set = cluster.service.calls.iter().position(is_set);
+    cluster.serve_call(set.unwrap(), Delivery::Answered);
     cluster.settle();
     assert_eq!(cluster.role_at(n(1)), None);
     cluster.pass_rounds(20);
@@ -135,12 +135,12 @@ fn an_elector_that_published_a_member_whose_session_ended_meanwhile_elects_again
     cluster.take_session_news(n(1));
     cluster.cut_off.insert(n(1)); // Only n2 can elect, and it chooses n1 in its new session.
     let done = loop {
-        let publishes = |(id, question): &(NodeId, Question)| {
+        let publishes = |(id, call): &(NodeId, ServiceCall)| {
             *id == n(2)
-                && matches!(question, Question::Set { record, .. } if record.writer.is_some())
+                && matches!(call, ServiceCall::Set { record, .. } if record.writer.is_some())
         };
-        if let Some(set) = cluster.service.questions.iter().position(publishes) {
-            cluster.serve_question(set, Fate::Answered);
+        if let Some(set) = cluster.service.calls.iter().position(publishes) {
+            cluster.serve_call(set, Delivery::Answered);
             break cluster.node(n(2)).inbox.pop_back().unwrap();
         }
         assert!(cluster.settle_one());
@@ -150,7 +150,7 @@ fn an_elector_that_published_a_member_whose_session_ended_meanwhile_elects_again
     let seen = cluster.service.observe();
     // The news that this session has ended overtakes the reply.
     cluster.input(n(2), Input::Record(seen));
-    cluster.service.questions.clear();
+    cluster.service.calls.clear();
     cluster.input(n(2), done);
     cluster.pass_rounds(20);
     assert_eq!(cluster.writer(), Some(n(2)));
@@ -166,7 +166,7 @@ fn an_older_look_at_a_session_that_has_ended_does_not_revive_it() {
     cluster.end_session(n(1));
     cluster.input(n(2), Input::Record(cluster.service.observe()));
     cluster.input(n(2), Input::Record(before));
-    cluster.service.questions.clear();
+    cluster.service.calls.clear();
     cluster.pass_rounds(20);
     assert_eq!(cluster.writer(), Some(n(2)));
     cluster.assert_fine();

@@ -6,7 +6,7 @@ use kv_core::{Epoch, Level, NodeId, Timer};
 
 use crate::harness::Cluster;
 use crate::harness::network::Link;
-use crate::harness::service::Fate;
+use crate::harness::service::Delivery;
 use crate::harness::story::{cluster, n};
 
 fn nodes(numbers: &[u64]) -> BTreeSet<NodeId> {
@@ -94,7 +94,7 @@ fn r18_votes_count_by_both_configurations_while_the_result_is_unknown() {
     cluster.settle();
     cluster.fire(n(1), Timer::Heartbeat);
     // The record may have n1 and n4 as its voters at any time.
-    cluster.serve_question(0, Fate::Late);
+    cluster.serve_call(0, Delivery::Late);
     cluster.settle();
     assert_eq!(cluster.service.record.voters, nodes(&[1, 2, 3]));
     cluster.isolate(n(4), Link::Cut);

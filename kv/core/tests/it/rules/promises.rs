@@ -4,7 +4,7 @@
 use kv_core::{Body, Epoch, Event, Fencing, Offset, Timer};
 
 use crate::harness::network::Link;
-use crate::harness::service::Question;
+use crate::harness::service::ServiceCall;
 use crate::harness::story::{cluster, cluster_of, entry, message, n, prepare, version};
 
 #[test]
@@ -112,8 +112,8 @@ fn r3_a_writer_that_sees_a_higher_epoch_reads_the_record() {
     let mut cluster = cluster(3, 2);
     cluster.inject(n(3), n(1), message(2, Body::Seal));
     let situation = "the writer n1 of epoch 1 receives a Seal of epoch 2";
-    let mut questions = cluster.service.questions.iter();
-    let reads = questions.any(|question| matches!(question, (id, Question::Record) if *id == n(1)));
+    let mut calls = cluster.service.calls.iter();
+    let reads = calls.any(|call| matches!(call, (id, ServiceCall::Record) if *id == n(1)));
     assert!(reads, "{situation}. It must push Effect::ReadRecord");
     assert!(cluster.role_at(n(1)).is_none(), "{situation}. It must become a follower");
     assert!(cluster.replica(n(1)).promised() == Epoch(2), "{situation}. It must promise epoch 2");

@@ -4,7 +4,7 @@ use kv_core::{Epoch, Event, Offset, Outcome, Refusal, Timer};
 
 use crate::harness::Cluster;
 use crate::harness::network::Link;
-use crate::harness::service::Fate;
+use crate::harness::service::Delivery;
 use crate::harness::story::{cluster, n, version};
 
 /// n1 could not send a write to any follower, and the rollback timer has fired.
@@ -74,8 +74,8 @@ fn r9_no_message_of_the_new_epoch_leaves_before_the_promise_and_the_truncation_a
 #[test]
 fn r9_a_rollback_whose_session_is_over_makes_nobody_the_writer() {
     let (mut cluster, request) = rolling_back();
-    let set = cluster.service.questions.iter().clone().position(|(id, _)| *id == n(1)).unwrap();
-    cluster.serve_question(set, Fate::Late);
+    let set = cluster.service.calls.iter().clone().position(|(id, _)| *id == n(1)).unwrap();
+    cluster.serve_call(set, Delivery::Late);
     cluster.end_session(n(1));
     cluster.set_late(0); // The record now names the old session in epoch 2.
     cluster.settle();

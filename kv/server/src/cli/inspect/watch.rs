@@ -8,7 +8,7 @@ use kv::client::Client;
 use kv::credentials::Credentials;
 use kv::error::ClientError;
 
-use super::{ask_all, describe};
+use super::{describe, fetch_statuses};
 use crate::cli::arguments::{self, Target};
 use crate::cli::{Exit, shutdown_requested, write_stdout};
 
@@ -44,7 +44,7 @@ impl Watch {
                 let refreshed = client.refresh().await;
                 let map = client.cluster().clone();
                 let timeout = target.timeout.min(self.interval.max(MIN_TIMEOUT));
-                (refreshed, ask_all(&map, timeout, false, access).await)
+                (refreshed, fetch_statuses(&map, timeout, false, access).await)
             };
             let (refreshed, nodes) = tokio::select! {
                 biased;

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_no_client_got_round_to_is_counted() {
+    async fn unstarted_operations_are_counted() {
         let schedule = Schedule::begin(Duration::from_millis(20), Some(1000.0));
         let arrivals = schedule.arrivals.as_ref().unwrap();
         while !arrivals.due.is_closed() {
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_run_that_is_stopped_begins_nothing_more() {
+    async fn stopped_run_starts_no_more_operations() {
         for rate in [None, Some(1000.0)] {
             let schedule = Schedule::begin(Duration::from_secs(3600), rate);
             assert!(schedule.next().await.is_some());

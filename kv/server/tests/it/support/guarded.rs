@@ -74,14 +74,12 @@ impl Certs {
         client_access(&files).unwrap().0
     }
 
-    #[allow(dead_code, reason = "not every test needs it")]
     /// Issues another certificate from a CA, valid through these years.
     pub(crate) fn issue(&self, ca: &str, name: &str, uri: Option<&str>, years: (i32, i32)) {
         let times = (rcgen::date_time_ymd(years.0, 1, 1), rcgen::date_time_ymd(years.1, 1, 1));
         self.issue_between(ca, name, uri, times);
     }
 
-    #[allow(dead_code, reason = "not every test needs it")]
     /// Issues another certificate from a CA, valid from now on for that duration.
     pub(crate) fn issue_for(&self, ca: &str, name: &str, uri: Option<&str>, lasts: Duration) {
         let now = OffsetDateTime::now_utc();
@@ -113,14 +111,12 @@ impl Certs {
     }
 }
 
-#[allow(dead_code, reason = "not every test needs it")]
 pub(crate) fn write(path: &Path, content: &str) {
     std::fs::write(path, content).unwrap();
 }
 
 /// Running node.
 pub(crate) struct Guarded {
-    #[allow(dead_code, reason = "not every test needs it")]
     pub(crate) node: Node,
     pub(crate) address: String,
     pub(crate) admission: Admission,
@@ -128,7 +124,6 @@ pub(crate) struct Guarded {
 
 impl Guarded {
     /// Number of times that admission control has had this result.
-    #[allow(dead_code, reason = "not every test needs it")]
     pub(crate) fn count(&self, result: AdmissionResult) -> u64 {
         self.admission.requests.counters().get(result)
     }
@@ -171,7 +166,6 @@ pub(crate) async fn serves(client: &mut Client, key: &str) {
 }
 
 /// Checks that an acknowledged value is still there.
-#[allow(dead_code, reason = "not every test needs it")]
 pub(crate) async fn holds(client: &mut Client, key: &str) {
     let key = Bytes::from(key.to_owned());
     let read = client.get(key, Level::Lease).await.ok().unwrap();

@@ -22,7 +22,6 @@ pub(crate) struct Served {
 }
 
 impl Served {
-    #[allow(dead_code, reason = "not every test starts one by its flags")]
     pub(crate) fn spawn(data: &Path, address: &str, flags: &[&str]) -> Self {
         let mut command = kv();
         command.arg("serve").arg("--data").arg(data);
@@ -52,13 +51,11 @@ impl Served {
     }
 
     /// Whether the process has not ended.
-    #[allow(dead_code, reason = "not every test asks")]
     pub(crate) fn runs(&mut self) -> bool {
         self.process.ended().is_none()
     }
 
     /// Process id.
-    #[allow(dead_code, reason = "not every test looks at it from outside")]
     pub(crate) fn id(&self) -> u32 {
         self.process.id()
     }
@@ -69,26 +66,22 @@ impl Served {
     }
 
     /// Sends SIGKILL, and returns the process's output on stderr.
-    #[allow(dead_code, reason = "not every test reads it")]
     pub(crate) fn kill_and_read(self) -> String {
         self.process.signal(Signal::SIGKILL);
         self.stops().1
     }
 
     /// Sends SIGTERM, which requests a graceful shutdown.
-    #[allow(dead_code, reason = "not every test is that polite")]
     pub(crate) fn terminate(&self) {
         self.process.signal(Signal::SIGTERM);
     }
 
     /// Waits for the next line on stdout.
-    #[allow(dead_code, reason = "not every test listens")]
     pub(crate) fn says(&self) -> String {
         self.says.recv_timeout(TIMEOUT).unwrap()
     }
 
     /// Waits until the process ends by itself. Returns the exit code and the output on stderr.
-    #[allow(dead_code, reason = "not every test waits for it")]
     pub(crate) fn stops(mut self) -> (Option<i32>, String) {
         let started = Instant::now();
         let status = loop {
@@ -106,14 +99,12 @@ impl Served {
 }
 
 /// Runs `kv data ACTION.. DIR`.
-#[allow(dead_code, reason = "not every test has directories to look at")]
 pub(crate) fn data(action: &[&str], dir: &Path) -> Output {
     kv().arg("data").args(action).arg(dir).output().unwrap()
 }
 
 /// Checks that a command was refused, with a nonzero exit code and one line after `error: `.
 /// Returns that line.
-#[allow(dead_code, reason = "not every test has refusals")]
 pub(crate) fn refusal(code: Option<i32>, stderr: &str) -> String {
     assert!(code.is_some_and(|code| code != 0), "{code:?}: {stderr}");
     let errors: Vec<_> = stderr.lines().filter_map(|line| line.strip_prefix("error: ")).collect();

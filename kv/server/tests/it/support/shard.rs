@@ -176,8 +176,8 @@ impl Shard {
             }
             let told = |status: &Status| (status.end, status.committed, status.digest);
             let first = told(&statuses[0]);
-            let are_whole = statuses.iter().all(|status| !status.is_repairing);
-            if are_whole && statuses.iter().all(|status| told(status) == first) {
+            let are_repaired = statuses.iter().all(|status| !status.is_repairing);
+            if are_repaired && statuses.iter().all(|status| told(status) == first) {
                 return;
             }
             assert!(started.elapsed() < Duration::from_secs(30), "{statuses:?}");

@@ -54,7 +54,6 @@ impl Watched {
     }
 
     /// Credentials of a client.
-    #[allow(dead_code, reason = "not every test has clients of its own")]
     pub(crate) fn access(&self) -> Credentials {
         let files =
             ClientFiles { token: Some(self.data.path().join("token")), ..ClientFiles::default() };
@@ -62,7 +61,6 @@ impl Watched {
     }
 
     /// Creates a client that connects to the node through this address.
-    #[allow(dead_code, reason = "not every test has clients of its own")]
     pub(crate) fn client(&self, address: &str, timeout: Duration) -> Client {
         let options = ClientConfig { access: self.access(), timeout, ..ClientConfig::default() };
         Client::new(vec![address.to_owned()], options)
