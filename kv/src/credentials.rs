@@ -87,6 +87,9 @@ impl Credentials {
     }
 
     /// Returns the endpoint for an address, `HOST:PORT`.
+    ///
+    /// # Errors
+    /// Fails if the address is not valid in a URI.
     pub fn endpoint(&self, address: &str) -> Result<Endpoint, tonic::transport::Error> {
         match &self.connector {
             Some(connector) => connector.endpoint(address),

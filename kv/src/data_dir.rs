@@ -166,6 +166,9 @@ pub async fn lock_dir(file_system: &dyn FileSystem, node: NodeId) -> Result<DirL
 
 /// Locks a data directory for work on it while its node is down. Returns the node that it belongs
 /// to.
+///
+/// # Errors
+/// Fails if the directory is locked, or has no readable identity.
 pub async fn claim_as_owner(
     file_system: &dyn FileSystem,
 ) -> Result<(DirLock, NodeId), DataDirError> {
@@ -176,6 +179,9 @@ pub async fn claim_as_owner(
 }
 
 /// Returns the cluster of a locked directory. A directory without a cluster durably joins this one.
+///
+/// # Errors
+/// Fails if the identity file cannot be read or written.
 pub async fn join(file_system: &dyn FileSystem, cluster: u64) -> Result<u64, DataDirError> {
     let changed = change_identity(file_system, |identity| {
         identity.cluster.get_or_insert(cluster);
@@ -184,11 +190,17 @@ pub async fn join(file_system: &dyn FileSystem, cluster: u64) -> Result<u64, Dat
 }
 
 /// Returns the cluster that a directory belongs to, if its node has joined one.
+///
+/// # Errors
+/// Fails if the identity file cannot be read.
 pub fn cluster(file_system: &dyn FileSystem) -> Result<Option<u64>, DataDirError> {
     Ok(read_identity(file_system)?.and_then(|identity| identity.cluster))
 }
 
 /// Returns the disk identity of a locked directory. A disk without an id durably gets `fresh`.
+///
+/// # Errors
+/// Fails if the identity file cannot be read or written.
 pub async fn disk(file_system: &dyn FileSystem, fresh: u64) -> Result<DiskIdentity, DataDirError> {
     let changed = change_identity(file_system, |identity| {
         identity.disk.get_or_insert(fresh);
@@ -202,6 +214,9 @@ pub async fn disk(file_system: &dyn FileSystem, fresh: u64) -> Result<DiskIdenti
 }
 
 /// Durably gives a disk the id `fresh`, so that no copy of its directory has the same id.
+///
+/// # Errors
+/// Fails if the identity file cannot be read or written.
 pub async fn renew_disk(
     file_system: &dyn FileSystem,
     fresh: u64,
@@ -212,6 +227,9 @@ pub async fn renew_disk(
 
 /// Records that the disk is registered, and the number of data losses that had been accepted by
 /// then.
+///
+/// # Errors
+/// Fails if the identity file cannot be read or written.
 pub async fn registered(file_system: &dyn FileSystem, losses: u64) -> Result<(), DataDirError> {
     let changed = change_identity(file_system, |identity| {
         (identity.format, identity.losses) = (FORMAT, losses);
@@ -221,6 +239,9 @@ pub async fn registered(file_system: &dyn FileSystem, losses: u64) -> Result<(),
 
 /// Abandons the data of a directory: the next start moves it aside, and the node begins without
 /// data.
+///
+/// # Errors
+/// Fails if the identity file cannot be read or written.
 pub async fn abandon(file_system: &dyn FileSystem, losses: u64) -> Result<(), DataDirError> {
     let changed = change_identity(file_system, |identity| {
         identity.abandoned_by = Some(losses);
@@ -281,6 +302,9 @@ async fn move_aside(
 
 /// Stores a session before the node registers under it, since the process may be killed right
 /// afterwards. This needs no sync: after a reboot, no stored session counts.
+///
+/// # Errors
+/// Fails if the file system fails.
 pub fn add_session(file_system: &dyn FileSystem, session: SessionId) -> io::Result<()> {
     let is_new = !earlier_sessions(file_system).contains(&session);
     let Some(instance) = file_system.instance().filter(|_| is_new) else {
@@ -293,6 +317,9 @@ pub fn add_session(file_system: &dyn FileSystem, session: SessionId) -> io::Resu
 }
 
 /// Stores the session under which the node is registered, in place of all others.
+///
+/// # Errors
+/// Fails if the file system fails.
 pub async fn remember_session(file_system: &dyn FileSystem, session: SessionId) -> io::Result<()> {
     let Some(instance) = file_system.instance() else {
         return Ok(());

@@ -179,6 +179,9 @@ pub fn files(kind: EngineKind, name: &str) -> [String; 2] {
 
 /// Removes the files of an engine durably, even if this build lacks that engine. The engine must
 /// not be open.
+///
+/// # Errors
+/// Fails if the file system fails.
 pub fn remove(
     kind: EngineKind,
     file_system: &dyn FileSystem,
@@ -195,6 +198,9 @@ pub fn remove(
 }
 
 /// Whether there is an engine with this name. [`open`] would create a missing one.
+///
+/// # Errors
+/// Fails if the file system fails.
 pub fn is_there(
     kind: EngineKind,
     file_system: &dyn FileSystem,

@@ -54,6 +54,9 @@ impl Node {
 
     /// Starts a node with these limits on its requests. Clients and members connect through
     /// `server`.
+    ///
+    /// # Errors
+    /// Same as [`Node::start`].
     pub async fn start_with(
         config: NodeConfig,
         mut environment: Environment,

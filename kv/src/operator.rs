@@ -78,6 +78,10 @@ impl Commands {
 
     /// Submits a command as a request, which the nodes then carry out. A command with the token of
     /// an earlier one is treated as a retry of it. With `is_dry_run`, nothing changes.
+    ///
+    /// # Errors
+    /// Nothing has changed after `Refused` or `Unavailable`. After `Unknown`, the command may have
+    /// been accepted.
     pub async fn submit(
         &self,
         command: &Command,

@@ -147,6 +147,10 @@ pub struct Store {
 impl Store {
     /// Opens the store of a data directory, or creates one. Without `is_kept` it starts empty and
     /// takes no checkpoints.
+    ///
+    /// # Errors
+    /// Fails if the directory holds another kind of engine, its files are missing or damaged, or
+    /// the file system fails.
     pub async fn open(
         file_system: &Arc<dyn FileSystem>,
         kind: EngineKind,
@@ -172,6 +176,9 @@ impl Store {
     }
 
     /// The state of a key; `None` if the store has neither a value nor a tombstone.
+    ///
+    /// # Errors
+    /// Fails if the engine fails or the row is malformed.
     pub fn get(&self, key: &[u8]) -> Result<Option<StoredValue>, StoreError> {
         self.refuse_if_poisoned()?;
         let row = rows::row_key(key);
@@ -375,6 +382,9 @@ impl Store {
     }
 
     /// A view of the current content, for another thread.
+    ///
+    /// # Errors
+    /// Fails if the store is poisoned.
     pub fn view(&self) -> Result<View, StoreError> {
         self.refuse_if_poisoned()?;
         Ok(View {

@@ -346,6 +346,9 @@ impl Wal {
     /// bytes, where each counts slightly more than its key and value. If there is an entry, at
     /// least one is returned.
     ///
+    /// # Errors
+    /// Fails if a segment is unreadable or damaged.
+    ///
     /// # Panics
     /// If `first` is before [`Wal::first`] or zero.
     pub fn read(

@@ -83,6 +83,9 @@ impl Embedded {
     }
 
     /// Opens a service that keeps its persistent znodes in a data directory.
+    ///
+    /// # Errors
+    /// Returns an [`OpenError`] if the file of the znodes is unreadable or damaged.
     pub fn open(session_timeout: Duration, store: Arc<dyn FileSystem>) -> Result<Self, OpenError> {
         let dir = || store.describe();
         let bytes = files::read(store.as_ref(), FILE);

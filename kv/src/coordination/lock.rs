@@ -45,6 +45,9 @@ pub async fn acquire(session: &dyn Session, lock: &str) -> Result<LockPosition, 
 
 /// Releases the lock of a session, or leaves its queue. Another session may do this after the
 /// owner's process has ended. The caller must retry after an error.
+///
+/// # Errors
+/// Returns any error of the session.
 pub async fn release(
     session: &dyn Session,
     lock: &str,
@@ -64,6 +67,9 @@ pub async fn release(
 }
 
 /// The session that holds the lock, if there is one. Sets a watch on the queue.
+///
+/// # Errors
+/// Returns any error of the session.
 pub async fn holder(
     session: &dyn Session,
     lock: &str,

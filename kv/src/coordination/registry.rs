@@ -14,6 +14,11 @@
 //!
 //! The lease has a znode of its own because every node watches `nodes/<id>`: a write there would
 //! notify the whole cluster.
+//!
+//! # Errors
+//!
+//! The functions that take a session return any of its errors, and `Unreadable` if a znode is not
+//! in the format of this version.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -24,6 +24,9 @@ pub struct Snapshot {
 }
 
 /// Reads the desired state, and then the shard records. Returns the version of the former, too.
+///
+/// # Errors
+/// Returns any error of the session, or `Unreadable` for data in an unknown format.
 pub async fn read_records(
     session: &dyn Session,
 ) -> Result<(Option<u64>, Records), CoordinationError> {

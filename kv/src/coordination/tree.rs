@@ -114,6 +114,9 @@ impl Tree {
     }
 
     /// Keeps a session alive until `deadline`.
+    ///
+    /// # Errors
+    /// Returns `Expired` if the session has ended.
     pub fn keep_session(
         &mut self,
         session: SessionId,
@@ -165,6 +168,9 @@ impl Tree {
     }
 
     /// Reads a znode and watches it, in one step.
+    ///
+    /// # Errors
+    /// Returns `Expired` if the session has ended.
     pub fn read(
         &mut self,
         session: SessionId,
@@ -192,6 +198,9 @@ impl Tree {
     }
 
     /// Lists the names of a znode's children and watches the list, in one step.
+    ///
+    /// # Errors
+    /// Returns `Expired` if the session has ended.
     pub fn children(
         &mut self,
         session: SessionId,

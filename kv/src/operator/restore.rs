@@ -115,6 +115,10 @@ pub struct RestoredShard {
 
 /// Replaces the records in the coordination service by those that follow from the descriptions of
 /// the cluster's nodes, which must all be stopped. With `is_dry_run`, only returns the result.
+///
+/// # Errors
+/// Returns a [`RestoreError`] if the descriptions are incomplete or inconsistent, a node is still
+/// registered, or the coordination service fails.
 pub async fn restore_records(
     session: &dyn Session,
     descriptions: &[Description],

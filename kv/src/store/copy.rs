@@ -20,6 +20,9 @@ impl Store {
     /// Reads the rows of some slots, tombstones included, in the order of slots and keys. It begins
     /// after the row `after`, which is empty for the first rows. `shard` is this store's shard, to
     /// whose log the versions belong.
+    ///
+    /// # Errors
+    /// Fails if the file system or the engine fails, or if the stored data is damaged.
     pub fn copy(
         &self,
         slots: &[SlotRange],

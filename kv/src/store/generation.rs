@@ -81,6 +81,9 @@ impl Generation {
 }
 
 /// The current generation, if there is one.
+///
+/// # Errors
+/// Fails if the file that names the generation is unreadable or has a newer format.
 pub fn current(file_system: &dyn FileSystem) -> Result<Option<Generation>, StoreError> {
     let bytes = files::read(file_system, POINTER).context("read the name of the current engine")?;
     let Some(bytes) = bytes else {
@@ -102,6 +105,9 @@ pub fn current(file_system: &dyn FileSystem) -> Result<Option<Generation>, Store
 
 /// The position of a generation's engine, and its size on disk in bytes. The engine must not be
 /// open.
+///
+/// # Errors
+/// Fails if the file system or the engine fails, or if the stored data is damaged.
 pub fn inspect(
     file_system: &Arc<dyn FileSystem>,
     generation: Generation,
@@ -147,6 +153,9 @@ pub(super) async fn open_or_begin(
 }
 
 /// A generation with an unused number, for a directory that has no current one.
+///
+/// # Errors
+/// Fails if the file system fails.
 pub fn fresh(file_system: &dyn FileSystem, kind: EngineKind) -> Result<Generation, StoreError> {
     let names = engine_files(file_system)?;
     let numbers = names.iter().filter_map(|name| {
@@ -158,6 +167,9 @@ pub fn fresh(file_system: &dyn FileSystem, kind: EngineKind) -> Result<Generatio
 }
 
 /// Makes a generation the current one. Its files must be durable.
+///
+/// # Errors
+/// Fails if the file system fails.
 pub async fn make_current(
     file_system: &Arc<dyn FileSystem>,
     generation: Generation,
@@ -177,6 +189,9 @@ pub async fn make_current(
 }
 
 /// The files and directories of all generations.
+///
+/// # Errors
+/// Fails if the file system fails.
 pub fn engine_files(file_system: &dyn FileSystem) -> Result<Vec<String>, StoreError> {
     let mut names = file_system.list("").context("list the data directory")?;
     names.retain(|name| name.starts_with(PREFIX));
@@ -184,6 +199,9 @@ pub fn engine_files(file_system: &dyn FileSystem) -> Result<Vec<String>, StoreEr
 }
 
 /// Removes the files of a generation, if there are any.
+///
+/// # Errors
+/// Fails if the file system fails.
 pub fn discard(
     file_system: &Arc<dyn FileSystem>,
     generation: Generation,
@@ -220,6 +238,9 @@ pub struct Migration {
 
 /// Changes the engine of a directory that no node uses. Returns `None` if there is no store. After
 /// a crash the directory has either the old engine or the new one, complete in both cases.
+///
+/// # Errors
+/// Fails if the file system or the engine fails, or if the stored data is damaged.
 pub async fn migrate(
     file_system: &Arc<dyn FileSystem>,
     kind: EngineKind,

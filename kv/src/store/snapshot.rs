@@ -43,6 +43,9 @@ pub struct Snapshot {
 
 /// The part of a snapshot for one message: up to `bytes_max` bytes of its file from `position` on.
 /// It is empty at the end of the file.
+///
+/// # Errors
+/// Fails if the file system fails.
 pub fn chunk(file: &dyn File, position: u64, bytes_max: usize) -> io::Result<Bytes> {
     let mut bytes = vec![0; bytes_max];
     let count = file.read_at(position, &mut bytes)?;
@@ -52,6 +55,9 @@ pub fn chunk(file: &dyn File, position: u64, bytes_max: usize) -> io::Result<Byt
 
 /// Writes the content of an engine to a file. The file is durable afterwards, but its name is not.
 /// No thread may write to the engine meanwhile.
+///
+/// # Errors
+/// Fails if the file system or the engine fails, or if the stored data is damaged.
 pub fn write(
     engine: &dyn Engine,
     file_system: &dyn FileSystem,
@@ -124,6 +130,9 @@ pub struct Reader {
 
 impl Reader {
     /// Opens a snapshot.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable, damaged, or not a snapshot.
     pub fn open(file: Arc<dyn File>, name: &str) -> Result<Self, StoreError> {
         let length = file.len().context("read a snapshot")?;
         let mut reader = Self {
@@ -152,6 +161,9 @@ impl Reader {
 
     /// The next pairs. After the last ones it verifies the checksum of the whole file, and returns
     /// `None`.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable, damaged, or not a snapshot.
     pub fn next_frame(&mut self) -> Result<Option<Vec<Change>>, StoreError> {
         let mut head = self.take(FRAME_HEAD_BYTES)?;
         let (length, crc) = (head.get_u32_le() as usize, head.get_u32_le());
@@ -202,6 +214,9 @@ impl Reader {
 
 /// Loads a snapshot into a new engine, which is not the current one yet. The engine is durable when
 /// the function returns.
+///
+/// # Errors
+/// Fails if the snapshot is damaged, or if the file system or the engine fails.
 pub fn load(
     file_system: &Arc<dyn FileSystem>,
     snapshot: &Snapshot,

@@ -36,6 +36,9 @@ impl View {
     /// The CRC-32 of all live keys, values and versions in the order of slots and keys. Stores with
     /// equal content have equal digests. Returns `None` if the engine's content has changed
     /// meanwhile.
+    ///
+    /// # Errors
+    /// Fails if the file system or the engine fails, or if the stored data is damaged.
     pub fn digest(&self) -> Result<Option<u32>, StoreError> {
         let mut hasher = crc32fast::Hasher::new();
         let is_complete = self.for_each_row(&mut |key, found| {

@@ -219,6 +219,9 @@ impl<'a> Record<'a> {
 
     /// Reads the record at the start of `bytes`, which begin at `position` of the file. Returns it
     /// with its size in bytes. Never panics, whatever the bytes are.
+    ///
+    /// # Errors
+    /// Returns the reason why the bytes are not a valid record.
     pub fn decode(position: u64, bytes: &'a [u8]) -> Result<(Self, usize), Refusal> {
         let taken = length_of(bytes)?;
         let behind_head = bytes.get(HEAD_BYTES..taken).ok_or(Refusal::Short)?;
@@ -280,6 +283,9 @@ pub(crate) fn decode_change(change: &[u8], rows: Bytes) -> Option<SlotEntry> {
 }
 
 /// Size in bytes of the record at the start of `bytes`, from its head alone.
+///
+/// # Errors
+/// Returns the reason why the bytes are not a valid record.
 pub fn length_of(bytes: &[u8]) -> Result<usize, Refusal> {
     if bytes.len() < HEAD_BYTES {
         return Err(Refusal::Short);

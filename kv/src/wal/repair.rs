@@ -15,6 +15,9 @@ use crate::fs::{Context as _, FileSystem};
 /// for repair: later entries and all promises are lost. Before that, it copies all files of the log
 /// into the directory `aside`. Returns the names of the copies. A crash before the restart leaves
 /// the log unchanged.
+///
+/// # Errors
+/// Fails if the file system fails.
 pub async fn start_over(
     file_system: &dyn FileSystem,
     names: &LogEpochs,

@@ -118,6 +118,7 @@ write quorum includes all replicas.")]
     },
     /// Choose whether idle nodes are assigned to shards automatically.
     SetPlacement {
+        /// Placement mode.
         mode: Mode,
         #[command(flatten)]
         options: Options,

@@ -93,7 +93,7 @@ impl Target {
         let first = *DEFAULT_PORTS.start();
         let port = DEFAULT_PORTS.into_iter().find(is_open).unwrap_or(first);
         if port != first {
-            eprintln!("note: 127.0.0.1:{first} is down; trying 127.0.0.1:{port}");
+            eprintln!("note: 127.0.0.1:{first} is down; asking 127.0.0.1:{port}");
         }
         vec![format!("127.0.0.1:{port}")]
     }

@@ -101,6 +101,7 @@ enum Command {
     },
     /// Wait until a node's session has expired.
     Expiry {
+        /// Node ID.
         #[arg(value_parser = node_id)]
         node: NodeId,
         /// ZooKeeper servers and the cluster's chroot.
