@@ -16,7 +16,7 @@ use std::process::ExitCode;
 mod crashes {
     mod disk;
     pub(crate) mod enumeration;
-    mod life;
+    mod incarnation;
 }
 
 use crashes::enumeration::{Bounds, enumerate};

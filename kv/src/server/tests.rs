@@ -219,14 +219,14 @@ async fn a_link_comes_back_when_its_peer_does() {
     let address = free_address();
     let transport = GrpcTransport::new(NodeId(1), 7);
     transport.set_addresses(&[(NodeId(2), address.clone())].into());
-    for life in 1..=2 {
+    for incarnation in 1..=2 {
         let (told, mut tells) = mpsc::unbounded_channel();
         let deliver = Arc::new(move |_, message| told.send(message).unwrap());
         let (asks, _asked) = mpsc::channel(1);
         let (_cluster, known) = watch::channel(ClusterMap::default());
         let handle = NodeHandle::new(NodeId(2), asks, known);
         let server = serve(&address, handle, deliver, false, &PlainServer).await.unwrap();
-        let body = Body::Commit { upto: Offset(life) };
+        let body = Body::Commit { upto: Offset(incarnation) };
         let epoch = Epoch(1);
         let message = PeerMessage::Protocol(Message { epoch, body });
         // Messages are dropped while the link is down, so the test repeats them, as the protocol

@@ -77,7 +77,7 @@ struct Limits {
 }
 
 /// Storage of a node in use, without the node.
-struct Life {
+struct Incarnation {
     recorder: Recorder,
     files: Arc<dyn FileSystem>,
     log: wal::Wal,
@@ -87,7 +87,7 @@ struct Life {
     limits: Vec<(usize, Limits)>,
 }
 
-impl Life {
+impl Incarnation {
     async fn begin(kind: EngineKind, left_out: Option<LeftOut>) -> Self {
         let recorder = Recorder::new(Disk::default(), left_out);
         let files: Arc<dyn FileSystem> = Arc::new(recorder.clone());
@@ -166,20 +166,20 @@ impl Life {
 }
 
 /// Workload that includes every kind of operation.
-async fn live(kind: EngineKind, left_out: Option<LeftOut>) -> Life {
-    let mut life = Life::begin(kind, left_out).await;
+async fn live(kind: EngineKind, left_out: Option<LeftOut>) -> Incarnation {
+    let mut incarnation = Incarnation::begin(kind, left_out).await;
     for round in 0..3 {
-        life.append(3 + round).await;
-        life.append(4).await;
-        life.checkpoint();
-        life.append(2).await;
-        life.trim().await;
+        incarnation.append(3 + round).await;
+        incarnation.append(4).await;
+        incarnation.checkpoint();
+        incarnation.append(2).await;
+        incarnation.trim().await;
     }
-    life.install(kind).await;
-    life.append(3).await;
-    life.checkpoint();
-    life.trim().await;
-    life
+    incarnation.install(kind).await;
+    incarnation.append(3).await;
+    incarnation.checkpoint();
+    incarnation.trim().await;
+    incarnation
 }
 
 /// Opens a directory as a node does, and replays the log. Returns the last offset.
@@ -217,8 +217,8 @@ async fn reopen(disk: Disk, kind: EngineKind) -> Result<u64, String> {
 /// the first failure.
 fn crash_everywhere(kind: EngineKind, left_out: Option<LeftOut>) -> Result<usize, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let life = runtime.block_on(live(kind, left_out));
-    let operations = life.recorder.operations();
+    let incarnation = runtime.block_on(live(kind, left_out));
+    let operations = incarnation.recorder.operations();
     let mut disk = Disk::default();
     let mut rng = StdRng::seed_from_u64(7);
     let mut crashes = 0;
@@ -226,9 +226,9 @@ fn crash_everywhere(kind: EngineKind, left_out: Option<LeftOut>) -> Result<usize
         if let Some(operation) = count.checked_sub(1).map(|index| &operations[index]) {
             disk.perform(operation);
         }
-        let holds = life.limits.iter().rev().find(|(from, _)| *from <= count);
+        let holds = incarnation.limits.iter().rev().find(|(from, _)| *from <= count);
         // The next request may take effect before it is recorded.
-        let next = life.limits.iter().find(|(from, _)| *from > count);
+        let next = incarnation.limits.iter().find(|(from, _)| *from > count);
         let (_, limits) = holds.unwrap();
         let asked = next.map_or(limits.asked, |(_, next)| next.asked);
         for selection in 0..SELECTIONS + 2 {

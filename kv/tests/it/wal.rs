@@ -245,10 +245,10 @@ async fn log_is_written_and_read_across_segments() {
     let dir = in_memory();
     let options = WalConfig { segment_bytes: 4096, preallocate_bytes: 8192 };
     let mut expected = Vec::new();
-    for life in 0..3 {
+    for incarnation in 0..3 {
         let (mut log, mut reports, recovered) = start_with(&dir, options).await;
         assert_eq!(recovered.cut, None);
-        assert_eq!(all(&log), expected, "life {life}");
+        assert_eq!(all(&log), expected, "incarnation {incarnation}");
         for _ in 0..40 {
             let next = log.end().offset.0 + 1;
             let new = vec![entry(1, next, 200), entry(1, next + 1, 200)];

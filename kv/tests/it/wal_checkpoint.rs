@@ -186,11 +186,11 @@ fn a_checkpoint_that_the_log_does_not_hold_restarts_it() {
         let (mut log, writer, _) = start(&dir, &LogEpochs::default()).unwrap();
         log.promise(Epoch(4));
         finish(log, writer);
-        for life in 0..2 {
+        for incarnation in 0..2 {
             let (log, _, recovered) = start(&dir, &checkpoint).unwrap();
             assert_eq!(recovered.promised, Epoch(4), "the promise stays");
             let expected = if is_held { names(1, 10) } else { checkpoint.clone() };
-            assert_eq!((&recovered.log, log.end()), (&expected, expected.end()), "{life}");
+            assert_eq!((&recovered.log, log.end()), (&expected, expected.end()), "{incarnation}");
             assert_eq!(recovered.first == Offset(1), is_held);
         }
         assert_eq!(files(&dir).len() == 1, !is_held);

@@ -9,7 +9,7 @@
 
 pub(crate) mod disk;
 mod enumeration;
-mod life;
+mod incarnation;
 
 use disk::LeftOut;
 use enumeration::{Bounds, enumerate};

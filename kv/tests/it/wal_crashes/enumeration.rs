@@ -18,7 +18,7 @@ use std::fmt;
 use kv::wal::WalError;
 
 use super::disk::{Disk, LeftOut, Operation};
-use super::life::{Found, Life, Limits, find, go_on};
+use super::incarnation::{Found, Incarnation, Limits, find, go_on};
 
 /// Bounds of the enumeration.
 #[derive(Clone, Copy, Debug)]
@@ -63,38 +63,38 @@ impl fmt::Display for Failure {
 }
 
 /// Appends, truncations, promises, files that fill up and are removed, and a restart.
-fn workload(left_out: Option<LeftOut>, round: usize) -> Life {
-    let mut life = Life::begin(Disk::default(), left_out);
+fn workload(left_out: Option<LeftOut>, round: usize) -> Incarnation {
+    let mut incarnation = Incarnation::begin(Disk::default(), left_out);
     let size = |bytes: usize| bytes + 37 * round % 500;
-    life.promise();
-    life.append(&[0, size(150)]);
-    life.settle();
-    life.append(&[size(300), 20, size(700)]);
-    life.settle();
-    life.truncate(2);
-    life.append(&[size(40)]);
-    life.promise();
-    life.append(&[0, size(400)]);
-    life.settle();
-    life.append(&[size(900)]);
-    life.settle();
-    life.trim();
-    life.append(&[size(60), 61]);
-    life.settle();
-    life.append(&[size(500), size(300)]);
-    life.settle();
-    life.append(&[size(1300)]);
-    life.settle();
-    life.trim();
-    life.settle();
-    life.append(&[10]);
-    life.restart();
-    life.append(&[0, size(200)]);
-    life.settle();
-    life.truncate(1);
-    life.append(&[size(100), 100]);
-    life.settle();
-    life
+    incarnation.promise();
+    incarnation.append(&[0, size(150)]);
+    incarnation.settle();
+    incarnation.append(&[size(300), 20, size(700)]);
+    incarnation.settle();
+    incarnation.truncate(2);
+    incarnation.append(&[size(40)]);
+    incarnation.promise();
+    incarnation.append(&[0, size(400)]);
+    incarnation.settle();
+    incarnation.append(&[size(900)]);
+    incarnation.settle();
+    incarnation.trim();
+    incarnation.append(&[size(60), 61]);
+    incarnation.settle();
+    incarnation.append(&[size(500), size(300)]);
+    incarnation.settle();
+    incarnation.append(&[size(1300)]);
+    incarnation.settle();
+    incarnation.trim();
+    incarnation.settle();
+    incarnation.append(&[10]);
+    incarnation.restart();
+    incarnation.append(&[0, size(200)]);
+    incarnation.settle();
+    incarnation.truncate(1);
+    incarnation.append(&[size(100), 100]);
+    incarnation.settle();
+    incarnation
 }
 
 struct Enumeration {
@@ -113,9 +113,9 @@ pub(crate) fn enumerate(bounds: Bounds, left_out: Option<LeftOut>) -> Result<Cou
     for round in 0..bounds.rounds {
         let mut enumeration =
             Enumeration { bounds, left_out, counts, seen: BTreeSet::new(), failure: None };
-        let life = workload(left_out, round);
-        enumeration.crash_everywhere(&life);
-        enumeration.damage_the_tail(life);
+        let incarnation = workload(left_out, round);
+        enumeration.crash_everywhere(&incarnation);
+        enumeration.damage_the_tail(incarnation);
         counts = enumeration.counts;
         if let Some(failure) = enumeration.failure {
             return Err(failure);
@@ -125,13 +125,13 @@ pub(crate) fn enumerate(bounds: Bounds, left_out: Option<LeftOut>) -> Result<Cou
 }
 
 impl Enumeration {
-    fn crash_everywhere(&mut self, life: &Life) {
-        let operations = life.recorder.operations();
+    fn crash_everywhere(&mut self, incarnation: &Incarnation) {
+        let operations = incarnation.recorder.operations();
         let mut disk = Disk::default();
         for done in 0..=operations.len() {
             let next = operations.get(done);
-            for (number, (from, limits)) in life.limits.iter().enumerate() {
-                let until = life.limits.get(number + 1).map_or(usize::MAX, |next| next.0);
+            for (number, (from, limits)) in incarnation.limits.iter().enumerate() {
+                let until = incarnation.limits.get(number + 1).map_or(usize::MAX, |next| next.0);
                 if (*from..=until).contains(&done) && self.failure.is_none() {
                     let after = || format!("{done} operations, before {next:?}");
                     self.crash(&disk, next, number, limits, &after);
@@ -240,12 +240,12 @@ impl Enumeration {
     }
 
     /// Flips a bit in the last entry after its sync, and tries the recovery and all of its crashes.
-    fn damage_the_tail(&mut self, life: Life) {
-        let number = life.limits.len();
-        let whole = life.recorder.disk();
+    fn damage_the_tail(&mut self, incarnation: Incarnation) {
+        let number = incarnation.limits.len();
+        let whole = incarnation.recorder.disk();
         // State when the last batch was requested. That batch has two entries, of which the second
         // is damaged.
-        let limits = &life.limits[number - 2].1;
+        let limits = &incarnation.limits[number - 2].1;
         let limits = limits.clone().suspect_before_last();
         let name = whole.last_name("wal/");
         let content = whole.content(&name).unwrap_or_default();

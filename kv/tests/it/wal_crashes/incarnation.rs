@@ -39,7 +39,7 @@ pub(crate) struct Limits {
 }
 
 /// Log in use.
-pub(crate) struct Life {
+pub(crate) struct Incarnation {
     pub(crate) recorder: Recorder,
     log: Wal,
     writer: Pin<Box<dyn Future<Output = ()>>>,
@@ -53,14 +53,14 @@ pub(crate) struct Life {
     pub(crate) limits: Vec<(usize, Limits)>,
 }
 
-impl Life {
+impl Incarnation {
     pub(crate) fn begin(disk: Disk, left_out: Option<LeftOut>) -> Self {
         let recorder = Recorder::new(disk, left_out);
         let dir: Arc<dyn FileSystem> = Arc::new(recorder.clone());
         let (log, writer, recovered) =
             block_on(open(&dir, OPTIONS, &LogEpochs::default())).expect("a new log opens");
         let (sender, reports) = mpsc::unbounded_channel();
-        let mut life = Self {
+        let mut incarnation = Self {
             recorder,
             log,
             writer: Box::pin(writer.run(sender)),
@@ -73,10 +73,10 @@ impl Life {
             limits: Vec::new(),
         };
         assert_eq!(recovered.first, Offset(1));
-        life.note();
+        incarnation.note();
         // Until the log has been created, a crash leaves an empty one.
-        life.limits[0].0 = 0;
-        life
+        incarnation.limits[0].0 = 0;
+        incarnation
     }
 
     /// Records the limits that apply from now on.
