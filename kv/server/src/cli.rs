@@ -61,8 +61,8 @@ pub(crate) struct Arguments {
     command: Command,
 }
 
-/// On machines with up to this many cores, a node defaults to one thread, because passing requests
-/// between threads costs more than it gains.
+/// A node uses one thread on a machine with up to this many cores. Threads that pass each request
+/// to one another cost more than they gain there.
 const ONE_THREAD_CORES: usize = 4;
 
 impl Arguments {
