@@ -2,7 +2,7 @@
 //! as before.
 
 use crate::harness::network::Link;
-use crate::harness::script::{cluster, n};
+use crate::harness::story::{cluster, n};
 use kv_core::SessionId;
 
 #[test]

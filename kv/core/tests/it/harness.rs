@@ -9,8 +9,8 @@
 pub(crate) mod ledger;
 pub(crate) mod network;
 pub(crate) mod node;
-pub(crate) mod script;
 pub(crate) mod service;
+pub(crate) mod story;
 pub(crate) mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -388,7 +388,7 @@ impl Cluster {
                 self.answered(id, request, Answer::Reply(outcome));
             }
             Effect::SetTimer(timer) => {
-                let due = self.round + script::delay(id, timer);
+                let due = self.round + story::delay(id, timer);
                 self.node(id).timers.insert(timer, due);
             }
             Effect::CancelTimer(timer) => {

@@ -18,7 +18,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::harness::network::Link;
-use crate::harness::{Cluster, script, words};
+use crate::harness::{Cluster, story, words};
 use kv_core::{NodeId, Timer};
 
 fn node(word: &str) -> NodeId {
@@ -82,7 +82,7 @@ fn rewrite(transcript: &str) -> String {
         let words: Vec<_> = step.split(' ').collect();
         if let ["cluster", voter_count, write_quorum] = *words {
             let (voter_count, write_quorum) = (voter_count.parse(), write_quorum.parse());
-            cluster = Some(script::cluster(voter_count.unwrap(), write_quorum.unwrap()));
+            cluster = Some(story::cluster(voter_count.unwrap(), write_quorum.unwrap()));
             continue;
         }
         let cluster = cluster.as_mut().expect("the first step is `cluster`");

@@ -4,7 +4,7 @@ use kv_core::{Body, Epoch, Event, Offset};
 
 use crate::harness::Cluster;
 use crate::harness::network::Link;
-use crate::harness::script::{cluster, entry, message, n, prepare, version};
+use crate::harness::story::{cluster, entry, message, n, prepare, version};
 
 /// The disk of a node loses its promises and all but the first `kept` entries. The node starts
 /// again under a new session.

@@ -5,7 +5,7 @@ use kv_core::{Body, Event, Input, Offset, Outcome, Refusal, RequestId, Timer, Ve
 
 use crate::harness::Cluster;
 use crate::harness::network::{Flight, Link};
-use crate::harness::script::{cluster, message, n, prepare, version};
+use crate::harness::story::{cluster, message, n, prepare, version};
 
 /// A write that n1 has just committed. The other members do not know that yet.
 fn committed_write(cluster: &mut Cluster) -> RequestId {
@@ -107,7 +107,7 @@ fn r7_a_commit_that_overtakes_its_prepare_is_remembered() {
 #[test]
 fn r7_what_an_older_epoch_verified_is_not_committed_by_a_commit_of_this_one() {
     let mut cluster = cluster(3, 2);
-    let other = crate::harness::script::entry(1, 2, "2");
+    let other = crate::harness::story::entry(1, 2, "2");
     cluster.inject(n(1), n(3), prepare(1, version(1, 1), vec![other], 1));
     cluster.sync(n(3), 1);
     cluster.inject(n(2), n(3), prepare(2, version(1, 1), Vec::new(), 1));

@@ -5,8 +5,8 @@ use kv_core::{Body, Epoch, Fencing, Input, NodeId, Offset, Outcome, Refusal, Set
 
 use crate::harness::Cluster;
 use crate::harness::network::Link;
-use crate::harness::script::{cluster, cluster_of, message, n, version};
 use crate::harness::service::{Delivery, ServiceCall};
+use crate::harness::story::{cluster, cluster_of, message, n, version};
 
 fn recorded_writer(cluster: &Cluster) -> Option<NodeId> {
     cluster.service.record.writer.map(|writer| writer.node)

@@ -3,7 +3,7 @@
 use kv_core::{Fencing, Input, Level, Outcome, Refusal};
 
 use crate::harness::network::Link;
-use crate::harness::script::{cluster, cluster_of, n};
+use crate::harness::story::{cluster, cluster_of, n};
 
 #[test]
 fn a_writer_that_is_asked_to_go_acknowledges_what_it_has_begun_and_refuses_what_comes_later() {

@@ -4,8 +4,8 @@
 use kv_core::{Input, Level, NodeId, Outcome, Refusal, Timer};
 
 use crate::harness::network::Link;
-use crate::harness::script::{cluster, n};
 use crate::harness::service::{Delivery, ServiceCall};
+use crate::harness::story::{cluster, n};
 
 #[test]
 fn a_member_whose_session_is_over_is_not_elected_again_and_again() {

@@ -3,7 +3,7 @@
 use kv_core::{Body, Epoch, Event, Fencing, Offset, Timer, Version, follows};
 
 use crate::harness::network::Link;
-use crate::harness::script::{cluster, cluster_of, entry, message, n, prepare, version};
+use crate::harness::story::{cluster, cluster_of, entry, message, n, prepare, version};
 
 #[test]
 fn r1_a_writer_uses_an_offset_once_in_an_epoch_even_across_a_rollback() {

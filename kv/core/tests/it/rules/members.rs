@@ -6,8 +6,8 @@ use kv_core::{Epoch, Level, NodeId, Timer};
 
 use crate::harness::Cluster;
 use crate::harness::network::Link;
-use crate::harness::script::{cluster, n};
 use crate::harness::service::Delivery;
+use crate::harness::story::{cluster, n};
 
 fn nodes(numbers: &[u64]) -> BTreeSet<NodeId> {
     numbers.iter().copied().map(NodeId).collect()

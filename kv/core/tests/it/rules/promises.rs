@@ -4,8 +4,8 @@
 use kv_core::{Body, Epoch, Event, Fencing, Offset, Timer};
 
 use crate::harness::network::Link;
-use crate::harness::script::{cluster, cluster_of, entry, message, n, prepare, version};
 use crate::harness::service::ServiceCall;
+use crate::harness::story::{cluster, cluster_of, entry, message, n, prepare, version};
 
 #[test]
 fn r2_an_answer_of_an_older_epoch_does_not_count() {

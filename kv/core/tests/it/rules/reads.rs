@@ -4,7 +4,7 @@ use kv_core::{Body, Epoch, Input, Level, Outcome, Refusal, Timer};
 
 use crate::harness::Cluster;
 use crate::harness::network::Link;
-use crate::harness::script::{cluster, message, n, version};
+use crate::harness::story::{cluster, message, n, version};
 
 #[test]
 fn r16_a_lease_read_is_served_at_once_while_the_lease_holds() {
@@ -33,7 +33,7 @@ fn r16_the_lease_goes_with_the_session_under_which_the_writer_was_published() {
     cluster.input(n(1), Input::Lease(true));
     cluster.input(n(1), Input::Session(None));
     assert_lease_is_gone(cluster);
-    let mut cluster = crate::harness::script::cluster(1, 1);
+    let mut cluster = crate::harness::story::cluster(1, 1);
     cluster.input(n(1), Input::Session(None));
     cluster.input(n(1), Input::Lease(true)); // A reply to a ping of the old session.
     assert_lease_is_gone(cluster);

@@ -4,8 +4,8 @@ use kv_core::{Epoch, Event, Offset, Outcome, Refusal, Timer};
 
 use crate::harness::Cluster;
 use crate::harness::network::Link;
-use crate::harness::script::{cluster, n, version};
 use crate::harness::service::Delivery;
+use crate::harness::story::{cluster, n, version};
 
 /// n1 could not send a write to any follower, and the rollback timer has fired.
 fn rolling_back() -> (Cluster, kv_core::RequestId) {
@@ -124,7 +124,7 @@ fn r10_promises_of_q_voters_are_not_enough() {
     for (from, number) in [(n(2), 2), (n(3), 3)] {
         let (upto, committed) = (Offset(1), Offset(1));
         let prepared = kv_core::Body::Prepared { upto, committed };
-        cluster.inject(from, n(1), crate::harness::script::message(2, prepared));
+        cluster.inject(from, n(1), crate::harness::story::message(2, prepared));
         assert_eq!(cluster.reply(request), None, "n{number} has promised, and not the start");
     }
 }

@@ -11,7 +11,7 @@ use kv_core::{
 };
 
 use crate::harness::Cluster;
-use crate::harness::script::{cluster, n, prepare, version};
+use crate::harness::story::{cluster, n, prepare, version};
 
 const M: MigrationId = MigrationId(1);
 /// The shard of the harness.
