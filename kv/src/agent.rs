@@ -127,7 +127,7 @@ pub enum AgentState {
     NoDir,
     /// The data on the disk was abandoned. The next start moves it aside.
     Abandoned,
-    /// The node contradicts its cluster.
+    /// The node's config or stored records conflict with the cluster.
     Mismatch(Mismatch),
     /// The service refuses the node, or holds data that the agent cannot read.
     Refused(CoordinationError),
@@ -214,7 +214,7 @@ impl AgentHandle {
         self.joined.clone()
     }
 
-    /// Returns the access of operators, which uses the agent's session.
+    /// Returns a handle for operator commands, which uses the agent's session.
     #[must_use]
     pub fn commands(&self) -> Commands {
         self.commands.clone()
@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_touch_proves_the_one_before_even_on_a_slow_clock() {
+    fn each_lease_write_proves_the_previous_one_on_a_slow_clock() {
         let timeout = Duration::from_secs(4);
         let pause = timeout * TOUCH_AFTER_PERCENT / 100;
         assert!(lease_renewal_interval(timeout, 10_000) < pause * 990_000 / 1_000_000);

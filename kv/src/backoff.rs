@@ -1,7 +1,8 @@
-//! Waits between retries. They grow, and are jittered so that clients do not retry in step.
+//! Exponential backoff with jitter, so that clients do not retry in lockstep.
 //!
-//! Half of each wait is fixed and half is random ("equal jitter"). The caller passes the random
-//! generator, so a simulated run waits the same on each replay.
+//! Half of each delay is fixed and half is random: "equal jitter" in Brooker, "Exponential Backoff
+//! And Jitter", AWS Architecture Blog, 2015. The caller passes the random generator, so simulated
+//! runs are deterministic.
 
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_grow_to_the_bound_and_start_over() {
+    fn backoff_grows_to_its_maximum_and_resets() {
         let ms = Duration::from_millis;
         let mut backoff = Backoff::new(ms(20), ms(100));
         let mut rng = StdRng::seed_from_u64(1);
@@ -55,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_waits_the_same() {
+    fn same_seed_gives_the_same_delays() {
         let draw = |seed| {
             let mut rng = StdRng::seed_from_u64(seed);
             let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(9));

@@ -23,8 +23,9 @@ const FORMAT_WITHOUT_DISK_ID: u32 = 1;
 const IDENTITY: &str = "identity";
 const UNFINISHED: &str = "identity.new";
 /// Text of the README beside data that was moved aside.
-const ABANDONED_NOTE: &str = "An operator accepted a loss of data without this copy, so the shard went on without it.\n\
-    The node has copied the present data from the other members. Delete this directory when it is no longer needed.\n";
+const ABANDONED_NOTE: &str = "An operator accepted the loss of this data, and the shard continued without it.\nThe node \
+     has copied the current data from the other members. Delete this directory when it is no \
+     longer needed.\n";
 const SESSION: &str = "session";
 /// Sessions under which the node may be registered, one in each line. It is also the temporary file
 /// of [`remember_session`], which removes them that way.
@@ -62,8 +63,8 @@ pub enum DataDirError {
     NoIdentity { dir: String, file: String },
     /// No node has used the directory.
     #[error(
-        "{dir} is no data directory of a node: it has no file `{IDENTITY}`; check the path, or name the node of an empty directory \
-         with --node-id"
+        "{dir} is not a data directory: it has no file `{IDENTITY}`; check the path, or pass \
+         --node-id for an empty directory"
     )]
     NoNode { dir: String },
     #[error("cannot use the data directory: {0}")]
@@ -126,8 +127,8 @@ struct Format {
 /// Locks a data directory for a node. An empty directory gets the node's identity.
 ///
 /// # Errors
-/// If the directory cannot be used. The message is one line with the reason and what to do. The
-/// directory is unchanged.
+/// Returns a [`DataDirError`] if the directory is locked, belongs to another node or is unreadable.
+/// The directory is left unchanged.
 pub async fn lock_dir(file_system: &dyn FileSystem, node: NodeId) -> Result<DirLock, DataDirError> {
     let dir = || file_system.describe();
     let lock = file_system.lock().map_err(|error| match error.kind() {
@@ -156,7 +157,7 @@ pub async fn lock_dir(file_system: &dyn FileSystem, node: NodeId) -> Result<DirL
         }
     }
     if file_system.make_private()? {
-        tracing::warn!(dir = dir(), "other users had access to the data; removed it");
+        tracing::warn!(dir = dir(), "made the data private to its owner; other users had access");
     }
     // The name may come from a process that was killed before it synced the names.
     file_system.sync_names().await?;
@@ -165,6 +166,9 @@ pub async fn lock_dir(file_system: &dyn FileSystem, node: NodeId) -> Result<DirL
 
 /// Locks a data directory for work on it while its node is down. Returns the node that it belongs
 /// to.
+///
+/// # Errors
+/// Fails if the directory is locked, or has no readable identity.
 pub async fn claim_as_owner(
     file_system: &dyn FileSystem,
 ) -> Result<(DirLock, NodeId), DataDirError> {
@@ -175,6 +179,9 @@ pub async fn claim_as_owner(
 }
 
 /// Returns the cluster of a locked directory. A directory without a cluster durably joins this one.
+///
+/// # Errors
+/// Fails if the identity file cannot be read or written.
 pub async fn join(file_system: &dyn FileSystem, cluster: u64) -> Result<u64, DataDirError> {
     let changed = change_identity(file_system, |identity| {
         identity.cluster.get_or_insert(cluster);
@@ -183,11 +190,17 @@ pub async fn join(file_system: &dyn FileSystem, cluster: u64) -> Result<u64, Dat
 }
 
 /// Returns the cluster that a directory belongs to, if its node has joined one.
+///
+/// # Errors
+/// Fails if the identity file cannot be read.
 pub fn cluster(file_system: &dyn FileSystem) -> Result<Option<u64>, DataDirError> {
     Ok(read_identity(file_system)?.and_then(|identity| identity.cluster))
 }
 
 /// Returns the disk identity of a locked directory. A disk without an id durably gets `fresh`.
+///
+/// # Errors
+/// Fails if the identity file cannot be read or written.
 pub async fn disk(file_system: &dyn FileSystem, fresh: u64) -> Result<DiskIdentity, DataDirError> {
     let changed = change_identity(file_system, |identity| {
         identity.disk.get_or_insert(fresh);
@@ -201,6 +214,9 @@ pub async fn disk(file_system: &dyn FileSystem, fresh: u64) -> Result<DiskIdenti
 }
 
 /// Durably gives a disk the id `fresh`, so that no copy of its directory has the same id.
+///
+/// # Errors
+/// Fails if the identity file cannot be read or written.
 pub async fn renew_disk(
     file_system: &dyn FileSystem,
     fresh: u64,
@@ -211,6 +227,9 @@ pub async fn renew_disk(
 
 /// Records that the disk is registered, and the number of data losses that had been accepted by
 /// then.
+///
+/// # Errors
+/// Fails if the identity file cannot be read or written.
 pub async fn registered(file_system: &dyn FileSystem, losses: u64) -> Result<(), DataDirError> {
     let changed = change_identity(file_system, |identity| {
         (identity.format, identity.losses) = (FORMAT, losses);
@@ -220,6 +239,9 @@ pub async fn registered(file_system: &dyn FileSystem, losses: u64) -> Result<(),
 
 /// Abandons the data of a directory: the next start moves it aside, and the node begins without
 /// data.
+///
+/// # Errors
+/// Fails if the identity file cannot be read or written.
 pub async fn abandon(file_system: &dyn FileSystem, losses: u64) -> Result<(), DataDirError> {
     let changed = change_identity(file_system, |identity| {
         identity.abandoned_by = Some(losses);
@@ -280,6 +302,9 @@ async fn move_aside(
 
 /// Stores a session before the node registers under it, since the process may be killed right
 /// afterwards. This needs no sync: after a reboot, no stored session counts.
+///
+/// # Errors
+/// Fails if the file system fails.
 pub fn add_session(file_system: &dyn FileSystem, session: SessionId) -> io::Result<()> {
     let is_new = !earlier_sessions(file_system).contains(&session);
     let Some(instance) = file_system.instance().filter(|_| is_new) else {
@@ -292,6 +317,9 @@ pub fn add_session(file_system: &dyn FileSystem, session: SessionId) -> io::Resu
 }
 
 /// Stores the session under which the node is registered, in place of all others.
+///
+/// # Errors
+/// Fails if the file system fails.
 pub async fn remember_session(file_system: &dyn FileSystem, session: SessionId) -> io::Result<()> {
     let Some(instance) = file_system.instance() else {
         return Ok(());

@@ -179,6 +179,9 @@ pub fn files(kind: EngineKind, name: &str) -> [String; 2] {
 
 /// Removes the files of an engine durably, even if this build lacks that engine. The engine must
 /// not be open.
+///
+/// # Errors
+/// Fails if the file system fails.
 pub fn remove(
     kind: EngineKind,
     file_system: &dyn FileSystem,
@@ -195,6 +198,9 @@ pub fn remove(
 }
 
 /// Whether there is an engine with this name. [`open`] would create a missing one.
+///
+/// # Errors
+/// Fails if the file system fails.
 pub fn is_there(
     kind: EngineKind,
     file_system: &dyn FileSystem,
@@ -227,7 +233,7 @@ fn real_dir(
         dir => dir.context("create the engine's directory")?,
     };
     let synced = file_system.sync_names_now();
-    synced.context("sync the name of the engine's directory")?;
+    synced.context("sync the parent of the engine's directory")?;
     Ok(dir)
 }
 
@@ -320,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn engines_have_the_names_that_they_are_written_with() {
+    fn engine_names_round_trip() {
         for kind in EngineKind::ALL {
             assert_eq!(kind.name().parse(), Ok(kind));
         }

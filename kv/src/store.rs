@@ -93,11 +93,10 @@ pub struct StoreConfig {
     pub checkpoint_bytes: u64,
     /// Maximum number of tombstones. The oldest is removed first. Default: 65,536.
     pub tombstones_max: u64,
-    /// Disk space in bytes that writes of clients leave free. Deletes and restarts need some.
-    /// Default: 64 MiB.
+    /// Free disk space in bytes reserved for deletes and restarts. Default: 64 MiB.
     pub reserve_bytes: u64,
-    /// Size in bytes of the messages in which other nodes get entries, a snapshot, or the data of
-    /// slots. No row or entry is divided. Default: 256 KiB.
+    /// Target size in bytes of the messages that carry entries, snapshots or slot data to other
+    /// nodes. Rows and entries are never split. Default: 256 KiB.
     pub part_bytes: usize,
     pub engine: engine::EngineConfig,
 }
@@ -148,6 +147,10 @@ pub struct Store {
 impl Store {
     /// Opens the store of a data directory, or creates one. Without `is_kept` it starts empty and
     /// takes no checkpoints.
+    ///
+    /// # Errors
+    /// Fails if the directory holds another kind of engine, its files are missing or damaged, or
+    /// the file system fails.
     pub async fn open(
         file_system: &Arc<dyn FileSystem>,
         kind: EngineKind,
@@ -173,6 +176,9 @@ impl Store {
     }
 
     /// The state of a key; `None` if the store has neither a value nor a tombstone.
+    ///
+    /// # Errors
+    /// Fails if the engine fails or the row is malformed.
     pub fn get(&self, key: &[u8]) -> Result<Option<StoredValue>, StoreError> {
         self.refuse_if_poisoned()?;
         let row = rows::row_key(key);
@@ -193,7 +199,7 @@ impl Store {
     /// Applies a batch completely, or not at all.
     ///
     /// # Errors
-    /// If it does not follow the last applied entry. The store is poisoned then.
+    /// Fails if the batch does not follow the last applied entry, and poisons the store.
     pub fn apply(&mut self, batch: &Batch) -> Result<(), StoreError> {
         self.refuse_if_poisoned()?;
         let mut last = self.applied.version.offset;
@@ -376,6 +382,9 @@ impl Store {
     }
 
     /// A view of the current content, for another thread.
+    ///
+    /// # Errors
+    /// Fails if the store is poisoned.
     pub fn view(&self) -> Result<View, StoreError> {
         self.refuse_if_poisoned()?;
         Ok(View {

@@ -1,11 +1,11 @@
 //! Backups of a running cluster, and restores into a new one.
 //!
-//! Both are clients. A backup is a scan with values (R38): each key has its state of some moment
-//! during the backup. A restore writes keys, so the shards and engines of the two clusters do not
-//! matter. `files.rs` has the format.
+//! Both run as clients. A backup is a scan with values (R38), so it contains each key as it was at
+//! some moment during the backup. A restore writes keys, so the two clusters may have different
+//! shards and engines. `files.rs` describes the format.
 //!
-//! A restore keeps no state of its own. It accepts a cluster whose keys are all in the backup, with
-//! the same values, and it never replaces another value. So it can be repeated at any time.
+//! A restore is stateless and idempotent. It accepts a cluster whose keys are all in the backup
+//! with the same values, and never overwrites a different value.
 
 mod files;
 
@@ -36,10 +36,10 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The directory of a new backup has other files.
-    #[error("{} is not an empty directory; name a new directory for the backup", .0.display())]
+    #[error("{} is not an empty directory; choose a new directory for the backup", .0.display())]
     NotEmpty(PathBuf),
     /// A file cannot be written. What was written is removed.
-    #[error("cannot write {}: {why}; no backup was made; free some space, or name another directory", path.display())]
+    #[error("cannot write {}: {why}; no backup was made; free some space, or choose another directory", path.display())]
     Unwritable {
         /// The file or directory.
         path: PathBuf,
@@ -55,7 +55,8 @@ pub enum BackupError {
         why: std::io::Error,
     },
     /// The directory has no manifest.
-    #[error("{} is no complete backup: it has no manifest.json, which is written last; use another backup", .0.display())]
+    #[error("{} is not a complete backup: it has no manifest.json, which is written last; use another \
+         backup", .0.display())]
     Incomplete(PathBuf),
     /// A file does not have the content that was written.
     #[error("{} is damaged: {what}; use another copy of the backup", path.display())]
@@ -66,17 +67,18 @@ pub enum BackupError {
         what: String,
     },
     /// The cluster has other data, and nothing was written.
-    #[error("the cluster has other data than the backup, such as the key `{}`; nothing was written; restore into a new cluster", .0.escape_ascii())]
+    #[error("the cluster contains data that differs from the backup, such as the key `{}`; nothing \
+         was written; restore into a new cluster", .0.escape_ascii())]
     OtherData(Bytes),
     /// Another client has written during the restore.
     #[error("another client has changed the key `{}` during the restore; stop it, and restore into a new cluster", .0.escape_ascii())]
     Changed(Bytes),
     /// The cluster has not served a request in time.
-    #[error("{0}; run the command again when the cluster serves (`kv info`)")]
+    #[error("{0}; run the command again when the cluster is available (see `kv info`)")]
     Cluster(String),
 }
 
-/// Progress of a step: its name, and the part that is done, from 0 to 1.
+/// Progress callback: receives the name of the step and the completed fraction, from 0 to 1.
 pub type Progress<'a> = &'a (dyn Fn(&'static str, f64) + Sync);
 
 /// Whether a request that has failed like this may succeed later.
@@ -90,15 +92,15 @@ fn is_transient(error: &ClientError) -> bool {
     )
 }
 
-/// Reads a page, and moves the scan's cursor past it. Repeats the request for up to `patience`, so
-/// that a scan outlasts a failover.
+/// Reads a page and advances the scan's cursor. Retries for up to `retry_for`, so that a scan
+/// survives a failover.
 ///
 /// # Errors
 /// The last error of the client.
 pub async fn next_page(
     client: &mut Client,
     scan: &mut Scan,
-    patience: Duration,
+    retry_for: Duration,
 ) -> Result<Page, ClientError> {
     let began = Instant::now();
     loop {
@@ -107,7 +109,7 @@ pub async fn next_page(
                 scan.cursor.clone_from(&page.cursor);
                 return Ok(page);
             }
-            Err(error) if is_transient(&error) && began.elapsed() < patience => {
+            Err(error) if is_transient(&error) && began.elapsed() < retry_for => {
                 tokio::time::sleep(RETRY_AFTER).await;
             }
             Err(error) => return Err(error),
@@ -118,14 +120,14 @@ pub async fn next_page(
 /// Passes all keys and values of a cluster to `take`, in order.
 async fn read_all(
     client: &mut Client,
-    patience: Duration,
+    retry_for: Duration,
     progress: impl Fn(f64),
     mut take: impl FnMut(Vec<(Bytes, Bytes)>) -> Result<(), BackupError>,
 ) -> Result<(), BackupError> {
     // A confirmation for each page costs little, and the result does not depend on clocks.
     let mut scan = Scan { values: true, limit: LIMIT_MAX, level: Level::Quorum, ..Scan::default() };
     loop {
-        let page = next_page(client, &mut scan, patience).await;
+        let page = next_page(client, &mut scan, retry_for).await;
         let page = page.map_err(|error| BackupError::Cluster(error.to_string()))?;
         take(page.rows.into_iter().map(|it| (it.key, it.value.unwrap_or_default())).collect())?;
         if scan.cursor.is_none() {
@@ -140,19 +142,19 @@ fn share(slot: Slot) -> f64 {
     f64::from(slot.number()) / f64::from(SLOT_COUNT)
 }
 
-/// Copies a cluster into a new or empty directory. A request is repeated for up to `patience`. If
-/// this fails or is dropped, its files are removed.
+/// Backs up a cluster into a new or empty directory, retrying each request for up to `retry_for`.
+/// If the future fails or is dropped, its files are removed.
 ///
 /// # Errors
 /// If the directory has other files or cannot be written, or the cluster does not serve.
 pub async fn create(
     client: &mut Client,
     dir: &Path,
-    patience: Duration,
+    retry_for: Duration,
     progress: Progress<'_>,
 ) -> Result<Manifest, BackupError> {
     let mut writer = Writer::create(dir)?;
-    read_all(client, patience, |done| progress("copying", done), |rows| writer.add(&rows)).await?;
+    read_all(client, retry_for, |done| progress("copying", done), |rows| writer.add(&rows)).await?;
     writer.finish()
 }
 
@@ -168,8 +170,8 @@ pub fn verify(dir: &Path, progress: Progress<'_>) -> Result<Manifest, BackupErro
     Ok(reader.manifest)
 }
 
-/// Fills a cluster from a backup, and compares the two afterwards. Every key gets a new version. A
-/// request is repeated for up to `patience`.
+/// Restores a backup into a cluster and then compares the two, retrying each request for up to
+/// `retry_for`. Every key gets a new version.
 ///
 /// # Errors
 /// Before any write, if the backup is not intact or the cluster has other data. Later, if the
@@ -177,11 +179,11 @@ pub fn verify(dir: &Path, progress: Progress<'_>) -> Result<Manifest, BackupErro
 pub async fn restore(
     client: &mut Client,
     dir: &Path,
-    patience: Duration,
+    retry_for: Duration,
     progress: Progress<'_>,
 ) -> Result<Manifest, BackupError> {
     let manifest = verify(dir, progress)?;
-    let before = compare(client, dir, patience, |done| progress("checking the cluster", done));
+    let before = compare(client, dir, retry_for, |done| progress("checking the cluster", done));
     if let Some(key) = before.await?.other {
         return Err(BackupError::OtherData(key));
     }
@@ -191,12 +193,12 @@ pub async fn restore(
         while let Some((key, value)) = next()? {
             let _in_flight = bytes.acquire_many(value.len() as u32).await;
             progress("writing", share(slot_of(&key)));
-            put(&mut session, key, value, patience).await?;
+            put(&mut session, key, value, retry_for).await?;
         }
         Ok::<_, BackupError>(())
     };
     try_join_all((0..WRITES_MAX).map(|seed| write(client.new_session(seed)))).await?;
-    let after = compare(client, dir, patience, |done| progress("comparing", done)).await?;
+    let after = compare(client, dir, retry_for, |done| progress("comparing", done)).await?;
     after.other.or(after.missing).map_or(Ok(manifest), |key| Err(BackupError::Changed(key)))
 }
 
@@ -205,7 +207,7 @@ async fn put(
     client: &mut Client,
     key: Bytes,
     value: Bytes,
-    patience: Duration,
+    retry_for: Duration,
 ) -> Result<(), BackupError> {
     let (began, mut condition) = (Instant::now(), Condition::Absent);
     loop {
@@ -223,7 +225,7 @@ async fn put(
             // With its condition, the write does no harm if it happens twice.
             Outcome::Info(reason) => reason.to_string(),
         };
-        if began.elapsed() >= patience {
+        if began.elapsed() >= retry_for {
             return Err(BackupError::Cluster(why));
         }
         tokio::time::sleep(RETRY_AFTER).await;
@@ -242,7 +244,7 @@ struct Difference {
 async fn compare(
     client: &mut Client,
     dir: &Path,
-    patience: Duration,
+    retry_for: Duration,
     progress: impl Fn(f64),
 ) -> Result<Difference, BackupError> {
     let (mut saved, mut missing) = (Reader::open(dir)?.peekable(), None);
@@ -257,7 +259,7 @@ async fn compare(
         }
         Ok(())
     };
-    match read_all(client, patience, progress, take).await {
+    match read_all(client, retry_for, progress, take).await {
         Err(BackupError::OtherData(key)) => Ok(Difference { other: Some(key), missing }),
         Err(error) => Err(error),
         Ok(()) => {

@@ -83,6 +83,9 @@ impl Embedded {
     }
 
     /// Opens a service that keeps its persistent znodes in a data directory.
+    ///
+    /// # Errors
+    /// Returns an [`OpenError`] if the file of the znodes is unreadable or damaged.
     pub fn open(session_timeout: Duration, store: Arc<dyn FileSystem>) -> Result<Self, OpenError> {
         let dir = || store.describe();
         let bytes = files::read(store.as_ref(), FILE);
@@ -192,7 +195,7 @@ impl Session for EmbeddedSession {
             changes.borrow_and_update();
             let next_deadline = {
                 let mut state = self.shared.settled().await;
-                if !state.tree.lives(self.id) {
+                if !state.tree.is_alive(self.id) {
                     return SessionEvent::Expired;
                 }
                 if let Some((number, path)) = state.tree.events(self.id).into_iter().next() {

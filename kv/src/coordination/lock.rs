@@ -26,7 +26,8 @@ pub enum LockPosition {
 /// a watch on the child before it.
 ///
 /// # Errors
-/// Those of the session. After `Unknown` it may be in the queue; the next call finds out.
+/// Returns any error of the session. After `Unknown`, the session may be in the queue; the next
+/// call finds out.
 pub async fn acquire(session: &dyn Session, lock: &str) -> Result<LockPosition, CoordinationError> {
     loop {
         match look(session, lock).await? {
@@ -44,6 +45,9 @@ pub async fn acquire(session: &dyn Session, lock: &str) -> Result<LockPosition, 
 
 /// Releases the lock of a session, or leaves its queue. Another session may do this after the
 /// owner's process has ended. The caller must retry after an error.
+///
+/// # Errors
+/// Returns any error of the session.
 pub async fn release(
     session: &dyn Session,
     lock: &str,
@@ -63,6 +67,9 @@ pub async fn release(
 }
 
 /// The session that holds the lock, if there is one. Sets a watch on the queue.
+///
+/// # Errors
+/// Returns any error of the session.
 pub async fn holder(
     session: &dyn Session,
     lock: &str,

@@ -14,6 +14,11 @@
 //!
 //! The lease has a znode of its own because every node watches `nodes/<id>`: a write there would
 //! notify the whole cluster.
+//!
+//! # Errors
+//!
+//! The functions that take a session return any of its errors, and `Unreadable` if a znode is not
+//! in the format of this version.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -370,8 +375,8 @@ pub async fn is_outdated(session: &dyn Session) -> Result<bool, CoordinationErro
     Ok(session.read(OUTDATED).await?.is_some())
 }
 
-/// R34: tells the nodes that never saw newer records that these went back in time. Only a restore
-/// removes the mark.
+/// R34: marks the records as outdated, which also informs nodes that never saw newer ones. Only a
+/// restore removes the mark.
 pub async fn mark_outdated(session: &dyn Session, by: NodeId) -> Result<(), CoordinationError> {
     let text = format!("{by} has seen newer records; see `kv admin restore-records --help`");
     match session.multi(vec![write(OUTDATED.to_owned(), None, encode(&text))]).await {
@@ -576,7 +581,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_what_certainly_did_not_happen_is_a_conflict() {
+    async fn only_definite_failures_are_conflicts() {
         let done = Changed { path: "shards/0".to_string(), version: 10 };
         for (answer, result) in [
             (Ok(vec![done]), SetResult::Done(10)),

@@ -114,6 +114,9 @@ impl Tree {
     }
 
     /// Keeps a session alive until `deadline`.
+    ///
+    /// # Errors
+    /// Returns `Expired` if the session has ended.
     pub fn keep_session(
         &mut self,
         session: SessionId,
@@ -165,6 +168,9 @@ impl Tree {
     }
 
     /// Reads a znode and watches it, in one step.
+    ///
+    /// # Errors
+    /// Returns `Expired` if the session has ended.
     pub fn read(
         &mut self,
         session: SessionId,
@@ -192,6 +198,9 @@ impl Tree {
     }
 
     /// Lists the names of a znode's children and watches the list, in one step.
+    ///
+    /// # Errors
+    /// Returns `Expired` if the session has ended.
     pub fn children(
         &mut self,
         session: SessionId,
@@ -252,7 +261,7 @@ impl Tree {
     }
 
     #[must_use]
-    pub fn lives(&self, session: SessionId) -> bool {
+    pub fn is_alive(&self, session: SessionId) -> bool {
         self.sessions.contains_key(&session)
     }
 
@@ -439,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_no_session_owns_survives_the_process() {
+    fn only_persistent_znodes_survive_a_restart() {
         let mut tree = Tree::default();
         let session = tree.open_session(None);
         let changes = vec![
@@ -484,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_is_not_heard_of_ends_at_its_deadline() {
+    fn silent_session_expires_at_its_deadline() {
         let mut tree = Tree::default();
         let second = Duration::from_secs(1);
         let quiet = tree.open_session(Some(second));

@@ -1,5 +1,5 @@
-//! R36: a writer that is slow by its own fault hands its role over. If the others are no faster, it
-//! stays.
+//! R36: a writer steps down if it is the cause of slow commits. If the other members are no faster,
+//! it keeps its role.
 //!
 //! ```text
 //!   writer                           voter                        other voters
@@ -9,10 +9,10 @@
 //!           a commit without you
 //! ```
 //!
-//! From its own measurements a writer cannot tell its own slow links from those of everyone. So
-//! while a commit is late it probes the voters, and these probe each other. A probe is answered at
-//! once, without the disk. The replies also tell slow voters from dead ones: a rollback or an
-//! election would need the same slow disks, so the writer waits for them instead.
+//! A writer cannot tell from its own measurements whether only its links are slow or everyone's.
+//! While a commit is late, it therefore probes the voters, which probe each other. Probes are
+//! answered immediately, without disk I/O. The replies also distinguish slow voters from dead ones:
+//! a rollback or an election would need the same slow disks, so the writer waits for them instead.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -24,12 +24,12 @@ use super::Driver;
 use crate::error::NodeError;
 use crate::message::PeerMessage;
 
-/// Number of commit timeouts for which every commit must be late before the writer hands over.
+/// Number of commit timeouts for which every commit must be late before the writer steps down.
 const LATE_TIMEOUTS: u32 = 2;
-/// Factor by which another writer must be faster. So the role never moves between equals.
+/// Factor by which another writer must be faster, so that the role never moves between equals.
 const SPEEDUP_MIN: u32 = 2;
 /// Number of quorum timeouts for which the writer waits for slow voters. Its log grows meanwhile.
-const PATIENCE_TIMEOUTS: u32 = 4;
+const SLOW_QUORUM_TIMEOUTS: u32 = 4;
 
 /// How fast this member and the other voters are.
 pub(super) struct Pace {
@@ -149,7 +149,7 @@ impl Pace {
 }
 
 impl Driver {
-    /// The record of the shard, if its protocol lets a writer hand over.
+    /// The record of the shard, if its protocol lets a slow writer step down.
     fn paced_record(&self) -> Option<&ShardRecord> {
         let record = &self.replica.observed()?.record;
         (record.fencing == Fencing::Epoch).then_some(record)
@@ -167,7 +167,7 @@ impl Driver {
         Some(due.max(self.pace.next_probe))
     }
 
-    /// Probes the voters while a commit is late, and hands the role over if one of them is faster.
+    /// Probes the voters while a commit is late, and steps down if one of them is faster.
     pub(super) fn check_pace(&mut self) -> Result<(), NodeError> {
         let Some(epoch) = self.replica.role_of() else {
             self.pace.appends.clear();
@@ -195,7 +195,7 @@ impl Driver {
         };
         if self.pace.replies.values().any(is_faster) && self.reaches_coordination() {
             let waited_ms = late.longest.as_millis();
-            tracing::warn!(waited_ms, "commits are slow because of this node; handing over");
+            tracing::warn!(waited_ms, "commits are slow because of this node; stepping down");
             // As the elector, this member would hear few voters in time, and might choose itself.
             self.elections.not_before = Some(Instant::now() + timeout);
             self.step(Input::TooSlow)?;
@@ -212,7 +212,7 @@ impl Driver {
         };
         let is_voter = |node: &NodeId| record.voters.contains(node);
         let commit = pace.commit_time(record.write_quorum - 1, timing.commit_timeout, is_voter);
-        since.elapsed() < timing.quorum_timeout * PATIENCE_TIMEOUTS
+        since.elapsed() < timing.quorum_timeout * SLOW_QUORUM_TIMEOUTS
             && commit.is_some_and(|time| time >= timing.commit_timeout / 2)
     }
 

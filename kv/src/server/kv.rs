@@ -176,7 +176,8 @@ impl Kv for KvService {
         let digest = request.get_ref().digest;
         if digest && !is_operator(&request) {
             return Err(Status::permission_denied(
-                "only operators may ask for a digest, which reads all data: use an operator's certificate or token",
+                "only operators may request a digest, which reads all data: use an operator's \
+                 certificate or token",
             ));
         }
         let status = async {
@@ -224,7 +225,7 @@ impl From<CommandError> for Status {
     }
 }
 
-/// The time limit of a request that asks for this one.
+/// The timeout of a request that asks for this one.
 fn limited(deadline: Option<Duration>) -> Duration {
     deadline.unwrap_or(DEADLINE_DEFAULT).min(DEADLINE_MAX)
 }

@@ -15,6 +15,9 @@ use crate::fs::{Context as _, FileSystem};
 /// for repair: later entries and all promises are lost. Before that, it copies all files of the log
 /// into the directory `aside`. Returns the names of the copies. A crash before the restart leaves
 /// the log unchanged.
+///
+/// # Errors
+/// Fails if the file system fails.
 pub async fn start_over(
     file_system: &dyn FileSystem,
     names: &LogEpochs,
@@ -41,7 +44,7 @@ pub async fn start_over(
     let begun = segment::begin(file_system, sequence, Kind::Restart, &log_state).await;
     begun.context("restart the log")?;
     let removed = segment::remove(file_system, &old).await;
-    removed.context("remove the damaged files of the log")?;
+    removed.context("remove the damaged log segments")?;
     Ok(copies)
 }
 

@@ -144,7 +144,7 @@ fn an_engine_without_a_log_misses_it() {
 }
 
 #[test]
-fn a_log_goes_on_behind_an_installed_snapshot() {
+fn log_continues_after_an_installed_snapshot() {
     let dir = dir_with(10);
     let (mut log, writer, _) = start(&dir, &LogEpochs::default()).unwrap();
     log.promise(Epoch(3));
@@ -186,11 +186,11 @@ fn a_checkpoint_that_the_log_does_not_hold_restarts_it() {
         let (mut log, writer, _) = start(&dir, &LogEpochs::default()).unwrap();
         log.promise(Epoch(4));
         finish(log, writer);
-        for life in 0..2 {
+        for incarnation in 0..2 {
             let (log, _, recovered) = start(&dir, &checkpoint).unwrap();
             assert_eq!(recovered.promised, Epoch(4), "the promise stays");
             let expected = if is_held { names(1, 10) } else { checkpoint.clone() };
-            assert_eq!((&recovered.log, log.end()), (&expected, expected.end()), "{life}");
+            assert_eq!((&recovered.log, log.end()), (&expected, expected.end()), "{incarnation}");
             assert_eq!(recovered.first == Offset(1), is_held);
         }
         assert_eq!(files(&dir).len() == 1, !is_held);
@@ -238,7 +238,7 @@ proptest! {
     /// After any removals, truncations and restarts, the versions of all entries are known, and
     /// every entry that must be kept is there.
     #[test]
-    fn all_is_there_that_may_not_be_gone(steps in steps()) {
+    fn entries_after_the_checkpoint_are_never_dropped(steps in steps()) {
         let dir: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::default());
         let (mut checkpoint, mut expected) = (LogEpochs::default(), LogEpochs::default());
         let mut epoch = 1;

@@ -1,18 +1,17 @@
-//! Places for the connections of a port, by class.
+//! Connection limits of a port, by class.
 //!
 //! ```text
 //! Handshake ──spoke the protocol──▶ Unauthenticated ──first request that was admitted──▶ Client or Peer
 //! ```
 //!
 //! A connection with a certificate skips the second class. Each class has its own limit, so
-//! unauthenticated callers cannot use the places of clients, nor clients those of members. When a
-//! class is full, a further connection replaces another one:
+//! unauthenticated callers cannot crowd out clients, nor clients members. When a class is full, a
+//! new connection evicts another:
 //!
-//! - Of those that have not authenticated, a random one of the source address that has most of
-//!   them. The newer half of these is spared, so that a flood leaves others the time for their
-//!   handshake.
-//! - Of clients and members, the one that has made no request for the longest time, if that is long
-//!   enough. Otherwise the further connection is refused.
+//! - Among unauthenticated connections, a random one from the source address that has the most. The
+//!   newer half is spared, so that others can finish their handshake during a flood.
+//! - Among clients and members, the one that has been idle longest, if it has been idle long
+//!   enough. Otherwise the new connection is refused.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -26,7 +25,7 @@ use tokio::time::Instant;
 
 use super::Limits;
 
-/// A connection of a client or member that made no request for this long can be replaced.
+/// A client or peer connection that has been idle for this long may be evicted.
 const IDLE_TIME: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 10_000 });
 
 /// Requests in flight on one connection that need no authentication.
@@ -87,7 +86,7 @@ impl Connections {
         Arc::new(Self { counters, classes: Mutex::new(limits.map(Class::new)) })
     }
 
-    /// A place for a new connection. `number` rises from one to the next.
+    /// Admits a new connection. `number` increases with each connection.
     pub(crate) fn accept(self: &Arc<Self>, number: u64, address: IpAddr) -> ConnectionPermit {
         let stop = Arc::<StopSignal>::default();
         let entry = Entry {
@@ -108,8 +107,8 @@ impl Connections {
         self.classes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a connection to a class, in the place of another one if the class is full. Returns
-    /// whether there is a place.
+    /// Adds a connection to a class, evicting another one if the class is full. Returns whether the
+    /// connection was admitted.
     fn make_room(
         &self,
         classes: &mut [Class; 4],
@@ -180,8 +179,8 @@ impl Class {
 }
 
 impl ConnectionPermit {
-    /// Notes a request, by which the connection belongs to at least that class. Returns whether it
-    /// has a place there.
+    /// Records a request, which promotes the connection to at least that class. Returns whether the
+    /// class has room for it.
     pub(crate) fn request(&self, class: ConnectionClass) -> bool {
         let mut classes = self.connections.lock();
         let mut known = classes.iter_mut().enumerate().rev();

@@ -28,9 +28,10 @@ use watch::Watch;
 Example:
   kv slot greeting
 
-The slot is crc32(key) % 1024. A node supplies the shard and its writer; without one, only the slot is printed.")]
+The slot is crc32(key) % 1024. The shard and its writer are looked up at a node; if none is
+reachable, only the slot is printed.")]
 pub(super) struct Slot {
-    /// The key: 1 to 4096 bytes.
+    /// Key, 1 to 4096 bytes.
     #[arg(value_parser = arguments::key, allow_negative_numbers = true)]
     key: Bytes,
     #[command(flatten)]
@@ -77,7 +78,7 @@ pub(super) fn slot_line(key: &[u8], map: &ClusterMap, json: bool) -> String {
     }
 }
 
-/// Show the nodes and the shards of a cluster.
+/// Show the nodes and shards of a cluster.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -85,12 +86,12 @@ Examples:
   kv info --node 127.0.0.1:7004 --json
   kv info --watch --interval 200ms
 
-The first node that answers supplies the map of the cluster. Every node in the map then reports its status.")]
+The cluster map comes from the first reachable node. Every node in the map then reports its status.")]
 pub(super) struct Info {
     #[command(flatten)]
     target: Target,
-    /// Also request a digest of all data from every node, which reads everything for it. Nodes that
-    /// authenticate clients require an operator's credentials.
+    /// Also request a digest of each node's data; reads all data, and needs operator credentials if
+    /// authentication is enabled.
     #[arg(long)]
     digest: bool,
     #[command(flatten)]
@@ -110,14 +111,14 @@ impl Info {
                 return Ok(Exit::Failed);
             }
         };
-        let nodes = ask_all(&map, self.target.timeout, self.digest, &access).await;
-        super::print_data(describe(&map, &nodes, self.target.json) + "\n")?;
+        let nodes = fetch_statuses(&map, self.target.timeout, self.digest, &access).await;
+        print(&describe(&map, &nodes, self.target.json));
         Ok(Exit::Done)
     }
 }
 
 /// A node of the map, and the status that it reports.
-pub(super) struct Seen {
+pub(super) struct NodeReport {
     id: NodeId,
     address: String,
     answers: bool,
@@ -125,16 +126,16 @@ pub(super) struct Seen {
 }
 
 /// Requests the status of all nodes of the map, concurrently.
-pub(super) async fn ask_all(
+pub(super) async fn fetch_statuses(
     map: &ClusterMap,
     timeout: Duration,
     digest: bool,
     access: &Credentials,
-) -> Vec<Seen> {
+) -> Vec<NodeReport> {
     let timeout = timeout.min(Duration::from_secs(2)); // One dead node must not delay the result.
     let asked = map.nodes.iter().map(async |(id, address)| {
         let info = Client::info(address, timeout, digest, access).await;
-        Seen {
+        NodeReport {
             id: *id,
             address: address.clone(),
             answers: info.is_ok(),
@@ -145,10 +146,10 @@ pub(super) async fn ask_all(
 }
 
 /// Describes the map and its nodes.
-pub(super) fn describe(map: &ClusterMap, nodes: &[Seen], json: bool) -> String {
+pub(super) fn describe(map: &ClusterMap, nodes: &[NodeReport], json: bool) -> String {
     let status = |id: &NodeId| nodes.iter().find(|node| node.id == *id)?.status.as_ref();
     let (lags, outages) = (lags(nodes), map.outages_by(status));
-    let health = |node: &Seen| health(map, node, &outages);
+    let health = |node: &NodeReport| health(map, node, &outages);
     if json {
         let nodes = nodes.iter().map(|node| node_json(map, &lags, node, health(node)));
         let nodes: Vec<Value> = nodes.collect();
@@ -171,7 +172,7 @@ pub(super) fn describe(map: &ClusterMap, nodes: &[Seen], json: bool) -> String {
 }
 
 /// A line for each migration, with its progress as the target's writer reports it.
-fn migrations(map: &ClusterMap, nodes: &[Seen]) -> Option<String> {
+fn migrations(map: &ClusterMap, nodes: &[NodeReport]) -> Option<String> {
     let imports = nodes.iter().filter_map(|node| node.status.as_ref());
     let imports: Vec<&ImportProgress> = imports.flat_map(|status| &status.imports).collect();
     let targets = map.shards.iter().flat_map(|(shard, view)| {
@@ -203,7 +204,7 @@ fn progress_of(import: &ImportProgress, slots: u16) -> String {
 
 /// Message about shards that cannot elect a writer because too few of their members have intact
 /// disks.
-fn missing_disks(map: &ClusterMap, nodes: &[Seen]) -> Option<String> {
+fn missing_disks(map: &ClusterMap, nodes: &[NodeReport]) -> Option<String> {
     let state = |voter: &NodeId| {
         let node = nodes.iter().find(|node| node.id == *voter);
         let status = node.and_then(|node| node.status.as_ref());
@@ -265,7 +266,7 @@ pub(super) fn shard_table(map: &ClusterMap) -> String {
 }
 
 /// Role of a node as it reports it. Without a report, the map decides.
-fn role(map: &ClusterMap, node: &Seen) -> &'static str {
+fn role(map: &ClusterMap, node: &NodeReport) -> &'static str {
     let member = map.shards.values().any(|view| view.voters.contains(&node.id));
     let joins = |view: &ShardView| view.joining.contains(&node.id);
     match &node.status {
@@ -280,7 +281,7 @@ fn role(map: &ClusterMap, node: &Seen) -> &'static str {
     }
 }
 
-fn health(map: &ClusterMap, node: &Seen, outages: &[String]) -> &'static str {
+fn health(map: &ClusterMap, node: &NodeReport, outages: &[String]) -> &'static str {
     match node.status.as_ref().map(|status| status.problem(map)) {
         None if node.answers => "busy",
         None => "down",
@@ -291,7 +292,7 @@ fn health(map: &ClusterMap, node: &Seen, outages: &[String]) -> &'static str {
 }
 
 /// Number of entries that each replica's disk lacks, as reported by its writer.
-fn lags(nodes: &[Seen]) -> BTreeMap<NodeId, u64> {
+fn lags(nodes: &[NodeReport]) -> BTreeMap<NodeId, u64> {
     let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
     let writers = statuses.filter(|status| status.writer_of.is_some());
     let of_each = writers.flat_map(|status| {
@@ -303,7 +304,7 @@ fn lags(nodes: &[Seen]) -> BTreeMap<NodeId, u64> {
 fn node_row(
     map: &ClusterMap,
     lags: &BTreeMap<NodeId, u64>,
-    node: &Seen,
+    node: &NodeReport,
     health: &str,
 ) -> Vec<String> {
     let dash = || "-".to_owned();
@@ -321,7 +322,12 @@ fn node_row(
     ]
 }
 
-fn node_json(map: &ClusterMap, lags: &BTreeMap<NodeId, u64>, node: &Seen, health: &str) -> Value {
+fn node_json(
+    map: &ClusterMap,
+    lags: &BTreeMap<NodeId, u64>,
+    node: &NodeReport,
+    health: &str,
+) -> Value {
     let mut line = json!({
         "node": node.id.0,
         "address": node.address,
@@ -348,7 +354,7 @@ fn join<T: ToString>(items: impl Iterator<Item = T>) -> String {
     items.map(|item| item.to_string()).collect::<Vec<_>>().join(" ")
 }
 
-/// Stop one node, to test how the others react.
+/// Stop a node, to test failover.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
@@ -359,7 +365,7 @@ pub(super) struct Kill {
     /// Stop the node at this address.
     #[arg(long, value_name = "HOST:PORT", value_parser = arguments::address)]
     node: String,
-    /// Wait at most this long for the reply, such as `5s` or `300ms`.
+    /// Time out after this long, such as `5s` or `300ms`.
     #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "5s")]
     timeout: Duration,
     /// Print the result as one line of JSON.
@@ -384,15 +390,15 @@ pub(super) fn killed(address: &str, outcome: Outcome<NodeId>, json: bool) -> Exi
             Exit::Done
         }
         Outcome::Ok(node) => {
-            print(&format!("ok: {node} at {address} stops"));
+            print(&format!("ok: {node} at {address} is stopping"));
             Exit::Done
         }
         Outcome::Fail(fail) => {
             output::failed(&fail, json);
             Exit::Failed
         }
-        Outcome::Info(unsure) => {
-            output::unknown(&unsure, json);
+        Outcome::Info(reason) => {
+            output::unknown(&reason, json);
             Exit::Unknown
         }
     }

@@ -9,8 +9,8 @@ use kv::scan::{self, Cursor, LIMIT_DEFAULT, Row};
 use kv_server::backup::next_page;
 use serde_json::json;
 
-use super::arguments::{Level, Patience, Target};
-use super::{Exit, output, print, print_data, usage};
+use super::arguments::{Level, RetryFlags, Target};
+use super::{Exit, output, print, usage, write_stdout};
 
 /// List the keys of all shards.
 #[derive(Debug, Args)]
@@ -21,12 +21,13 @@ Examples:
   kv scan --limit 100                      then: kv scan --limit 100 --cursor CURSOR
   kv scan --values --json | jq .key
 
-A key that exists during the whole scan is listed once. A key that is added or deleted meanwhile may
-be listed or not. Keys are ordered by slot, not by name.
+A key that exists throughout the scan is listed exactly once. A key that is added or deleted during
+the scan may or may not be listed. Keys are ordered by slot, not by name.
 
-Each key is one line, with a tab before its value. Control characters and backslashes are escaped.")]
+Each key is printed on one line, with a tab before its value. Control characters and backslashes are
+escaped.")]
 pub(super) struct Scan {
-    /// List only the keys that begin with this text.
+    /// List only keys with this prefix.
     #[arg(
         long,
         value_name = "TEXT",
@@ -35,20 +36,20 @@ pub(super) struct Scan {
         allow_negative_numbers = true
     )]
     prefix: String,
-    /// Print the values, too.
+    /// Also print the values.
     #[arg(long)]
     values: bool,
-    /// Stop after this many keys, and print the cursor of the rest.
+    /// Stop after this many keys and print a cursor to continue from.
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// Continue an earlier scan with the same prefix.
+    /// Continue from the cursor of an earlier scan with the same prefix.
     #[arg(long)]
     cursor: Option<Cursor>,
     /// Read the pages at this consistency level: lease or quorum.
     #[arg(long, value_enum, default_value = "lease", hide_possible_values = true)]
     level: Level,
     #[command(flatten)]
-    patience: Patience,
+    retry: RetryFlags,
     #[command(flatten)]
     target: Target,
 }
@@ -65,9 +66,7 @@ impl Scan {
         scan.check(None).map_err(usage)?;
         let (access, json) = (self.target.credentials.load()?, self.target.json);
         match self.target.connect(ReplicaChoice::Random, &access).await {
-            Ok(mut client) => {
-                list(&mut client, scan, self.limit, self.patience.retry_for, json).await
-            }
+            Ok(mut client) => list(&mut client, scan, self.limit, self.retry.retry_for, json).await,
             Err(fail) => {
                 output::failed(&fail, json);
                 Ok(Exit::Failed)
@@ -81,20 +80,20 @@ pub(super) async fn list(
     client: &mut Client,
     mut scan: scan::Scan,
     limit: Option<u64>,
-    patience: Duration,
+    retry_for: Duration,
     json: bool,
 ) -> anyhow::Result<Exit> {
     let (mut left, mut is_empty) = (limit.unwrap_or(u64::MAX), scan.cursor.is_none());
     loop {
         scan.limit = left.min(LIMIT_DEFAULT.into()) as u32;
-        let page = match next_page(client, &mut scan, patience).await {
+        let page = match next_page(client, &mut scan, retry_for).await {
             Ok(page) => page,
             Err(fail) => {
                 output::failed(&fail, json);
                 return Ok(Exit::Failed);
             }
         };
-        if !print_data(page.rows.iter().map(|row| line(row, json) + "\n").collect::<String>())? {
+        if !write_stdout(page.rows.iter().map(|row| line(row, json) + "\n").collect::<String>()) {
             return Ok(Exit::Done);
         }
         is_empty &= page.rows.is_empty();

@@ -17,7 +17,7 @@ Examples:
   kv wal dump ./data
   kv wal verify ./data --json
 
-Exit codes: 0 the log is intact; 1 it is damaged, or there is none.")]
+Exit codes: 0 the log is intact; 1 it is damaged or missing.")]
 pub(super) struct Wal {
     #[command(subcommand)]
     command: Command,
@@ -25,9 +25,9 @@ pub(super) struct Wal {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Print every record, with its file and byte
+    /// Print every record with its file and byte offset
     Dump(Dir),
-    /// Read every record, and report whether a node can start on the log
+    /// Check every record and report whether a node can start from the log
     Verify(Dir),
 }
 
@@ -117,7 +117,9 @@ fn describe(part: &Part<'_>) -> (Value, String) {
             let fields = json!({ "record": "sync_mark", "synced": byte });
             (fields, format!("synced up to byte {byte}"))
         }
-        Part::Record(Record::Whole) => (json!({ "record": "whole" }), "repair finished".to_owned()),
+        Part::Record(Record::RepairFinished) => {
+            (json!({ "record": "whole" }), "repair finished".to_owned())
+        }
         Part::Record(Record::DataLost) => {
             let text = "repair started: the disk was replaced, or is an older copy";
             (json!({ "record": "data_lost" }), text.to_owned())

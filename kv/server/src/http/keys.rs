@@ -16,7 +16,7 @@
 //! | 304 | a read with `If-None-Match`: the value has not changed |
 //! | 404 | the key does not exist |
 //! | 400, 413 | the request is invalid, and had no effect |
-//! | 412 | the condition does not hold, and nothing was written; `ETag` is the present version |
+//! | 412 | the condition does not hold, and nothing was written; `ETag` is the current version |
 //! | 421 | the request names a host that the node does not know as its own, and had no effect |
 //! | 503 | refused: it did not happen and will not; try again, after `Retry-After` |
 //! | 504 | unknown whether the write happened or will happen |
@@ -176,7 +176,7 @@ fn etags(headers: &HeaderMap, name: &HeaderName) -> Result<Vec<Option<Etag>>, Ba
         let why = match quoted.map(str::parse) {
             _ if text == "*" => return Ok(None),
             Some(Ok(etag)) => return Ok(Some(etag)),
-            _ if text.starts_with("W/") => "a weak ETag, which names no exact version",
+            _ if text.starts_with("W/") => "a weak ETag, which does not identify an exact version",
             _ => "a malformed ETag",
         };
         Err(BadRequest(format!(

@@ -43,7 +43,8 @@ impl FromStr for ZooKeeperAddress {
             "" | "/" => None,
             path if is_chroot(path) => Some(path.to_owned()),
             path => bail!(
-                "`{path}` is not a valid chroot; expected names after slashes, such as /splitbrain or /stores/blue, and not /{RESERVED}"
+                "`{path}` is not a valid chroot; expected an absolute path outside /{RESERVED}, \
+                 such as /splitbrain or /stores/blue"
             ),
         };
         let servers = servers.to_owned();
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused_by_name() {
+    fn invalid_address_is_named_in_the_error() {
         for bad in [
             "",
             "zk",

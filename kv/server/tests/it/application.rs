@@ -117,7 +117,7 @@ fn the_commands_write_only_if_their_condition_holds() {
 }
 
 #[test]
-fn http_keeps_to_its_preconditions() {
+fn http_honors_preconditions() {
     let cluster = Cluster::start(2);
     // The keys belong to both shards, so some requests are forwarded.
     for path in ["/kv/a", "/kv/b", "/kv/c", "/kv/d"] {
@@ -170,7 +170,7 @@ async fn one_of_many_writes_with_one_condition_succeeds() {
 }
 
 #[test]
-fn a_scan_continues_only_with_a_cursor_of_its_own() {
+fn scan_rejects_a_foreign_cursor() {
     let (cluster, other) = (Cluster::start(2), Cluster::start(1));
     let keys: Vec<String> = (10..30).map(|number| format!("user/{number}")).collect();
     for key in keys.iter().map(String::as_str).chain(["other"]) {
@@ -204,7 +204,7 @@ fn a_scan_continues_only_with_a_cursor_of_its_own() {
 }
 
 #[test]
-fn the_shell_has_the_habits_of_other_stores() {
+fn shell_follows_redis_cli_conventions() {
     let (cluster, state) = (Cluster::start(1), tempfile::tempdir().unwrap());
     let mut shell = cluster.command("repl");
     shell.env("XDG_STATE_HOME", state.path()).stdin(Stdio::piped()).stdout(Stdio::null());
@@ -221,7 +221,13 @@ fn the_shell_has_the_habits_of_other_stores() {
     drop(watch.stdout.take());
     assert!(watch.wait().unwrap().success(), "it ends with its reader");
     if let Ok(full) = std::fs::File::options().write(true).open("/dev/full") {
-        assert_eq!(cluster.command("get f").stdout(full).status().unwrap().code(), Some(1));
+        // The exit code of a write reports its effect, even if its output is lost.
+        for (command, code) in [("get f", 1), ("slot f", 1), ("delete absent", 0)] {
+            let output =
+                cluster.command(command).stdout(full.try_clone().unwrap()).output().unwrap();
+            assert_eq!(output.status.code(), Some(code), "{command}");
+            assert!(String::from_utf8_lossy(&output.stderr).contains("cannot write to stdout"));
+        }
     }
     let script = kv().args(["completions", "bash"]).output().unwrap().stdout;
     assert!(String::from_utf8(script).unwrap().contains("--if-version"));
@@ -268,7 +274,7 @@ fn a_backup_under_load_is_restored_into_another_cluster() {
     });
     let (target, restore) = (Cluster::start(3), format!("backup restore {}", dir.display()));
     target.ok("set k1 other");
-    assert!(error(&target.run(&restore)).contains("other data"));
+    assert!(error(&target.run(&restore)).contains("data that differs from the backup"));
     assert_eq!(target.contents().len(), 1);
     target.ok("del k1");
     target.ok(&restore);
@@ -296,7 +302,7 @@ fn damaged_backups_are_refused(dir: &Path, empty: &Cluster) {
     assert!(error(&empty.run(&format!("backup restore {}", dir.display()))).contains("damaged"));
     assert!(empty.contents().is_empty());
     std::fs::remove_file(dir.join("manifest.json")).unwrap();
-    assert!(error(&verify()).contains("no complete backup"));
+    assert!(error(&verify()).contains("not a complete backup"));
 }
 
 #[test]
