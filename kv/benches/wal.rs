@@ -2,7 +2,7 @@
 //! `cargo bench -p kv --bench wal`.
 //!
 //! The first table compares all cases in one run, in many short rounds, so that a temporarily slow
-//! disk affects all of them. The numbers in `docs/performance.md` are from it. Criterion's later
+//! disk affects all of them. The numbers in `docs/measurements.md` are from it. Criterion's later
 //! output compares with its own last run.
 #![allow(clippy::unwrap_used, missing_docs, reason = "a benchmark is no library")]
 

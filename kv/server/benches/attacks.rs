@@ -51,7 +51,7 @@ struct Options {
 
 type Attack = fn(String) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Name of each attack, as in the history of `docs/security.md`, and its function.
+/// Name and function of each attack.
 const ATTACKS: [(&str, Attack); 6] = [
     ("health", |node| Box::pin(unfinished_health_checks(node))),
     ("idle", |node| Box::pin(idle_strangers(node))),

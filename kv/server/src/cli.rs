@@ -55,7 +55,7 @@ pub(crate) struct Arguments {
 }
 
 /// A node uses one thread on a machine with up to this many cores. Threads that pass each request
-/// to one another cost more than they gain there (`docs/performance.md`).
+/// to one another cost more than they gain there.
 const ONE_THREAD_CORES: usize = 4;
 
 impl Arguments {
