@@ -1,12 +1,12 @@
-//! Eight clients increment one key by compare-and-set. Start a cluster, and run this beside it:
+//! Eight clients increment one key by compare-and-set. Start a cluster, and run this next to it:
 //!
 //! ```text
 //! cargo kv cluster
 //! cargo run -p kv --example counter -- 127.0.0.1:7001 127.0.0.1:7002
 //! ```
 //!
-//! Meanwhile, stop a writer (`kv kill`) or move the key's slot (`kv admin move`). The counter ends
-//! between the acknowledged increments, and those plus the ones with an unknown outcome.
+//! Meanwhile, stop a writer (`kv kill`) or move the key's slot (`kv admin move`). The counter grows by
+//! at least the acknowledged increments, and at most by those plus the indeterminate ones.
 
 use std::error::Error;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const KEY: Bytes = Bytes::from_static(b"counter");
 const CLIENTS: u64 = 8;
 const DURATION: Duration = Duration::from_secs(20);
 
-/// Reads the counter, and the condition that it has not changed since.
+/// Reads the counter. Returns its value, and a condition that holds while it is unchanged.
 async fn read(client: &mut Client) -> Result<(u64, Condition), Box<dyn Error>> {
     match client.get(KEY, Level::Lease).await {
         Outcome::Ok(Reply { value: Some(value), etag: Some(etag), .. }) => {
@@ -35,16 +35,16 @@ async fn read(client: &mut Client) -> Result<(u64, Condition), Box<dyn Error>> {
     }
 }
 
-/// Increments until the end. Returns the numbers of acknowledged and of unknown increments.
+/// Increments until `end`. Returns the numbers of acknowledged and of indeterminate increments.
 async fn increment(mut client: Client, end: Instant) -> (u64, u64) {
     let (mut acknowledged, mut unknown) = (0, 0);
     while Instant::now() < end {
         let Ok((count, unchanged)) = read(&mut client).await else { continue };
         match client.set_if(KEY, (count + 1).to_string().into(), unchanged).await {
             Outcome::Ok(_) => acknowledged += 1,
-            // It has not happened. Usually another client was faster: `ClientError::Mismatch`.
+            // The write did not happen. Usually another client was faster: `ClientError::Mismatch`.
             Outcome::Fail(_) => {}
-            // It may have happened. A new read cannot show whose increment it sees.
+            // The write may have happened. Reading again cannot tell whose increment is visible.
             Outcome::Info(_) => unknown += 1,
         }
     }
