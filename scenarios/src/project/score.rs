@@ -208,10 +208,9 @@ fn failure(scenario: &Arc<Scenario>, report: &SeedReport) -> String {
     let wrong = summary.batches[0].guarantees.iter().filter(|it| it.outcome != Outcome::AsExpected);
     let (violated, unknown): (Vec<_>, Vec<_>) = wrong.partition(|it| it.violated > 0);
     let mut reasons = (violated.iter().map(|it| format!("{} is violated", it.guarantee)))
-        .chain(report.failures.iter().map(ToString::to_string))
+        .chain(report.failures.iter().map(|it| it.reason()))
         .chain(unknown.iter().map(|it| format!("{} is unknown", it.guarantee)));
     let first = reasons.next().unwrap_or_default();
     let line = first.lines().next().unwrap_or_default().trim_end_matches(':');
-    let line = line.trim_start_matches("vacuous: ");
     format!("seed {}: {}", report.seed, checker::text::shortened(line, FAILURE_MAX))
 }

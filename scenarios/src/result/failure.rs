@@ -193,54 +193,59 @@ impl Failure {
         };
         name.to_owned()
     }
-}
 
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// What went wrong, without the label "vacuous" that `Display` adds to some failures.
+    pub(crate) fn reason(&self) -> String {
         match self {
-            Self::Interrupted => f.write_str("interrupted"),
-            Self::NotReady { why } => write!(f, "the cluster never became ready: {why}"),
+            Self::Interrupted => "interrupted".to_owned(),
+            Self::NotReady { why } => format!("the cluster never became ready: {why}"),
             Self::TooFewOk { ok, min_ok } => {
-                write!(
-                    f,
-                    "vacuous: {ok} operations were acknowledged, but min_ok requires at least {min_ok}"
-                )
+                format!("{ok} operations were acknowledged, but min_ok requires at least {min_ok}")
             }
-            Self::NoOkRead => f.write_str("vacuous: no read was answered"),
-            Self::NoOkWrite => f.write_str("vacuous: no write was acknowledged"),
-            Self::NeverFired { fault, what } => {
-                write!(f, "vacuous: fault {fault} never fired ({what})")
-            }
+            Self::NoOkRead => "no read succeeded".to_owned(),
+            Self::NoOkWrite => "no write was acknowledged".to_owned(),
+            Self::NeverFired { fault, what } => format!("fault {fault} never fired ({what})"),
             Self::NoTarget { fault, what, why } => {
-                write!(f, "vacuous: fault {fault} never fired ({what}): {why}")
+                format!("fault {fault} never fired ({what}): {why}")
             }
-            Self::FaultFailed { why } => {
-                write!(f, "a fault could not be injected or healed: {why}")
-            }
+            Self::FaultFailed { why } => format!("a fault could not be injected or healed: {why}"),
             Self::StepMissed { step, what, why } => {
-                write!(f, "vacuous: step {step} was not possible ({what}): {why}")
+                format!("step {step} was not possible ({what}): {why}")
             }
             Self::NotRecovered { shard } => {
-                write!(
-                    f,
+                format!(
                     "shard {shard} accepted no write within recovery_timeout after the last fault"
                 )
             }
-            Self::Unreadable { what } => write!(f, "{what} cannot be read after the last fault"),
+            Self::Unreadable { what } => format!("{what} cannot be read after the last fault"),
             Self::Operator { what }
             | Self::BrokenPromise { what }
             | Self::Broken { what }
             | Self::Misbehaved { what, .. }
             | Self::NeedsRealTime { what }
-            | Self::Unfinished { what } => f.write_str(what),
-            Self::NodeStopped { node, why } => write!(f, "n{node} stopped by itself: {why}"),
+            | Self::Unfinished { what } => what.clone(),
+            Self::NodeStopped { node, why } => format!("n{node} stopped by itself: {why}"),
             Self::NodeKeptRunning { node, what } => {
-                write!(f, "n{node} kept running after its disk had failed ({what})")
+                format!("n{node} kept running after its disk had failed ({what})")
             }
-
-            Self::Invariant { what } => write!(f, "an invariant of the protocol is broken: {what}"),
-            Self::Panicked { message } => write!(f, "panicked: {message}"),
-            Self::BadHistory { why } => write!(f, "the history contradicts itself: {why}"),
+            Self::Invariant { what } => format!("an invariant of the protocol is broken: {what}"),
+            Self::Panicked { message } => format!("panicked: {message}"),
+            Self::BadHistory { why } => format!("the history contradicts itself: {why}"),
         }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let label = match self {
+            Self::TooFewOk { .. }
+            | Self::NoOkRead
+            | Self::NoOkWrite
+            | Self::NeverFired { .. }
+            | Self::NoTarget { .. }
+            | Self::StepMissed { .. } => "vacuous: ",
+            _ => "",
+        };
+        write!(f, "{label}{}", self.reason())
     }
 }
