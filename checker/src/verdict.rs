@@ -8,7 +8,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    history::{Access, Event, EventKind, History, Operation},
+    history::{Access, Event, EventKind, History, Operation, Session},
     node_events::NodeEvent,
     text::{printable, shortened},
     value::Value,
@@ -291,12 +291,10 @@ fn write_operation(
     invoke: &Event,
     completion: Option<&Event>,
 ) -> fmt::Result {
-    write!(f, "  process {}", invoke.process)?;
     let last = completion.unwrap_or(invoke);
-    if let Some(session) = invoke.session.or(last.session) {
-        write!(f, " (session {session})")?;
-    }
-    write!(f, "  {}", describe(invoke, completion))?;
+    let client =
+        invoke.session.or(last.session).map_or(Session::Process(invoke.process), Session::Named);
+    write!(f, "  {client}  {}", describe(invoke, completion))?;
     if let Some(level) = last.level.or(invoke.level) {
         write!(f, "  level {level}")?;
     }

@@ -58,7 +58,7 @@ impl Access {
     }
 }
 
-/// The client that an operation belongs to.
+/// The client that an operation belongs to. All output names it as `Display` does.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Session {
     Named(u64),
@@ -69,7 +69,7 @@ pub(crate) enum Session {
 impl fmt::Display for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Named(session) => write!(f, "session {session}"),
+            Self::Named(session) => write!(f, "client {session}"),
             Self::Process(process) => write!(f, "process {process}"),
         }
     }

@@ -43,8 +43,7 @@ pub(super) fn evidence<M: Model>(
         |entry: &Entry| history.invoked_at(entry.invoked).map(|(_, operation)| operation);
     let last = core.iter().max_by_key(|entry| entry.deadline).and_then(operation);
     let last = last.expect("no operations have a linearization");
-    let last =
-        format!("`{}` of process {}", shortened(&history.describe(last), CALL_MAX), last.process);
+    let last = format!("`{}` of {}", shortened(&history.describe(last), CALL_MAX), last.session());
     let (on, count) = (history.on(problem.key), core.len() + support.len());
     let is_minimal = matches!(reduced, Ok(Some(())));
     let hidden = if is_minimal { 0 } else { core.len().saturating_sub(SHOWN_MAX) };

@@ -76,7 +76,7 @@ impl Attempts<'_, '_> {
         let tried = attempts.iter().any(|attempt| attempt.invocation.time <= deadline);
         if !tried {
             return Verdict::unknown(format!(
-                "session {session} did not try to write {key} of shard {} in time, so its recovery is unknown",
+                "client {session} did not try to write {key} of shard {} in time, so its recovery is unknown",
                 self.shard
             ));
         }

@@ -5,6 +5,7 @@ use serde::Serialize;
 use crate::{
     history::{History, Mark},
     node_events::NodeEvent,
+    text::counted,
 };
 
 /// Time axis of a run. Without recorded times, it is the order of the events.
@@ -59,6 +60,17 @@ impl Clock {
     /// Position of an event of a node.
     pub(super) fn of_node(self, event: &NodeEvent) -> u64 {
         if self.is_time { event.time.saturating_sub(self.origin) } else { event.index }
+    }
+
+    /// A distance on the axis, worded so that it cannot be mistaken for a position: "1.9 s later".
+    pub(super) fn gap_text(self, length: u64) -> String {
+        if !self.is_time {
+            return format!("{} later", counted(length as usize, "event"));
+        }
+        let units = [(1e9, "s"), (1e6, "ms"), (1e3, "µs")];
+        let (size, unit) =
+            units.into_iter().find(|it| length as f64 >= it.0).unwrap_or((1.0, "ns"));
+        format!("{} {unit} later", (length as f64 / size * 10.0).round() / 10.0)
     }
 
     /// The position as text with its unit.

@@ -2,7 +2,7 @@
 //! first.
 
 use super::{
-    diagram::Diagram,
+    diagram::{CHARACTER, Diagram},
     drawing::{Anchor, Colour, Drawing},
     run::Run,
 };
@@ -13,8 +13,6 @@ const TOP: f64 = 8.0;
 const BOX_HEIGHT: f64 = 30.0;
 /// Distance between the tops of two boxes.
 const ROW: f64 = 78.0;
-/// Upper bound of the average width of a character.
-const CHARACTER: f64 = 7.0;
 /// Maximum number of characters of a line.
 const LINE_MAX: usize = 150;
 
@@ -24,7 +22,7 @@ pub(super) fn diagram(run: &Run, evidence: &Evidence) -> Option<Diagram> {
         evidence.positions().filter_map(|it| run.history.invoked_at(it)).collect();
     let rows = evidence.cycle.iter().map(|dependency| {
         let (_, operation) = operations.get(dependency.from)?;
-        let what = format!("process {}: {}", operation.process(), run.history.describe(operation));
+        let what = format!("{}: {}", operation.session(), run.history.describe(operation));
         let why = format!("{}: {}", dependency.kind, dependency.why);
         Some((dependency, shortened(&what, LINE_MAX), shortened(&why, LINE_MAX)))
     });

@@ -8,7 +8,7 @@
 //!             │            ╟────────✕ ║           │       a lost message
 //! ```
 //!
-//! Times are not to scale: each message has its own row, and long pauses are marked.
+//! Times are not to scale: each message has its own row, and long gaps are marked.
 
 mod programs;
 
@@ -30,10 +30,12 @@ const LEFT: f64 = 86.0;
 const COLUMN: f64 = 168.0;
 const TOP: f64 = 40.0;
 const ROW: f64 = 19.0;
-/// Additional height of a pause.
-const PAUSE: f64 = 20.0;
-/// Minimum time that is marked as a pause between the messages of programs.
-const PAUSE_MIN_NS: u64 = 50_000_000;
+/// Upper bound of the average width of a character, in pixels.
+pub(super) const CHARACTER: f64 = 7.0;
+/// Additional height of a gap.
+const GAP: f64 = 28.0;
+/// Minimum time that is marked as a gap between the messages of programs.
+const GAP_MIN_NS: u64 = 50_000_000;
 
 /// Maximum number of messages of one kind in a diagram.
 const MESSAGES_MAX: usize = 24;
@@ -234,7 +236,16 @@ fn records(run: &Run, shard: u32, (first, last): (u64, u64)) -> Vec<Arrow> {
     arrows
 }
 
-/// Places on the time axis: each start and end of an arrow has its own.
+/// Shortens a label to about `room` pixels, so that it reaches neither the times nor the edge.
+fn fitted(text: &str, room: f64) -> String {
+    let length_max = (room / CHARACTER) as usize;
+    if text.chars().count() <= length_max {
+        return text.to_owned();
+    }
+    text.chars().take(length_max.saturating_sub(1)).chain(['…']).collect()
+}
+
+/// Positions on the time axis: each start and end of an arrow has its own.
 struct Layout<'r> {
     run: &'r Run,
     columns: Vec<Column>,
@@ -243,8 +254,8 @@ struct Layout<'r> {
     places: Vec<(f64, f64)>,
     /// Times in rising order, with their vertical positions.
     axis: Vec<(u64, f64)>,
-    /// Vertical positions and lengths of long pauses.
-    pauses: Vec<(f64, u64)>,
+    /// Vertical positions and lengths of long gaps.
+    gaps: Vec<(f64, u64)>,
 }
 
 impl<'r> Layout<'r> {
@@ -260,13 +271,13 @@ impl<'r> Layout<'r> {
         ends.sort_unstable();
         let length = ends.last().map_or(0, |last| last.0) - ends.first().map_or(0, |first| first.0);
         let mut places = vec![(0.0, 0.0); arrows.len()];
-        let (mut axis, mut pauses): (Vec<(u64, f64)>, _) = (Vec::new(), Vec::new());
+        let (mut axis, mut gaps): (Vec<(u64, f64)>, _) = (Vec::new(), Vec::new());
         let mut y = TOP;
         for (time, index, is_end) in ends {
-            let pause = time - axis.last().map_or(time, |(last, _)| *last);
-            if pause > (length / 20).max(if run.is_of_programs() { PAUSE_MIN_NS } else { 0 }) {
-                pauses.push((y + ROW / 2.0 + PAUSE / 2.0, pause));
-                y += PAUSE;
+            let gap = time - axis.last().map_or(time, |(last, _)| *last);
+            if gap > (length / 20).max(if run.is_of_programs() { GAP_MIN_NS } else { 0 }) {
+                gaps.push((y + ROW, gap));
+                y += GAP;
             }
             y += if is_end { ROW / 2.0 } else { ROW };
             if is_end {
@@ -276,7 +287,7 @@ impl<'r> Layout<'r> {
             }
             axis.push((time, y));
         }
-        Self { run, columns, arrows, places, axis, pauses }
+        Self { run, columns, arrows, places, axis, gaps }
     }
 
     fn x(&self, column: &Column) -> f64 {
@@ -306,6 +317,11 @@ impl<'r> Layout<'r> {
         }
     }
 
+    fn width(&self) -> f64 {
+        let room_for_notes = if self.run.is_of_programs() { 1.5 * COLUMN } else { 0.0 };
+        self.columns.last().map_or(LEFT, |it| self.x(it)) + COLUMN / 2.0 + room_for_notes
+    }
+
     fn height(&self) -> f64 {
         let ends = self.places.iter().map(|(start, end)| start.max(*end));
         ends.fold(TOP, f64::max) + ROW
@@ -316,19 +332,14 @@ impl<'r> Layout<'r> {
         for column in &self.columns {
             self.lifeline(&mut drawing, column, lanes, shard);
         }
-        for (y, pause) in &self.pauses {
-            let text = format!("⋮ +{}", self.run.clock.text(*pause));
-            drawing.text((LEFT - 8.0, *y), Anchor::End, Colour::Muted, &text);
+        for (y, gap) in &self.gaps {
+            drawing.gap((LEFT + COLUMN / 2.0 - 14.0, *y), &self.run.clock.gap_text(*gap));
         }
         for (arrow, place) in self.arrows.iter().zip(&self.places) {
             self.arrow(&mut drawing, arrow, *place);
         }
         self.times(&mut drawing);
-        let room_for_notes = if self.run.is_of_programs() { 1.5 * COLUMN } else { 0.0 };
-        let width =
-            self.columns.last().map_or(LEFT, |it| self.x(it)) + COLUMN / 2.0 + room_for_notes;
-        let size = (width, self.height());
-        Diagram { drawing, size }
+        Diagram { drawing, size: (self.width(), self.height()) }
     }
 
     fn lifeline(&self, drawing: &mut Drawing, column: &Column, lanes: &[NodeLane], shard: u32) {
@@ -359,7 +370,7 @@ impl<'r> Layout<'r> {
                 (from + 12.0, start - 2.0),
                 Anchor::Start,
                 Colour::Muted,
-                &arrow.text,
+                &fitted(&arrow.text, self.width() - from - 12.0),
             );
         }
         let direction = (to - from).signum();
@@ -371,9 +382,13 @@ impl<'r> Layout<'r> {
             (Colour::Muted, Colour::Text)
         };
         drawing.arrow(from, to, colour, arrow.end.is_none());
-        let anchor = if direction > 0.0 { Anchor::Start } else { Anchor::End };
-        let text = (from.0 + 8.0 * direction, start - 4.0);
-        drawing.label(text, anchor, text_colour, &arrow.text);
+        let x = from.0 + 8.0 * direction;
+        let (anchor, room) = if direction > 0.0 {
+            (Anchor::Start, self.width() - x)
+        } else {
+            (Anchor::End, x - LEFT)
+        };
+        drawing.label((x, start - 4.0), anchor, text_colour, &fitted(&arrow.text, room));
     }
 
     /// Times on the left, as far as there is room.

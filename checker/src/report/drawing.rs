@@ -102,6 +102,16 @@ impl Drawing {
         self.labels.push('\n');
     }
 
+    /// Draws a gap in time: a dotted line from `x` to the right edge, with `text` left of it.
+    pub(super) fn gap(&mut self, (x, y): Point, text: &str) {
+        self.push(html! {
+            g class="gap" {
+                text x=(x - 6.0) y=(y + 4.0) text-anchor="end" font-style="italic" fill="var(--muted)" { (text) }
+                line x1=(x) y1=(y) x2="100%" y2=(y) stroke="var(--muted)" stroke-dasharray="1 5" {}
+            }
+        });
+    }
+
     /// Draws the name of a column.
     pub fn name(&mut self, (x, y): Point, name: &str) {
         self.push(html! {

@@ -36,7 +36,7 @@ const SCRIPT: &str = concat!(
     include_str!("page/controls.js"),
 );
 
-/// Description of a diagram, for readers who cannot see it.
+/// Accessible description of a message diagram.
 const DIAGRAM: &str = "Messages around the evidence";
 
 const CYCLE: &str = "A cycle of dependencies between transactions";
@@ -47,7 +47,7 @@ const ORDER_SHOWN_MAX: usize = 12;
 /// Maximum number of lines of stderr that are shown.
 const PRINTED_MAX: usize = 50;
 
-/// Writes the page of a run.
+/// Renders the report of a run as one self-contained HTML page.
 pub fn page(run: &Run) -> String {
     let (lanes, faults) = (lanes(run), faults(run));
     let findings = findings(run, &lanes, &faults);
@@ -68,7 +68,7 @@ pub fn page(run: &Run) -> String {
             }
         }
         @for error in run.errors.iter().chain(&run.about.failures) {
-            p.error role="alert" { @for line in error.lines() { (line) br; } }
+            p.error role="alert" { @for line in error.lines() { (line) " " br; } }
         }
         @if !run.verdicts().is_empty() {
             section #verdicts {
@@ -92,7 +92,8 @@ pub fn page(run: &Run) -> String {
     document(&title, &body, if has_operations { SCRIPT } else { "" })
 }
 
-/// Completes a page. Only its own script can run, and it cannot make a request.
+/// Wraps `body` in an HTML document with the shared style. Its content security policy allows only
+/// `script` to run, and blocks all network requests.
 pub fn document(title: &str, body: &Markup, script: &str) -> String {
     // No text on the page can contain the hash of the whole page.
     let mut hasher = DefaultHasher::new();
@@ -190,12 +191,12 @@ fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
                     @for (index, step) in finding.steps.iter().enumerate() {
                         li.evidence[step.is_evidence] {
                             button type="button" data-step=(index) title="Show in the timeline" {
-                                span.time { (run.clock.text(step.to)) }
-                                span.actor { (step.actor) }
+                                span.time { (run.clock.text(step.to)) } " "
+                                span.actor { (step.actor) } " "
                                 span.text {
                                     (breakable(&step.text))
-                                    @if step.from < step.to { small { " began at " (run.clock.text(step.from)) } }
-                                    @if let Some(remark) = &step.remark { strong { (remark) } }
+                                    @if step.from < step.to { " " small { "(started at " (run.clock.text(step.from)) ")" } }
+                                    @if let Some(remark) = &step.remark { " " strong { (remark) } }
                                 }
                             }
                         }
@@ -258,11 +259,7 @@ fn timeline(run: &Run, has_faults: bool) -> Markup {
         ("unknown", "unknown outcome", true),
         ("fault", "fault", has_events || has_faults),
         ("down", "node down or paused", has_events),
-        (
-            "event",
-            if run.is_of_programs() { "line on stderr" } else { "event of a node" },
-            has_events,
-        ),
+        ("event", if run.is_of_programs() { "line on stderr" } else { "node event" }, has_events),
     ];
     let legend = legend.into_iter().filter(|(.., is_used)| *is_used);
     html! {
@@ -274,26 +271,26 @@ fn timeline(run: &Run, has_faults: bool) -> Markup {
                 label { "Client " select #client { option value="" { "all" } } }
                 fieldset {
                     @for (outcome, text) in ["ok", "failed", "unknown"].iter().enumerate() {
-                        label { input type="checkbox" name="outcome" value=(outcome) checked; " " (text) }
+                        label { input type="checkbox" name="outcome" value=(outcome) checked; " " (text) } " "
                     }
                 }
                 span.buttons {
-                    button type="button" data-zoom="0.5" title="Zoom in (+)" { "+" }
-                    button type="button" data-zoom="2" title="Zoom out (−)" { "−" }
+                    button type="button" data-zoom="0.5" title="Zoom in (+)" { "+" } " "
+                    button type="button" data-zoom="2" title="Zoom out (−)" { "−" } " "
                     button type="button" data-zoom="all" title="Show the whole run (0)" { "Whole run" }
                 }
             }
             div.chart {
                 canvas #lanes tabindex="0" role="img"
-                    aria-label="Timeline of nodes and clients. Arrow keys move, plus and minus zoom, N and P select operations." {}
+                    aria-label="Timeline of nodes and clients. Arrow keys pan, plus and minus zoom, N and P select operations." {}
                 div #tip role="status" hidden {}
             }
             p.legend {
-                @for (class, text, _) in legend { span { i class=(class) {} (text) } }
+                @for (class, text, _) in legend { span { i class=(class) {} (text) } " " }
             }
             p.muted {
-                "Drag to move. Zoom with Ctrl and the wheel, or with a double click. Keys: "
-                kbd { "←" } " " kbd { "→" } " move, " kbd { "+" } " " kbd { "−" } " zoom, " kbd { "0" }
+                "Drag to pan. To zoom, double-click or hold Ctrl and scroll. Keys: "
+                kbd { "←" } " " kbd { "→" } " pan, " kbd { "+" } " " kbd { "−" } " zoom, " kbd { "0" }
                 " whole run, " kbd { "N" } " " kbd { "P" } " next and previous operation."
             }
         }
@@ -310,7 +307,7 @@ fn charts() -> Markup {
                     ("write", "ok"), ("failed", "failed"), ("unknown", "unknown outcome"),
                     ("median", "median latency of ok operations"), ("p99", "99th percentile"),
                 ] {
-                    span { i class=(class) {} (text) }
+                    span { i class=(class) {} (text) } " "
                 }
             }
         }
@@ -323,7 +320,7 @@ fn messages(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Markup {
         section #messages {
             h2 { "Messages around the evidence" }
             @if run.messages.is_none() {
-                p.muted { "This run has no recorded messages between the nodes: there is no messages.jsonl beside its history." }
+                p.muted { "No messages were recorded: there is no messages.jsonl next to the history." }
             } @else {
                 @for (number, finding) in findings.iter().enumerate() {
                     figure data-diagram=(number) hidden[number > 0] {
@@ -334,10 +331,10 @@ fn messages(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Markup {
                     }
                 }
                 p.muted {
-                    "Time goes down, not to scale. "
+                    "Time runs downward and is not to scale; a dotted line marks a gap. "
                     @if run.is_of_programs() { "A dot is a line on stderr. A thick line is a leader" }
                     @else { "A thick line is a writer, in the colour of its epoch" }
-                    "; a broken line is "
+                    "; a dashed one is "
                     "a node that is down or paused. A message that ends in a cross was lost."
                 }
             }
@@ -356,13 +353,13 @@ fn printed(run: &Run, findings: &[Finding]) -> Markup {
     rows.sort_by_key(|row| row.0);
     html! {
         section #printed {
-            h2 { "What the nodes printed" }
+            h2 { "Node output" }
             div.printed { table {
-                @for (time, is_step, who, text) in rows {
-                    tr.evidence[is_step] { td { (run.clock.text(time)) } td { (who) } td { (text) } }
+                @for (time, is_step, actor, text) in rows {
+                    tr.evidence[is_step] { td { (run.clock.text(time)) " " } td { (actor) " " } td { (text) } }
                 }
             } }
-            p.muted { (lines.len()) " of " (counted(run.printed.len(), "line")) " on stderr. The directory logs, beside the history, has all." }
+            p.muted { (lines.len()) " of " (counted(run.printed.len(), "line")) " on stderr. The full output is in the logs directory, next to the history." }
         }
     }
 }
@@ -388,7 +385,7 @@ fn order_section(run: &Run, order: &Order) -> Markup {
         html! {
             li class=(class) {
                 button type="button" data-operation=(index) title="Show in the timeline" {
-                    (operation.call()) small { (operation.client()) }
+                    (operation.call()) " " small { (operation.client()) }
                 }
             }
         }
@@ -397,9 +394,9 @@ fn order_section(run: &Run, order: &Order) -> Markup {
         section #order {
             h2 { "Order of the operations" @if let Some(key) = &order.key { " on key " (key) } }
             p {
-                "If the history were linearizable, some order would explain every result. The longest one that was found has "
+                "In a linearizable history, some order of the operations explains every result. The longest valid order found has "
                 (counted(order.placed.len(), "operation"))
-                ". The marked operation has no place after them. "
+                ". The marked operation cannot follow them. "
                 @if let Some(key) = &order.key {
                     button type="button" data-key=(key) { "Show only key " (key) " in the timeline" }
                 }
@@ -437,7 +434,7 @@ fn commands(run: &Run, is_wrong: bool) -> Markup {
             h2 { "Commands" }
             dl {
                 @for (purpose, command) in commands {
-                    @if let Some(command) = command { dt { (purpose) } dd { code { (command) } } }
+                    @if let Some(command) = command { dt { (purpose) } " " dd { code { (command) } } }
                 }
             }
             @if let Some(scenario) = &run.scenario {

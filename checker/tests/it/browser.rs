@@ -1,13 +1,16 @@
-//! The page of a run in a real browser: from a verdict to its place, filters, zoom, keys, and no
-//! error or request.
+//! The report in a real browser: navigation from a verdict to its evidence, filters, zoom, keys and
+//! layout, without errors or network requests.
 
 mod chromium;
 
 use std::fs;
 
 use chromium::Chromium;
-use serde_json::Value;
-use splitbrain_checker::report::page;
+use serde_json::{Value, json};
+use splitbrain_checker::{
+    Options, Reading,
+    report::{Run, page},
+};
 
 const SHOWN: &str = "{ ...document.getElementById('lanes').dataset }";
 
@@ -49,5 +52,40 @@ fn reader_gets_from_a_verdict_to_its_evidence() {
 
     let diagram = "[...document.querySelectorAll('[data-diagram]')].filter((figure) => !figure.hidden).length";
     assert_eq!(browser.run(diagram), 1);
-    assert_eq!(browser.complaints("file:"), [&Value::Null; 0]);
+    assert_eq!(browser.errors("file:"), [&Value::Null; 0]);
+}
+
+/// Regression test: a step read "280.000 msprocess 2".
+#[test]
+#[ignore = "long, needs Chromium"]
+fn texts_do_not_collide_in_wide_and_narrow_windows() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    // A stale read, with long times and names.
+    let events = [("write", 1), ("write", 2), ("read", 1)].into_iter().zip(1_u64..).flat_map(
+        |((f, value), step)| {
+            [("invoke", 0), ("ok", 40)].map(|(kind, later)| {
+                let (process, time) = (step * 1_000_000_007, (step * 240 + later) * 1_000_000);
+                json!({"process": process, "type": kind, "f": f, "value": value, "time": time})
+            })
+        },
+    );
+    let history: String = events.map(|event| format!("{event}\n")).collect();
+    let (reading, options) = (Reading::default(), Options::default());
+    let stale = Run::parse(history.as_bytes(), "history.jsonl", None, &reading, &options);
+    let runs = [stale.expect("a run"), crate::report::split_brain::read(dir.path())];
+
+    let mut browser = Chromium::start(&dir.path().join("browser"));
+    for (number, run) in runs.iter().enumerate() {
+        let file = dir.path().join(format!("{number}.html"));
+        fs::write(&file, page(run)).expect("a file");
+        browser.open(&format!("file://{}", file.display()));
+        assert_ne!(browser.run("document.querySelectorAll('[open] [data-step]').length"), 0);
+        for width in [1400, 700, 360] {
+            let window =
+                json!({"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false});
+            browser.call("Emulation.setDeviceMetricsOverride", window);
+            let collisions = browser.run(include_str!("browser/collisions.js"));
+            assert_eq!(collisions, json!([]), "page {number}, {width} pixels wide");
+        }
+    }
 }

@@ -59,6 +59,7 @@ fn page_names_the_replaced_writer_the_stale_read_and_the_operation_without_a_pla
     assert_eq!(page.matches("splitbrain check").count(), 1);
     let diagram = diagram_alone(&run).expect("there are messages");
     assert_eq!(diagram.matches("Seal").count(), 2, "sent at the same time");
+    assert!(diagram.contains(">1.9 s later<"), "a gap does not look like a timestamp: {diagram}");
     assert!(
         diagram.contains("Prepare 2")
             && diagram.contains("stroke=\"var(--violated)\" stroke-width=\"3\"")

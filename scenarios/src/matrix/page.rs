@@ -91,7 +91,7 @@ pub(super) fn page(matrix: &Matrix, out: &Path) -> String {
     let count = |kind| rows().filter(|row| Kind::of(row) == kind).count();
     let parts = [
         (Kind::Holds, "all checked guarantees hold"),
-        (Kind::Violated, "a guarantee is violated that was not promised"),
+        (Kind::Violated, "violates only what the system does not promise"),
         (Kind::Unknown, "a guarantee could not be checked"),
         (Kind::LeftOut, "left out"),
     ];
@@ -123,13 +123,13 @@ pub(super) fn page(matrix: &Matrix, out: &Path) -> String {
             thead {
                 tr {
                     th { "scenario" }
-                    @for (system, backend) in &columns { th { (system) br; span.muted { (backend) } } }
+                    @for (system, backend) in &columns { th { (system) " " br; span.muted { (backend) } } }
                 }
             }
             tbody {
                 @for scenario in scenarios {
                     tr {
-                        th scope="row" { (scenario) }
+                        th scope="row" { (scenario) " " }
                         @for column in &columns {
                             @match rows().find(|row| row.scenario == *scenario && row.column() == *column) {
                                 Some(row) => (cell(row, out)),
@@ -184,10 +184,10 @@ fn cell(row: &Row, out: &Path) -> Markup {
     html! {
         td.(Kind::of(row).class()) {
             b { (link(row.pages.first().copied(), &verdict)) }
-            @if let Some(why) = row.why.as_ref().and_then(|why| why.lines().next()) { div { (why) } }
-            @for finding in first { div { (finding) } }
+            @if let Some(why) = row.why.as_ref().and_then(|why| why.lines().next()) { " " div { (why) } }
+            @for finding in first { " " div { (finding) } }
             @if !more.is_empty() {
-                details { summary { (more.len()) " more" } @for finding in more { div { (finding) } } }
+                " " details { summary { (more.len()) " more" } @for finding in more { " " div { (finding) } } }
             }
         }
     }

@@ -42,7 +42,7 @@ impl TimelineWriter {
             let fate = match (it.lost, it.received) {
                 (Some(loss), _) => format!("LOST {loss}: "),
                 (None, Some(time)) if time > sent + CLOSE_NS => {
-                    format!("(takes {} ms) ", (time - sent) / 1_000_000)
+                    format!("(delayed by {} ms) ", (time - sent) / 1_000_000)
                 }
                 _ => String::new(),
             };

@@ -97,7 +97,7 @@ fn wrong_nodes_fail_with_an_explanation_and_a_page() {
         ended.assert(1, parts);
         let page = std::fs::read_to_string(site.path(ended.after("page: "))).unwrap();
         assert!(page.contains("Messages around the evidence\">"), "{workload} has no diagram");
-        assert!(page.contains("What the nodes printed") || workload != "broadcast");
+        assert!(page.contains("Node output") || workload != "broadcast");
         // The history alone shows the same.
         let check = page.split("<code>splitbrain check").nth(1).unwrap().split('<').next().unwrap();
         site.line(&format!("check {check}")).assert(1, &["violated"]);

@@ -57,7 +57,8 @@ function drawRates(context, width, all) {
   context.fillText("operations", 8, 14);
   context.fillText("per second", 8, 29);
   context.fillStyle = colours.muted;
-  context.fillText(`max ${Number(perSecond.toPrecision(2)).toLocaleString("en")}`, 8, 46);
+  const peak = Number(perSecond.toPrecision(2)).toLocaleString("en", { notation: "compact" });
+  context.fillText(`max ${peak}`, 8, 46);
 }
 
 function drawLatencies(context, width, all) {

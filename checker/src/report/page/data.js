@@ -114,12 +114,16 @@ function ticks(width) {
   return marks;
 }
 
-// Writes the times that fit at the grid.
+// Labels the grid lines, as far as the labels fit.
 function drawTimes(context, width, y) {
   context.fillStyle = colours.muted;
   context.textAlign = "left";
+  let free = 0;
   for (const { x, text } of ticks(width)) {
-    if (x + 8 + context.measureText(text).width < width) context.fillText(text, x + 4, y);
+    const end = x + 8 + context.measureText(text).width;
+    if (x < free || end >= width) continue;
+    context.fillText(text, x + 4, y);
+    free = end;
   }
 }
 
@@ -129,8 +133,12 @@ function drawGrid(context, width, top, height) {
 }
 
 // Shortens a text to a width in pixels.
-function fitted(text, width) {
-  const count = Math.floor(width / 6.3);
-  if (text.length <= count) return text;
-  return count < 3 ? "" : `${text.slice(0, count - 1)}…`;
+function fitted(context, text, width) {
+  const full = context.measureText(text).width;
+  if (full <= width) return text;
+  for (let count = Math.floor((text.length * width) / full); count >= 2; count--) {
+    const short = `${text.slice(0, count)}…`;
+    if (context.measureText(short).width <= width) return short;
+  }
+  return "";
 }

@@ -53,15 +53,15 @@ function hasMark(at, node) {
 
 function drawFaultNames(context, width) {
   context.fillStyle = colours["fault-text"];
-  for (const fault of run.faults) {
+  for (const [index, fault] of run.faults.entries()) {
     const [left, right] = [xOf(fault.from, width), xOf(fault.to, width)];
     if (right < GUTTER || left > width) continue;
-    const next = run.faults.filter((other) => other.row === fault.row && other.from > fault.from);
+    const next = run.faults.slice(index + 1).filter((other) => other.row === fault.row);
     const end = hasMark(fault.to, null) && fault.to > fault.from ? right - 8 : width;
     const free = Math.min(end, ...next.map((other) => xOf(other.from, width)));
     const x = Math.max(GUTTER, left) + (hasMark(fault.from, null) ? 13 : 5);
     const y = AXIS_HEIGHT + (fault.row + 0.5) * FAULT_HEIGHT;
-    context.fillText(fitted(fault.text, free - x - 4), x, y);
+    context.fillText(fitted(context, fault.text, free - x - 4), x, y);
   }
 }
 
@@ -81,7 +81,7 @@ function drawNode(context, width, node, top) {
     context.fillRect(left, top + 4, Math.max(2, right - left), NODE_HEIGHT - 8);
     context.fillStyle = colours.background;
     const role = node.is_program ? leaderText(span) : `writer, epoch ${span.epoch}`;
-    context.fillText(fitted(role, right - left - 12), left + (hasMark(span.from, node.node) ? 13 : 5), middle + 0.5);
+    context.fillText(fitted(context, role, right - left - 12), left + (hasMark(span.from, node.node) ? 13 : 5), middle + 0.5);
   }
   context.strokeStyle = colours.down;
   context.lineWidth = 1;
@@ -167,11 +167,16 @@ function drawOperations(context, width) {
     }
     if (CLIENT_HEIGHT < 16) return;
     context.fillStyle = colours[["on-read", "on-write", "background", "on-unknown"][kind]];
+    // Bars of one lane can overlap. Their labels must not.
+    const labelEnds = run.clients.map(() => 0);
     for (let at = 0; at < wide.length; at += 3) {
-      const free = wide[at + 2] - wide[at + 1] - 8;
-      if (free < 19) continue;
-      const text = fitted(labelOf(wide[at]), free);
-      context.fillText(text, wide[at + 1] + 4, clientTop(operations.client[wide[at]]) + CLIENT_HEIGHT / 2 + 0.5);
+      const lane = operations.client[wide[at]];
+      const x = Math.max(wide[at + 1], GUTTER) + 4;
+      const free = wide[at + 2] - x - 4;
+      if (free < 19 || x < labelEnds[lane]) continue;
+      const text = fitted(context, labelOf(wide[at]), free);
+      context.fillText(text, x, clientTop(lane) + CLIENT_HEIGHT / 2 + 0.5);
+      labelEnds[lane] = x + context.measureText(text).width + 6;
     }
   });
   return visible;
@@ -225,10 +230,11 @@ function drawNames(context) {
   if (run.faults.length) context.fillText("faults", 8, AXIS_HEIGHT + FAULT_HEIGHT / 2);
   run.nodes.forEach((node, lane) => {
     const shard = node.shard === null ? "" : ` shard ${node.shard}`;
-    context.fillText(`n${node.node}${shard}`, 8, NODES_TOP + (lane + 0.5) * NODE_HEIGHT);
+    const name = fitted(context, `n${node.node}${shard}`, GUTTER - 10);
+    context.fillText(name, 8, NODES_TOP + (lane + 0.5) * NODE_HEIGHT);
   });
   const every = Math.ceil(14 / CLIENT_HEIGHT);
   run.clients.forEach((name, lane) => {
-    if (lane % every === 0) context.fillText(fitted(name, GUTTER - 10), 8, clientTop(lane) + CLIENT_HEIGHT / 2);
+    if (lane % every === 0) context.fillText(fitted(context, name, GUTTER - 10), 8, clientTop(lane) + CLIENT_HEIGHT / 2);
   });
 }

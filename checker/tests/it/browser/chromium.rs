@@ -76,8 +76,8 @@ impl Chromium {
 
     /// Errors and messages in the console, and requests to anything but data of the page and
     /// addresses that begin with `own`.
-    pub(crate) fn complaints(&self, own: &str) -> Vec<&Value> {
-        let is_complaint = |event: &&Value| match event["method"].as_str() {
+    pub(crate) fn errors(&self, own: &str) -> Vec<&Value> {
+        let is_error = |event: &&Value| match event["method"].as_str() {
             Some("Runtime.exceptionThrown" | "Runtime.consoleAPICalled" | "Log.entryAdded") => true,
             Some("Network.requestWillBeSent") => {
                 let url = event["params"]["request"]["url"].as_str().unwrap_or_default();
@@ -85,7 +85,7 @@ impl Chromium {
             }
             _ => false,
         };
-        self.events.iter().filter(is_complaint).collect()
+        self.events.iter().filter(is_error).collect()
     }
 
     /// Sends a command of the DevTools protocol, and returns its result.

@@ -71,5 +71,5 @@ fn nine_clicks_lose_write_in_browser() {
         resources.iter().all(|name| name.as_str().is_some_and(|name| name.starts_with(&own))),
         "{resources:?}"
     );
-    assert_eq!(browser.complaints(&own), [&Value::Null; 0]);
+    assert_eq!(browser.errors(&own), [&Value::Null; 0]);
 }
