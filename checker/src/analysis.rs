@@ -1,4 +1,4 @@
-//! Chooses the checks for a history and runs them: what the command line and the page share.
+//! Selects the checks for a history and runs them. The command line and the report both use this.
 
 use clap::ValueEnum;
 use serde::Serialize;
@@ -19,7 +19,7 @@ use crate::{
     value::Value,
 };
 
-/// The kinds of objects that the checker knows by name.
+/// The built-in models, as `--model` names them.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum ModelName {
@@ -76,7 +76,7 @@ pub struct Options {
     pub limits: Limits,
 }
 
-/// The verdicts on a history, and how it was read.
+/// The verdicts on a history, and the interpretation under which they were reached.
 #[derive(Clone, Debug, Serialize)]
 pub struct Analysis {
     /// The model that was checked.
@@ -91,7 +91,7 @@ pub struct Analysis {
     pub not_checked: Vec<Guarantee>,
 }
 
-/// The result of a check, with the name of its promise.
+/// The result of a check, with the name of its guarantee.
 #[derive(Clone, Debug, Serialize)]
 pub struct Named {
     /// Name of the guarantee, the consistency level or the model.
@@ -102,10 +102,11 @@ pub struct Named {
 }
 
 impl Analysis {
-    /// Checks a history. `events` are those of the nodes, if they were recorded.
+    /// Checks a history. `events` are the node events, if any were recorded.
     ///
     /// # Errors
-    /// If an operation does not fit the model, an option does not, or the history is ambiguous.
+    /// If an operation or an option does not fit the model, or if the model or the keys cannot be
+    /// inferred.
     pub fn new(
         history: &History,
         events: Option<&[NodeEvent]>,
@@ -245,7 +246,9 @@ fn reading(history: &History, model: ModelName, is_register: bool) -> Vec<String
             NilRead::Absent => {
                 "a read of nil means that there is no value (--nil-read absent)".to_owned()
             }
-            NilRead::Any => "a read of nil says nothing, as in Knossos (--nil-read any)".to_owned(),
+            NilRead::Any => {
+                "a read of nil matches any value, as in Knossos (--nil-read any)".to_owned()
+            }
         });
     }
     if history.has("cas") {
@@ -269,21 +272,23 @@ fn reading(history: &History, model: ModelName, is_register: bool) -> Vec<String
     let is_weak = |it: &&Operation| !it.is_write() && it.is_ok() && !it.is_strong_read();
     if is_register && let weak @ 1.. = history.operations().iter().filter(is_weak).count() {
         lines.push(format!(
-            "linearizability does not cover {} of the levels local and replica",
+            "linearizability does not cover {} at the levels local and replica",
             counted(weak, "read")
         ));
     }
     if let Some(line) = history.source.unterminated {
-        lines.push(format!("line {line} has no line end, so its value may be cut"));
+        lines.push(format!(
+            "line {line} does not end with a newline, so its value may be truncated"
+        ));
     }
     if let Some(line) = history.source.disorder {
         lines.push(format!(
-            "the order of the lines counts, but the times contradict it at line {line}; if they are \
-             right, sort the events by time"
+            "events are ordered by line, but their times contradict that order at line {line}; if \
+             the times are right, sort the events by time"
         ));
     }
     if history.emptiness().is_none() && !history.operations().iter().any(Operation::is_ok) {
-        lines.push("no operation is ok, so the history shows little".to_owned());
+        lines.push("no operation succeeded, so the verdict means little".to_owned());
     }
     lines
 }
@@ -336,7 +341,7 @@ impl ModelName {
         }
     }
 
-    /// The promises of a workload of Maelstrom; none for other models.
+    /// The guarantees of the Maelstrom workload with this model; empty for other models.
     pub fn promises(self) -> &'static [Promise] {
         match self {
             Self::Echo => &[Promise::Echo],

@@ -42,10 +42,10 @@ use crate::{
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub trait Check {
-    /// Name of the promise that is checked.
+    /// Name of the guarantee that is checked.
     fn name(&self) -> &str;
 
-    /// Does the work of the check. Callers use [`Self::check`] or [`Self::check_within`].
+    /// Performs the check. Implement this, but call [`Self::check`] or [`Self::check_within`].
     ///
     /// # Errors
     /// At the first operation that the check cannot interpret.
@@ -100,7 +100,7 @@ pub struct Anomaly {
 }
 
 impl Anomaly {
-    /// Creates an anomaly. The sentence of its evidence begins with the name.
+    /// Creates an anomaly, and prefixes the explanation in its evidence with the name.
     pub fn new(name: &str, forbidden: bool, mut evidence: Evidence) -> Self {
         evidence.why = format!("{name}: {}", evidence.why);
         Self { name: name.to_owned(), forbidden, evidence }

@@ -63,21 +63,20 @@ impl Error {
 /// any store. `since` is the earlier line that it contradicts.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub(crate) enum Problem {
-    #[error("this is not JSON ({detail}); each line must be one event as a JSON object")]
+    #[error("invalid JSON ({detail}); each line must be one event as a JSON object")]
     NotJson { detail: String },
     #[error(
-        "the file is cut in the middle of this line; record the run again, or remove the unfinished line"
+        "the file is truncated in the middle of this line; record the run again, or remove the \
+         incomplete line"
     )]
     Cut,
     #[error("{detail}; correct the field")]
     Field { detail: String },
-    #[error("this is not {format} ({detail}); correct the line, and use one format in a file")]
+    #[error("this is not {format} ({detail}); correct the line, and use only one format in a file")]
     Syntax { format: &'static str, detail: String },
-    #[error(
-        "the file ends before its list of events does; record the run again, or close the list"
-    )]
+    #[error("the file ends inside its list of events; record the run again, or close the list")]
     Unclosed,
-    #[error("this is not text in UTF-8; pass the history itself, not an archive or a binary file")]
+    #[error("this is not UTF-8 text; pass the history itself, not an archive or a binary file")]
     NotText,
     #[error("the field {field} is {found}; expected {expected}")]
     Expected { field: &'static str, found: String, expected: String },
@@ -102,7 +101,7 @@ pub(crate) enum Problem {
     Mismatch { process: u64, field: &'static str, since: usize },
     #[error(
         "process {process} ended in info on line {since}, so its operation may still take effect; \
-         continue as a new process of the same session"
+         continue with a new process number and the same session"
     )]
     Reused { process: u64, since: usize },
     #[error(

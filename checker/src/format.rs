@@ -1,8 +1,7 @@
-//! Files of histories. The format is recognised by the content.
+//! Reading and converting history files. The format is detected from the content.
 //!
-//! Each reader turns its syntax into records, the fields of an event without an interpretation.
-//! No reader panics, and each error names the line and the remedy. `FORMAT.md`, beside the crate's
-//! manifest, describes the formats.
+//! Each reader parses its syntax into records: the raw fields of an event. Readers never panic, and
+//! each error names the line and a remedy. `FORMAT.md` in the crate's root describes the formats.
 
 mod edn;
 mod json;
@@ -214,7 +213,7 @@ fn unreadable(file: &str) -> impl Fn(io::Error) -> Error {
 }
 
 impl History {
-    /// Reads a history from a file, as the tool that writes its format would.
+    /// Reads a history from a file, and interprets it as the tool that writes this format does.
     ///
     /// # Errors
     /// If the file cannot be read, or at the first event that is invalid or impossible.
@@ -223,10 +222,10 @@ impl History {
         Self::parse(File::open(path).map_err(unreadable(&file))?, &file, &Reading::default())
     }
 
-    /// Parses a history in any format; `file` is its name in errors.
+    /// Parses a history in any supported format. `file` is the name that errors show.
     ///
     /// # Errors
-    /// As [`Self::read`].
+    /// The same as [`Self::read`].
     pub fn parse(content: impl Read, file: &str, reading: &Reading) -> Result<Self, Error> {
         match Self::parse_valid(content, file, reading, false)? {
             (_, Some(error)) => Err(error),
@@ -268,13 +267,14 @@ impl History {
     }
 }
 
-/// Converts a history, with all its fields and the events of the nemesis.
+/// Converts a history to another format, keeping all fields and the nemesis's events.
 ///
-/// Returns the new file, and the reading under which it means the same as the old one. That has
-/// only the fields that matter for this history and are not the new format's default.
+/// Returns the new file, and the [`Reading`] under which it means the same as the original. In that
+/// reading, only the fields that affect this history and differ from the new format's defaults are
+/// set.
 ///
 /// # Errors
-/// As [`History::read`], and if the new format cannot tell two of the values apart.
+/// The same as [`History::read`], and if the new format cannot distinguish two of the values.
 pub fn convert(content: &[u8], file: &str, output: Output) -> Result<(Vec<u8>, Reading), Error> {
     let history = History::parse(content, file, &Reading::default())?;
     let mut converted = Vec::new();
@@ -289,8 +289,8 @@ pub fn convert(content: &[u8], file: &str, output: Output) -> Result<(Vec<u8>, R
     Input::new(content).and_then(|input| input.read(&mut write)).map_err(unreadable(file))?;
     let again = History::parse(&*converted, file, &Reading::default()).ok();
     if again.is_none_or(|again| different_values(&again) != different_values(&history)) {
-        let problem = "some values that differ, such as :a and \"a\", would be equal after the \
-            conversion; check the file as it is";
+        let problem = "distinct values, such as :a and \"a\", would become equal in the \
+                       conversion; check the file without converting it";
         return Err(Error::File { file: file.to_owned(), problem: problem.to_owned() });
     }
     let format = if output == Output::Edn { Format::Edn } else { Format::JsonLines };

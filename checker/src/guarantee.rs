@@ -1,5 +1,4 @@
-//! The guarantees that this checker checks, with the names that scenario files and the command line
-//! use.
+//! The guarantees of registers, with the names that scenario files and the command line use.
 
 use std::{fmt, str::FromStr};
 

@@ -22,8 +22,10 @@ use crate::{
     versions::VersionIndex,
 };
 
-/// Checks guarantees of one history, in the given order. `events` are the nodes' own, and may be
-/// empty. A history with other operations than those of registers is `unknown`.
+/// Checks `guarantees` on one history, and returns the verdicts in the same order. `events` are the
+/// node events, and may be empty.
+///
+/// If the history has operations that are not register operations, the verdicts are `unknown`.
 pub fn check_all(
     history: &History,
     events: &[NodeEvent],

@@ -1,9 +1,9 @@
-//! A history: the events of many clients, paired into operations.
+//! A history: the events of concurrent clients, paired into operations, as in Jepsen.
 //!
-//! The order of the events is real time: `a < b`, a precedes b, means that a's completion comes
-//! before b's invocation. A process has at most one open operation. A process that ended in `info`
-//! never returns, since its operation stays open permanently; the client continues as a new process
-//! in the same session.
+//! Events are in real-time order: `a < b` (a precedes b) means that a completed before b was
+//! invoked. A process has at most one operation in flight. After an `info`, that operation stays
+//! open forever, so the process is never reused; the client continues as a new process in the same
+//! session.
 
 mod builder;
 mod event;

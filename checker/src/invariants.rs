@@ -1,7 +1,8 @@
-//! Checks without a search, after those of Jepsen: a [`Set`], a [`Counter`] and a [`Bank`].
+//! Invariant checks modelled on Jepsen's: a [`Set`], a [`Counter`] and a [`Bank`].
 //!
-//! Each key of a history is an object of its own. They take about linear time, and check less than
-//! linearizability: each read must be possible, but the reads need not agree on one order.
+//! Each key of a history is a separate object. The checks need no search and take roughly linear
+//! time. They are weaker than linearizability: each read must be possible on its own, but the reads
+//! need not agree on one order.
 
 mod bank;
 mod counter;

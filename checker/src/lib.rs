@@ -35,20 +35,20 @@
 //! ```
 //!
 //! A [`Verdict`] is `holds`, `violated` with the few operations that prove it, or `unknown` with
-//! the reason. It is never guessed.
+//! the reason. The checker never guesses.
 //!
 //! | To | Use |
 //! |---|---|
-//! | read a file of Jepsen, Knossos, Elle or Porcupine, or JSON | [`History::read`] |
+//! | read a history from Jepsen, Knossos, Elle or Porcupine, or in JSON | [`History::read`] |
 //! | check linearizability | [`Registers`], or [`Linearizable`] with [`Kv`], [`Mutex`] or your [`Model`] |
 //! | check transactions | [`ListAppend`], [`RwRegister`] |
 //! | check a set, a counter or a bank | [`Set`], [`Counter`], [`Bank`] |
-//! | check a workload of Maelstrom | [`maelstrom::Promise`] |
-//! | check a promise of your own | [`Check`] |
-//! | check session and quorum guarantees, also with the events of nodes | [`check_all`] |
-//! | do what the program `checker` does | [`Analysis`], [`report`] |
+//! | check a Maelstrom workload | [`maelstrom::Promise`] |
+//! | check a guarantee of your own | [`Check`] |
+//! | check session and quorum guarantees, optionally with node events | [`check_all`] |
+//! | do what `splitbrain check` and `splitbrain report` do | [`Analysis`], [`report`] |
 //!
-//! `FORMAT.md`, beside the crate's manifest, describes the files field by field.
+//! `FORMAT.md`, in the crate's root, describes the files field by field.
 
 #![warn(missing_docs)]
 

@@ -43,7 +43,8 @@ impl Limits {
     }
 }
 
-/// The present stage of a check, as a line of text. Clones share it, so another thread can show it.
+/// The current phase of a check, as a line of text. Clones share it, so another thread can display
+/// it.
 #[derive(Clone, Debug, Default)]
 pub struct Progress(Arc<Mutex<String>>);
 
@@ -60,7 +61,7 @@ impl fmt::Display for Progress {
     }
 }
 
-/// Default grace period of a `links` event: the maximum distance between the event and the real
-/// change, in nanoseconds. The nemesis acts shortly before or after it writes, and messages in
-/// flight when a link is cut may still arrive.
+/// Default grace period of a `links` event, in nanoseconds: the maximum time between the event and
+/// the actual change. The nemesis records the event shortly before or after it acts, and messages
+/// in flight when a link is cut may still arrive.
 pub const LINK_GRACE_NS: u64 = 200_000_000;

@@ -35,7 +35,11 @@ use crate::{
 /// Budget of the search for the longest order, in steps.
 const LONGEST_ORDER_STEPS: u64 = 2_000_000;
 
-/// The check that a history is linearizable for a model.
+/// Checks that a history is linearizable with respect to a [`Model`].
+///
+/// The search is that of Wing and Gong (1993), with the improvements of Lowe, *Testing for
+/// linearizability* (2017). It takes exponential time in the worst case, and returns `unknown` at
+/// its [`Limits`].
 #[derive(Clone, Debug)]
 pub struct Linearizable<M>(pub M);
 
@@ -64,10 +68,11 @@ impl<M: Model> Check for Linearizable<M> {
     }
 }
 
-/// The check that each key is a linearizable register with `read`, `write`, `delete` and `cas`.
+/// Checks that each key is a linearizable register with `read`, `write`, `delete` and `cas`.
 ///
-/// It covers reads without a level, and those of the levels `lease` and `quorum`. The history's
-/// [`Reading`](crate::Reading) says what a read of nil and a failed `cas` mean.
+/// It covers reads without a level, and those at the levels `lease` and `quorum`. The history's
+/// [`Reading`](crate::Reading) defines what a read of nil and a failed `cas` mean. Keys with unique
+/// values need no search (Gibbons and Korach, *Testing shared memories*, 1997).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Registers;
 

@@ -1,11 +1,11 @@
-//! The promises of Maelstrom's workloads (Kingsbury, <https://github.com/jepsen-io/maelstrom>).
+//! The guarantees of Maelstrom's workloads (Kingsbury, <https://github.com/jepsen-io/maelstrom>).
 //!
-//! Each workload has one promise on which Maelstrom would give the same verdict. Where that check
-//! has a gap, a *strict* promise closes it. Transactions are in [`crate::transactions`], and the
-//! first promise of `lin-kv` is [`crate::Registers`].
+//! Each workload has one guarantee on which Maelstrom would give the same verdict. *Strict*
+//! guarantees cover what Maelstrom's check misses. Transactions are checked in
+//! [`crate::transactions`], and the linearizability of `lin-kv` by [`crate::Registers`].
 //!
-//! Completions name the node that was asked. The operations `final-read` and `final-poll` are those
-//! after all faults have ended and the nodes have had time to agree.
+//! Each completion names the node that received the request. The operations `final-read` and
+//! `final-poll` run after all faults have healed and the nodes have had time to converge.
 
 mod counter;
 mod kafka;
@@ -21,16 +21,16 @@ use crate::{
     text::seconds,
 };
 
-/// Name of a read after the nodes have had time to agree.
+/// Name of a read that runs after the nodes have had time to converge.
 pub const FINAL_READ: &str = "final-read";
 
-/// The beginning of the `error` of an operation that failed with the code 20.
+/// Prefix of the `error` of an operation that failed with Maelstrom's code 20.
 pub const KEY_DOES_NOT_EXIST: &str = "key-does-not-exist";
 
-/// The beginning of the `error` of an operation that failed with the code 22.
+/// Prefix of the `error` of an operation that failed with Maelstrom's code 22.
 pub const PRECONDITION_FAILED: &str = "precondition-failed";
 
-/// A promise of a workload.
+/// A guarantee of a Maelstrom workload.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Promise {
     /// Of `echo`.
@@ -60,7 +60,7 @@ pub enum Promise {
 }
 
 impl Promise {
-    /// All promises.
+    /// All guarantees.
     pub const ALL: [Self; 12] = [
         Self::Echo,
         Self::UniqueIds,
@@ -94,10 +94,10 @@ impl Promise {
         }
     }
 
-    /// What is promised, in one sentence.
+    /// The guarantee in one sentence.
     pub fn summary(self) -> &'static str {
         match self {
-            Self::Echo => "Every request is answered with its own payload.",
+            Self::Echo => "Every reply has the payload of its request.",
             Self::UniqueIds => "No id is returned twice.",
             Self::NoLostElement => "The last read has every value that was acknowledged or read.",
             Self::AllNodesConverge => {
@@ -109,15 +109,13 @@ impl Promise {
                  with an unknown outcome."
             }
             Self::PossibleCounts => {
-                "A read may be stale, but it stays within what the adds so far can make."
+                "A read may be stale, but stays within the range that the adds so far allow."
             }
             Self::TruthfulErrors => {
                 "\"No such key\" and \"precondition failed\" are true at some moment of their request."
             }
-            Self::AnswersAgain => "After all faults have ended, every node answers reads again.",
-            Self::ReadsOwnWrites => {
-                "A transaction reads what it has written, at any level of isolation."
-            }
+            Self::AnswersAgain => "After all faults have healed, every node serves reads again.",
+            Self::ReadsOwnWrites => "A transaction reads its own writes, at every isolation level.",
             Self::ConsistentLog => {
                 "Each acknowledged message has one offset of its own, and polls return all in order."
             }
@@ -128,7 +126,7 @@ impl Promise {
         }
     }
 
-    /// Whether Maelstrom does not check it.
+    /// Whether this check goes beyond Maelstrom's.
     pub fn is_strict(self) -> bool {
         !matches!(
             self,

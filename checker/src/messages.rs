@@ -72,7 +72,8 @@ pub struct Printed {
 }
 
 impl Message {
-    /// Lets the times count from another origin. Returns `None` if the message is older.
+    /// Makes the times relative to a new origin, in nanoseconds. Returns `None` if the message is
+    /// older than that.
     #[must_use]
     pub fn since(self, origin: u64) -> Option<Self> {
         let shifted = |time: u64| time.saturating_sub(origin);

@@ -1,8 +1,8 @@
-//! Events recorded by the nodes, and faults injected by the nemesis: `events.jsonl`, beside the
+//! Events recorded by the nodes, and faults injected by the nemesis: `events.jsonl`, next to the
 //! history and in one global order with it.
 //!
-//! `FORMAT.md`, beside the crate's manifest, describes both files field by field. In short, the
-//! events have three sources:
+//! `FORMAT.md`, in the crate's root, describes both files field by field. In short, the events have
+//! three sources:
 //! - the *nodes*: `started`, `synced`, `committed`, `acknowledged`, `truncated`, `data_lost`,
 //!   `promoted`, `demoted`, and `shard_record` for each configuration that they see published;
 //! - the *nemesis*: `links` (the complete current state of the links between nodes: once before the
@@ -211,14 +211,20 @@ pub fn beside(history: &Path) -> Option<PathBuf> {
     candidates.into_iter().find(|path| history.is_file() && path.is_file() && path != history)
 }
 
-/// Reads the events of a run from a file of JSON Lines.
+/// Reads node events from a JSON Lines file.
+///
+/// # Errors
+/// If the file cannot be read, or at the first event that is invalid or impossible.
 pub fn read(path: &Path) -> Result<Vec<NodeEvent>, Error> {
     let unreadable = |reason| Error::Unreadable { path: path.to_owned(), reason };
     let bytes = fs::read(path).map_err(unreadable)?;
     parse(&bytes, &path.display().to_string())
 }
 
-/// Parses the events of a run from JSON Lines; `file` is their name in errors.
+/// Parses node events from JSON Lines. `file` is the name that errors show.
+///
+/// # Errors
+/// At the first event that is invalid or impossible.
 pub fn parse(bytes: &[u8], file: &str) -> Result<Vec<NodeEvent>, Error> {
     let mut events: Vec<NodeEvent> = Vec::new();
     let mut validator = Validator::default();
@@ -267,7 +273,7 @@ impl<'de> Deserialize<'de> for NodeEventKind {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut fields = Map::deserialize(deserializer)?;
         let Some(kind) = fields.get("event").and_then(Value::as_str).map(str::to_owned) else {
-            return Err(de::Error::custom("the field event is missing or no text"));
+            return Err(de::Error::custom("the field event is missing or not a string"));
         };
         if TEST_KINDS.contains(&kind.as_str()) {
             return Self::deserialize(Value::Object(fields)).map_err(de::Error::custom);
@@ -285,7 +291,7 @@ impl<'de> Deserialize<'de> for NodeEventKind {
         let shard = fields.get("shard").and_then(Value::as_u64);
         let shard = shard.and_then(|shard| u32::try_from(shard).ok());
         let recorded = ShardEvent::new(shard, event).map(Self::Node);
-        recorded.ok_or_else(|| de::Error::custom("the field shard is missing or no number"))
+        recorded.ok_or_else(|| de::Error::custom("the field shard is missing or not a number"))
     }
 }
 

@@ -70,8 +70,8 @@ fn violated(history: &History, phantom: &Operation, read: &Operation) -> Verdict
     let key = history.key_name(read.key);
     let saw = read.value_text();
     let what = match phantom.access {
-        Access::Delete => format!("every delete of {key} before had failed"),
-        _ => format!("every write of {saw} before had failed"),
+        Access::Delete => format!("every earlier delete of {key} had failed"),
+        _ => format!("every earlier write of {saw} had failed"),
     };
     let why = format!("{}, but {what}", history.observation(read));
     history.violation(why, [], [phantom, read])

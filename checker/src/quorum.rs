@@ -59,6 +59,6 @@ impl<'a, 'e> Claim<'a, 'e> {
     /// The beginning of an explanation.
     fn text(&self) -> String {
         let (text, version) = (self.history.text(self.write), self.version);
-        format!("the write {text} is ok as entry {version}, but")
+        format!("the write {text} was acknowledged as entry {version}, but")
     }
 }

@@ -1,6 +1,6 @@
 //! Report of a recorded run: a page for the browser, or a trace for Perfetto.
 //!
-//! [`Run::read`] reads the history and the files beside it. It accepts histories that cannot be
+//! [`Run::read`] reads the history and the files next to it. It accepts histories that cannot be
 //! checked: they get their timeline, with the error. [`page`] writes one HTML file that needs
 //! nothing else: it makes no request, and works offline.
 

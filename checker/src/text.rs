@@ -1,4 +1,4 @@
-//! Text for people: safe to print, and short.
+//! Helpers for human-readable text that is short and safe to print.
 
 use std::borrow::Cow;
 
@@ -18,7 +18,7 @@ pub fn printable(text: &str) -> Cow<'_, str> {
     escaped.into()
 }
 
-/// Makes a text printable, and cuts it after `length` characters.
+/// Makes a text printable, and truncates it after `length` characters.
 pub fn shortened(text: &str, length: usize) -> String {
     match text.char_indices().nth(length) {
         Some((end, _)) => format!("{}… ({} bytes)", printable(&text[..end]), text.len()),
@@ -26,7 +26,7 @@ pub fn shortened(text: &str, length: usize) -> String {
     }
 }
 
-/// A number with its noun: "1 read", "2 reads".
+/// Formats a count with its noun: "1 read", "2 reads".
 pub fn counted(count: usize, what: &str) -> String {
     match count {
         1 => format!("1 {what}"),
@@ -34,7 +34,7 @@ pub fn counted(count: usize, what: &str) -> String {
     }
 }
 
-/// A word for a shell.
+/// Quotes a word for a POSIX shell, if necessary.
 pub fn quoted(word: &str) -> String {
     if !word.is_empty() && word.chars().all(|c| c.is_alphanumeric() || "-_./=:,+".contains(c)) {
         word.to_owned()
@@ -43,7 +43,7 @@ pub fn quoted(word: &str) -> String {
     }
 }
 
-/// Nanoseconds as seconds, for a sentence: "4.210 s".
+/// Formats nanoseconds as seconds: "4.210 s".
 pub fn seconds(nanoseconds: u64) -> String {
     format!("{:.3} s", nanoseconds as f64 / 1e9)
 }

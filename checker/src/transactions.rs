@@ -65,8 +65,9 @@ impl Check for RwRegister {
         rw_register::infer(&mut analysis);
         let mut checked = conclude(analysis, self.0, limits);
         if checked.verdict.holds() {
-            let note = "the verdict is about the inferred order of versions; registers show only a \
-                part of the order, so an anomaly can hide that list-append would find";
+            let note = "the verdict rests on the inferred version order; registers reveal only \
+                        part of that order, so list-append may find anomalies that this check \
+                        misses";
             checked.notes.push(note.to_owned());
         }
         Ok(checked)
@@ -95,14 +96,12 @@ fn conclude(mut analysis: Analysis<'_>, level: Consistency, limits: &Limits) -> 
         anomalies.map(|(kind, it)| Anomaly::new(&kind.to_string(), level.forbids(kind), it));
     let mut checked = Checked { ruled_out, ..anomalies.collect::<Vec<_>>().into() };
     if may_hide && checked.verdict.holds() {
-        let note = "the verdict is about the inferred order of versions; some appends were never \
-            read, so read each key at the end to show theirs";
+        let note = "the verdict rests on the inferred version order; some appends were never \
+                    read, so read each key at the end to reveal their order";
         checked.notes.push(note.to_owned());
     }
     if !has_invocations {
-        checked
-            .notes
-            .push("the history has no invocations, so it shows no order in real time".into());
+        checked.notes.push("the history has no invocations, so it has no real-time order".into());
     }
     checked
 }

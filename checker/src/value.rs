@@ -20,7 +20,7 @@ pub enum Value {
     Null,
     /// `true` or `false`.
     Bool(bool),
-    /// A whole number. `1.0` is read as 1.
+    /// An integer. `1.0` is read as 1.
     Int(i64),
     /// Any other number, as text.
     Number(Arc<str>),
@@ -47,7 +47,7 @@ impl Value {
         matches!(self, Self::Null)
     }
 
-    /// The value as a whole number.
+    /// Returns the value if it is an integer that fits an `i64`.
     pub fn as_i64(&self) -> Option<i64> {
         match self {
             Self::Int(number) => Some(*number),
@@ -55,7 +55,7 @@ impl Value {
         }
     }
 
-    /// The value as a whole number that is not negative.
+    /// Returns the value if it is a non-negative integer.
     pub fn as_u64(&self) -> Option<u64> {
         match self {
             Self::Number(text) => text.parse().ok(),
@@ -252,7 +252,7 @@ impl Serialize for Value {
     }
 }
 
-/// Whether a parsed number cannot be a whole number that has lost digits.
+/// Whether a parsed number cannot be an integer that has lost digits.
 fn is_exact(number: f64) -> bool {
     number.abs() < 2f64.powi(63)
 }

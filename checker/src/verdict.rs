@@ -88,7 +88,7 @@ impl Evidence {
 }
 
 impl Verdict {
-    /// The verdict that the input shows neither, for this reason.
+    /// Creates an `unknown` verdict with its reason.
     pub fn unknown(reason: impl Into<String>) -> Self {
         Self::Unknown(Reason { reason: reason.into() })
     }
@@ -98,7 +98,7 @@ impl Verdict {
         matches!(self, Self::Holds)
     }
 
-    /// Whether the guarantee was shown to be broken.
+    /// Whether the guarantee was shown to be violated.
     pub fn is_violated(&self) -> bool {
         matches!(self, Self::Violated(_))
     }
@@ -150,7 +150,7 @@ impl fmt::Display for Reason {
 }
 
 impl History {
-    /// Evidence that consists of a sentence and the operations that prove it.
+    /// Creates evidence from an explanation and the operations that prove it.
     pub fn evidence<'o>(
         &self,
         why: String,

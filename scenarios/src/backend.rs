@@ -22,7 +22,7 @@ pub trait Backend: Send + Sync {
         false
     }
 
-    /// Reason why the backend does not support faults of a kind, or `None` if it does.
+    /// Returns why the backend does not support a kind of fault, or `None` if it does.
     fn unsupported(&self, kind: FaultKind) -> Option<String>;
 
     /// Reason why the backend does not support this fault, although it supports the kind.
@@ -42,7 +42,7 @@ pub trait Backend: Send + Sync {
 
     /// Starts the scenario's cluster, runs the scenario on it, and removes the cluster.
     ///
-    /// Called on a new thread of its own; creates and ends a runtime. Unless the backend is real,
-    /// the same scenario and seed give the same result.
+    /// Each call runs on a new thread, and must create its own runtime. Unless the backend uses
+    /// real time, the same scenario and seed give the same result.
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult;
 }

@@ -40,7 +40,7 @@ pub(crate) fn explain(verdicts: &mut [(Check, Verdict)], result: &mut RunResult)
     }
 }
 
-/// Calls `visit` with each whole number in a body, and the name of its field.
+/// Calls `visit` with each integer in a body, and the name of its field.
 fn numbers(value: &Value, field: &str, visit: &mut impl FnMut(&str, i64)) {
     match value {
         Value::Number(number) => number.as_i64().into_iter().for_each(|it| visit(field, it)),

@@ -1,4 +1,4 @@
-//! The checks that a run can get a verdict on, by the names that files and the command line use.
+//! The checks of a run, by the names that files and the command line use.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use crate::problem::listed;
 use crate::statistics::Limit;
 
-/// What a verdict is about.
+/// A guarantee or a limit that gets a verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "String")]
 pub enum Check {
@@ -30,7 +30,7 @@ pub enum Check {
 }
 
 impl Check {
-    /// The guarantees of registers that a history shows without events of the nodes.
+    /// The guarantees of registers that can be checked without node events.
     pub const WITHOUT_EVENTS: [Guarantee; 5] = [
         Guarantee::ReadYourWrites,
         Guarantee::MonotonicReads,
@@ -79,7 +79,7 @@ impl Check {
         }
     }
 
-    /// Whether it closes a gap in the checks of Maelstrom.
+    /// Whether this check goes beyond Maelstrom's.
     #[must_use]
     pub fn is_strict(self) -> bool {
         matches!(self, Self::Promise(promise) if promise.is_strict())

@@ -68,7 +68,7 @@ fn program(host: Host) -> &'static str {
     host.and_then(|it| it.rules().program()).unwrap_or("splitbrain")
 }
 
-/// Test a distributed system: inject faults, and check what its clients saw.
+/// Test a distributed system: inject faults, record a history, and check it.
 #[derive(Parser)]
 #[command(version, args_conflicts_with_subcommands = true, after_help = EXIT_CODES)]
 struct Arguments {
@@ -76,10 +76,11 @@ struct Arguments {
     command: Option<Command>,
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 all as expected, 1 not as expected, 2 usage, unreadable input or a system \
-                          that does not start, 3 something that must hold could not be checked.";
+const EXIT_CODES: &str = "Exit codes: 0 all results are as expected, 1 a result is not, 2 usage \
+                          error, unreadable input or a system that does not start, 3 a required \
+                          guarantee could not be checked.";
 const OF_SOAKS: &str =
-    "Exit codes: 0 nothing found, 1 something found, 2 usage or unreadable input.";
+    "Exit codes: 0 no failure found, 1 a failure found, 2 usage error or unreadable input.";
 
 #[derive(Subcommand)]
 enum Command {
@@ -88,27 +89,27 @@ enum Command {
     /// Example: splitbrain run leader-isolated --system etcd,redis
     #[command(after_help = EXIT_CODES)]
     Run {
-        /// Shipped scenarios by name, or scenario files by path [default: the suite]
+        /// Built-in scenario names or scenario files [default: the whole suite]
         #[arg(value_name = "NAME|FILE")]
         scenarios: Vec<String>,
         #[command(flatten)]
         flags: run::Flags,
     },
-    /// Test a node that speaks over stdin and stdout, with the flags of Maelstrom
+    /// Test a node that communicates over stdin and stdout, with Maelstrom's flags
     ///
     /// Example: splitbrain test -w broadcast --bin ./node.py --node-count 5 --nemesis partition
     #[cfg(not(madsim))]
     #[command(after_help = EXIT_CODES)]
     Test(Box<test::Flags>),
-    /// Build a distributed store of your own, in six stages and in any language
+    /// Build your own distributed store, in six stages and in any language
     #[cfg(not(madsim))]
     #[command(subcommand)]
     Project(project::Command),
-    /// Say where the pages are. Maelstrom needs a server for them
+    /// Print where the reports are (accepted for compatibility with Maelstrom)
     #[cfg(not(madsim))]
     #[command(hide = true)]
     Serve,
-    /// List the shipped scenarios and systems
+    /// List the built-in scenarios and systems
     List {
         /// List this suite [default: common; kv in the simulator]
         #[arg(long)]
@@ -117,18 +118,18 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Print a shipped system file or scenario, as the start of your own
+    /// Print a built-in system file or scenario, to use as a template
     Show {
-        /// Its name
+        /// Name of the system or scenario
         name: String,
     },
     /// Start a cluster for interactive use
     #[cfg(not(madsim))]
     Up(up::UpFlags),
-    /// Run a command, or a shell, in the network of a cluster that `up` has started
+    /// Run a command or a shell inside the network of a cluster started by `up`
     #[cfg(not(madsim))]
     Exec(up::ExecFlags),
-    /// Remove the clusters that `up` has started, and the remains of runs that were killed
+    /// Remove the clusters started by `up`, and clean up after killed runs
     #[cfg(not(madsim))]
     Down,
     /// Run the process that owns a cluster of `up`
@@ -137,24 +138,26 @@ enum Command {
     Keep(up::UpFlags),
     #[command(flatten)]
     History(history::Command),
-    /// Show an acknowledged write that is lost, and why (simulator)
+    /// Show how an acknowledged write gets lost (simulator only)
     #[command(hide = cfg!(not(madsim)))]
     Demo,
-    /// Run one seed, and print its timeline with the verdicts and their evidence
+    /// Replay one seed, and print its timeline, verdicts and evidence
     #[command(
-        after_help = "Exit codes: 0 every guarantee holds, 1 one is violated or the run failed, \
-                            2 usage or unreadable input, 3 one could not be checked."
+        after_help = "Exit codes: 0 every guarantee holds, 1 a guarantee is violated or the run \
+                      failed, 2 usage error or unreadable input, 3 a guarantee could not be \
+                      checked."
     )]
     Replay(replay::ReplayFlags),
     /// Reduce a failing run to a small scenario file that violates the same guarantee
     #[command(
-        after_help = "Exit codes: 0 the file is written, 2 usage, unreadable input, or nothing is violated."
+        after_help = "Exit codes: 0 the file was written, 2 usage error, unreadable input, or no \
+                      violation to shrink."
     )]
     Shrink(shrink::ShrinkFlags),
-    /// Run new seeds until stopped, and keep a small scenario for each failure
+    /// Run random seeds until stopped, and save a shrunk scenario for each failure
     #[command(after_help = OF_SOAKS)]
     Soak(soak::SoakFlags),
-    /// Merge the findings of several soaks: one line for each type of failure
+    /// Merge the findings of several soaks, grouped by type of failure
     #[command(after_help = OF_SOAKS)]
     Merge(soak::MergeFlags),
 }
@@ -184,7 +187,7 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
         Some(Command::Project(command)) => project::run(command),
         #[cfg(not(madsim))]
         Some(Command::Serve) => {
-            print("The pages need no server: open runs/index.html in a browser.\n");
+            print("Reports need no server: open runs/index.html in a browser.\n");
             Ok(ExitCode::SUCCESS)
         }
         Some(Command::List { suite, json }) => list(host, suite, json),
@@ -218,8 +221,8 @@ fn exit_code(outcome: Outcome) -> ExitCode {
 fn simulator(host: Host, command: &str) -> Result<&'static dyn Simulator, Error> {
     host.ok_or_else(|| {
         Error::Usage(format!(
-            "`{command}` needs runs that a seed repeats, which those of real servers are not; name a node with --bin, \
-             or use `cargo sim {command}` for the store kv in its simulator"
+            "`{command}` needs deterministic runs, and runs of real servers are not; name a node \
+             with --bin, or use `cargo sim {command}` to simulate the store kv"
         ))
     })
 }
@@ -251,8 +254,11 @@ fn list(host: Host, suite: Option<Suite>, json: bool) -> Result<ExitCode, Error>
 
 fn show(name: &str) -> Result<ExitCode, Error> {
     let system = SHIPPED.iter().find(|(known, _)| *known == name).map(|(_, text)| *text);
-    let unknown =
-        || Error::Usage(format!("no system or scenario is called \"{name}\"; `list` names them"));
+    let unknown = || {
+        Error::Usage(format!(
+            "no system or scenario is called \"{name}\"; run `list` to see the names"
+        ))
+    };
     print(system.or(suite::find(name).map(|(_, text)| text)).ok_or_else(unknown)?);
     Ok(ExitCode::SUCCESS)
 }

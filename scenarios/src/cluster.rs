@@ -20,8 +20,8 @@ pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Poll interval for the end of such a process.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Waits until a process that was asked to stop has ended, at most [`STOP_TIMEOUT`]. A paused
-/// process does not stop.
+/// Waits for a graceful shutdown to finish, for at most [`STOP_TIMEOUT`]. A paused process does not
+/// stop.
 pub async fn wait_for_stop<F: Future<Output = bool>>(is_up: impl Fn() -> F) {
     let stopped = async {
         while is_up().await {
@@ -43,8 +43,8 @@ pub trait Cluster: Send + Sync {
     /// Returns the next index in the total order of all events of the run.
     fn stamp(&self) -> u64;
 
-    /// Returns the events of the nodes since the last call, in that order. Times count from the
-    /// start of the cluster.
+    /// Returns the node events since the last call, in order. Times are relative to the start of
+    /// the cluster.
     fn drain(&self) -> Vec<NodeEvent>;
 
     /// The present roles, as far as these targets need them.

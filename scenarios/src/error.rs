@@ -20,7 +20,7 @@ pub enum Error {
     #[error("{0}")]
     Usage(String),
     /// A replay needs a seed.
-    #[error("no seed is given; choose a run with --seed N: `{program} replay {address} --seed 1`")]
+    #[error("no seed given; choose a run with --seed N: `{program} replay {address} --seed 1`")]
     WhichSeed {
         /// This program.
         program: &'static str,
@@ -119,7 +119,7 @@ pub enum Error {
     #[error("{0}; only `run` and `test` work without it, with --real-time")]
     NeedsRealTime(String),
     /// Ctrl-C or SIGTERM interrupted the program.
-    #[error("interrupted: all started processes are removed")]
+    #[error("interrupted: all started processes were stopped")]
     Interrupted,
     /// A result cannot be written.
     #[error("cannot write {}: {source}; use --out to name a writable directory with free space", path.display())]
@@ -135,13 +135,15 @@ pub enum Error {
 #[derive(Debug, thiserror::Error)]
 pub enum SoakDirError {
     /// It is not the directory of a soak.
-    #[error("{} is no directory of a soak: it has no version.json; name a directory that `soak --out` wrote", dir.display())]
+    #[error("{} is not a soak directory: it has no version.json; name a directory that `soak \
+             --out` wrote", dir.display())]
     NoVersion {
         /// The directory.
         dir: PathBuf,
     },
     /// Another version of the program wrote it.
-    #[error("{} was written by version {found} and this is {known}; use the program that wrote it, or another directory", dir.display())]
+    #[error("{} was written by version {found}, and this is version {known}; use the program that \
+             wrote it, or another directory", dir.display())]
     OtherVersion {
         /// The directory.
         dir: PathBuf,
@@ -151,7 +153,7 @@ pub enum SoakDirError {
         known: String,
     },
     /// A file in it is damaged.
-    #[error("{}: {why}; remove what is damaged and try again", file.display())]
+    #[error("{}: {why}; remove the damaged file and try again", file.display())]
     Damaged {
         /// The file.
         file: PathBuf,
@@ -159,7 +161,8 @@ pub enum SoakDirError {
         why: String,
     },
     /// The output directory of a merge exists already.
-    #[error("{} is there already, and what is joined would mix with it; name a new directory with --out", dir.display())]
+    #[error("{} already exists, and the merged findings would mix with its contents; name a new \
+             directory with --out", dir.display())]
     Taken {
         /// The directory.
         dir: PathBuf,

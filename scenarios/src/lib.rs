@@ -1,5 +1,6 @@
 //! A test bed for distributed systems: it starts a system, injects the faults of a scenario while
-//! clients work, and checks what they saw. It knows no particular system.
+//! clients run a workload, and checks the recorded history. Systems are described by files, so the
+//! crate depends on none of them.
 //!
 //! ```
 //! use splitbrain::scenario::Subject;
@@ -23,10 +24,10 @@
 //! | `servers.rs` | servers for other tests, without a scenario |
 //! | `client.rs` | clients of real servers: built in, or a program that speaks JSON |
 //! | `protocol.rs` | the requests, replies and error codes of Maelstrom, which both kinds of programs speak |
-//! | `statistics.rs`, `cause.rs`, `repeat.rs` | of nodes on pipes: their numbers; why a value is missing; whether a run repeats |
-//! | `runner.rs`, `run_dir.rs` | many runs at the same time, with checks; the directory of a run |
+//! | `statistics.rs`, `cause.rs`, `repeat.rs` | for stdio nodes: statistics; why a value is missing; whether a run is deterministic |
+//! | `runner.rs`, `run_dir.rs` | many runs in parallel, with checks; the directory of a run |
 //! | `summary.rs`, `matrix.rs` | results of many runs; the same as one page |
-//! | `timeline.rs`, `shrink.rs`, `soak.rs` | what a backend offers whose runs can be repeated |
+//! | `timeline.rs`, `shrink.rs`, `soak.rs` | replay, shrinking and soaks, for deterministic backends |
 //! | `project.rs` | the project of the course: its stages, and the score of a student's node |
 //! | `cli.rs` | the command line |
 

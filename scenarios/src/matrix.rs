@@ -92,7 +92,7 @@ const LEGEND: &str = "holds: in every seed. 3/100: violated in 3 of 100 seeds. \
                       unknown: never violated, but not shown in every seed.";
 
 impl Matrix {
-    /// Creates the matrix of a summary. `dir` is the directory of its runs, from that of the
+    /// Creates the matrix of a summary. `dir` is the directory of its runs, relative to that of the
     /// matrix.
     #[must_use]
     pub fn new(summary: &Summary, backend: &str, dir: &Path) -> Self {
@@ -127,8 +127,8 @@ impl Matrix {
         format!("{text}{LEGEND}\n")
     }
 
-    /// Writes `matrix.json` and `index.html` into the directory of the runs, and returns the path
-    /// of the latter. Entries that were not run now stay. Readers never see a partial file.
+    /// Writes `matrix.json` and `index.html` to the directory of the runs, and returns the path of
+    /// the latter. Entries of earlier runs are kept. Readers never see a partial file.
     ///
     /// # Errors
     /// If a file cannot be written.

@@ -4,8 +4,8 @@
 //! injects it, waits for its end, and heals it. When the workload's duration is over, all faults
 //! heal.
 //!
-//! The run records each fault with its targets. A fault that never fired makes the run worthless,
-//! so each task reports whether its fault fired. Disk faults are separate (`nemesis/disk.rs`): they
+//! The run records each fault with its targets. A fault that never fired makes the run vacuous, so
+//! each task reports whether its fault fired. Disk faults are separate (`nemesis/disk.rs`): they
 //! take effect only when the node uses the disk. The actions that a system defines are left to its
 //! backend ([`Actions`]).
 
@@ -234,7 +234,7 @@ impl Nemesis {
         self.heal_all(index, faults).await;
     }
 
-    /// Counts an action as active, or as over, without a call of the cluster.
+    /// Marks an action as active or finished, without calling the cluster.
     pub async fn set_active(&self, index: usize, action: &Action<Endpoint>, is_active: bool) {
         let (mut active, fault) = (self.active.lock().await, Fault::Action(action.clone()));
         if is_active {
@@ -251,7 +251,7 @@ impl Nemesis {
         &self.record
     }
 
-    /// Maximum time that a fault may still wait for its start and its targets.
+    /// How much longer a fault may wait for its start condition and its targets.
     #[must_use]
     pub fn start_timeout(&self, index: usize) -> Duration {
         let until_start_by = |start_by: Duration| start_by.saturating_sub(self.record.now());
@@ -329,10 +329,10 @@ impl Nemesis {
 
     /// Same as [`note_links`](Self::note_links), for a caller that holds the lock.
     ///
-    /// Healing is recorded before it begins. While it is under way, a link may be open or not, and
-    /// the checker must not report a node that has already used the open link. A service is
-    /// the exception: it counts as healed only when it answers, because the guarantees
-    /// that depend on it apply from then on.
+    /// Healing is recorded before it begins. While it is in flight, a link may be open or not, and
+    /// the checker must not report a node that has already used the open link. A service is the
+    /// exception: it counts as healed only when it answers, because the guarantees that depend on
+    /// it apply from then on.
     fn note_links_of(&self, active: &mut ActiveFaults) {
         let services = self.scenario.description().services.names();
         let services: Vec<Endpoint> = services.map(Endpoint::Service).collect();
@@ -365,7 +365,7 @@ impl Nemesis {
                 _ => {}
             }
         }
-        // The copy of a machine may serve in place of the original, but it may also lack its
+        // The copy of a machine may serve instead of the original, but it may also lack its
         // services.
         for (_, fault) in &active.faults {
             if let Fault::Clone(node) = fault

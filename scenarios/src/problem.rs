@@ -50,17 +50,19 @@ pub enum Problem {
 }
 
 impl Problem {
-    /// A value that is not among the allowed ones.
+    /// Creates the error for a value outside the allowed range.
     pub fn range(field: &str, given: impl ToString, allowed: impl Into<String>) -> Self {
         Self::Range { field: field.to_owned(), given: given.to_string(), allowed: allowed.into() }
     }
 
-    /// A field that contradicts another one. `why` continues the name of the field.
+    /// Creates the error for a field that contradicts another. `why` continues a sentence that
+    /// begins with the field's name.
     pub fn contradiction(field: &str, why: impl Into<String>) -> Self {
         Self::Contradiction { field: field.to_owned(), why: why.into() }
     }
 
-    /// Several fields, or none, of `fields`, each of which says whether it is given.
+    /// Creates the error for fields of which exactly one must be given. Each entry of `fields` says
+    /// whether that field is.
     #[must_use]
     pub fn exactly_one(what: &'static str, fields: &[(&str, bool)], allowed: &str) -> Self {
         let given: Vec<&str> = fields.iter().filter(|it| it.1).map(|it| it.0).collect();
@@ -78,7 +80,7 @@ pub fn out_of_range<T: std::fmt::Debug>(
     (given.span(), Problem::range(field, format!("{:?}", given.get_ref()), allowed))
 }
 
-/// Converts an error of the parser to one line that lists the allowed values as all others do.
+/// Converts a TOML error to one line, in the style of the other errors.
 #[must_use]
 pub fn of_toml(error: toml::de::Error) -> (Span, Problem) {
     let mut message = error.message().trim().replace('\n', "; ");
@@ -94,7 +96,7 @@ pub(crate) fn deserialize<'a, T: Deserialize<'a>>(document: Spanned<DeTable<'a>>
     T::deserialize(toml::de::Deserializer::from(document)).map_err(of_toml)
 }
 
-/// Error in a file, with its place.
+/// An error in a file, with its location.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("{file}:{line}: {problem}")]
 pub struct LineError {

@@ -94,7 +94,7 @@ impl Manifest {
         let Some((program, arguments)) = self.build.split_first() else { return Ok(()) };
         let why = match Command::new(program).args(arguments).stdout(io::stderr()).status() {
             Ok(status) if status.success() => return Ok(()),
-            Ok(status) => format!("has failed ({status}); see its messages above"),
+            Ok(status) => format!("failed ({status}); see its output above"),
             Err(error) => format!("cannot start: {error}; correct `build` in {MANIFEST}"),
         };
         Err(Error::Usage(format!("the build command `{}` {why}", self.build.join(" "))))

@@ -1,5 +1,5 @@
-//! The requests, replies and error codes of Maelstrom's workloads. Nodes speak them, and so do the
-//! client programs of servers. `docs/nodes.md` is the reference.
+//! The requests, replies and error codes of Maelstrom's workloads. Nodes use them, and so do the
+//! client programs of real servers. `docs/nodes.md` is the reference.
 
 use checker::maelstrom::{KEY_DOES_NOT_EXIST, PRECONDITION_FAILED};
 use checker::text::shortened;
@@ -94,7 +94,7 @@ fn shape(workload: WorkloadKind, function: Function) -> Option<Shape> {
             WorkloadKind::GSet => {
                 ("value", "a list, [] if it is empty", |_, it| it.as_list().is_some())
             }
-            _ if is_counter(workload) => ("value", "a whole number", |_, it| is_number(it)),
+            _ if is_counter(workload) => ("value", "an integer", |_, it| is_number(it)),
             _ => ("value", "the value of the key", |_, _| true),
         },
         Function::Txn => {
@@ -102,16 +102,14 @@ fn shape(workload: WorkloadKind, function: Function) -> Option<Shape> {
                 answers(&asked.value, it)
             })
         }
-        Function::Send => ("offset", "a whole number", |_, it| is_number(it)),
+        Function::Send => ("offset", "an integer", |_, it| is_number(it)),
         Function::Poll | Function::FinalPoll => {
             ("msgs", "an object with a list of [offset, message] for each key", |_, it| {
                 is_map_of(it, is_log)
             })
         }
         Function::ListCommittedOffsets => {
-            ("offsets", "an object with a whole number for each key", |_, it| {
-                is_map_of(it, is_number)
-            })
+            ("offsets", "an object with an integer for each key", |_, it| is_map_of(it, is_number))
         }
         _ => return None,
     })

@@ -19,7 +19,7 @@ use crate::workload::Keys;
 /// Recorder of one run.
 pub struct RunRecorder {
     cluster: Arc<dyn Cluster>,
-    /// Start of the workload. All recorded times count from there.
+    /// Start of the workload. All recorded times are relative to there.
     origin: Duration,
     state: Mutex<State>,
     keys: Mutex<Keys>,
@@ -31,7 +31,7 @@ struct State {
     events: Vec<NodeEvent>,
     /// The triggers that faults wait for.
     watches: Vec<Watch>,
-    /// The shard that has answered last for each key, and the slot of each key.
+    /// The shard that last replied for each key, and the slot of each key.
     shards: BTreeMap<String, u32>,
     slots: BTreeMap<String, u32>,
     next_value: i64,
@@ -121,7 +121,7 @@ impl RunRecorder {
         self.state().next_value
     }
 
-    /// The shard that has answered last for a key.
+    /// The shard that last replied for a key.
     #[must_use]
     pub fn shard_of(&self, key: &str) -> Option<u32> {
         self.state().shards.get(key).copied()
@@ -247,7 +247,7 @@ impl RunRecorder {
         self.state().violation.take()
     }
 
-    /// Lets the times of messages count from the start of the workload, as all others do.
+    /// Makes the times of messages relative to the start of the workload, like all other times.
     #[must_use]
     pub fn align(&self, messages: Vec<Message>) -> Vec<Message> {
         let origin = nanoseconds(self.origin);

@@ -1,5 +1,5 @@
-//! Whether a run of programs repeats. The test bed does not know their code, so it checks: it
-//! records what a run depends on, and compares runs event by event.
+//! Checks that a run of user programs is deterministic: records the inputs of a run, and compares
+//! two runs event by event.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -163,8 +163,10 @@ pub(crate) fn compare(dir: &Path, replay: &RunResult) -> Option<String> {
         (difference(&first, &course(&replay.history, &replay.messages)), dir.display());
     let mut text = String::new();
     if !changes.is_empty() {
-        text +=
-            &format!("The replay has other inputs than the recorded run: {}\n", changes.join(", "));
+        text += &format!(
+            "The replay's inputs differ from those of the recorded run: {}\n",
+            changes.join(", ")
+        );
     }
     Some(match difference {
         None => {

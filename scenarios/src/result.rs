@@ -49,7 +49,7 @@ pub struct Traffic {
 }
 
 impl RunResult {
-    /// The shard that has answered first for a key.
+    /// The shard that first replied for a key.
     #[must_use]
     pub fn shard_of(&self, key: &str) -> Option<u32> {
         self.history.iter().filter(|it| it.key.as_deref() == Some(key)).find_map(|it| it.shard)
@@ -84,7 +84,7 @@ pub struct SeedReport {
 }
 
 impl SeedReport {
-    /// Whether something broke, or nothing could be shown, so that the run is worth keeping.
+    /// Whether the run is worth keeping: something failed or was violated, or a verdict is unknown.
     #[must_use]
     pub fn is_worth_keeping(&self) -> bool {
         !self.failures.is_empty() || self.verdicts.iter().any(|(_, verdict)| !verdict.holds())

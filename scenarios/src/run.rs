@@ -60,7 +60,7 @@ pub trait Ending: Sync {
 }
 
 impl Run {
-    /// Begins a run on a cluster that is ready. All recorded times count from here.
+    /// Begins a run on a cluster that is ready. All recorded times are relative to here.
     #[must_use]
     pub fn begin(scenario: Arc<Scenario>, cluster: Arc<dyn Cluster>, seed: u64) -> Self {
         let record = RunRecorder::begin(cluster.clone(), &scenario);
@@ -99,7 +99,7 @@ impl Run {
                 FaultResult::Failed(why) => Failure::Operator { what: format!("{what}: {why}") },
                 FaultResult::Never => Failure::NeverFired { fault: index + 1, what },
                 FaultResult::Vacant(target) => {
-                    let why = format!("no node was {target} until the workload ended");
+                    let why = format!("no node was {target} before the workload ended");
                     Failure::NoTarget { fault: index + 1, what, why }
                 }
                 FaultResult::NodeKeptRunning(node) => Failure::NodeKeptRunning { node, what },
@@ -144,8 +144,8 @@ impl Run {
         }
     }
 
-    /// The final checks of programs. If the workload promises that the nodes agree in the end, they
-    /// first get time for that.
+    /// Runs the final checks of stdio nodes. If the workload is eventually consistent, the nodes
+    /// first get time to converge.
     pub async fn final_reads_at_each_node(&mut self) {
         self.counts = Some(self.record.counts());
         let (kind, has_faults) = (self.scenario.workload.kind, !self.scenario.faults.is_empty());
@@ -207,8 +207,8 @@ impl Run {
         reported.await.expect("the last session reports")
     }
 
-    /// Ends the run. `exited` are the nodes that have stopped by themselves. The times of
-    /// `messages` count from the start of the cluster.
+    /// Ends the run. `exited` lists the nodes that stopped on their own. The times of `messages`
+    /// are relative to the start of the cluster.
     #[must_use]
     pub fn finish(mut self, exited: BTreeMap<u64, String>, messages: Vec<Message>) -> RunResult {
         let stopped = exited.into_iter().filter(|(node, _)| !self.damaged.contains(node));

@@ -30,7 +30,7 @@ pub fn path(out: &Path, scenario: &Scenario, seed: u64) -> PathBuf {
     out.join(of_batch(scenario)).join(seed.to_string())
 }
 
-/// Path of the directory that has the runs of all seeds, from the directory of all runs.
+/// Path of the directory with the runs of all seeds, relative to the output directory.
 #[must_use]
 pub fn of_batch(scenario: &Scenario) -> PathBuf {
     let name = Path::new(&scenario.id).file_name().unwrap_or("scenario".as_ref());
@@ -45,7 +45,7 @@ pub(crate) fn lock(out: &Path, scenario: &Scenario) -> Result<fs::File, Error> {
     let dir = dir.map_err(|source| Error::Unwritable { path: path.clone(), source })?;
     match dir.try_lock() {
         Err(fs::TryLockError::WouldBlock) => Err(Error::Usage(format!(
-            "another command writes to {}; wait for it, or name another directory with --out",
+            "another command is writing to {}; wait for it, or name another directory with --out",
             path.display()
         ))),
         _ => Ok(dir), // Some file systems have no locks.
@@ -309,7 +309,7 @@ pub fn replay_command(scenario: &Scenario, seed: u64) -> String {
     command("replay", scenario, seed)
 }
 
-/// Returns the command of that name for one run.
+/// Returns the command line that applies a subcommand to one run.
 #[must_use]
 pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
     let (system, program) = (scenario.system(), scenario.subject.rules.program());

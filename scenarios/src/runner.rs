@@ -260,18 +260,18 @@ fn keep(
     }
 }
 
-/// Default of the memory that one run may need.
+/// Default memory limit of one run.
 pub const MEMORY_LIMIT: ByteSize = ByteSize(4 << 30);
 /// Bytes of one operation in the history and in the checker, and of the events that it causes at
 /// one member.
 const OPERATION_BYTES: f64 = 1500.0;
 const EVENT_BYTES: f64 = 1000.0;
 
-/// Checks that the backend supports everything that a scenario needs, within a limit of memory.
-/// Returns the scenario without the random faults that the backend lacks.
+/// Checks that the backend supports everything that a scenario needs, within a memory limit.
+/// Returns the scenario without the random faults that the backend does not support.
 ///
 /// # Errors
-/// Names the first fault or feature that it does not support.
+/// Names the first unsupported fault or feature, or the memory that a run would need.
 pub fn fit(
     backend: &dyn Backend,
     mut scenario: Scenario,

@@ -142,7 +142,7 @@ impl WorkloadKind {
         })
     }
 
-    /// What programs promise, besides linearizability and isolation.
+    /// The guarantees of this workload for stdio nodes, besides linearizability and isolation.
     #[must_use]
     pub fn promises(self) -> &'static [Promise] {
         match self {
@@ -151,7 +151,7 @@ impl WorkloadKind {
         }
     }
 
-    /// The workload of Maelstrom that programs run in its place.
+    /// The Maelstrom workload that stdio nodes run instead of this one.
     #[must_use]
     pub fn for_programs(self) -> Self {
         match self {
@@ -162,7 +162,7 @@ impl WorkloadKind {
         }
     }
 
-    /// Whether it promises that all nodes agree in the end.
+    /// Whether the workload expects all nodes to converge eventually.
     #[must_use]
     pub fn is_eventual(self) -> bool {
         matches!(self.model(), Some(ModelName::Broadcast | ModelName::PnCounter | ModelName::Kafka))
@@ -219,7 +219,7 @@ impl Workload {
         session < self.readers.min(self.clients - 1).into()
     }
 
-    /// The number of operations if none has to wait.
+    /// The number of operations that the clients perform if every operation completes immediately.
     #[must_use]
     pub fn operations(&self) -> f64 {
         match self.script.len() {
@@ -332,7 +332,7 @@ impl Scenario {
         self.cluster.parameters.get(name).or_else(default)
     }
 
-    /// Whether the nodes are programs that speak over stdin and stdout.
+    /// Whether the nodes are programs that communicate over stdin and stdout.
     #[must_use]
     pub fn is_of_programs(&self) -> bool {
         self.system().program.is_some()

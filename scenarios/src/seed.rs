@@ -4,7 +4,8 @@
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
-/// Returns the random stream of a seed for a purpose. `index` separates users of the same purpose.
+/// Returns the random stream of a seed for a purpose. `index` distinguishes several users with the
+/// same purpose.
 #[must_use]
 pub fn stream(seed: u64, purpose: &str, index: u64) -> StdRng {
     // FNV-1a (Fowler, Noll, Vo), 64 bits. The generator mixes the hash further.

@@ -60,10 +60,10 @@ impl Servers {
         Ok(servers)
     }
 
-    /// Waits until the cluster is ready again, after the start of a node.
+    /// Waits until the cluster is ready again after a node was started.
     ///
     /// # Errors
-    /// If a process exits, or the system's `start_timeout` ends.
+    /// If a process exits, or the system's `start_timeout` expires.
     pub fn wait(&self) -> Result<(), String> {
         self.block_on(|prober| Box::pin(phases::wait_until_ready(prober, Default::default())))
     }
@@ -111,7 +111,7 @@ impl Servers {
         self.processes.signal(Node(node), signal).expect("a signal to a process has no error");
     }
 
-    /// Kills a node, and waits for its end.
+    /// Kills a node, and waits for it to exit.
     pub fn kill(&self, node: u64) {
         self.processes.kill(Node(node)).expect("a signal to a process has no error");
     }

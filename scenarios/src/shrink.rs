@@ -145,7 +145,8 @@ fn confirm(
     can_go_on(&report)?;
     divergence(first, &second).map_or(Ok(()), |it| {
         Err(Error::Usage(format!(
-            "the run does not repeat, so it cannot be shrunk: a second run of seed {seed} {it}"
+            "the run is not deterministic, so it cannot be shrunk: a second run of seed {seed} \
+             {it}"
         )))
     })
 }

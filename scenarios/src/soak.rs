@@ -63,7 +63,7 @@ pub struct Plan {
     pub commit: String,
 }
 
-/// Selection of the runs to keep. A run that fails by itself is always kept.
+/// Which runs to keep. A run that fails regardless of the guarantees is always kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keep {
     /// Runs in which a guarantee is violated, or cannot be checked, that the scenario expects to

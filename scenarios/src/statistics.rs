@@ -137,7 +137,7 @@ impl Statistics {
         }
     }
 
-    /// The statistics for people.
+    /// The statistics as human-readable lines.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let Self { operations, ok, availability, messages, msgs_per_op, .. } = self;

@@ -55,7 +55,7 @@ pub struct System {
     pub dir: Option<PathBuf>,
     /// Values of `--set`. They override the defaults and the scenario.
     pub settings: BTreeMap<String, toml::Value>,
-    /// The program of the nodes, if they speak over stdin and stdout.
+    /// The program of the nodes, if they communicate over stdin and stdout.
     pub program: Option<Program>,
     /// At least one. The first is the default.
     variants: Vec<Variant>,
@@ -186,7 +186,7 @@ impl System {
         Problem::Invalid(format!("{} has no parameter `{name}`; allowed: {known}", self.name))
     }
 
-    /// Keeps the system until the program ends. Scenarios refer to it.
+    /// Leaks the system, so that scenarios can refer to it for the rest of the program.
     #[must_use]
     pub fn leak(self) -> &'static Self {
         Box::leak(Box::new(self))

@@ -337,7 +337,7 @@ impl TimelineWriter {
     fn verdict(&mut self, scenario: &Scenario, report: &SeedReport) -> std::fmt::Result {
         let text = &mut self.text;
         let (reads, writes) = (report.ok_reads, report.ok_writes);
-        writeln!(text, "\n{reads} reads and {writes} writes of the workload were ok.")?;
+        writeln!(text, "\n{reads} reads and {writes} writes of the workload succeeded.")?;
         for failure in &report.failures {
             writeln!(text, "THE RUN FAILED: {failure}")?;
         }

@@ -65,7 +65,7 @@ impl fmt::Display for ByteSize {
     }
 }
 
-/// A duration as histories and events have it.
+/// Converts a duration to nanoseconds, the unit of histories and events.
 #[must_use]
 pub fn nanoseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)

@@ -47,7 +47,7 @@ const CATCH_UP_MAX: Duration = Duration::from_millis(20);
 
 /// Source of the operations of one session.
 trait Generator: Send {
-    /// Draws an operation.
+    /// Generates the next operation.
     fn next(&mut self, rng: &mut StdRng) -> Invocation;
 
     /// Learns from the result of an operation.

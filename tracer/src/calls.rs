@@ -18,9 +18,9 @@ use crate::{Error, Streams, Tracee, sys};
 pub(crate) enum After {
     /// It has sent a signal, which may have killed a process.
     Kill,
-    /// It has asked whether a child has ended, in place of waiting.
+    /// It has asked whether a child has ended, instead of waiting.
     Wait,
-    /// It has created an eventfd in place of a timerfd.
+    /// It has created an eventfd instead of a timerfd.
     TimerFile,
     /// It has created a timer that sends this signal.
     Timer(i32),

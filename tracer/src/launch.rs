@@ -46,10 +46,11 @@ pub enum Isolation {
 
 static ISOLATION: OnceLock<Isolation> = OnceLock::new();
 
-/// Tries whether this machine can run programs in virtual time, and finds their isolation.
+/// Checks whether this machine can run programs in virtual time, and returns the isolation that
+/// they get.
 ///
 /// # Errors
-/// If a system call is missing or forbidden.
+/// If a required system call is missing or forbidden.
 pub fn probe() -> Result<Isolation, Error> {
     if let Some(isolation) = ISOLATION.get() {
         return Ok(*isolation);

@@ -1,7 +1,7 @@
-//! Runs an unmodified program in virtual time, so that a seed repeats all that it does.
+//! Runs an unmodified program in virtual time, so that a seed reproduces its execution.
 //!
 //! The program talks only through stdin, stdout, stderr and files. A seccomp filter stops it at the
-//! system calls that wait, or that show the time or randomness. This crate answers those calls
+//! system calls that wait, or that reveal the time or randomness. This crate emulates those calls
 //! through `ptrace`, and lets one thread run at a time. Computing takes no virtual time. When all
 //! threads wait, the program is idle, and the caller moves the clock to its next event.
 //!
@@ -27,8 +27,8 @@
 //! # Ok::<(), splitbrain_tracer::Error>(())
 //! ```
 //!
-//! The crate is empty except on Linux x86-64. It is no sandbox. `docs/virtual-time.md` says what a
-//! seed does not cover.
+//! The crate is empty except on Linux x86-64. It is not a sandbox. `docs/virtual-time.md` says what
+//! a seed does not cover.
 //!
 //! | file | content |
 //! |---|---|
@@ -57,49 +57,50 @@ use std::time::Duration;
 pub use self::launch::{Isolation, probe};
 pub use self::tracee::Tracee;
 
-/// A program, and all that its behaviour may depend on.
+/// A program, and every input that its behaviour may depend on.
 #[derive(Clone, Debug, Default)]
 pub struct Command {
     /// Path of the program. `PATH` is not searched.
     pub program: PathBuf,
-    /// Its arguments, without its own name.
+    /// Arguments, without the program name.
     pub arguments: Vec<OsString>,
-    /// Its whole environment.
+    /// The complete environment; nothing is inherited.
     pub environment: Vec<(OsString, OsString)>,
-    /// A directory that it sees as [`Tracee::directory`].
+    /// A directory that the program sees as [`Tracee::directory`].
     pub directory: PathBuf,
     /// The last part of that path.
     pub name: String,
-    /// Source of its random bytes, and of the order of its threads.
+    /// Seed of the program's random bytes and thread schedule.
     pub seed: u64,
     /// Programs with different numbers below 300 get different process ids.
     pub number: u32,
-    /// Whether it gets a `/tmp` and System V IPC of its own, which end with it. This needs
-    /// namespaces: with [`Isolation::None`] it does not start.
+    /// Whether the program gets a private `/tmp` and System V IPC namespace. This needs namespaces:
+    /// with [`Isolation::None`] it does not start.
     pub has_private_tmp: bool,
 }
 
-/// The bytes that go to a program and come from it.
+/// The buffered standard streams of a program.
 #[derive(Clone, Debug, Default)]
 pub struct Streams {
-    /// What it is yet to get. A run removes what fits into its pipe.
+    /// Pending input. [`Tracee::run`] removes the bytes that fit into the pipe.
     pub stdin: VecDeque<u8>,
-    /// What it has written. A run appends.
+    /// Output so far. [`Tracee::run`] appends to it.
     pub stdout: Vec<u8>,
     /// The same for stderr.
     pub stderr: Vec<u8>,
 }
 
-/// State of a program after a run.
+/// State of a program when [`Tracee::run`] returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It waits for input, or until this time on its clock.
+    /// The program is waiting for input, or until this time on its clock.
     Idle(Option<Duration>),
-    /// Its first process has ended.
+    /// The program's main process has exited.
     Ended(ExitStatus),
 }
 
-/// Reason why a program cannot go on. Each message continues a sentence that begins with its name.
+/// Reason why a program cannot continue. Each message continues a sentence that begins with the
+/// program's name.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// This machine does not allow tracing.
@@ -110,19 +111,21 @@ pub enum Error {
         /// Its error.
         source: std::io::Error,
     },
-    /// `exec` has failed.
+    /// `exec` failed.
     #[error("cannot be started: {0}")]
     Exec(std::io::Error),
-    /// It does something whose outcome would depend on real time.
+    /// The program does something whose outcome would depend on real time.
     #[error("{0}, which virtual time does not support")]
     Unsupported(String),
-    /// It computes without end, so virtual time cannot advance.
+    /// The program never blocks, so virtual time cannot advance.
     #[error("is in a loop that never waits")]
     Loop,
     /// Nothing can wake any of its threads.
-    #[error("is in a deadlock: all its threads wait, and none for input or for a time")]
+    #[error(
+        "is in a deadlock: all its threads are blocked, and none is waiting for input or a timer"
+    )]
     Deadlock,
-    /// It has too many processes or threads.
+    /// The program has too many processes or threads.
     #[error("has started more than {0} {1}")]
     TooMany(usize, &'static str),
 }

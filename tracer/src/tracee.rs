@@ -45,10 +45,10 @@ const BUSY_RUNS_MAX: u32 = 10;
 /// A new thread or process takes as long as this many stops.
 const STOPS_OF_CLONE: u32 = 40;
 
-/// A program in virtual time. Dropping it kills all its processes.
+/// A program that runs in virtual time. Dropping it kills all its processes.
 ///
-/// Only the thread that has started it may use it. That thread stays on one processor, and must not
-/// have other children that end meanwhile.
+/// Only the thread that started it may use it. That thread is pinned to one CPU, and must not have
+/// other children that exit meanwhile.
 pub struct Tracee {
     /// In the order of their creation.
     pub(crate) threads: Vec<Thread>,
@@ -86,10 +86,10 @@ fn pidfd(process: Pid) -> rustix::io::Result<OwnedFd> {
 }
 
 impl Tracee {
-    /// Prepares a program. It begins in the first [`run`](Self::run).
+    /// Prepares a program. It starts executing in the first [`run`](Self::run).
     ///
     /// # Errors
-    /// As [`probe`].
+    /// The same as [`probe`].
     pub fn start(command: &Command) -> Result<Self, Error> {
         Self::start_with(command, probe()?)
     }
@@ -134,17 +134,17 @@ impl Tracee {
         &self.directory
     }
 
-    /// The paths that it has tried to run, or to open for reading.
+    /// The paths that the program tried to execute, or to open for reading.
     pub fn opened(&self) -> &BTreeSet<PathBuf> {
         &self.opened
     }
 
-    /// Number of bytes in its stdin that it has not read.
+    /// Number of unread bytes in the program's stdin.
     pub fn unread(&self) -> u64 {
         rustix::io::ioctl_fionread(&self.stdin.0).unwrap_or(0)
     }
 
-    /// Sends `SIGTERM` to its processes. They get it in the next run.
+    /// Sends `SIGTERM` to the program's processes. They receive it in the next [`run`](Self::run).
     pub fn terminate(&mut self) {
         for process in self.processes.keys().filter(|it| **it != self.threads[0].id) {
             sys::kill(*process, libc::SIGTERM);
@@ -152,10 +152,11 @@ impl Tracee {
         self.may_have_signals = true;
     }
 
-    /// Sets its clock, and runs it until all its threads wait. The clock must not go back.
+    /// Sets the program's clock, and runs it until all its threads are blocked. The clock must not
+    /// go backwards.
     ///
     /// # Errors
-    /// If it cannot go on. It must then be dropped.
+    /// If the program cannot continue. The tracee must then be dropped.
     pub fn run(&mut self, now: Duration, streams: &mut Streams) -> Result<State, Error> {
         self.clock.set(now.as_nanos() as u64);
         self.stops = 0;

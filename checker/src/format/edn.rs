@@ -69,8 +69,8 @@ fn syntax(detail: &str) -> Problem {
 fn problem(error: &Error) -> Problem {
     match error.code {
         Code::UnexpectedEOF => syntax("a value is missing"),
-        Code::HashMapDuplicateKey => syntax("a map has a key twice"),
-        Code::SetDuplicateKey => syntax("a set has an element twice"),
+        Code::HashMapDuplicateKey => syntax("a map has a duplicate key"),
+        Code::SetDuplicateKey => syntax("a set has a duplicate element"),
 
         Code::InvalidKeyword => syntax("an invalid keyword"),
         Code::InvalidNumber | Code::InvalidRadix(_) => syntax("an invalid number"),

@@ -89,7 +89,7 @@ impl<'de> de::Visitor<'de> for RecordVisitor<'_, 'de> {
         while let Some(field) = map.next_key_seed(FieldVisitor(&mut other))? {
             if mem::replace(&mut seen[field as usize], true) && field != Field::Other {
                 let name = FIELDS[field as usize];
-                return Err(de::Error::custom(format_args!("the field {name} is there twice")));
+                return Err(de::Error::custom(format_args!("duplicate field {name}")));
             }
             match field {
                 Field::Index => record.index = map.next_value()?,

@@ -76,7 +76,13 @@ impl Record<'_> {
             {
                 0
             }
-            None => return Err(expected("process", &self.process, "a number from 0, or nemesis")),
+            None => {
+                return Err(expected(
+                    "process",
+                    &self.process,
+                    "a non-negative integer, or nemesis",
+                ));
+            }
         };
         let needs_value = || match kind {
             EventKind::Invoke => matches!(f, "write" | "put" | "cas" | "append" | "add" | "txn"),
@@ -114,8 +120,8 @@ fn details(
     mark: Mark,
     ignored: &mut Option<Invalid>,
 ) -> Option<Box<Details>> {
-    const NUMBER: &str = "a number from 0";
-    const VERSION: &str = "[epoch, offset], two numbers from 0";
+    const NUMBER: &str = "a non-negative integer";
+    const VERSION: &str = "[epoch, offset], two non-negative integers";
     const LEVEL: &str = "local, lease, quorum or replica";
     let (mut it, mut has_any) = (Details::default(), false);
     for (name, value) in fields.iter().filter(|(_, value)| !value.is_null()) {

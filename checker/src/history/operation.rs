@@ -127,7 +127,7 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// The logical client.
+    /// The process that invoked the operation: Jepsen's logical client.
     pub fn process(&self) -> u64 {
         self.process
     }
@@ -152,37 +152,38 @@ impl Operation {
         self.outcome
     }
 
-    /// Whether it was acknowledged.
+    /// Whether the operation was acknowledged.
     pub fn is_ok(&self) -> bool {
         self.outcome == EventKind::Ok
     }
 
-    /// Whether it certainly did not happen.
+    /// Whether the operation definitely did not take effect.
     pub fn is_failed(&self) -> bool {
         self.outcome == EventKind::Fail
     }
 
-    /// Whether it changes a register: a write, a delete, or a compare-and-set.
+    /// Whether the operation changes a register: a write, a delete, or a compare-and-set.
     pub fn is_write(&self) -> bool {
         matches!(self.access, Access::Write | Access::Delete | Access::Cas)
     }
 
-    /// `self < other`: this operation ended as `ok` or `fail` before the other was invoked.
+    /// Whether this operation completed, as `ok` or `fail`, before `other` was invoked.
     pub fn precedes(&self, other: &Self) -> bool {
         self.completed < other.invoked
     }
 
-    /// The error that a check does not know this operation. `expected` lists those that it knows.
+    /// Creates the error for an operation that a check does not support. `expected` lists the
+    /// supported ones.
     pub fn unknown_function(&self, expected: &str) -> Invalid {
         invalid(self.invocation, "f", &Value::String(self.f.clone()), expected)
     }
 
-    /// The error that the value of the invocation is not what a check `expected`.
+    /// Creates the error for an invalid argument. `expected` describes a valid one.
     pub fn invalid_input(&self, expected: &str) -> Invalid {
         invalid(self.invocation, "value", &self.input, expected)
     }
 
-    /// The error that the result is not what a check `expected`.
+    /// Creates the error for an invalid result. `expected` describes a valid one.
     pub fn invalid_output(&self, expected: &str) -> Invalid {
         invalid(self.completion.unwrap_or(self.invocation), "value", &self.output, expected)
     }

@@ -1,12 +1,12 @@
-//! The choices in which tools read the same events differently.
+//! The points on which Jepsen, Knossos and Porcupine interpret the same events differently.
 
 use clap::ValueEnum;
 use serde::Serialize;
 
 use crate::value::Value;
 
-/// How the events of a history are read. A field that is `None` follows the tool that writes the
-/// file's format.
+/// How to interpret the events of a history. A field that is `None` takes the default of the file's
+/// format.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reading {
     /// Meaning of a read that returns nil.

@@ -14,7 +14,7 @@ pub struct Recorder {
     events: Mutex<Vec<Event>>,
 }
 
-/// An operation that has begun. If it is dropped, its outcome is unknown, as after [`Self::info`].
+/// An operation in flight. Dropping it leaves its outcome unknown, like [`Self::info`].
 #[derive(Debug)]
 #[must_use = "an operation without a completion has an unknown outcome"]
 pub struct Call<'r> {
@@ -28,23 +28,24 @@ impl Recorder {
         Self::default()
     }
 
-    /// Records that a process begins the operation `f` on the only object of the history.
+    /// Records that `process` invokes the operation `f`, in a history of a single object.
     ///
-    /// A process has one operation at a time, and none after one whose outcome is unknown.
+    /// A process may have only one operation in flight, and must not be reused after an unknown
+    /// outcome.
     pub fn invoke(&self, process: u64, f: &str, input: impl Into<Value>) -> Call<'_> {
         let event = Event::new(process, EventKind::Invoke, f, "", input.into());
         self.begin(Event { key: None, ..event })
     }
 
-    /// As [`Self::invoke`], for one of several independent objects.
+    /// Like [`Self::invoke`], for one of several independent objects, identified by its key.
     pub fn invoke_on(&self, process: u64, f: &str, key: &str, input: impl Into<Value>) -> Call<'_> {
         self.begin(Event::new(process, EventKind::Invoke, f, key, input.into()))
     }
 
-    /// Returns the history.
+    /// Finishes the recording, and returns the history.
     ///
     /// # Errors
-    /// If a process had two operations at once.
+    /// If a process had two operations in flight.
     pub fn finish(self) -> Result<History, Error> {
         History::from_events(&self.events.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
@@ -60,17 +61,17 @@ impl Recorder {
 }
 
 impl Call<'_> {
-    /// The operation took effect, and returned `output`; `()` if it has no result.
+    /// Records that the operation took effect and returned `output`. Pass `()` if it has no result.
     pub fn ok(self, output: impl Into<Value>) {
         self.complete(EventKind::Ok, output.into());
     }
 
-    /// The operation did not happen, and never will.
+    /// Records that the operation did not take effect, and never will.
     pub fn fail(self) {
         self.complete(EventKind::Fail, Value::Null);
     }
 
-    /// The outcome is unknown, for instance after a timeout.
+    /// Records that the outcome is unknown, for example after a timeout.
     pub fn info(self) {
         self.complete(EventKind::Info, Value::Null);
     }

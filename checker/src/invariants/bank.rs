@@ -32,7 +32,7 @@ struct Snapshot<'h> {
 
 impl<'h> Snapshot<'h> {
     fn new(read: &'h Operation) -> Result<Self, Invalid> {
-        let invalid = || read.invalid_output("a map from accounts to whole numbers");
+        let invalid = || read.invalid_output("a map from accounts to integers");
         let balance = |account: Value, value: &Value| match value {
             Value::Null | Value::Int(_) => Ok((account, value.as_i64())),
             _ => Err(invalid()),

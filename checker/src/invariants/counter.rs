@@ -10,11 +10,11 @@ use crate::{
     value::Value,
 };
 
-/// Checks a counter with the operations `add` and `read`. It is 0 at first.
+/// Checks a counter with the operations `add` and `read`. It starts at 0.
 ///
-/// A read includes every `add` that was `ok` before it began, and may include each other one that
-/// began before it ended and did not fail. Its result must lie between the least and the greatest
-/// such sum.
+/// A read must include every `add` that was acknowledged before the read began. It may include any
+/// other `add` that began before the read completed and did not fail. Its result must lie between
+/// the least and the greatest such sum.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counter;
 
@@ -57,14 +57,13 @@ fn check_key<'h>(history: &'h History, key: KeyId, tally: &mut Tally<'h>) -> Res
     let mut events = Vec::new();
     for operation in history.on_key(key) {
         let number = match (operation.f(), operation.output()) {
-            ("add", _) => operation
-                .input()
-                .as_i64()
-                .ok_or_else(|| operation.invalid_input("a whole number"))?,
+            ("add", _) => {
+                operation.input().as_i64().ok_or_else(|| operation.invalid_input("an integer"))?
+            }
             ("read", Some(Value::Null)) if !history.is_blind(operation) => 0,
             ("read", None | Some(Value::Null)) => continue,
             ("read", Some(sum)) => {
-                sum.as_i64().ok_or_else(|| operation.invalid_output("a whole number"))?
+                sum.as_i64().ok_or_else(|| operation.invalid_output("an integer"))?
             }
             _ => return Err(operation.unknown_function("add or read")),
         };
@@ -92,8 +91,9 @@ fn check_key<'h>(history: &'h History, key: KeyId, tally: &mut Tally<'h>) -> Res
                 };
                 tally.add(name, || {
                     let why = format!(
-                        "a read{} returned {number}, but it must be {bound}: the adds that were acknowledged \
-                         before it began make {}, and the others that had begun can add {} or take away {}",
+                        "a read{} returned {number}, but it must be {bound}: the adds that were \
+                         acknowledged before it began sum to {}, and the others that had begun \
+                         can add {} or subtract {}",
                         history.on(key),
                         before.up + before.down,
                         begun.up - before.up,

@@ -54,13 +54,14 @@ pub(super) fn evidence<M: Model>(
     };
     let why = match (count, hidden) {
         (1, _) => format!("{last} has a result that no order of the other operations{on} explains"),
-        _ if is_minimal => format!("{}; the last to end is {last}", claim("these ")),
+        _ if is_minimal => format!("{}; the last to complete is {last}", claim("these ")),
         (_, 0) => format!(
-            "{}; the last to end is {last}, and a smaller proof was not found",
+            "{}; the last to complete is {last}, and no smaller counterexample was found",
             claim("these ")
         ),
         _ => format!(
-            "{}; a smaller proof was not found, so these are the last {SHOWN_MAX}, up to {last}",
+            "{}; no smaller counterexample was found, so these are the last {SHOWN_MAX}, up to \
+             {last}",
             claim("some ")
         ),
     };

@@ -4,7 +4,7 @@ use std::hash::Hash;
 
 use crate::{error::Invalid, history::Operation};
 
-/// The sequential behaviour of an object. Each key of a history is an object of its own.
+/// The sequential specification of an object. Each key of a history is a separate object.
 ///
 /// `examples/queue.rs` has a complete model.
 pub trait Model: Clone + Send + Sync {
@@ -26,7 +26,7 @@ pub trait Model: Clone + Send + Sync {
     /// The state before the first operation.
     fn init(&self) -> Self::State;
 
-    /// The state after a call; `None` if the call cannot have its result in this state.
+    /// Applies a call to a state. Returns `None` if the call cannot have its result in this state.
     fn step(&self, state: &Self::State, call: &Self::Call) -> Option<Self::State>;
 
     /// What is true of a call in every state. This only makes the search faster, often by far; but
@@ -36,7 +36,7 @@ pub trait Model: Clone + Send + Sync {
     }
 }
 
-/// What is true of a call in every state.
+/// What a call does regardless of the state. The search uses this to prune.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Effect {
     /// Nothing: it may be impossible, and may change the state. For instance a compare-and-set.

@@ -3,7 +3,7 @@
 use super::model::Model;
 use crate::{error::Invalid, history::Operation};
 
-/// A lock with the operations `acquire` and `release`. It is free at first.
+/// A lock with the operations `acquire` and `release`. It is initially free.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Mutex;
 

@@ -58,7 +58,7 @@ impl<M: Model> Problem<M> {
         Self { entries: entries.collect(), key, model, calls, overwrites: Map::default() }
     }
 
-    /// The entries with overwrites in place of the open calls that have one. That allows more
+    /// The entries with overwrites instead of the open calls that have one. That allows more
     /// orders, and leaves fewer kinds of open calls to count.
     pub(super) fn coarse(&self, entries: &[Entry]) -> Vec<Entry> {
         let coarse = |entry: &Entry| match self.overwrites.get(&entry.call) {

@@ -63,7 +63,7 @@ pub(crate) fn check(history: &History, limits: &Limits) -> Verdict {
 }
 
 /// Whether an operation is a failed compare-and-set that found another value. A completion that has
-/// a reason in place of its value is none.
+/// a reason instead of its value is none.
 fn is_mismatch(history: &History, operation: &Operation) -> bool {
     operation.access == Access::FailedCas
         && (history.failed_cas() == FailedCas::Mismatch || operation.has_observed())

@@ -20,10 +20,10 @@ fn parse(history: &History) -> Result<(Numbered<'_>, Numbered<'_>), Invalid> {
     let (mut adds, mut reads) = (Vec::new(), Vec::new());
     for it in history.operations().iter().filter(|it| !it.is_failed()) {
         if !is_read(it) {
-            let amount = it.input().as_i64().ok_or_else(|| it.invalid_input("a whole number"))?;
+            let amount = it.input().as_i64().ok_or_else(|| it.invalid_input("an integer"))?;
             adds.push((it, amount.into()));
         } else if let Some(sum) = it.output() {
-            let sum = sum.as_i64().ok_or_else(|| it.invalid_output("a whole number"))?;
+            let sum = sum.as_i64().ok_or_else(|| it.invalid_output("an integer"))?;
             reads.push((it, sum.into()));
         }
     }
@@ -52,7 +52,7 @@ pub(super) fn final_count(history: &History) -> Result<Verdict, Invalid> {
     let (adds, mut reads) = parse(history)?;
     reads.retain(|(read, _)| read.f() == FINAL_READ);
     if reads.is_empty() {
-        return Ok(Verdict::unknown("no node has answered its final read"));
+        return Ok(Verdict::unknown("no node replied to its final read"));
     }
     let amounts = |outcome| adds.iter().filter(move |it| it.0.outcome() == outcome).map(|it| it.1);
     let (sum, open) = (amounts(EventKind::Ok).sum(), Vec::from_iter(amounts(EventKind::Info)));
@@ -65,7 +65,7 @@ pub(super) fn final_count(history: &History) -> Result<Verdict, Invalid> {
     };
     let off = format!("{} too {}", count.abs_diff(sum), if count < sum { "few" } else { "many" });
     let mut why =
-        format!("{} ends with {count}, but the acknowledged adds make {sum}: {off}", node(read));
+        format!("{} ends with {count}, but the acknowledged adds sum to {sum}: {off}", node(read));
     if !open.is_empty() {
         let open = counted(open.len(), "add");
         why += &format!(", which the {open} with an unknown outcome cannot explain");
@@ -91,7 +91,7 @@ pub(super) fn possible_counts(history: &History) -> Result<Verdict, Invalid> {
         }
         if !(least..=most).contains(&count) {
             let why = format!(
-                "{} returned {count} at {}, but the adds until then can only make {least} to {most}",
+                "{} returned {count} at {}, but the adds until then allow only {least} to {most}",
                 node(read),
                 time(read)
             );

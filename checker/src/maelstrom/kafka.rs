@@ -212,7 +212,7 @@ pub(super) fn consistent_log(history: &History) -> Result<Checked, Invalid> {
     let incomplete = logs.iter().filter(|(key, log)| !log.check_sends(key, &mut tally)).count();
     let mut checked = Checked::from(tally.anomalies(history, &KINDS, "cases"));
     if checked.verdict.holds() && incomplete > 0 {
-        checked.verdict = Verdict::unknown("no node has answered the final polls of some keys");
+        checked.verdict = Verdict::unknown("no node replied to the final polls of some keys");
     }
     Ok(checked)
 }

@@ -1,4 +1,4 @@
-//! Promises about what single replies say: echoes, ids, errors and transactions.
+//! Guarantees about individual replies: echoes, ids, errors and transactions.
 
 use super::{FINAL_READ, KEY_DOES_NOT_EXIST, PRECONDITION_FAILED, in_all, node, time};
 use crate::{

@@ -47,12 +47,12 @@ impl<'h> Elements<'h> {
         for (number, &(read, values)) in (1..).zip(&reads) {
             for value in values {
                 let Some(it) = all.get_mut(value) else {
-                    invented.get_or_insert((read, value, ", which no client has sent"));
+                    invented.get_or_insert((read, value, ", which no client sent"));
                     continue;
                 };
                 let flaw = [
                     (it.last_present == number, " twice in one read"),
-                    (it.add.is_failed(), ", although the request that sent it has failed"),
+                    (it.add.is_failed(), ", although the request that sent it failed"),
                     (read.precedes(it.add), ", before any client had sent it"),
                 ];
                 if let Some((_, flaw)) = flaw.into_iter().find(|(is_so, _)| *is_so) {
@@ -109,7 +109,7 @@ pub(super) fn no_lost_element(history: &History) -> Result<Verdict, Invalid> {
         Some(last) if last.0.f() == FINAL_READ => {
             elements.lacking(history, *last).unwrap_or(Verdict::Holds)
         }
-        _ => Verdict::unknown("no node has answered its final read"),
+        _ => Verdict::unknown("no node replied to its final read"),
     })
 }
 
@@ -121,7 +121,7 @@ pub(super) fn all_nodes_converge(history: &History) -> Result<Verdict, Invalid> 
     }
     let verdict = |read: &&Operation| match read.output().and_then(Value::as_list) {
         Some(values) => elements.lacking(history, (read, values)).unwrap_or(Verdict::Holds),
-        None => Verdict::unknown(format!("{} has not answered its final read", node(read))),
+        None => Verdict::unknown(format!("{} did not reply to its final read", node(read))),
     };
     let none = lasts.is_empty().then(|| Verdict::unknown("there is no final read"));
     Ok(Verdict::of_all(lasts.values().rev().map(verdict).chain(none)))
@@ -135,11 +135,12 @@ pub(super) fn no_invented_element(history: &History) -> Result<Verdict, Invalid>
     Ok(Verdict::Violated(history.evidence(why, proof)))
 }
 
-/// For each element that is not lost, the nanoseconds from when it was known until the last read
-/// began that lacks it. Sorted.
+/// Computes the stable latency of each element that is not lost, as Jepsen's `set-full` does: the
+/// time from when the element was known until the start of the last read that lacks it. Returns
+/// nanoseconds, in ascending order.
 ///
 /// # Errors
-/// If a read has returned no list.
+/// If a read returned something other than a list.
 pub fn stable_latencies(history: &History) -> Result<Vec<u64>, Invalid> {
     let Elements { all, reads, .. } = Elements::of(history)?;
     let latency = |it: &Element<'_>| {

@@ -2,8 +2,8 @@
 //! file.
 //!
 //! Results of a broken protocol are accepted, since the checks must find them: two writers of an
-//! epoch, diverging logs, a quorum that counts nodes that are no voters. Only events that no run of
-//! any protocol can have recorded are rejected.
+//! epoch, diverging logs, a quorum that counts nodes that are not voters. Only events that no run
+//! of any protocol can have recorded are rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 

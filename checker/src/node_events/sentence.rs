@@ -1,4 +1,4 @@
-//! Node events as text for people, for the timeline and the report of a run.
+//! Human-readable descriptions of node events, for timelines and reports.
 
 use serde_json::{Map, Value};
 
@@ -6,8 +6,8 @@ use super::{NodeEventKind, ShardEvent, Transition};
 use crate::history::Version;
 
 impl NodeEventKind {
-    /// The event as text for people, without the node. Events that happen for every entry on every
-    /// node have a text only if they are evidence.
+    /// Describes the event, without its node. Returns `None` for events that occur for every log
+    /// entry, unless they are evidence.
     pub fn sentence(&self, is_evidence: bool) -> Option<String> {
         match self {
             Self::Node(recorded) => node_event(self, recorded, is_evidence),

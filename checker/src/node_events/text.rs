@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::NodeEventKind;
 
 impl NodeEventKind {
-    /// Whether [`Self::name`] is this one. The frequent events are compared without their text.
+    /// Whether [`Self::name`] equals `name`. This is faster for the frequent events.
     pub fn is_called(&self, name: &str) -> bool {
         match self.node_event() {
             Some(super::Transition::Synced(_)) => name == "synced",

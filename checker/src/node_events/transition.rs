@@ -86,7 +86,7 @@ struct Entry {
     offset: u64,
 }
 
-/// Slots from the first up to, but not including, the second.
+/// A half-open range of slots.
 pub type Slots = (u32, u32);
 
 /// Configuration of a shard, as one revision of its record has it.

@@ -59,7 +59,7 @@ pub struct Gap {
 pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict {
     let Some(bound) = records.availability else {
         return Verdict::unknown(
-            "the event availability is missing, which sets how long clients may wait for a write",
+            "the event availability is missing; it sets how long clients may wait for a write",
         );
     };
     let writes = Writes::new(history, records);
@@ -213,8 +213,8 @@ impl<'a, 'e> Writes<'a, 'e> {
     fn violated(&self, gap: &Gap, bound: &Availability<'e>) -> Verdict {
         let Gap { shard, from_ns, to_ns, waited_ns, healthy } = gap;
         let why = format!(
-            "no write to shard {shard} was ok from {} to {} ms, although its members {healthy:?} were healthy; \
-             clients waited {} ms, and may wait {} ms",
+            "no write to shard {shard} succeeded from {} to {} ms, although its members \
+             {healthy:?} were healthy; clients waited {} ms, and the limit is {} ms",
             Milliseconds(*from_ns),
             Milliseconds(*to_ns),
             Milliseconds(*waited_ns),

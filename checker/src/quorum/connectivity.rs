@@ -9,7 +9,7 @@
 //! 2. the link from it to the other was there at some moment, and so was the link back.
 //!
 //! This is more lenient than checking each moment alone. A write that gathers its quorum one by one
-//! through unstable links is no violation. The operating system may also resend data after a cut
+//! through unstable links is not a violation. The operating system may also resend data after a cut
 //! link heals, even if the sender is paused by then. A write is a violation if it is `ok` inside of
 //! a lasting partition.
 //!
@@ -37,7 +37,7 @@ use crate::{
 pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict {
     if records.links.is_empty() {
         return Verdict::unknown(
-            "the event links is missing, which shows the links between the nodes",
+            "the event links is missing; it records which nodes are connected",
         );
     }
     let writes = history.acknowledged_writes();
@@ -82,7 +82,8 @@ fn check_write(
         None => format!("no write quorum of {needed} among the voters {voters:?} was connected"),
     };
     let why = format!(
-        "the write {} in shard {shard} was ok between {} and {} ms, although all that time {why_not}",
+        "the write {} in shard {shard} succeeded between {} and {} ms, although throughout that \
+         time {why_not}",
         history.text(write),
         Milliseconds(begun.time),
         Milliseconds(ended.time),

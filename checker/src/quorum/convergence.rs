@@ -27,7 +27,7 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
     let mut shards: BTreeSet<u32> = records.finished().collect();
     if shards.is_empty() {
         return Verdict::unknown(
-            "the event final_state is missing, which shows the data of each member at the end",
+            "the event final_state is missing; it records each member's data at the end",
         );
     }
     // A shard that has given all its slots away ends. Its nodes keep no data of it.
@@ -51,7 +51,7 @@ fn check_shard(history: &History, records: &NodeEventIndex<'_>, shard: u32) -> V
     let is_missing = |voter: &&u64| !states.iter().any(|state| state.node == **voter);
     if let Some(missing) = voters.iter().find(is_missing) {
         return Verdict::unknown(format!(
-            "the event final_state of node {missing} is missing, a voter of shard {shard}"
+            "the event final_state is missing for node {missing}, a voter of shard {shard}"
         ));
     }
     if let Some(verdict) = disturbed(history, &states, shard) {

@@ -145,7 +145,8 @@ fn check_by_final_read(history: &History, key: KeyId) -> Verdict {
         && let Some(write) = history.on_key(key).find(newer)
     {
         let why = format!(
-            "the write {} is ok, but the final read shows {}, which has an older version",
+            "the write {} was acknowledged, but the final read shows {}, which has an older \
+             version",
             history.text(write),
             history.text(last)
         );
@@ -169,7 +170,8 @@ fn check_by_final_read(history: &History, key: KeyId) -> Verdict {
             ));
         }
         let why = format!(
-            "the write {} is ok, but the final read shows {}, and no later write explains it",
+            "the write {} was acknowledged, but the final read shows {}, and no later write \
+             explains it",
             history.text(write),
             history.text(last)
         );

@@ -25,12 +25,10 @@ use crate::{
 /// Checks recovery.
 pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict {
     let Some(healed) = records.healed else {
-        return Verdict::unknown(
-            "the event healed is missing, which marks the end of the last fault",
-        );
+        return Verdict::unknown("the event healed is missing; it marks the end of the last fault");
     };
     if records.probes.is_empty() {
-        return Verdict::unknown("the event probe is missing, which sets the time for recovery");
+        return Verdict::unknown("the event probe is missing; it sets the recovery timeout");
     }
     let probed = records.probes.iter().map(|(&shard, probe)| {
         let attempts = Attempts { history, records, shard, healed, probe };
@@ -125,9 +123,9 @@ impl Attempts<'_, '_> {
         let end = match ok.and_then(|ok| ok.completion) {
             Some(ended) => {
                 let late = Milliseconds(ended.time.saturating_sub(self.healed.time));
-                format!("the first ok came after {late} ms")
+                format!("the first write succeeded after {late} ms")
             }
-            None => format!("none of {} writes was ok", attempts.len()),
+            None => format!("none of {} writes succeeded", attempts.len()),
         };
         let why = format!(
             "shard {} must accept a write of {} within {} ms after the last fault has healed, but {end}",

@@ -37,7 +37,7 @@ pub enum Line {
     Down,
 }
 
-/// Part of a text's box that is at its position.
+/// The part of a text that is aligned with its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Anchor {
     /// The text begins there.
@@ -48,7 +48,7 @@ pub enum Anchor {
     End,
 }
 
-/// Horizontal and vertical position.
+/// Horizontal and vertical position, in pixels.
 pub type Point = (f64, f64);
 
 /// An SVG drawing. Later parts cover earlier ones, and labels cover everything.
@@ -150,7 +150,7 @@ impl Drawing {
         });
     }
 
-    /// Draws a message. One that is lost ends on its way, in a cross.
+    /// Draws a message. A lost message stops short, and ends in a cross.
     pub fn arrow(&mut self, (x, y): Point, to: Point, colour: Colour, is_lost: bool) {
         let (width, height) = (to.0 - x, to.1 - y);
         let share = if is_lost { 2.0 / 3.0 } else { 1.0 };
@@ -185,7 +185,7 @@ impl Drawing {
         self.push(html! { circle cx=(x) cy=(y) r="4.5" fill="var(--text)" {} });
     }
 
-    /// Marks a part of the time as the place of a violation, over the whole width of the drawing.
+    /// Highlights a period as that of a violation, across the full width of the drawing.
     pub fn mark(&mut self, (from, to): (f64, f64)) {
         let height = to - from;
         self.push(html! {
@@ -193,13 +193,13 @@ impl Drawing {
         });
     }
 
-    /// Returns the drawing as a part of a page that has the colours.
+    /// Returns the drawing for embedding in a page that defines [`COLOURS`]. `size` is in pixels.
     #[must_use]
     pub fn embedded(&self, size: (f64, f64), description: &str) -> Markup {
         self.svg(size, description, "")
     }
 
-    /// Returns the drawing as the text of an SVG file.
+    /// Returns the drawing as a standalone SVG file. `size` is in pixels.
     #[must_use]
     pub fn file(&self, size: (f64, f64), description: &str) -> String {
         let style = format!("<style>{COLOURS}svg {{ background: var(--background) }}</style>\n");

@@ -102,7 +102,7 @@ fn undoes(action: &str, fault: &str) -> bool {
     }
 }
 
-/// Description of a fault. It names nodes in place of roles.
+/// Description of a fault. It names nodes instead of roles.
 fn text(fields: &Map<String, Value>) -> String {
     let what = fields.get("what").or_else(|| fields.get("description"));
     let mut rest = what.and_then(Value::as_str).unwrap_or("fault");

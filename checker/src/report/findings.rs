@@ -1,4 +1,4 @@
-//! Violations as a person would tell them: one sentence, then the steps that led to it.
+//! Violations as the report presents them: one sentence, then the steps that led to the violation.
 
 use serde::Serialize;
 

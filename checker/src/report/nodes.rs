@@ -21,7 +21,8 @@ pub(super) struct NodeLane {
     pub(super) writer: Vec<WriterSpan>,
     /// Times when the node is down or paused.
     pub(super) down: Vec<(u64, u64)>,
-    /// Whether it speaks over stdin and stdout. Its writer is called leader, and its epoch term.
+    /// Whether it communicates over stdin and stdout. Its writer is called leader, and its epoch
+    /// term.
     pub(super) is_program: bool,
     /// Other events.
     pub(super) events: Vec<(u64, String)>,

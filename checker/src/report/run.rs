@@ -1,4 +1,4 @@
-//! Reads a run: the history, and the files beside it, as far as they exist and are valid.
+//! Reads a run: the history, and the files next to it, as far as they exist and are valid.
 
 use std::{fs, io::Read, path::Path};
 
@@ -86,7 +86,7 @@ struct Judged {
 }
 
 impl Run {
-    /// Reads a history and the files beside it, and checks the run. `events` replaces
+    /// Reads a history and the files next to it, and checks the run. `events` replaces
     /// `events.jsonl`.
     ///
     /// Invalid events are left out and reported on the page.
@@ -117,7 +117,7 @@ impl Run {
         }
         if let Some(analysis) = run.analysis.as_mut().filter(|_| run.about.inconclusive) {
             for named in analysis.verdicts.iter_mut().filter(|it| it.checked.verdict.holds()) {
-                named.checked.verdict = Verdict::unknown("the run has failed");
+                named.checked.verdict = Verdict::unknown("the run failed");
             }
         }
         let has_evidence =
@@ -178,7 +178,8 @@ impl Run {
         })
     }
 
-    /// Sets the flags that the page adds to its commands, so that they check the same.
+    /// Sets the flags that the report adds to the commands it suggests, so that they reach the same
+    /// verdicts.
     #[must_use]
     pub fn with_flags(self, flags: &[String]) -> Self {
         Self { flags: flags.iter().map(|flag| format!(" {}", quoted(flag))).collect(), ..self }

@@ -9,7 +9,8 @@ const CLIENTS: u32 = 1;
 const NODES: u32 = 2;
 const FAULTS: u32 = 3;
 
-/// Converts a run. Operations, writers and faults are slices; other events of nodes are instants.
+/// Exports a run as JSON in the Trace Event Format. Operations, writer roles and faults become
+/// slices, and other node events become instants.
 pub fn trace(run: &Run) -> String {
     let clients = Lanes::new(&run.operations);
     let mut events = Vec::new();

@@ -135,7 +135,9 @@ impl<'h> OnKey<'_, 'h> {
                 "no delete since then can explain it".to_owned()
             }
             _ if read.value == ValueId::INITIAL => "no write since then can explain it".to_owned(),
-            _ => format!("every write of {then} so far had ended before one of {first} began"),
+            _ => format!(
+                "every write of {then} so far had completed before a write of {first} began"
+            ),
         };
         let why =
             format!("{} read {key} = {first}, and then {key} = {then}: {because}", read.session());

@@ -221,7 +221,7 @@ fn violated(
             "no delete since then can explain it".to_owned()
         }
         _ if read.value == ValueId::INITIAL => "no write since then can explain it".to_owned(),
-        _ => format!("every write of {saw} so far had ended before"),
+        _ => format!("every write of {saw} so far had completed before the write of {wrote} began"),
     };
     let why = format!("{session} wrote {key} = {wrote}, and then read {key} = {saw}: {because}");
     let source = sources(writers, read.value, read).find(|source| source.invoked != own.invoked);

@@ -106,7 +106,8 @@ fn comparable(history: &History, bound: &Bound<'_>, write: &Operation) -> Verdic
     let without = bound.without_version.or(Some(write).filter(|write| write.version().is_none()));
     if let Some(without) = without {
         return Verdict::unknown(format!(
-            "event {} is a {} of {}, and its ok has no version, which shows the order of writes",
+            "event {} is a {} of {}, and its ok has no version, which is needed to order the \
+             writes",
             without.invoked + 1,
             without.f,
             history.key_name(without.key)

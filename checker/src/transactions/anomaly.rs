@@ -76,7 +76,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// A consistency level of transactions, from weak to strong.
+/// A consistency level of transactions, from weakest to strongest.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd, ValueEnum)]
 pub enum Consistency {
     /// Forbids G0, garbage reads and duplicates.
@@ -117,7 +117,7 @@ impl Consistency {
         }
     }
 
-    /// Whether every history of this level has the other level, too.
+    /// Whether every history that satisfies this level also satisfies `other`.
     pub fn implies(self, other: Self) -> bool {
         let (order, cycle) = other.cycles();
         self >= other && self.forbids(Kind::Cycle(order, cycle))

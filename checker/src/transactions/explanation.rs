@@ -115,8 +115,8 @@ impl<'h> Words<'_, 'h> {
         };
         let by_order = match edge.order {
             Order::None => "",
-            Order::Session => ", by the order of a session",
-            Order::Realtime => ", by the order in real time",
+            Order::Session => ", in session order",
+            Order::Realtime => ", in real-time order",
         };
         match (edge.kind, self.earlier().zip(reader)) {
             (Kind::WriteWrite, Some((earlier, reader))) => {

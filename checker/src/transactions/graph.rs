@@ -2,8 +2,8 @@
 //!
 //! Some dependencies connect many transactions with many others: everything that has ended comes
 //! before everything that begins later. To keep the graph linear in the history, those go through
-//! *junctions*, nodes that are no transactions. The edge into a junction is the dependency, and the
-//! edges out of junctions only continue it.
+//! *junctions*, nodes that are not transactions. The edge into a junction is the dependency, and
+//! the edges out of junctions only continue it.
 
 use petgraph::graph::{DiGraph, NodeIndex};
 

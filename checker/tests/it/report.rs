@@ -69,7 +69,7 @@ fn page_names_the_replaced_writer_the_stale_read_and_the_operation_without_a_pla
 #[test]
 fn invalid_history_gets_its_timeline_with_the_error() {
     let cut = page_of(&WRITE.repeat(2)[..WRITE.len() + 40]);
-    assert!(cut.contains("line 3: the file is cut in the middle of this line"));
+    assert!(cut.contains("line 3: the file is truncated in the middle of this line"));
     assert_eq!(outcomes(&cut), serde_json::json!([0]));
     let unsupported = page_of(&WRITE.replace("\"write\"", "\"swap\""));
     assert!(unsupported.contains("line 1: the field f is &quot;swap&quot;"));

@@ -106,21 +106,22 @@ impl Backend for RealBackend {
     fn unsupported(&self, kind: FaultKind) -> Option<String> {
         let why = match (kind, self) {
             (FaultKind::PowerLoss, _) => {
-                "data that a killed process wrote stays with the operating system; use `kill`"
+                "a killed process's writes survive in the page cache; use `kill`"
             }
-            (FaultKind::Clock, _) => "all processes of a machine have one clock",
+            (FaultKind::Clock, _) => "all processes on a machine share one clock",
             (FaultKind::Suspend, _) => {
-                "all processes of a machine have one clock, which cannot stop; use `pause`"
+                "all processes on a machine share one clock, which cannot be stopped; use `pause`"
             }
             (FaultKind::Clone, _) => {
-                "a node has its address and its data to itself; use `disk` with `old-copy`"
+                "two processes cannot share a node's address and data; use `disk` with `old-copy`"
             }
-            (FaultKind::SlowDisk, _) => "all processes of a machine have one disk",
+            (FaultKind::SlowDisk, _) => "all processes on a machine share one disk",
             (FaultKind::Partition | FaultKind::Network, Self::Plain) => {
                 "all nodes share the loopback device; use the backend local"
             }
             (FaultKind::Network, Self::Docker) => {
-                "no router stands between the containers; use the backend local"
+                "traffic between containers does not pass through Splitbrain's router; use the \
+                 backend local"
             }
             (FaultKind::Disk, Self::Docker) => {
                 "the compose file decides where containers keep their data; use the backend local"

@@ -79,11 +79,11 @@ pub struct Log {
 }
 
 impl Stdio {
-    /// Tries whether this machine has virtual time. Returns what a seed does not repeat here, if
-    /// there is something.
+    /// Checks whether this machine supports virtual time. If it does so only in part, returns what
+    /// a seed does not reproduce here.
     ///
     /// # Errors
-    /// The reason why it has not.
+    /// The reason why virtual time is unavailable.
     pub fn probe_virtual_time() -> Result<Option<&'static str>, String> {
         #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
         return tracee::probe();
@@ -125,7 +125,7 @@ enum State {
     Ended(ExitStatus),
 }
 
-/// Reason why a node cannot go on. Each text continues a sentence that begins with its name.
+/// Reason why a node cannot continue. Each text continues a sentence that begins with its name.
 enum Fatal {
     /// A short name for what it did, and the text.
     Misbehaved(&'static str, String),
@@ -171,13 +171,16 @@ impl Backend for Stdio {
     fn unsupported(&self, kind: FaultKind) -> Option<String> {
         let why = match kind {
             FaultKind::Clock | FaultKind::Suspend if !self.is_virtual => {
-                "only in virtual time does a node have a clock of its own"
+                "nodes have their own clocks only in virtual time"
             }
             FaultKind::PowerLoss => {
-                "data that a killed process wrote stays in its directory; use `kill`"
+                "a killed process's writes survive in its directory; use `kill`"
             }
-            FaultKind::Clone => "one name belongs to one process; use `pause`",
-            FaultKind::SlowDisk | FaultKind::Disk => "the directory of a node is an ordinary one",
+            FaultKind::Clone => "two processes cannot share a node's name; use `pause`",
+            FaultKind::SlowDisk | FaultKind::Disk => {
+                "a node's directory is an ordinary directory, in which disk faults cannot be \
+                 injected"
+            }
             _ => return None,
         };
         Some(why.to_owned())

@@ -57,7 +57,7 @@ fn failed(error: &anyhow::Error) -> u8 {
     EXIT_USAGE
 }
 
-/// Writes to stdout. A reader that stops early, such as `head`, is no error.
+/// Writes to stdout. A reader that stops early, such as `head`, is not an error.
 fn print(text: &[u8]) -> anyhow::Result<()> {
     match io::stdout().write_all(text) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
@@ -77,7 +77,7 @@ fn open(path: &Path) -> Result<Box<dyn Read>, Error> {
     Ok(Box::new(file))
 }
 
-/// Runs some work, and shows its stage now and then.
+/// Runs some work, and shows its stage periodically.
 fn with_progress<T>(progress: &Progress, work: impl FnOnce() -> T) -> T {
     let (start, (running, ended)) = (Instant::now(), mpsc::channel::<()>());
     thread::scope(|scope| {
@@ -154,8 +154,8 @@ fn write_report(
         Format::Svg => {
             let diagram = report::diagram_alone(&run).with_context(|| {
                 format!(
-                    "{} has no diagram: it needs a violation, and messages.jsonl beside the history; \
-                     or a cycle of transactions",
+                    "{} has no diagram: that needs a cycle of transactions, or a violation and a \
+                     messages.jsonl next to the history",
                     history.display()
                 )
             })?;
@@ -199,7 +199,8 @@ fn convert(
     let flags: Vec<String> = flags.into_iter().flatten().collect();
     if !flags.is_empty() {
         eprintln!(
-            "note: the formats are read differently; for the same verdict, check with {}",
+            "note: the two formats have different defaults; to get the same verdict, check with \
+             {}",
             flags.join(" ")
         );
     }

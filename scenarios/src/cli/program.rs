@@ -8,20 +8,20 @@ use crate::backend::stdio::{Log, Stdio};
 use crate::error::Error;
 use crate::system::{Program, System};
 
-/// Flags for nodes that speak over stdin and stdout.
+/// Flags for nodes that communicate over stdin and stdout.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Nodes over stdin and stdout")]
 pub(super) struct ProgramFlags {
     /// Run this program as each node
     #[arg(long, value_name = "PROGRAM")]
     pub(super) bin: Option<String>,
-    /// Set a variable in the environment of the nodes; may be repeated
+    /// Set an environment variable for the nodes; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable, requires = "bin")]
     env: Vec<(String, String)>,
-    /// Run in real time, although a seed then does not repeat the run
+    /// Run in real time; a seed then no longer reproduces the run
     #[arg(long, requires = "bin")]
     real_time: bool,
-    /// Fail if virtual time is not possible, in place of falling back to real time
+    /// Fail if virtual time is unavailable, instead of falling back to real time
     #[arg(long, requires = "bin", conflicts_with = "real_time")]
     virtual_time: bool,
     #[command(flatten)]

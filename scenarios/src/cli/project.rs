@@ -17,36 +17,37 @@ use crate::scenario::Subject;
 
 #[derive(Subcommand)]
 pub(super) enum Command {
-    /// Write a starter and the chapters into a new or empty directory
+    /// Write starter code and the chapters to a new or empty directory
     Start {
-        /// The directory
+        /// Directory of the project
         #[arg(default_value = ".")]
         dir: PathBuf,
-        /// The language of the starter
+        /// Language of the starter code
         #[arg(short, long)]
         language: Language,
     },
-    /// Build the project in the working directory, score a stage, and show its smallest failing run
+    /// Build the project in the current directory, score a stage, and show a shrunk failing run
     #[command(
-        after_help = "Exit codes: 0 all points, 1 not all points, 2 the project cannot be built or run."
+        after_help = "Exit codes: 0 full score, 1 points are missing, 2 the project cannot be \
+                      built or run."
     )]
     Score(ScoreFlags),
-    /// Only build the project. A grader does this apart from the runs
+    /// Only build the project. A grader builds and scores separately
     #[command(hide = true)]
     Build { stage: u8 },
 }
 
 #[derive(Args)]
 pub(super) struct ScoreFlags {
-    /// The number of the stage
+    /// Number of the stage
     stage: u8,
     /// Score only these parts
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     part: Vec<String>,
-    /// Use the seeds from N on. Graders use others than 1
+    /// Start at seed N; a grader uses other seeds
     #[arg(long, value_name = "N", default_value_t = 1)]
     first_seed: u64,
-    /// Reduce the first failing run for at most this time
+    /// Spend at most this long shrinking the first failing run
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = humantime::parse_duration)]
     shrink_for: Duration,
     /// Write the failing run and score.json to this directory [default: runs/stage-N]

@@ -19,20 +19,19 @@ use crate::units::ByteSize;
 /// Flags of `replay`.
 #[derive(Debug, Args)]
 pub(super) struct ReplayFlags {
-    /// Shipped scenario by name, or scenario file by path
+    /// Built-in scenario name or scenario file
     #[arg(value_name = "NAME|FILE")]
     scenario: String,
     /// Run this seed [default: the one in the file]
     #[arg(long)]
     seed: Option<u64>,
-    /// Print only events related to this: `verdict`, a key, a time such as 12.5s, or the index
-    /// of an event
+    /// Print only the events around `verdict`, a key, a time such as 12.5s, or an event index
     #[arg(long, value_name = "EVIDENCE")]
     around: Option<Around>,
-    /// Keep the run in `runs`, with its page, and print the path of the page
+    /// Save the run with an HTML report, and print the path of the report
     #[arg(long)]
     report: bool,
-    /// Find and keep runs in this directory [default: runs]
+    /// Find and save runs in this directory [default: runs]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     #[command(flatten)]
@@ -44,7 +43,7 @@ pub(super) struct ReplayFlags {
 /// The flag `--memory-limit`.
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct MemoryLimit {
-    /// Refuse a scenario of which one run would need more memory
+    /// Refuse a scenario if one run would need more memory than this
     #[arg(long = "memory-limit", value_name = "SIZE", default_value_t = crate::runner::MEMORY_LIMIT)]
     pub(super) bytes: ByteSize,
 }

@@ -33,13 +33,12 @@ const REAL_RATE_FACTOR: f64 = 8.0;
 /// Flags of `run`.
 #[derive(Debug, Args)]
 pub(super) struct Flags {
-    /// Test these systems: shipped ones by name, or system files by path; NAME:VARIANT selects a
-    /// variant
+    /// Test these built-in systems or system files; NAME:VARIANT selects a variant
     #[arg(short, long, value_name = "NAME|FILE", value_delimiter = ',')]
     system: Vec<String>,
 
     /// Run on this backend: local (a network namespace for each node), plain (loopback, without
-    /// network faults) or docker [default: local; docker for a file with containers only]
+    /// network faults) or docker [default: local; docker if the system file has only containers]
     #[arg(long, value_name = "BACKEND")]
     backend: Option<String>,
     /// Run this suite if no scenario is named [default: common; kv in the simulator]
@@ -49,7 +48,7 @@ pub(super) struct Flags {
     #[arg(long)]
     matrix: bool,
     /// Multiply the clients' request rate by this factor, 0.1 to 100 [default: 8; 1 in the
-    /// simulator, with --bin, and for the file of a kept run]
+    /// simulator, with --bin, and for the scenario of a saved run]
     #[arg(long, value_name = "FACTOR", value_parser = rate_factor)]
     rate_factor: Option<f64>,
     #[command(flatten)]
@@ -61,23 +60,23 @@ pub(super) struct Flags {
 /// The flags that `run` and `test` share.
 #[derive(Debug, Args)]
 pub(super) struct RunFlags {
-    /// Run the seeds A..B, both ends included [default: 1; in virtual time 1..10; in the simulator
-    /// 1..100; 1..3 for the suite of either]
+    /// Run the seeds A..B, both ends included [default: 1 in real time; otherwise 1..3 for a whole
+    /// suite, 1..10 with --bin, 1..100 in the simulator]
     #[arg(long, value_name = "A..B")]
     pub(super) seeds: Option<Seeds>,
     /// Run a single seed
     #[arg(long, value_name = "N", conflicts_with = "seeds")]
     pub(super) seed: Option<u64>,
-    /// Do up to N runs at the same time [default: 1 in real time, otherwise one per core]
+    /// Run up to N seeds in parallel [default: 1 in real time, otherwise one per core]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
     /// Print the summary as JSON
     #[arg(long)]
     json: bool,
-    /// Keep the directories of repeatable runs in which nothing failed, too
+    /// Also save the reproducible runs in which nothing failed
     #[arg(long)]
     keep_all: bool,
-    /// Keep the runs and their pages in this directory [default: runs]
+    /// Save the runs and their reports in this directory [default: runs]
     #[arg(long, value_name = "DIR")]
     pub(super) out: Option<PathBuf>,
     #[command(flatten)]
@@ -102,7 +101,7 @@ impl Flags {
 fn rate_factor(text: &str) -> Result<f64, String> {
     let factor = text.parse().ok();
     let factor = factor.filter(|factor| (0.1..=100.0).contains(factor));
-    factor.ok_or_else(|| "a number from 0.1 to 100".to_owned())
+    factor.ok_or_else(|| "expected a number from 0.1 to 100".to_owned())
 }
 
 /// The backend of real servers that a flag names.
@@ -292,7 +291,7 @@ fn run_on(
         return Ok(code);
     }
 
-    // A simulator's suite has scenarios for only one variant. That is no news.
+    // A simulator's suite has scenarios for only one variant. They need no notice.
     left_out.retain(|_| host.is_none() || !is_suite);
     for Row { scenario, system, why, .. } in &left_out {
         eprintln!("left out: {scenario} on {system}: {}", why.as_deref().unwrap_or_default());
@@ -312,7 +311,8 @@ fn run_on(
         if scenario.checks().into_iter().all(|it| scenario.expected(it) == Expected::Any) {
             let (label, kind, id) = (scenario.label(), scenario.workload.kind, &scenario.id);
             eprintln!(
-                "note: {label} promises nothing about the workload {kind}, so no violation fails {id}"
+                "note: {label} promises nothing for the workload {kind}, so a violation does not \
+                 fail {id}"
             );
         }
     }

@@ -16,12 +16,12 @@ const SEEDS_MAX: u64 = 10_000_000;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ParseSeedsError {
     #[error(
-        "this is no range of seeds; write the first and the last, such as 1..1000 (both included)"
+        "invalid seed range; write the first and the last seed, such as 1..1000 (both included)"
     )]
     Shape,
     #[error("the range is empty: {first} comes after {last}; write the smaller seed first")]
     Empty { first: u64, last: u64 },
-    #[error("these are {count} seeds; at most {SEEDS_MAX} run at once")]
+    #[error("the range has {count} seeds; the maximum is {SEEDS_MAX}")]
     TooMany { count: u64 },
 }
 

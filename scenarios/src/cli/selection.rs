@@ -23,7 +23,7 @@ pub(super) struct Selection {
     /// Set a parameter of the system, or `nodes`; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     set: Vec<(String, String)>,
-    /// Run this workload in place of the scenario's
+    /// Run this workload instead of the scenario's
     #[arg(short, long, value_name = "KIND")]
     workload: Option<WorkloadKind>,
     /// Pass these arguments to the program of --bin
@@ -40,7 +40,7 @@ fn setting(text: &str) -> Result<(String, String), &'static str> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// A system, with the variants that the user has asked for.
+/// A system, with the variants that the user selected.
 pub(super) struct Selected {
     pub(super) subject: Subject,
     /// Empty if the scenario decides.
@@ -68,7 +68,7 @@ impl Selection {
         if let Some(system) = self.program.system(&self.arguments, _runs)? {
             if !named.is_empty() {
                 return Err(Error::Usage(
-                    "--bin and --system both name what is tested; remove one".to_owned(),
+                    "--bin and --system cannot be used together; remove one".to_owned(),
                 ));
             }
             systems.push((system, None));

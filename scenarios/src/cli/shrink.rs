@@ -22,14 +22,14 @@ use crate::shrink::{Options, Symptom, shrink};
 /// Flags of `shrink`.
 #[derive(Debug, Args)]
 pub(super) struct ShrinkFlags {
-    /// Scenario of the suite by name, or scenario file by path
+    /// Built-in scenario name or scenario file
     #[arg(value_name = "NAME|FILE")]
     scenario: String,
     /// Shrink the run of this seed [default: the one in the file, or the first of 1..100 that
     /// fails]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Keep this guarantee violated, such as `linearizable`
+    /// Preserve the violation of this guarantee, such as `linearizable`
     ///
     /// Default: a violated guarantee, preferably one that the scenario expects to be violated. If
     /// there is none, a panic or another failure of the run. If there is none either, a guarantee

@@ -25,7 +25,7 @@ use crate::units::HumanDuration;
 /// Flags of `soak`.
 #[derive(Debug, Args)]
 pub(super) struct SoakFlags {
-    /// Scenarios of the suite by name, or scenario files by path [default: the whole suite]
+    /// Built-in scenario names or scenario files [default: the whole suite]
     #[arg(value_name = "NAME|FILE")]
     scenarios: Vec<String>,
     /// Stop after this time, such as 1h [default: run until Ctrl-C]
@@ -38,19 +38,19 @@ pub(super) struct SoakFlags {
     runs: Option<u64>,
     /// Run slice K of N of the seeds, such as 3/16
     ///
-    /// The slices 0/16 to 15/16 of one --start have no seed in common.
+    /// The slices 0/16 to 15/16 with the same --start are disjoint.
     #[arg(long, value_name = "K/N", default_value = "0/1")]
     slice: Slice,
     /// Start with this seed [default: a random one]
     #[arg(long, value_name = "N")]
     start: Option<u64>,
-    /// Keep runs with an `unexpected` verdict, or all runs in which a guarantee is `violated`
+    /// Save runs with an `unexpected` verdict, or all runs in which a guarantee is `violated`
     #[arg(long, value_name = "unexpected|violated", default_value = "unexpected")]
     keep: Keep,
-    /// Run up to N seeds at the same time [default: one per core]
+    /// Run up to N seeds in parallel [default: one per core]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
-    /// Keep failures in this directory [default: `runs/soak`]
+    /// Save failures in this directory [default: `runs/soak`]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Record this commit in findings [default: HEAD of the repository in which the program was
@@ -66,7 +66,7 @@ pub(super) struct SoakFlags {
 /// Flags of `merge`.
 #[derive(Debug, Args)]
 pub(super) struct MergeFlags {
-    /// Directories of soaks
+    /// Directories written by `soak`
     #[arg(value_name = "DIR", required = true)]
     dirs: Vec<PathBuf>,
     /// Also write the merged findings to this new directory, which can be merged again
@@ -86,7 +86,7 @@ struct Slice {
 
 /// Error: invalid slice.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("this is no slice; write its number from 0 on and how many there are, such as 3/16")]
+#[error("invalid slice; write its index, from 0, and the number of slices, such as 3/16")]
 struct ParseSliceError;
 
 impl FromStr for Slice {

@@ -34,38 +34,38 @@ pub(super) struct Flags {
     /// Send requests for this many seconds
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = seconds)]
     time_limit: HumanDuration,
-    /// Send this many requests per second, from all clients together
+    /// Send this many requests per second in total
     #[arg(long, value_name = "N", default_value_t = 5.0)]
     rate: f64,
     /// Use this many clients; 2n means two for each node
     #[arg(long, value_name = "N", default_value = "1n")]
     concurrency: Concurrency,
-    /// Let messages between nodes, and to services, take this long on average
+    /// Set the mean latency of messages between nodes and to services
     #[arg(long, value_name = "MS", default_value = "0", value_parser = milliseconds)]
     latency: HumanDuration,
-    /// Draw each latency like this
+    /// Set the distribution of latencies
     #[arg(long, value_name = "NAME", default_value = "constant", value_parser = ["constant", "uniform", "exponential"])]
     latency_dist: String,
     /// Inject these faults
     #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
     nemesis: Vec<Recurring>,
-    /// Begin or end a fault after this many seconds on average
+    /// Inject or heal a fault after this many seconds on average
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = seconds)]
     nemesis_interval: HumanDuration,
-    /// Propose this topology to the nodes of broadcast
+    /// Suggest this topology to the nodes of the broadcast workload
     #[arg(long, value_name = "NAME", default_value = "grid", value_parser = ["grid", "line", "total", "tree", "tree2", "tree3", "tree4"])]
     topology: String,
     /// Use this many keys at a time [default: 10; 3 for lin-kv]
     #[arg(long, value_name = "N")]
     key_count: Option<u32>,
-    /// Put at most this many steps into a transaction
+    /// Put at most this many operations in a transaction
     #[arg(long, value_name = "N", default_value_t = 4)]
     max_txn_length: u32,
     /// Replace a key after this many writes
     #[arg(long, value_name = "N", default_value_t = 16)]
     max_writes_per_key: u32,
 
-    /// Check transactions for these levels
+    /// Check transactions at these isolation levels
     #[arg(
         long,
         value_name = "LEVELS",
@@ -74,19 +74,19 @@ pub(super) struct Flags {
         help_heading = "Checks"
     )]
     consistency_models: Vec<Consistency>,
-    /// Fail on the checks that Maelstrom does not have, too
+    /// Also fail on the checks that Maelstrom does not have
     #[arg(long, help_heading = "Checks")]
     strict: bool,
-    /// Fail unless this share of the operations is ok
+    /// Fail unless this fraction of the operations succeeds
     #[arg(long, value_name = "total|0..1", value_parser = share, help_heading = "Checks")]
     availability: Option<f64>,
-    /// Fail if the servers send more messages for each operation
+    /// Fail if the servers send more than N messages per operation
     #[arg(long, value_name = "N", help_heading = "Checks")]
     max_msgs_per_op: Option<f64>,
-    /// Fail if the median stable latency of broadcast or g-set is longer
+    /// Fail if the median stable latency of broadcast or g-set exceeds this
     #[arg(long, value_name = "MS", value_parser = milliseconds, help_heading = "Checks")]
     max_median_latency: Option<HumanDuration>,
-    /// Fail if any stable latency is longer
+    /// Fail if any stable latency exceeds this
     #[arg(long, value_name = "MS", value_parser = milliseconds, help_heading = "Checks")]
     max_latency: Option<HumanDuration>,
 
@@ -228,7 +228,7 @@ pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
             other => other.into(),
         })?;
     if flags.nemesis.iter().any(|it| !it.affects(scenario.cluster.nodes)) {
-        eprintln!("note: a single node has no links, so the faults of the network do nothing");
+        eprintln!("note: a single node has no links, so network faults have no effect");
     }
     // The name depends on the flags, so that the replay command of an earlier test stays valid.
     let name = format!("{}-{}.toml", scenario.workload.kind, &hash((&text, &flags.arguments))[..6]);

@@ -40,7 +40,7 @@ pub(super) struct UpFlags {
     /// Scenario whose cluster to start, by name or file; its faults are not injected
     #[arg(value_name = "NAME|FILE", default_value = "no-faults")]
     scenario: String,
-    /// Start this system: a shipped one by name, or a system file by path
+    /// Start this built-in system or system file
     #[arg(short, long, value_name = "NAME|FILE")]
     system: Option<String>,
     /// Run on this backend: local, plain or docker [default: local]
@@ -53,7 +53,7 @@ pub(super) struct UpFlags {
 /// Flags of `exec`.
 #[derive(Clone, Debug, Args)]
 pub(super) struct ExecFlags {
-    /// Enter the cluster of this number [default: the only one]
+    /// Enter the cluster with this number [default: the only one]
     #[arg(long, value_name = "NUMBER")]
     cluster: Option<u8>,
     /// The command and its arguments [default: your shell]
@@ -82,7 +82,7 @@ fn terminate(process: u32) {
 /// Starts a keeper and waits until its cluster is ready. Ctrl-C meanwhile removes the cluster.
 pub(super) fn up(_flags: &UpFlags) -> Result<ExitCode, Error> {
     let not_started =
-        |error| Error::Backend(format!("cannot start the keeper of the cluster: {error}"));
+        |error| Error::Backend(format!("cannot start the cluster's background process: {error}"));
     let mut signals =
         signal_hook::iterator::Signals::new([SIGINT, SIGTERM]).map_err(Error::NoSignals)?;
     let mut command = Command::new(std::env::current_exe().map_err(not_started)?);
@@ -140,7 +140,8 @@ pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
             );
         }
         if has_namespace {
-            text += "Its network is its own: `splitbrain exec COMMAND` runs a command there, `splitbrain exec` a shell.\n";
+            text += "It has its own network: `splitbrain exec COMMAND` runs a command there, and \
+                     `splitbrain exec` a shell.\n";
         }
         print(&format!("{text}`splitbrain down` removes it.\n{READY}\n"));
         Ok(())
@@ -199,7 +200,7 @@ pub(super) fn down() -> Result<ExitCode, Error> {
                     if began.elapsed() > ENDS_TIMEOUT {
                         let process = keeper.process;
                         return Err(Error::Backend(format!(
-                            "cluster {number} does not end; run `kill -KILL {process}`"
+                            "cluster {number} did not stop; run `kill -KILL {process}`"
                         )));
                     }
                     std::thread::sleep(POLL_INTERVAL);

@@ -39,7 +39,7 @@ impl Connection for Redis {
             let primary =
                 server.query(cmd("SENTINEL").arg("get-master-addr-by-name").arg(name)).await?;
             let (host, port): (String, u16) =
-                Option::context(primary, "the Sentinel knows no primary")?;
+                Option::context(primary, "Sentinel reports no primary")?;
             server = Self::open(&format!("{host}:{port}")).await?;
             let info: String = server.query(cmd("INFO").arg("replication")).await?;
             ensure!(info.contains("role:master"), "{host} is a replica");

@@ -1,4 +1,5 @@
-//! Reasons why a run fails regardless of the guarantees: it shows nothing, or something else broke.
+//! Reasons why a run fails regardless of the guarantees: it tested nothing, or something else
+//! broke.
 
 use std::fmt;
 
@@ -47,7 +48,7 @@ pub enum Failure {
         /// The process, what it did, and the end of its log.
         what: String,
     },
-    /// A program has broken the protocol of stdin and stdout, or cannot go on.
+    /// A program has broken the protocol of stdin and stdout, or cannot continue.
     Misbehaved {
         /// Short name of what it did.
         kind: &'static str,
@@ -131,7 +132,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Whether the run only shows nothing. A reduced version of such a run shows even less.
+    /// Whether the run failed only because it tested nothing. Shrinking such a run is pointless.
     #[must_use]
     pub fn is_vacuous(&self) -> bool {
         match self {

@@ -1,8 +1,8 @@
-//! What a system promises to work during a fault does work then.
+//! Checks that operations succeed during a fault if the system promises that they do.
 //!
 //! The guarantee `availability` covers writes while enough members are healthy. These promises go
-//! beyond it, and hold while the fault is the only one. A system file has one: everything works
-//! while an `optional` service is down.
+//! further, and apply while the fault is the only active one. A system file can make one such
+//! promise: everything works while an `optional` service is down.
 
 use std::collections::BTreeMap;
 

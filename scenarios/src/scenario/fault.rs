@@ -263,13 +263,13 @@ impl<T> Fault<T> {
         }
     }
 
-    /// Whether the fault ends by itself, so that a scenario gives it no end.
+    /// Whether the fault is instantaneous, so that a scenario gives it no end.
     #[must_use]
     pub fn is_instantaneous(&self) -> bool {
         matches!(self, Self::Restart(_)) || matches!(self, Self::Action(it) if !it.rule.has_end())
     }
 
-    /// Whether the fault is a command, as of an operator.
+    /// Whether the fault is an operator's command.
     #[must_use]
     pub fn is_command(&self) -> bool {
         matches!(self, Self::Action(action) if action.rule.is_command())

@@ -56,7 +56,7 @@ pub enum Recurring {
 }
 
 impl Recurring {
-    /// The kind of the faults that it draws.
+    /// The kind of the faults that it generates.
     #[must_use]
     pub fn kind(self) -> FaultKind {
         match self {

@@ -19,7 +19,7 @@ use super::{
 use crate::seed::stream;
 use crate::system::{LEADER_OR_ANY, Takes};
 
-/// Limits for the drawn faults.
+/// Limits for the generated faults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Random {
     /// Maximum number of faults.
@@ -36,7 +36,7 @@ const SECOND_MS: u64 = 1_000;
 const LASTS_MS_MAX: u64 = 6_000;
 
 impl Scenario {
-    /// The scenario that a seed draws from this one, or this one if it draws nothing.
+    /// Returns the concrete scenario for a seed, or this scenario if it has no random parts.
     #[must_use]
     pub fn drawn(self: &Arc<Self>, seed: u64) -> Arc<Self> {
         if let Some(nemesis) = &self.nemesis {

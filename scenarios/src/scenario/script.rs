@@ -1,4 +1,4 @@
-//! An explicit script: operations with their times and clients, in place of random ones.
+//! An explicit script: operations with their times and clients, instead of random ones.
 //!
 //! A failing run is shrunk to a script, since single operations can be removed from it. In a file:
 //! `script = [{ at = "1.2s", client = 0, set = "k0" }, { at = "2s", client = 1, get = "k0", level =

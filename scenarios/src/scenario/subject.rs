@@ -11,7 +11,7 @@ use super::{
 use crate::problem::{Located, Problem};
 use crate::system::System;
 
-/// What a scenario is read for.
+/// The system and the workload for which a scenario is parsed.
 #[derive(Clone, Copy)]
 pub struct Subject {
     /// The system.

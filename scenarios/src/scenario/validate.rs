@@ -179,7 +179,7 @@ impl WorkloadKind {
 }
 
 impl Workload {
-    /// The workload of a scenario that says nothing about it.
+    /// The default workload for a client.
     #[must_use]
     pub fn default_of(client: &Client) -> Self {
         let kinds = [WorkloadKind::Register, WorkloadKind::Set, WorkloadKind::TxnListAppend];
@@ -316,7 +316,7 @@ fn workload(
         workload.min_ok = MIN_OK.min(expected * 5 / 8);
     }
     if workload.min_ok > most {
-        let allowed = format!("0 to {most}, which is more than the clients ever do");
+        let allowed = format!("0 to {most}; the clients never do more operations");
         let problem = Problem::range("min_ok", workload.min_ok, allowed);
         return Err((written.min_ok.map_or(table_at, |it| it.span()), problem));
     }
@@ -335,8 +335,8 @@ fn random(
     let file::Random { faults, quiet_period } = written.into_inner();
     let refuse = |problem| Err((span, problem));
     if has_faults || !workload.script.is_empty() {
-        let why =
-            "draws the faults and the operations; remove random, or every [[fault]] and the script";
+        let why = "generates the faults and the operations; remove random, or every [[fault]] and the \
+             script";
         return refuse(Problem::contradiction("random", why));
     }
     if !(1..=100).contains(&faults) {
@@ -353,7 +353,7 @@ fn random(
 fn nemesis(written: Spanned<Periodic>, scenario: &Scenario) -> Located<Periodic> {
     let (span, nemesis) = (written.span(), written.into_inner());
     let problem = if scenario.random.is_some() {
-        Problem::contradiction("nemesis", "draws faults, and so does random; remove one")
+        Problem::contradiction("nemesis", "generates faults, and so does random; remove one")
     } else if nemesis.faults.is_empty() {
         Problem::contradiction("nemesis", "has no faults; name some, or remove it")
     } else if nemesis.interval.0 < Duration::from_millis(50) {
@@ -375,10 +375,7 @@ fn limits(written: Spanned<Limits>, scenario: &Scenario) -> Located<Limits> {
     } else if let Some(count) = limits.msgs_per_op.filter(|it| !(0.0..=f64::MAX).contains(it)) {
         Problem::range("msgs_per_op", count, "0 or more")
     } else if limits.median_latency.or(limits.max_latency).is_some() && !has_latencies {
-        Problem::contradiction(
-            "a limit of the latency",
-            "applies only to broadcast and g-set; remove it",
-        )
+        Problem::contradiction("a latency limit", "applies only to broadcast and g-set; remove it")
     } else if limits.max_outage.is_some() && scenario.workload.kind != WorkloadKind::LinKv {
         Problem::contradiction("max_outage", "applies only to lin-kv; remove it")
     } else {
@@ -398,8 +395,10 @@ fn mix(written: &Spanned<Mix>, client: &Client) -> Located<Mix> {
         [(delete, Function::Delete), (cas, Function::Cas), (scan, Function::Scan)]
     {
         if share > 0 && !client.has(function) {
-            let why =
-                format!("has {}, which the system's client has not; remove it", function.name());
+            let why = format!(
+                "has {}, which the system's client does not support; remove it",
+                function.name()
+            );
             return Err((written.span(), Problem::contradiction("mix", why)));
         }
     }

@@ -53,7 +53,7 @@ pub(super) fn scripted(scenario: &Scenario, result: &RunResult, unit: Duration) 
     Scenario { workload, ..scenario.clone() }
 }
 
-/// Lets every fault start at the time at which it fired in a run, in place of its start condition.
+/// Lets every fault start at the time at which it fired in a run, instead of its start condition.
 pub(super) fn pinned(scenario: &Scenario, result: &RunResult, unit: Duration) -> Scenario {
     let mut smaller = scenario.clone();
     for event in &result.events {

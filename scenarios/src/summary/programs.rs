@@ -1,4 +1,5 @@
-//! The summary of a batch of programs. Its readers may be beginners, so it tells what went wrong.
+//! The summary of a batch of stdio nodes. Its readers may be beginners, so it explains what went
+//! wrong.
 
 use std::fmt::{Result, Write as _};
 

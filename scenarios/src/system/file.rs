@@ -70,7 +70,7 @@ pub struct Description {
     pub events: Option<Events>,
     /// The client of a session.
     pub client: Spanned<Client>,
-    /// Containers in place of the processes.
+    /// Containers instead of the processes.
     pub docker: Option<Docker>,
 }
 
@@ -213,7 +213,8 @@ impl<'de> Deserialize<'de> for Role {
             (Some(command), _) => Ok(Self::Command(Template::new(span, command))),
             (_, Some(event)) => Ok(Self::Event(event.to_owned())),
             _ => Err(serde::de::Error::custom(
-                "a role is a command, or { event = \"KIND\" }; if this is no role, move it above the first table",
+                "a role is a command, or { event = \"KIND\" }; if this is not a role, move it \
+                 above the first table",
             )),
         }
     }
@@ -329,7 +330,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Whether the client knows a request.
+    /// Whether the client supports an operation.
     #[must_use]
     pub fn has(&self, function: Function) -> bool {
         match (&self.operations, self.builtin) {
@@ -437,7 +438,7 @@ impl Function {
         )
     }
 
-    /// Whether its completion has a result in place of the argument.
+    /// Whether its completion has a result instead of the argument.
     #[must_use]
     pub fn has_result(self) -> bool {
         self.is_read() || matches!(self, Self::Txn | Self::Echo | Self::Generate | Self::Send)

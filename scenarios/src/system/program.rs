@@ -1,4 +1,4 @@
-//! A program that is a node: it speaks JSON over stdin and stdout, as for Maelstrom.
+//! A program that runs as a node: it exchanges JSON over stdin and stdout, as in Maelstrom.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -25,7 +25,7 @@ pub struct Program {
     pub environment: Vec<(String, String)>,
     /// The directory of the runs, if it is not the default. A replay finds its recorded run there.
     pub runs: Option<PathBuf>,
-    /// Whether each node gets a `/tmp` of its own in virtual time, in place of the machine's.
+    /// Whether each node gets a `/tmp` of its own in virtual time, instead of the machine's.
     pub has_private_tmp: bool,
 }
 
@@ -55,7 +55,7 @@ impl Program {
         let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
         match line.strip_prefix(b"#!").map(String::from_utf8_lossy).as_deref() {
             Some(line) if line.ends_with('\r') => {
-                refuse("its lines end as on Windows; save it with Unix line ends (LF)".into())
+                refuse("it has Windows line endings; save it with Unix line endings (LF)".into())
             }
             Some(line) if let Some(it) = line.split_whitespace().next().filter(|it| !Path::new(it).exists()) => {
                 refuse(format!("its first line names {it}, which does not exist; install it, or correct the line"))

@@ -9,7 +9,7 @@ use crate::problem::{Located, Problem, Span, listed, out_of_range};
 /// Placeholders that every text has.
 const OF_CLUSTER: [&str; 7] =
     ["nodes", "first_ip", "shared", "variant", "seed", "user", "timeout_ms"];
-/// Placeholders of one node or service.
+/// The placeholders that are specific to one node or service.
 pub const OF_HOST: [&str; 4] = ["id", "name", "ip", "dir"];
 
 /// The kinds of faults that every system can name in `tolerates`.

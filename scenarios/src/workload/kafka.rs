@@ -1,7 +1,7 @@
 //! The workload `kafka`: clients send messages to logs, poll them, and commit how far they have
 //! come.
 //!
-//! Now and then a client takes other keys, and lists their committed offsets. As in Maelstrom, it
+//! Occasionally a client takes other keys, and lists their committed offsets. As in Maelstrom, it
 //! polls a new key from offset 0. In the end, each node is polled for all acknowledged messages.
 
 use std::collections::{BTreeMap, VecDeque};

@@ -99,15 +99,16 @@ fn report_is_written_for_a_cut_history_and_refused_without_one() {
     let page = dir.path().join("page.html").display().to_string();
     let output = checker(&["report", &cut.display().to_string(), "-o", &page]);
     assert_eq!(code(&output), Some(0), "{output:?}");
-    assert!(text(&output.stderr).contains("line 3: the file is cut"));
-    assert!(fs::read_to_string(&page).expect("the page").contains("line 3: the file is cut"));
+    assert!(text(&output.stderr).contains("line 3: the file is truncated"));
+    assert!(fs::read_to_string(&page).expect("the page").contains("line 3: the file is truncated"));
     let output = checker(&["report", "no-such-file.jsonl", "-o", &page]);
     assert_eq!(code(&output), Some(2), "{output:?}");
     let stale = testdata("linearizable.violated.a_stale_read.jsonl");
     let output = checker(&["report", &stale, "--format", "svg", "-o", &page]);
     assert_eq!(code(&output), Some(2), "{output:?}");
     assert!(
-        text(&output.stderr).contains("has no diagram: it needs a violation, and messages.jsonl")
+        text(&output.stderr)
+            .contains("has no diagram: that needs a cycle of transactions, or a violation")
     );
 }
 
@@ -149,8 +150,11 @@ fn each_bad_history_gets_one_clear_line_and_exit_code_2() {
             format!("{INVOKE}\n{INVOKE}\n"),
             "line 2: process 1 already has an open operation, invoked on line 1",
         ),
-        (format!("{INVOKE}\n{}", &OK[..30]), "line 2: the file is cut in the middle of this line"),
-        (format!("{INVOKE}\nhello\n{OK}\n"), "line 2: this is not JSON"),
+        (
+            format!("{INVOKE}\n{}", &OK[..30]),
+            "line 2: the file is truncated in the middle of this line",
+        ),
+        (format!("{INVOKE}\nhello\n{OK}\n"), "line 2: invalid JSON"),
         (
             format!("{INVOKE}\n{}\n", OK.replace("\"a\"", "\"b\"")),
             "line 2: this line completes the operation",

@@ -43,7 +43,7 @@ const BUGS: [(&str, &str, &str, &[&str]); 12] = [
         &["has lost", "was restarted at"],
     ),
     ("g-counter", "sends-once", "--nemesis duplicate", &["final_count is violated", "too many"]),
-    ("pn-counter", "only-grows", "", &["the acknowledged adds make", "all nodes agree"]),
+    ("pn-counter", "only-grows", "", &["the acknowledged adds sum to", "all nodes agree"]),
     ("lin-kv", "seq-kv", "", &["linearizable is violated", "read"]),
     ("kafka", "blind-write", "", &["consistent_log is violated", "shared-offset"]),
     ("kafka", "skips", "", &["consistent_log is violated", "offset"]),
@@ -222,5 +222,5 @@ fn tutorial_finds_and_fixes_both_bugs() {
     assert!(page.contains(fix));
     site.script("mine.py", &racy.replace("unsent[peer].clear()", fix));
     site.line(&format!("{replay} --around verdict"))
-        .assert(0, &["other inputs", "mine.py", "diverges at"]);
+        .assert(0, &["inputs differ", "mine.py", "diverges at"]);
 }

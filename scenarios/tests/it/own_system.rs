@@ -106,7 +106,7 @@ fn probe_that_hangs_is_reported() {
     let probe = "[probe]\nready = 'echo waiting >&2; sleep 600'";
     is_not_tested(
         &format!("start_timeout = '1s'\n{SERVER}{CLIENT}{probe}"),
-        &["`ready`", "did not end within 1s", "| waiting"],
+        &["`ready`", "did not finish within 1s", "| waiting"],
     );
 }
 
@@ -190,5 +190,5 @@ fn earlier_run_is_kept_and_two_commands_do_not_share_a_directory() {
     assert!(site.path("runs/plain/short/my system/1.1/history.jsonl").exists());
     let other = std::fs::File::open(site.path("runs/plain/short/my system")).unwrap();
     other.lock().unwrap();
-    site.run(&RUN).assert(2, &["another command writes to"]);
+    site.run(&RUN).assert(2, &["another command is writing to"]);
 }

@@ -88,9 +88,9 @@ fn a_bad_file_is_refused_with_file_and_line() {
 fn bad_seeds_are_refused() {
     for (seeds, why) in [
         ("9..1", "the range is empty: 9 comes after 1"),
-        ("1-9", "this is no range of seeds"),
-        ("", "this is no range of seeds"),
-        ("1..99999999999", "these are 99999999999 seeds; at most 10000000 run at once"),
+        ("1-9", "invalid seed range"),
+        ("", "invalid seed range"),
+        ("1..99999999999", "the range has 99999999999 seeds; the maximum is 10000000"),
     ] {
         let message = refusal(&["run", "calm", "--seeds", seeds]);
         assert!(message.contains(why), "{seeds}: {message}");
@@ -105,7 +105,7 @@ fn bad_seeds_are_refused() {
     let message = refusal(&["replay", "calm"]);
     assert_eq!(
         message,
-        "error: no seed is given; choose a run with --seed N: `cargo sim replay calm --seed 1`\n"
+        "error: no seed given; choose a run with --seed N: `cargo sim replay calm --seed 1`\n"
     );
 }
 

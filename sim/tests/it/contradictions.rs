@@ -56,11 +56,11 @@ fn faults_that_never_happen_or_never_end_are_refused() {
         ),
         (
             "at = \"29s\"\nkill = \"any\"\nfor = \"2s\"",
-            "5: for (2s) from 29s on is longer than the workload (30s), with which everything heals; remove it",
+            "5: for (2s) from 29s on is longer than the workload (30s), at whose end all faults heal; remove it",
         ),
         (
             "when = \"writer(0) elected\"\nkill = \"any\"\nfor = \"1h\"",
-            "5: for (1h) is longer than the workload (30s), with which everything heals; remove it",
+            "5: for (1h) is longer than the workload (30s), at whose end all faults heal; remove it",
         ),
         (
             "after = \"5000 ok writes\"\nkill = \"any\"",
@@ -87,7 +87,7 @@ fn faults_that_hit_nobody_are_refused() {
         ("kill = \"node(7)\"", "4: node(7) cannot exist: the nodes are node(1) to node(6)"),
         (
             "session_loss = \"coordination\"",
-            "4: coordination is no node, and this fault hits nodes only",
+            "4: coordination is not a node, and this fault hits nodes only",
         ),
         (
             "partition = { isolate = \"writer(0)\", from = \"writer(0)\" }",
@@ -168,7 +168,7 @@ fn disks_that_cannot_fail_like_that_are_refused() {
         with_fault(&format!("at = \"1s\"\ndisk = {{ node = \"writer(0)\", {disk} }}"))
     });
     let lines = "at = \"1s\"\ndisk = { node = \"coordination\", fault = \"full\" }";
-    let expected = "4: coordination is no node, and this fault hits nodes only";
+    let expected = "4: coordination is not a node, and this fault hits nodes only";
     refuses(&[(lines, expected)], with_fault);
 }
 
@@ -203,7 +203,7 @@ fn workloads_that_cannot_do_what_is_asked_are_refused() {
         ("kees = 1", "3: unknown field `kees`; allowed: `kind`, `clients`"),
         (
             "min_ok = 2000",
-            "3: min_ok is 2000; allowed: 0 to 1040, which is more than the clients ever do",
+            "3: min_ok is 2000; allowed: 0 to 1040; the clients never do more operations",
         ),
         (
             "min_ok = 2\nscript = [{ at = \"1s\", client = 0, set = \"k0\" }]",

@@ -142,7 +142,7 @@ fn a_fault_has_one_start_one_kind_and_at_most_one_end() {
     );
     assert_eq!(
         refusal(&with_fault("at = \"1s\"\nrestart = \"any\"\nfor = \"1s\"")),
-        "bad.toml:5: for is not allowed for restart, which is over at once; remove it"
+        "bad.toml:5: for is not allowed for restart, which is instantaneous; remove it"
     );
 }
 
@@ -166,7 +166,7 @@ fn times_that_contradict_each_other_are_refused() {
     );
     assert_eq!(
         refusal(&with_fault("when = \"writer(0) elected\"\nkill = \"any\"\nuntil = \"3s\"")),
-        "bad.toml:5: until needs at; a fault that fires by an event lasts `for` a time"
+        "bad.toml:5: until needs at; give the length of a fault that an event triggers with `for`"
     );
     assert_eq!(
         refusal(&with_fault("at = \"5s\"\nkill = \"any\"\nfor = \"0s\"")),
@@ -195,7 +195,7 @@ fn old_copy_with_an_impossible_age_is_refused() {
     );
     assert!(
         refusal(&with_fault("at = \"1s\"\nsuspend = \"coordination\""))
-            .starts_with("bad.toml:4: coordination is no node, and this fault hits nodes only")
+            .starts_with("bad.toml:4: coordination is not a node, and this fault hits nodes only")
     );
 }
 
@@ -213,7 +213,7 @@ fn targets_and_triggers_that_cannot_exist_are_refused() {
             .starts_with("bad.toml:4: unknown target \"chief(0)\"; allowed: writer(SHARD)")
     );
     assert!(refusal(&with_fault("at = \"1s\"\nkill = \"clients\"")).starts_with(
-        "bad.toml:4: clients is no node, and this fault hits nodes and coordination only"
+        "bad.toml:4: clients is not a node, and this fault hits nodes and coordination only"
     ));
     assert!(
         refusal(&with_fault("at = \"1s\"\nkill = []"))
@@ -502,7 +502,7 @@ fn what_each_seed_draws_is_within_bounds_and_alone() {
         "bad.toml:2: quiet_period is 26s; allowed: at most 25s, so that there is time for faults"
     );
     let with_fault = "name = \"x\"\nrandom = { faults = 3, quiet_period = \"5s\" }\n[[fault]]\nat = \"1s\"\nkill = \"any\"\n";
-    assert!(refusal(with_fault).starts_with("bad.toml:2: random draws the faults"));
+    assert!(refusal(with_fault).starts_with("bad.toml:2: random generates the faults"));
 }
 
 #[test]

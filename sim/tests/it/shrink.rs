@@ -114,7 +114,7 @@ fn what_is_joined_goes_into_a_new_dir_or_nowhere() {
     assert_eq!(
         text(&taken.stderr),
         format!(
-            "error: {into} is there already, and what is joined would mix with it; name a new directory with --out\n"
+            "error: {into} already exists, and the merged findings would mix with its contents; name a new directory with --out\n"
         )
     );
     // A damaged directory is refused as a whole, and no output directory is created.
@@ -146,7 +146,7 @@ fn merging_refuses_what_is_no_dir_of_this_version() {
     fs::write(&version, "{\"format\": 7, \"program\": \"9.9.9\"}").unwrap();
     refusal("was written by version 9.9.9 (format 7) and this is ");
     fs::remove_file(&version).unwrap();
-    refusal("is no directory of a soak: it has no version.json");
+    refusal("is not a soak directory: it has no version.json");
 }
 
 #[test]

@@ -40,7 +40,7 @@ impl Tracee {
             libc::FUTEX_WAKE => self.wake_futex(index, is_shared, u32::MAX, value),
             libc::FUTEX_WAKE_BITSET => self.wake_futex(index, is_shared, last, value),
             libc::FUTEX_CMP_REQUEUE if load(id, address) != last => thread.fail(libc::EAGAIN),
-            // A thread that is woken in place of being moved waits again by itself.
+            // A thread that is woken instead of being moved waits again by itself.
             libc::FUTEX_REQUEUE | libc::FUTEX_CMP_REQUEUE => {
                 self.wake_futex(index, is_shared, u32::MAX, u32::MAX)
             }

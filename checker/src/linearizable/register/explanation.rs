@@ -33,11 +33,12 @@ pub(super) fn evidence(
             let seen = history.observation(read);
             let failed = writes(read.value).rfind(|it| it.invoked < read.completed);
             match (failed, writes(read.value).next()) {
-                (Some(failed), _) => {
-                    (format!("{seen}, but every write of it before had failed"), vec![failed, read])
-                }
+                (Some(failed), _) => (
+                    format!("{seen}, but every earlier write of that value had failed"),
+                    vec![failed, read],
+                ),
                 (_, Some(write)) => {
-                    (format!("{seen} before the write of it began"), vec![read, write])
+                    (format!("{seen} before the write of that value began"), vec![read, write])
                 }
                 _ => (format!("{seen}, which no client wrote"), vec![read]),
             }

@@ -1,5 +1,5 @@
-//! The arrows of a diagram for nodes that speak over stdin and stdout. Their protocol is unknown,
-//! so messages are selected by their nodes and times, unless the runner has marked some.
+//! The arrows of a diagram for nodes that communicate over stdin and stdout. Their protocol is
+//! unknown, so messages are selected by their nodes and times, unless the runner has marked some.
 
 use std::collections::{BTreeMap, BTreeSet};
 

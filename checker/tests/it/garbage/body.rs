@@ -20,7 +20,7 @@ pub fn judge(history: &[u8], events: &[u8]) {
     let Ok(parsed) = History::parse(history, "history", &reading) else { return };
     for output in [Output::Jsonl, Output::Edn] {
         if let Err(error) = convert(history, "history", output) {
-            assert!(error.to_string().contains("would be equal"), "{error}");
+            assert!(error.to_string().contains("would become equal"), "{error}");
         }
     }
     // Callers of the library can pass events that a file must not contain.

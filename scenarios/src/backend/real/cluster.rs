@@ -148,7 +148,8 @@ impl RealCluster {
             0 => format!("no node has the role {name}"),
             2.. if name == "leader" => {
                 format!(
-                    "several nodes claim to lead: {}; the command of `leader` must succeed for one only",
+                    "several nodes claim to be the leader: {}; the `leader` command must succeed \
+                     on only one",
                     listed(holders.into_iter().map(Endpoint::Node))
                 )
             }

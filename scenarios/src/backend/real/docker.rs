@@ -81,7 +81,7 @@ impl Containers {
         format!("{}-{host}", self.project)
     }
 
-    /// Sends a signal. It is no error if the container has ended by itself.
+    /// Sends a signal. It is not an error if the container has ended by itself.
     fn send(&self, host: Endpoint, signal: &str) -> Result<(), String> {
         let container = self.container(host);
         let sent = docker(&["kill", "--signal", signal, &container]);
@@ -130,7 +130,7 @@ impl Machines for Containers {
                 host,
                 State {
                     is_alive,
-                    ended: (!is_alive).then(|| format!("its container has ended{}", log())),
+                    ended: (!is_alive).then(|| format!("its container exited{}", log())),
                 },
             )
         };

@@ -35,13 +35,13 @@ const KILLED: i32 = 128;
 /// Id of the runner outside of its PID namespace.
 static OUTER_ID: OnceLock<u32> = OnceLock::new();
 
-/// Continues the program inside new namespaces. Must be called before any thread is started.
+/// Re-executes the program inside new namespaces. Call this before starting any thread.
 ///
-/// Returns `None` in the process that is inside. The calling process waits for that one, and
-/// returns its exit code.
+/// Returns `None` in the process inside the namespaces. The outer process waits for it, and returns
+/// its exit code.
 ///
 /// # Errors
-/// One line with the remedy, if this machine does not allow namespaces or TUN devices.
+/// A message with a remedy, if this machine does not allow user namespaces or TUN devices.
 pub fn enter() -> Result<Option<ExitCode>, String> {
     let next = match std::env::var(STAGE).as_deref() {
         Ok("runner") => {
@@ -63,7 +63,7 @@ pub fn enter() -> Result<Option<ExitCode>, String> {
             "init"
         }
     };
-    supervise(next).map(Some).map_err(|error| format!("cannot start this program again: {error}"))
+    supervise(next).map(Some).map_err(|error| format!("cannot re-execute this program: {error}"))
 }
 
 /// Id of this process as programs outside of its namespaces know it.

@@ -1,4 +1,4 @@
-//! Commands of a system file that end by themselves: probes, roles and actions.
+//! Short-lived commands of a system file: probes, roles and actions.
 
 use std::fs::File;
 use std::io;
@@ -101,8 +101,9 @@ impl Prober<'_> {
             sleep(POLL_INTERVAL).await;
         }
         let (status, stderr) = (process.ended(), process.log());
-        let hangs =
-            || format!("it did not end within {}{}", HumanDuration(timeout), last_lines(&stderr));
+        let hangs = || {
+            format!("it did not finish within {}{}", HumanDuration(timeout), last_lines(&stderr))
+        };
         Output {
             code: status.and_then(|status| status.code()),
             is_late: status.is_none(),

@@ -1,5 +1,4 @@
-//! A process with all that it starts. Dropping the handle kills them, and so does the end of this
-//! program.
+//! A process and its descendants. They are killed when the handle is dropped or this program exits.
 
 use std::fs::File;
 use std::io;
@@ -21,7 +20,7 @@ const LINE_CHARS_MAX: usize = 300;
 /// Time within which killed processes are gone.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A running process in a group of its own, so that Ctrl-C in the terminal does not reach it.
+/// A running process in its own process group, so that Ctrl-C in the terminal does not reach it.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
@@ -91,7 +90,7 @@ pub(crate) fn ending(status: ExitStatus) -> String {
 }
 
 impl Process {
-    /// Starts a process with the input and output that the command has.
+    /// Starts a process, with the standard streams that the command specifies.
     ///
     /// # Errors
     /// If the program cannot be started.
@@ -125,30 +124,30 @@ impl Process {
         Pid::from_raw(self.child.id().cast_signed())
     }
 
-    /// Sends a signal to the process and those that it has started.
+    /// Sends a signal to the process and its descendants.
     pub fn signal(&self, signal: Signal) {
         let _ = killpg(self.group(), signal); // They may have ended.
     }
 
-    /// The exit status, if the process has ended.
+    /// The exit status, if the process has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    /// Whether the process, or one that it has started, is still there.
+    /// Whether the process or one of its descendants is still running.
     pub fn is_alive(&mut self) -> bool {
         self.ended().is_none()
             || (killpg(self.group(), None).is_ok() && !super::strays::has_ended(self.group()))
     }
 
-    /// The end of what the process has logged.
+    /// The tail of the process's log.
     #[must_use]
     pub fn log(&self) -> String {
         let bytes = self.log.as_ref().map(|(log, start)| tail(log, *start, TAIL_BYTES_MAX));
         String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
     }
 
-    /// How the process has ended, with the last lines of its log. `None` while it runs.
+    /// Describes how the process exited, with the last lines of its log. `None` while it runs.
     pub fn last_words(&mut self) -> Option<String> {
         Some(ending(self.ended()?) + &last_lines(&self.log()))
     }

@@ -281,7 +281,7 @@ impl Actions for StdioCluster {
             last = format!("the last reply, of n{node}, is {}", reply.text);
             sleep(MOVE_RETRY_AFTER).await;
         }
-        FaultResult::Failed(format!("no node has replied move_ok until the workload ended; {last}"))
+        FaultResult::Failed(format!("no node replied move_ok before the workload ended; {last}"))
     }
 }
 
@@ -321,7 +321,7 @@ impl Session {
         };
         protocol::completion(workload.kind, invocation, &reply.body).unwrap_or_else(|why| {
             let what = format!(
-                "has answered\n  {request}\nwith\n  {}\nThe reply is wrong: {why}",
+                "answered\n  {request}\nwith\n  {}\nThe reply is invalid: {why}",
                 reply.text
             );
             self.cluster.world().fail(reply.node, Fatal::Misbehaved("a wrong reply", what));

@@ -1,5 +1,5 @@
-//! What a line on the stdout of a node means. An error continues a sentence that begins with the
-//! name of the node: it shows the line, and says what to change.
+//! Interprets the lines that a node prints on stdout. An error message continues a sentence that
+//! begins with the node's name: it shows the line, and says what to change.
 
 use std::borrow::Cow;
 
@@ -41,20 +41,22 @@ struct Envelope<'l> {
     body: &'l RawValue,
 }
 
-/// What is wrong with a line that is no envelope.
+/// What is wrong with a line that is not an envelope.
 fn why_no_message(line: &[u8]) -> String {
     let mut values = serde_json::Deserializer::from_slice(line).into_iter::<serde_json::Value>();
     match (values.next(), values.next()) {
         (Some(Ok(first)), Some(Ok(_))) if first.is_object() => {
-            "These are several messages on one line. End each with a newline, and let one thread print at a time".into()
+            "This line has several messages. End each with a newline, and let only one thread \
+             print at a time".into()
         }
         (Some(Ok(fields)), None) if fields.is_object() => {
             let mut names = ["src", "dest"].into_iter();
             let wrong = names.find(|it| !fields[it].is_string()).map_or("an object as `body`".into(), |it| format!("a name as `{it}`"));
             format!("A message needs {wrong}. If this is a debug print, write it to stderr")
         }
-        (Some(Err(error)), _) if error.is_eof() => "It ends too early. Print each message on one line, without indentation".into(),
-        _ if line.starts_with(b"{'") => "It is not JSON, which has double quotes. Use a JSON library, and write debug prints to stderr".into(),
+        (Some(Err(error)), _) if error.is_eof() => "The message is incomplete. Print each message on one line, without indentation".into(),
+        _ if line.starts_with(b"{'") => "It is not JSON: strings need double quotes. Use a JSON library, and write debug \
+             prints to stderr".into(),
         _ => "It is not JSON. If this is a debug print, write it to stderr: stdout is only for messages".into(),
     }
 }
@@ -107,7 +109,9 @@ impl World {
             (Some(Address::Client(_)), _) => {
                 return Err(format!("Its src must be n{id}. In a reply, swap src and dest"));
             }
-            _ => return Err(format!("Its src must be n{id}, the node_id that it has got in init")),
+            _ => {
+                return Err(format!("Its src must be n{id}, the node_id that it received in init"));
+            }
         };
         match dest {
             None if envelope.dest == RUNNER => self.take_report(id, &parsed()?),
@@ -131,7 +135,11 @@ impl World {
                 }
                 self.reply_bytes += body.len();
                 if self.reply_bytes > REPLY_BYTES_MAX {
-                    return Err("The replies to the clients have more than 1 GiB by now. Look for a list that grows without end".to_owned());
+                    return Err(
+                        "The replies to clients exceed 1 GiB in total. Look for a list that grows \
+                         without bound"
+                            .to_owned(),
+                    );
                 }
                 if self.network.link(from, dest).is_cut {
                     return Ok(());
@@ -163,7 +171,7 @@ impl World {
         let requests = self.clients.get_mut(&client).expect("the client exists");
         let answered = field(&reply.body, "in_reply_to").and_then(Value::as_u64);
         let answered = answered
-            .ok_or("A client takes only replies. Set in_reply_to to the msg_id of the request")?;
+            .ok_or("A client accepts only replies. Set in_reply_to to the msg_id of the request")?;
         if !(1..=requests.last).contains(&answered) {
             return Err(format!(
                 "c{client} has sent no request with the msg_id {answered}. Set in_reply_to to the msg_id of the request"

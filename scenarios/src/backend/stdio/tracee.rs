@@ -30,7 +30,8 @@ const FIXED: [(&str, &str); 2] =
 pub(super) fn probe() -> Result<Option<&'static str>, String> {
     match tracer::probe() {
         Ok(Isolation::None) => Ok(Some(
-            "this machine allows no user namespaces, so process ids and the paths of the nodes' directories differ from run to run",
+            "this machine does not allow user namespaces, so process ids and the paths of the \
+             nodes' directories differ from run to run",
         )),
         Ok(_) => Ok(None),
         Err(error) => Err(format!(

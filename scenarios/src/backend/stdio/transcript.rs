@@ -1,4 +1,4 @@
-//! The record of what the nodes send and print. Its size is limited, whatever they do.
+//! The record of what the nodes send and print. Its size is bounded.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -22,7 +22,7 @@ const LINE_OVERHEAD: usize = 100;
 
 #[derive(Default)]
 pub(super) struct Transcript {
-    /// The time at which the workload began. Recorded times count from there.
+    /// The time at which the workload began. Recorded times are relative to there.
     pub(super) origin: Option<Duration>,
     messages: Vec<Message>,
     sent: u64,

@@ -69,7 +69,7 @@ pub(super) struct World {
     /// Of each group: the node that has last reported to lead, unless it is down or has stepped
     /// down, and the highest term so far.
     pub(super) leaders: [(Option<u64>, u64); 2],
-    /// Whether the first of two groups is stopped for good.
+    /// Whether the first of two groups is stopped permanently.
     pub(super) has_moved: bool,
     /// The time at which a node has last begun to lead.
     pub(super) elected: Duration,
@@ -229,7 +229,7 @@ impl World {
         usize::from(id >= self.scenario.nodes().start() + self.group_size())
     }
 
-    /// Whether a node is stopped for good.
+    /// Whether a node is stopped permanently.
     pub(super) fn is_retired(&self, id: u64) -> bool {
         self.has_moved && self.group_of(id) == 0
     }
@@ -577,7 +577,7 @@ impl World {
         });
         if self.services.bytes > BACKLOG_MAX {
             let what = format!(
-                "has filled {service} with more than {}; write less, or use keys again",
+                "has filled {service} with more than {}; write less, or reuse keys",
                 ByteSize(BACKLOG_MAX as u64)
             );
             self.fail(id, Fatal::Misbehaved("a full service", what));
@@ -672,7 +672,8 @@ impl World {
 fn unfinished(line: &[u8]) -> Fatal {
     let shown = shortened(&String::from_utf8_lossy(&line[..line.len().min(1000)]), 200);
     let what = format!(
-        "has printed a line without an end:\n  {shown}\nEnd each message with a newline, and flush stdout"
+        "has printed an unterminated line:\n  {shown}\nEnd each message with a newline, and flush \
+         stdout"
     );
     Fatal::Misbehaved("a wrong message", what)
 }

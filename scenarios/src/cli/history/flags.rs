@@ -13,10 +13,10 @@ use clap::{Args, Subcommand, ValueEnum};
 pub(crate) enum Command {
     /// Check histories in JSON, EDN or Jepsen's log format.
     ///
-    /// Exits with 0 if everything holds, 1 if something is violated, 2 if an input is invalid, and
-    /// 3 if nothing is violated but something is unknown.
+    /// Exits with 0 if every guarantee holds, 1 if one is violated, 2 if an input is invalid, and 3
+    /// if none is violated but one is unknown.
     Check {
-        /// Read these histories; `-` is stdin.
+        /// History files; `-` reads stdin.
         #[arg(required = true, value_name = "HISTORY")]
         histories: Vec<PathBuf>,
         /// Print one JSON object for each history.
@@ -25,13 +25,13 @@ pub(crate) enum Command {
         #[command(flatten)]
         input: Input,
     },
-    /// Write a page about one history: the verdicts, a timeline, rates and latencies.
+    /// Write an HTML report of a history, with verdicts, a timeline, rates and latencies.
     ///
-    /// The page is one file that works offline. Exits with 0 if it is written, and with 2 if the
-    /// history cannot be read. An invalid history gets a page, too: it shows the error and the
-    /// valid lines.
+    /// The report is one self-contained file. Exits with 0 if it was written, and with 2 if the
+    /// history cannot be read. For an invalid history, the report shows the error and the valid
+    /// lines.
     Report {
-        /// Read this history, and the files beside it.
+        /// History file; node events and messages in the same directory are read too.
         history: PathBuf,
         /// Write to this file [default: report.html, trace.json or messages.svg].
         #[arg(short, long, value_name = "FILE")]
@@ -42,21 +42,20 @@ pub(crate) enum Command {
         #[command(flatten)]
         input: Input,
     },
-    /// Write a history as JSON Lines or as EDN.
+    /// Convert a history to JSON Lines or EDN.
     Convert {
-        /// Read this history; `-` is stdin.
+        /// History file; `-` reads stdin.
         history: PathBuf,
         /// Write to this file [default: stdout].
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
-        /// Write this format [default: by the name of the output, or else jsonl].
-        #[arg(long, alias = "format", value_name = "FORMAT")]
+        /// Write this format [default: from the extension of --output, or jsonl].
+        #[arg(long, value_name = "FORMAT")]
         to: Option<format::Output>,
     },
-    /// Explain a guarantee: its meaning, its source, the required input, and the evidence of a
-    /// violation.
+    /// Explain a guarantee: its definition, source, required input and evidence.
     Explain {
-        /// Explain this guarantee; without it, list all of them, one per line.
+        /// Guarantee to explain [default: list all guarantees].
         guarantee: Option<Guarantee>,
     },
 }
@@ -64,39 +63,39 @@ pub(crate) enum Command {
 /// How a history is read and checked.
 #[derive(Args)]
 pub(crate) struct Input {
-    /// Check this model [default: inferred from the operations].
+    /// Check against this model [default: inferred from the operations].
     #[arg(short, long)]
     model: Option<ModelName>,
-    /// Check transactions for this level [default: strict-serializable].
+    /// Check transactions at this isolation level [default: strict-serializable].
     #[arg(long, value_name = "LEVEL")]
     consistency: Option<Consistency>,
-    /// Check only this guarantee of registers; may be repeated.
+    /// Check only this register guarantee; may be repeated.
     ///
     /// With node events, the default is all guarantees. Without them it is linearizability if
-    /// --model is given, and otherwise the guarantees that client results can show.
+    /// --model is given, and otherwise the guarantees that need only the history.
     #[arg(long, value_name = "NAME")]
     guarantee: Vec<Guarantee>,
-    /// Read the nodes' events from this file [default: events.jsonl beside the history].
+    /// Read node events from this file [default: events.jsonl next to the history].
     #[arg(long, value_name = "FILE")]
     pub(crate) events: Option<PathBuf>,
 
-    /// Take a read of nil to mean this [default: by the format].
+    /// Set the meaning of a read of nil [default: depends on the format].
     #[arg(long, value_name = "MEANING", help_heading = "Reading")]
     nil_read: Option<NilRead>,
-    /// Take a failed cas to mean this [default: by the format].
-    #[arg(long, alias = "cas-fail", value_name = "MEANING", help_heading = "Reading")]
+    /// Set the meaning of a failed cas [default: depends on the format].
+    #[arg(long, value_name = "MEANING", help_heading = "Reading")]
     failed_cas: Option<FailedCas>,
-    /// Say whether values are [key, value] [default: by the invocations of the reads].
+    /// Set whether values are [key, value] pairs [default: inferred from the reads].
     #[arg(long, help_heading = "Reading")]
     keys: Option<Keys>,
-    /// Start the keys of `register` and `cas-register` with this value [default: none].
+    /// Set the initial value for `register` and `cas-register` [default: none].
     #[arg(long, value_name = "VALUE", value_parser = json, allow_negative_numbers = true, help_heading = "Reading")]
     initial: Option<Value>,
 
     /// Count stale elements of a set as a violation.
     #[arg(long, help_heading = "Sets and banks")]
     forbid_stale: bool,
-    /// Expect this sum of a bank's balances [default: that of the first read].
+    /// Expect a bank's balances to add up to this total [default: that of the first read].
     #[arg(
         long,
         value_name = "SUM",
@@ -108,13 +107,13 @@ pub(crate) struct Input {
     #[arg(long, help_heading = "Sets and banks")]
     allow_negative: bool,
 
-    /// End a search with `unknown` after this time, such as 500ms, 30s or 10m.
+    /// Stop a search with `unknown` after this time, such as 500ms, 30s or 10m.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "60s", help_heading = "Limits")]
     time_limit: Duration,
-    /// End a search with `unknown` if it needs more memory, such as 200MB or 8GiB.
+    /// Stop a search with `unknown` above this much memory, such as 200MB or 8GiB.
     #[arg(long, value_name = "SIZE", value_parser = size, default_value = "1GiB", help_heading = "Limits")]
     memory_limit: ByteSize,
-    /// Search this many keys at once [default: the number of cores].
+    /// Search this many keys in parallel [default: the number of cores].
     #[arg(long, value_name = "N", help_heading = "Limits")]
     threads: Option<NonZero<usize>>,
 }
@@ -122,7 +121,7 @@ pub(crate) struct Input {
 /// Format of a report.
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Format {
-    /// A page for the browser.
+    /// A self-contained HTML page.
     Html,
     /// A trace for Perfetto and chrome://tracing.
     ChromeTrace,
@@ -186,7 +185,9 @@ fn json(text: &str) -> Result<Value, &'static str> {
 /// Parses a duration. A number without a unit is seconds, as in Jepsen.
 fn duration(text: &str) -> Result<Duration, &'static str> {
     let seconds = text.parse().ok().and_then(|it| Duration::try_from_secs_f64(it).ok());
-    seconds.or_else(|| humantime::parse_duration(text).ok()).ok_or("expected a time, such as 30s")
+    seconds
+        .or_else(|| humantime::parse_duration(text).ok())
+        .ok_or("expected a duration, such as 30s")
 }
 
 fn size(text: &str) -> Result<ByteSize, &'static str> {

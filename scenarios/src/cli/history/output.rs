@@ -14,7 +14,7 @@ const COLUMNS_MAX: usize = 88;
 /// Maximum number of further anomalies that are printed with their evidence.
 const OTHER_ANOMALIES_MAX: usize = 2;
 
-/// The verdicts for people.
+/// The verdicts as human-readable text.
 pub(crate) fn text(
     name: &str,
     history: &History,

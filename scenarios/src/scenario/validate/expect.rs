@@ -41,7 +41,7 @@ pub(super) fn all(scenario: &Scenario, written: &Spanned<DeValue<'_>>) -> Locate
         let why = if stated.insert(check, expected).is_some() {
             "is named twice; remove one"
         } else if stated.keys().filter(|it| is_level(it)).count() > 1 {
-            "is a second level of isolation, and a run checks one; remove it"
+            "is a second isolation level, and a run checks only one; remove it"
         } else {
             continue;
         };

@@ -190,7 +190,7 @@ impl Context<'_> {
             && fault.is_instantaneous()
             && !(fault.is_command() && field == "for")
         {
-            let why = format!("is not allowed for {kind}, which is over at once; remove it");
+            let why = format!("is not allowed for {kind}, which is instantaneous; remove it");
             return Err((span, Problem::contradiction(field, why)));
         }
         match (&written.until, &written.lasting) {
@@ -220,7 +220,8 @@ impl Context<'_> {
                 Start::When(_) | Start::After(_) => String::new(),
             };
             let why = format!(
-                "({given}){from} is longer than the workload ({}), with which everything heals; remove it to last until then",
+                "({given}){from} is longer than the workload ({}), at whose end all faults heal; \
+                 remove it to last until then",
                 HumanDuration(duration)
             );
             return Err(contradiction(lasting, "for", why));
@@ -247,7 +248,7 @@ impl Context<'_> {
             Start::When(_) | Start::After(_) => Err(contradiction(
                 until,
                 "until",
-                "needs at; a fault that fires by an event lasts `for` a time".to_owned(),
+                "needs at; give the length of a fault that an event triggers with `for`".to_owned(),
             )),
         }
     }
@@ -350,11 +351,11 @@ impl Context<'_> {
 }
 
 impl ScheduledFault {
-    /// Checks that a copy which is made at the start of the fault reaches an age before the fault
-    /// must have ended.
+    /// Checks that a copy taken at the start of the fault reaches the given age before the fault
+    /// must end.
     ///
     /// # Errors
-    /// A contradiction of `field`.
+    /// A contradiction of `field` if it does not.
     pub fn check_age(
         &self,
         field: &str,
@@ -399,7 +400,7 @@ fn check_targets(fault: &Fault, system: &'static System) -> Result<(), String> {
                     let services = system.base().services.names().filter(|_| is_process);
                     let hit =
                         ["nodes"].into_iter().chain(services).collect::<Vec<_>>().join(" and ");
-                    return Err(format!("{target} is no node, and this fault hits {hit} only"));
+                    return Err(format!("{target} is not a node, and this fault hits {hit} only"));
                 }
             }
         }

@@ -68,7 +68,7 @@ fn step(written: file::Step, workload: &Workload, client: &Client) -> Located<St
     }
     let (function, key) = operation(&written)?;
     if !client.has(function) {
-        let why = "is no operation of the system's client; remove the step";
+        let why = "is not an operation of the system's client; remove the step";
         return Err((key.span(), Problem::contradiction(function.name(), why)));
     }
     let mut numbers = 0..workload.keys;
@@ -117,7 +117,7 @@ fn read_level(written: &file::Step, function: Function, client: &Client) -> Loca
             None => Err(out_of_range(name, "level", "lease, quorum, local, replica")),
         },
         (Some(name), _) => {
-            let why = "is about reads, and this step is none; remove it";
+            let why = "applies only to reads, and this step is not a read; remove it";
             Err((name.span(), Problem::contradiction("level", why)))
         }
     }

@@ -115,10 +115,10 @@ fn bad_input_gets_one_line_with_its_place() {
     let edn = "{:process 0, :type :invoke, :f :read}\n";
     let txn = |steps| ("txn", steps, "ok", steps);
     for (content, expected) in [
-        (format!("{good}{edn}"), "line 3: this is not JSON"),
+        (format!("{good}{edn}"), "line 3: invalid JSON"),
         (format!("{edn}{good}"), "line 2: this is not EDN"),
-        (format!("[{edn}"), "the file ends before its list of events does"),
-        (format!("{edn}{}", &edn[..20]), "line 2: the file is cut"),
+        (format!("[{edn}"), "the file ends inside its list of events"),
+        (format!("{edn}{}", &edn[..20]), "line 2: the file is truncated"),
         (
             format!("[{}]", good.replace("}\n{", "},{").replace("\"ok", "\"fine")),
             "line 1: event 2: the field type",
@@ -151,7 +151,7 @@ fn bad_input_gets_one_line_with_its_place() {
             "but the field session differs",
         ),
         (good.replace(",\"value\":1", ""), "line 1: the field value is missing"),
-        (good.replace("\"f\"", "\"f\":1,\"f\""), "line 1: the field f is there twice"),
+        (good.replace("\"f\"", "\"f\":1,\"f\""), "line 1: duplicate field f"),
         (jsonl(&[("write", "1", "ok", "2")]), "line 2: the field value is 2; expected 1"),
         (jsonl(&[("cas", "1", "ok", "1")]), "line 1: the field value is 1; expected [from, to]"),
         (

@@ -79,7 +79,7 @@ fn wrong_commands_say_what_to_do() {
         ("test --bin ./missing", "build it first"),
         ("test --bin ./bin", "it is a directory"),
         ("test --bin ./plain.py", "#!/usr/bin/env python3"),
-        ("test --bin ./windows.py", "as on Windows"),
+        ("test --bin ./windows.py", "Windows line endings"),
         ("test --bin ./lost.py", "/no/python, which does not exist"),
         ("test --bin ./raft.py --time-limit 0", "--time-limit"),
         ("test --bin ./raft.py --rate 0", "--rate must be from"),

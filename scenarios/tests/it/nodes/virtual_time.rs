@@ -62,7 +62,8 @@ const ECHO: &str = "test -w echo --node-count 1 --time-limit 2 --seed 1";
 #[ignore = "needs virtual time"]
 fn run_that_does_not_repeat_gets_no_replay() {
     let site = site();
-    site.line("shrink no-faults -w echo --bin ./bad.py -- outside").assert(2, &["does not repeat"]);
+    site.line("shrink no-faults -w echo --bin ./bad.py -- outside")
+        .assert(2, &["is not deterministic"]);
     let ended = site.line(&format!("{ECHO} --bin ./bad.py outside"));
     ended.assert(1, &["no replay", "diverges at"]);
     assert!(!ended.text.contains("splitbrain replay"));
@@ -93,7 +94,7 @@ fn replay_names_a_changed_import_and_a_changed_variable() {
     let ended = site.line(&replay.replace("--seed", "--env A=b --seed"));
     ended.assert(
         1,
-        &["other inputs", "node.py, the variable A", "the same operations and messages"],
+        &["inputs differ", "node.py, the variable A", "the same operations and messages"],
     );
 }
 

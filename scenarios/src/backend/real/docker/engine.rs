@@ -41,12 +41,12 @@ impl Docker {
             let said = said(&output);
             return Err(if said.contains("permission denied") {
                 docker(
-                    "you have no permission to use the Docker engine",
-                    "become a member of the group `docker` and log in again, or run it as root",
+                    "you do not have permission to use the Docker engine",
+                    "join the group `docker` and log in again, or run as root",
                 )
             } else {
                 docker(
-                    &format!("no Docker engine answers ({said})"),
+                    &format!("the Docker engine does not respond ({said})"),
                     "start it with `systemctl start docker`",
                 )
             });
@@ -55,7 +55,7 @@ impl Docker {
         match COMPOSE.iter().find(works) {
             Some(compose) => Ok(Self { compose }),
             None => Err(docker(
-                "Docker has no compose tool",
+                "Docker Compose is not installed",
                 "run `apt-get install docker-compose`, or install Compose v2",
             )),
         }

@@ -22,13 +22,14 @@ pub(super) struct Firewall {
 /// Reason why this machine cannot cut links, or `None` if it can.
 pub(crate) fn cannot_cut() -> Option<String> {
     if !nix::unistd::geteuid().is_root() {
-        let why = "only root can cut links of containers; run it as root, or use the backend local";
+        let why = "only root can partition containers; run as root, or use the backend local";
         return Some(why.to_owned());
     }
     let is_there = |program: &str| Command::new(program).arg("--version").output().is_ok();
     let missing = ["iptables", "nsenter"].into_iter().find(|program| !is_there(program))?;
     Some(format!(
-        "links of containers are cut with iptables and nsenter, and there is no {missing}; run `apt-get install iptables util-linux`, or use the backend local"
+        "partitioning containers needs iptables and nsenter, and {missing} is missing; run \
+         `apt-get install iptables util-linux`, or use the backend local"
     ))
 }
 
