@@ -5,8 +5,8 @@
 //! cargo run -p kv --example counter -- 127.0.0.1:7001 127.0.0.1:7002
 //! ```
 //!
-//! Meanwhile, stop a writer (`kv kill`) or move the key's slot (`kv admin move`). The counter grows by
-//! at least the acknowledged increments, and at most by those plus the indeterminate ones.
+//! Meanwhile, stop a writer (`kv kill`) or move the key's slot (`kv admin move`). The counter grows
+//! by at least the acknowledged increments, and at most by those plus the indeterminate ones.
 
 use std::error::Error;
 use std::time::Duration;

@@ -19,7 +19,7 @@ const OPERATIONS: usize = 1_000;
 const ROUNDS: usize = 300;
 
 fn main() {
-    let run = Run::play(7, OPERATIONS);
+    let run = Run::generate(7, OPERATIONS);
     let history = History::from_events(&run.history).expect("a possible history");
     println!("{} operations, {} node events", history.operations().len(), run.events.len());
     let measure = |name: &str, guarantees: &[Guarantee]| {

@@ -216,7 +216,7 @@ fn check_guarantees(
         // The nodes of many systems record nothing. Then there are only faults and final reads.
         Some(events)
             if events.iter().all(|it| it.node.is_none())
-                && events.iter().any(|it| it.kind.is_called("healed")) =>
+                && events.iter().any(|it| it.kind.has_name("healed")) =>
         {
             let shown = shown_by(history);
             let is_wanted = |it: &Guarantee| shown.contains(it) || *it == Guarantee::NoLostWrite;

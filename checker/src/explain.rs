@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_guarantee_is_explained_in_whole_sentences_of_its_own() {
+    fn every_guarantee_has_its_own_complete_explanation() {
         let mut summaries: Vec<&str> = Vec::new();
         for guarantee in Guarantee::ALL {
             let explained = guarantee.explanation();

@@ -19,7 +19,7 @@ mod trace;
 
 pub use self::{
     drawing::COLOURS,
-    page::{diagram_alone, document, page},
+    page::{diagram_svg, document, page},
     run::Run,
     trace::trace,
 };

@@ -26,7 +26,7 @@ mod transaction;
 use clap::ValueEnum;
 
 pub use self::anomaly::Consistency;
-use self::{analysis::Analysis, anomaly::Kind, transaction::Shape};
+use self::{analysis::Analysis, anomaly::Kind, transaction::Datatype};
 use crate::{
     check::{Anomaly, Check, Checked},
     error::Invalid,
@@ -49,7 +49,7 @@ impl Check for ListAppend {
     }
 
     fn examine(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid> {
-        let mut analysis = Analysis::new(history, Shape::List)?;
+        let mut analysis = Analysis::new(history, Datatype::List)?;
         list_append::infer(&mut analysis);
         Ok(conclude(analysis, self.0, limits))
     }
@@ -61,7 +61,7 @@ impl Check for RwRegister {
     }
 
     fn examine(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid> {
-        let mut analysis = Analysis::new(history, Shape::Register)?;
+        let mut analysis = Analysis::new(history, Datatype::Register)?;
         rw_register::infer(&mut analysis);
         let mut checked = conclude(analysis, self.0, limits);
         if checked.verdict.holds() {

@@ -110,7 +110,7 @@ fn follow(evidence: &Evidence, result: &mut RunResult) -> Option<String> {
 
     if evidence.why.contains(" has lost ") {
         let restart = result.events.iter().rfind(|it| {
-            it.node == Some(*node) && it.time > add.time && it.kind.is_called("restarted")
+            it.node == Some(*node) && it.time > add.time && it.kind.has_name("restarted")
         });
         return restart.map(|it| format!("n{node} was restarted at {}", seconds(it.time)));
     }

@@ -71,9 +71,9 @@ fn is_counter(workload: WorkloadKind) -> bool {
 }
 
 /// The field of a reply that has the result, what it must be, and whether a value is that.
-type Shape = (&'static str, &'static str, fn(&Invocation, &Value) -> bool);
+type ResultField = (&'static str, &'static str, fn(&Invocation, &Value) -> bool);
 
-fn shape(workload: WorkloadKind, function: Function) -> Option<Shape> {
+fn result_field(workload: WorkloadKind, function: Function) -> Option<ResultField> {
     fn is_number(value: &Value) -> bool {
         value.as_i64().is_some()
     }
@@ -98,8 +98,8 @@ fn shape(workload: WorkloadKind, function: Function) -> Option<Shape> {
             _ => ("value", "the value of the key", |_, _| true),
         },
         Function::Txn => {
-            ("txn", "the steps of the request, with the results of the reads", |asked, it| {
-                answers(&asked.value, it)
+            ("txn", "the steps of the request, with the results of the reads", |requested, it| {
+                matches_request(&requested.value, it)
             })
         }
         Function::Send => ("offset", "an integer", |_, it| is_number(it)),
@@ -116,13 +116,13 @@ fn shape(workload: WorkloadKind, function: Function) -> Option<Shape> {
 }
 
 /// Whether the steps of a reply are those of the request.
-pub(crate) fn answers(asked: &Value, answered: &Value) -> bool {
-    let is_same = |(asked, answered): (&Value, &Value)| match (asked.as_list(), answered.as_list())
-    {
-        (Some([f, key, Value::Null]), Some([g, other, _])) => (f, key) == (g, other),
-        _ => asked == answered,
-    };
-    let steps = asked.as_list().zip(answered.as_list());
+pub(crate) fn matches_request(requested: &Value, returned: &Value) -> bool {
+    let is_same =
+        |(requested, returned): (&Value, &Value)| match (requested.as_list(), returned.as_list()) {
+            (Some([f, key, Value::Null]), Some([g, other, _])) => (f, key) == (g, other),
+            _ => requested == returned,
+        };
+    let steps = requested.as_list().zip(returned.as_list());
     steps.is_some_and(|(a, b)| a.len() == b.len() && a.iter().zip(b).all(is_same))
 }
 
@@ -184,8 +184,8 @@ pub(crate) fn completion(
         Some(kind) if kind == expected => {}
         _ => return Err(format!("its type must be {expected}, or error")),
     }
-    let shape = shape(workload, invocation.function);
-    let result = match shape {
+    let result_field = result_field(workload, invocation.function);
+    let result = match result_field {
         Some((name, what, fits)) => {
             let result = field(body, name).filter(|it| fits(invocation, it));
             result.ok_or_else(|| format!("it needs the field `{name}` with {what}"))?.clone()
@@ -198,7 +198,7 @@ pub(crate) fn completion(
     if reads.any(|it| !it[2].is_null() && it[2].as_list().is_none()) {
         return Err("the result of a read must be a list, or null".to_owned());
     }
-    let allowed = ["type", "in_reply_to", "msg_id"].into_iter().chain(shape.map(|it| it.0));
+    let allowed = ["type", "in_reply_to", "msg_id"].into_iter().chain(result_field.map(|it| it.0));
     let mut names = body.as_map().into_iter().flatten().filter_map(|(name, _)| name.as_str());
     match names.find(|name| !allowed.clone().any(|it| it == *name)) {
         Some(other) => Err(format!(
@@ -217,11 +217,15 @@ fn error(invocation: &Invocation, body: &Value) -> Result<Completion, String> {
     let name = definite(code).map_or_else(|| format!("error {code}"), str::to_owned);
     let text = field(body, "text").and_then(Value::as_str).filter(|it| !it.is_empty());
     let why = name + &text.map_or(String::new(), |text| format!(": {}", shortened(text, 200)));
-    Ok(if definite(code).is_some() { Completion::fail(why) } else { unanswered(invocation, why) })
+    Ok(if definite(code).is_some() {
+        Completion::fail(why)
+    } else {
+        without_reply(invocation, why)
+    })
 }
 
 /// The completion of an operation without a definite answer. A read then simply shows nothing.
-pub(crate) fn unanswered(invocation: &Invocation, why: String) -> Completion {
+pub(crate) fn without_reply(invocation: &Invocation, why: String) -> Completion {
     let kind = if invocation.function.is_read() { EventKind::Fail } else { EventKind::Info };
     Completion { kind, ..Completion::info(why) }
 }

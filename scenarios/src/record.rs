@@ -128,8 +128,8 @@ impl RunRecorder {
     }
 
     /// Records the invocation of an operation.
-    pub fn invoke(&self, who: ClientId, invocation: &Invocation) {
-        let mut event = self.event(who, EventKind::Invoke, invocation);
+    pub fn invoke(&self, client_id: ClientId, invocation: &Invocation) {
+        let mut event = self.event(client_id, EventKind::Invoke, invocation);
 
         event.token = invocation.token;
 
@@ -137,8 +137,8 @@ impl RunRecorder {
     }
 
     /// Records the completion of an operation.
-    pub fn complete(&self, who: ClientId, invocation: &Invocation, completion: Completion) {
-        let mut event = self.event(who, completion.kind, invocation);
+    pub fn complete(&self, client_id: ClientId, invocation: &Invocation, completion: Completion) {
+        let mut event = self.event(client_id, completion.kind, invocation);
         if invocation.function.has_result() && completion.kind == EventKind::Ok {
             event.value = completion.value;
         }
@@ -156,7 +156,7 @@ impl RunRecorder {
         event.node = completion.node;
         event.error = completion.error;
         if let Some(what) = completion.violation {
-            let (seconds, session) = (self.now().as_secs_f64(), who.session);
+            let (seconds, session) = (self.now().as_secs_f64(), client_id.session);
             let what = format!("at {seconds:.3} s, client {session} {what}");
             self.state().violation.get_or_insert(what);
         }
@@ -167,11 +167,16 @@ impl RunRecorder {
         }
     }
 
-    fn event(&self, who: ClientId, kind: EventKind, invocation: &Invocation) -> Event {
-        let mut event =
-            Event::new(who.process, kind, invocation.function.name(), "", invocation.value.clone());
+    fn event(&self, client_id: ClientId, kind: EventKind, invocation: &Invocation) -> Event {
+        let mut event = Event::new(
+            client_id.process,
+            kind,
+            invocation.function.name(),
+            "",
+            invocation.value.clone(),
+        );
         event.key.clone_from(&invocation.key);
-        event.session = Some(who.session);
+        event.session = Some(client_id.session);
         event.level = invocation.level;
         event.time = nanoseconds(self.now());
         event
@@ -270,7 +275,7 @@ struct Watch {
 impl Watch {
     fn see(&mut self, event: &NodeEventKind) {
         let Trigger { rule, shard, .. } = self.trigger;
-        if self.is_seen || rule.event.as_ref().is_none_or(|kind| !event.is_called(kind)) {
+        if self.is_seen || rule.event.as_ref().is_none_or(|kind| !event.has_name(kind)) {
             return;
         }
         let event = serde_json::to_value(event).expect("an event is JSON");

@@ -105,7 +105,7 @@ impl Fingerprint {
 }
 
 /// All that a run shows, by time. Stderr is left out, so that it may be used for debugging.
-fn course(history: &[Event], messages: &[Message]) -> Vec<(u64, String)> {
+fn observations(history: &[Event], messages: &[Message]) -> Vec<(u64, String)> {
     let operations = history.iter().map(|it| {
         let key = it.key.as_ref().map_or(String::new(), |key| format!(" of {key}"));
         let error = it.error.as_ref().map_or(String::new(), |error| format!(" ({error})"));
@@ -141,7 +141,7 @@ fn difference(first: &[(u64, String)], second: &[(u64, String)]) -> Option<Strin
 
 /// Where a second run differs from the first, if it does.
 pub(crate) fn divergence(first: &RunResult, second: &RunResult) -> Option<String> {
-    let [a, b] = [first, second].map(|it| course(&it.history, &it.messages));
+    let [a, b] = [first, second].map(|it| observations(&it.history, &it.messages));
     let other_end = || (first.failures != second.failures).then(|| "ends differently".to_owned());
     difference(&a, &b).or_else(other_end)
 }
@@ -158,9 +158,10 @@ pub(crate) fn compare(dir: &Path, replay: &RunResult) -> Option<String> {
         let more = changes.split_off(NAMED_MAX).len();
         changes.push(format!("and {more} more"));
     }
-    let first = course(&lines(&dir.join("history.jsonl")), &lines(&dir.join("messages.jsonl")));
+    let first =
+        observations(&lines(&dir.join("history.jsonl")), &lines(&dir.join("messages.jsonl")));
     let (difference, dir) =
-        (difference(&first, &course(&replay.history, &replay.messages)), dir.display());
+        (difference(&first, &observations(&replay.history, &replay.messages)), dir.display());
     let mut text = String::new();
     if !changes.is_empty() {
         text += &format!(

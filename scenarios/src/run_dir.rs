@@ -196,7 +196,7 @@ fn fill(
         fs::write(path, bytes)?;
     }
     let mut verdict =
-        serde_json::to_string_pretty(&Judged::new(scenario, report, &again.of(report, out)))?;
+        serde_json::to_string_pretty(&VerdictFile::new(scenario, report, &again.of(report, out)))?;
     verdict.push('\n');
     fs::write(dir.join("verdict.json"), verdict)
 }
@@ -212,7 +212,7 @@ fn lines<T: Serialize>(path: &Path, items: &[T]) -> io::Result<()> {
 
 /// Content of `verdict.json`.
 #[derive(Serialize)]
-struct Judged<'a> {
+struct VerdictFile<'a> {
     scenario: &'a str,
     title: &'a str,
     system: &'a str,
@@ -223,7 +223,7 @@ struct Judged<'a> {
     ok_reads: u64,
     ok_writes: u64,
     failures: Vec<String>,
-    guarantees: Vec<JudgedGuarantee<'a>>,
+    guarantees: Vec<GuaranteeVerdict<'a>>,
     longest_gap: Option<&'a checker::Gap>,
     /// Of programs: the statistics for people.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -235,16 +235,16 @@ struct Judged<'a> {
 }
 
 #[derive(Serialize)]
-struct JudgedGuarantee<'a> {
+struct GuaranteeVerdict<'a> {
     guarantee: Check,
     expected: &'static str,
     #[serde(flatten)]
     verdict: &'a checker::Verdict,
 }
 
-impl<'a> Judged<'a> {
+impl<'a> VerdictFile<'a> {
     fn new(scenario: &'a Scenario, report: &'a SeedReport, again: &Reproduction) -> Self {
-        let judged = |(guarantee, verdict): &'a (Check, checker::Verdict)| JudgedGuarantee {
+        let entry = |(guarantee, verdict): &'a (Check, checker::Verdict)| GuaranteeVerdict {
             guarantee: *guarantee,
             expected: scenario.expected(*guarantee).word(),
             verdict,
@@ -261,7 +261,7 @@ impl<'a> Judged<'a> {
             ok_reads: report.ok_reads,
             ok_writes: report.ok_writes,
             failures: report.failures.iter().map(ToString::to_string).collect(),
-            guarantees: report.verdicts.iter().map(judged).collect(),
+            guarantees: report.verdicts.iter().map(entry).collect(),
             longest_gap: report.longest_gap.as_ref(),
             replay: again.command(scenario, report.seed),
             shrink: (*again == Reproduction::Replayed)
@@ -277,13 +277,13 @@ pub enum Reproduction {
     Replayed,
     /// Check the recorded history again, because the run cannot be repeated. The path is the
     /// directory of all runs.
-    Judged(PathBuf),
+    Checked(PathBuf),
 }
 
 impl Reproduction {
     /// The way for one run, which may have turned out not to repeat. `out` has all runs.
     pub(crate) fn of(&self, report: &SeedReport, out: &Path) -> Self {
-        if report.divergence.is_some() { Self::Judged(out.to_owned()) } else { self.clone() }
+        if report.divergence.is_some() { Self::Checked(out.to_owned()) } else { self.clone() }
     }
 
     /// Returns the command that reproduces the result.
@@ -291,7 +291,7 @@ impl Reproduction {
     pub fn command(&self, scenario: &Scenario, seed: u64) -> String {
         match self {
             Self::Replayed => replay_command(scenario, seed),
-            Self::Judged(out) => {
+            Self::Checked(out) => {
                 let mut history = path(out, scenario, seed).join("history.jsonl");
                 if history.to_string_lossy().starts_with('-') {
                     history = Path::new(".").join(history);

@@ -204,10 +204,10 @@ pub fn run_all(
         while let Some((batch, seed)) = work.get(next.fetch_add(1, Ordering::Relaxed)) {
             let scenario = &batches[*batch].scenario.drawn(*seed);
             let (mut report, result) = run_seed(backend, scenario, *seed);
-            let kept = can_go_on(&report).and_then(|()| {
+            let kept = check_not_aborted(&report).and_then(|()| {
                 if result.inputs.is_some() && report.is_worth_keeping() {
                     let (again, second) = run_seed(backend, scenario, *seed);
-                    can_go_on(&again)?;
+                    check_not_aborted(&again)?;
                     report.divergence = repeat::divergence(&result, &second);
                 }
                 keep(config, scenario, &report, &result)
@@ -237,7 +237,7 @@ pub fn run_all(
 }
 
 /// Fails if a run has ended for a reason that applies to all further runs.
-pub(crate) fn can_go_on(report: &SeedReport) -> Result<(), Error> {
+pub(crate) fn check_not_aborted(report: &SeedReport) -> Result<(), Error> {
     report.failures.iter().try_for_each(|failure| match failure {
         Failure::Interrupted => Err(Error::Interrupted),
         Failure::NeedsRealTime { what } => Err(Error::NeedsRealTime(what.clone())),

@@ -105,15 +105,15 @@ pub enum WorkloadKind {
     TxnListAppend,
     /// Run transactions that write registers and read them
     TxnRwRegister,
-    /// Send a payload, and get it back (--bin)
+    /// Send a payload, and expect it back (--bin)
     Echo,
-    /// Ask for ids that are unique (--bin)
+    /// Request unique ids (--bin)
     UniqueIds,
-    /// Give values to single nodes, and read them at all (--bin)
+    /// Send each value to one node, and read it from every node (--bin)
     Broadcast,
-    /// Add elements to a set that all nodes have in the end (--bin)
+    /// Add elements to a set that converges on all nodes (--bin)
     GSet,
-    /// Add to a counter that all nodes have in the end (--bin)
+    /// Add to a counter that converges on all nodes (--bin)
     GCounter,
     /// Add to such a counter, and subtract from it (--bin)
     PnCounter,

@@ -31,7 +31,7 @@ use crate::repeat::divergence;
 use crate::result::SeedReport;
 use crate::result::{Failure, RunResult};
 use crate::run_dir::command;
-use crate::runner::{can_go_on, run_seed};
+use crate::runner::{check_not_aborted, run_seed};
 use crate::scenario::{Expected, Scenario, WorkloadKind};
 
 pub use ddmin::minimise;
@@ -79,7 +79,7 @@ pub fn shrink(
 ) -> Result<Shrunk, Error> {
     let scenario = &*Arc::new(scenario.clone()).drawn(seed);
     let run = run_seed(backend, &Arc::new(scenario.clone()), seed);
-    can_go_on(&run.0)?;
+    check_not_aborted(&run.0)?;
     let shown = match options.symptom.clone() {
         Some(symptom) => symptom.why(&run.0).is_some().then_some(symptom),
         None => Symptom::of(scenario, &run.0),
@@ -142,7 +142,7 @@ fn confirm(
         return Ok(());
     }
     let (report, second) = run_seed(backend, &Arc::new(scenario.clone()), seed);
-    can_go_on(&report)?;
+    check_not_aborted(&report)?;
     divergence(first, &second).map_or(Ok(()), |it| {
         Err(Error::Usage(format!(
             "the run is not deterministic, so it cannot be shrunk: a second run of seed {seed} \
@@ -258,7 +258,7 @@ impl Shrinker<'_> {
             let seed = self.seed.wrapping_add(neighbour);
             let run = run_seed(self.backend, &candidate, seed);
             self.runs += 1;
-            let (is_smaller, runs) = (self.still(&run.0), self.runs);
+            let (is_smaller, runs) = (self.still_fails(&run.0), self.runs);
             let is_interrupted = run.0.failures.contains(&Failure::Interrupted);
             if is_smaller {
                 self.best = (*candidate).clone();
@@ -276,7 +276,7 @@ impl Shrinker<'_> {
     }
 
     /// Whether the run shows the symptom, and has no failure that the first run did not have.
-    fn still(&self, report: &SeedReport) -> bool {
+    fn still_fails(&self, report: &SeedReport) -> bool {
         report.failures.iter().all(|failure| self.known.contains(&failure.name()))
             && self.symptom.why(report).is_some()
     }

@@ -29,7 +29,7 @@ use checker::Verdict;
 use crate::backend::Backend;
 use crate::error::Error;
 use crate::result::SeedReport;
-use crate::runner::{can_go_on, run_seed};
+use crate::runner::{check_not_aborted, run_seed};
 use crate::scenario::{Expected, Scenario};
 use crate::shrink::{self, Symptom, shrink};
 
@@ -131,7 +131,7 @@ pub fn soak(
         kinds: Mutex::default(),
         tally: Mutex::default(),
     };
-    let trouble: Mutex<Option<Error>> = Mutex::new(None);
+    let first_error: Mutex<Option<Error>> = Mutex::new(None);
     let worker = || {
         while !stop() {
             let number = next.fetch_add(1, Ordering::Relaxed);
@@ -142,7 +142,7 @@ pub fn soak(
                 Ok(()) => progress(&locked(&soak.tally)),
                 Err(error) => {
                     broken.store(true, Ordering::Relaxed);
-                    locked(&trouble).get_or_insert(error);
+                    locked(&first_error).get_or_insert(error);
                 }
             }
         }
@@ -153,8 +153,8 @@ pub fn soak(
         }
     });
     let tally = locked(&soak.tally).clone();
-    let trouble = locked(&trouble).take();
-    trouble.map_or(Ok(tally), Err)
+    let first_error = locked(&first_error).take();
+    first_error.map_or(Ok(tally), Err)
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -205,7 +205,7 @@ impl Soak<'_> {
         let place = earlier.wrapping_mul(slices).wrapping_add(slice);
         let seed = self.plan.start.wrapping_add(place);
         let (report, result) = run_seed(self.backend, scenario, seed);
-        match can_go_on(&report) {
+        match check_not_aborted(&report) {
             Err(Error::Interrupted) => return Ok(()), // The same signal stops the soak.
             other => other?,
         }

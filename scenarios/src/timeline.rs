@@ -23,7 +23,7 @@ use crate::scenario::Scenario;
 use crate::units::HumanDuration;
 
 pub use self::around::Around;
-pub use self::colour::for_people;
+pub use self::colour::colourize;
 
 /// Maximum events of a timeline around the verdict. With the head and the verdict it fits a screen.
 const BRIEF_EVENTS_MAX: usize = 36;
@@ -240,7 +240,7 @@ impl TimelineWriter {
         }
     }
 
-    fn line(&mut self, time: u64, index: u64, who: &str, what: &str) -> std::fmt::Result {
+    fn line(&mut self, time: u64, index: u64, actor: &str, what: &str) -> std::fmt::Result {
         if self.kept.as_ref().is_some_and(|kept| !kept.contains(&index)) {
             self.left_out += 1;
             return Ok(());
@@ -248,7 +248,7 @@ impl TimelineWriter {
         self.gap()?;
         let mark = if self.evidence.contains(&index) { ">>" } else { "  " };
         let seconds = time as f64 / 1e9;
-        writeln!(self.text, "{mark} {seconds:>8.3}s  {who:<24} {what}")
+        writeln!(self.text, "{mark} {seconds:>8.3}s  {actor:<24} {what}")
     }
 
     fn client(&mut self, event: &Event) -> std::fmt::Result {
@@ -295,12 +295,12 @@ impl TimelineWriter {
         let Some(what) = self.what(event, is_evidence) else {
             return Ok(());
         };
-        let who = match (event.kind.node_event(), event.node) {
+        let actor = match (event.kind.node_event(), event.node) {
             (Some(Transition::ShardRecord(_)), _) => "coordination".to_owned(),
             (_, Some(node)) => self.role(node),
             (_, None) => "nemesis".to_owned(),
         };
-        self.line(event.time, event.index, &who, &what)
+        self.line(event.time, event.index, &actor, &what)
     }
 
     /// Returns the text of an event, and updates the known roles. Returns `None` for an event that

@@ -40,7 +40,7 @@ use crate::seed::stream;
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// Time without anything new after which the final operations at a program end.
-const PATIENCE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum time that a client of programs makes up for, after a slow operation.
 const CATCH_UP_MAX: Duration = Duration::from_millis(20);
@@ -106,7 +106,7 @@ pub struct Session {
     client: Box<dyn Client>,
     generator: Box<dyn Generator>,
     rng: StdRng,
-    who: ClientId,
+    client_id: ClientId,
 }
 
 impl Session {
@@ -119,7 +119,8 @@ impl Session {
         client: Box<dyn Client>,
         seed: u64,
     ) -> Self {
-        let mut client: Box<dyn Client> = Box::new(Punctual(client, scenario.workload.deadline));
+        let mut client: Box<dyn Client> =
+            Box::new(DeadlineGuard(client, scenario.workload.deadline));
         let generator: Box<dyn Generator> = match scenario.workload.kind {
             WorkloadKind::Register => {
                 Box::new(Register::new(scenario.clone(), record.clone(), session))
@@ -149,8 +150,9 @@ impl Session {
             WorkloadKind::LinKv => Box::new(lin_kv::LinKv::new(&scenario, record.clone(), session)),
             WorkloadKind::Kafka => Box::new(kafka::Kafka::new(record.clone())),
         };
-        let (rng, who) = (stream(seed, "session", session), ClientId { session, process: session });
-        Self { scenario, record, client, generator, rng, who }
+        let (rng, client_id) =
+            (stream(seed, "session", session), ClientId { session, process: session });
+        Self { scenario, record, client, generator, rng, client_id }
     }
 
     /// Performs operations until the workload is over: those of the script if there is one,
@@ -165,14 +167,14 @@ impl Session {
 
     async fn follow_script(mut self) {
         let scenario = self.scenario.clone();
-        let (end, session) = (scenario.workload.duration, self.who.session);
+        let (end, session) = (scenario.workload.duration, self.client_id.session);
         let script = scenario.workload.script.iter();
         for step in script.filter(|step| u64::from(step.client) == session) {
             sleep(step.at.saturating_sub(self.record.now())).await;
             if self.record.now() >= end {
                 return;
             }
-            self.do_one(step.function, &step.key, step.level).await;
+            self.perform_single(step.function, &step.key, step.level).await;
         }
         sleep(end.saturating_sub(self.record.now())).await;
     }
@@ -205,7 +207,7 @@ impl Session {
     pub(crate) async fn finish(mut self) {
         let (mut ok, mut progressed) = (0, self.record.now());
         while let Some(invocation) = self.generator.final_operation(ok)
-            && self.record.now() < progressed + PATIENCE
+            && self.record.now() < progressed + IDLE_TIMEOUT
         {
             let is_ok = self.perform(&invocation).await;
             ok += u64::from(is_ok);
@@ -225,7 +227,7 @@ impl Session {
     }
 
     /// Performs a single operation on a register.
-    pub async fn do_one(&mut self, function: Function, key: &str, level: Option<Level>) {
+    pub async fn perform_single(&mut self, function: Function, key: &str, level: Option<Level>) {
         let invocation = self.generator.scripted(function, key, level);
         self.perform(&invocation).await;
     }
@@ -244,13 +246,13 @@ impl Session {
     /// Performs and records an operation. Returns whether it was `ok`.
     pub(crate) async fn perform(&mut self, invocation: &Invocation) -> bool {
         self.client.prepare().await;
-        self.record.invoke(self.who, invocation);
+        self.record.invoke(self.client_id, invocation);
         let completion = self.client.invoke(invocation).await;
         self.generator.observe(invocation, &completion);
         let outcome = completion.kind;
-        self.record.complete(self.who, invocation, completion);
+        self.record.complete(self.client_id, invocation, completion);
         if outcome == EventKind::Info {
-            self.who.process += self.scenario.sessions();
+            self.client_id.process += self.scenario.sessions();
         }
         outcome == EventKind::Ok
     }
@@ -260,10 +262,10 @@ impl Session {
 const GRACE: Duration = Duration::from_secs(10);
 
 /// A client that panics instead of missing its deadline.
-struct Punctual(Box<dyn Client>, Duration);
+struct DeadlineGuard(Box<dyn Client>, Duration);
 
 #[async_trait::async_trait]
-impl Client for Punctual {
+impl Client for DeadlineGuard {
     async fn prepare(&mut self) {
         self.0.prepare().await;
     }

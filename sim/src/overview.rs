@@ -152,7 +152,7 @@ fn lost_write(backend: &dyn Backend, scenario: &Arc<Scenario>, seed: u64) -> Opt
     let events = timeline::render_lost_write(&report, &result)?;
     let replay = run_dir::replay_command(scenario, seed);
     let events: String = events.lines().map(wrapped).collect();
-    let (id, events) = (&scenario.id, timeline::for_people(events));
+    let (id, events) = (&scenario.id, timeline::colourize(events));
     Some(format!(
         "\nA lost write under the unfenced protocol ({id}, seed {seed}):\n{events}Replay it: {replay} --around verdict\n"
     ))

@@ -48,7 +48,7 @@ impl Watch {
                 loop {
                     std::thread::sleep(TICK);
                     watches()
-                        .retain_mut(|(it, seen)| it.upgrade().map(|it| it.look(seen)).is_some());
+                        .retain_mut(|(it, seen)| it.upgrade().map(|it| it.inspect(seen)).is_some());
                 }
             });
         });
@@ -70,7 +70,7 @@ impl Watch {
         }
     }
 
-    fn look(&self, seen: &mut Seen) {
+    fn inspect(&self, seen: &mut Seen) {
         let (thread, turns) = (self.thread.load(Relaxed), self.turns.load(Relaxed));
         if thread == 0 || turns != seen.turns {
             *seen = Seen { turns, ..Seen::default() };

@@ -147,7 +147,7 @@ impl Operation {
         self.is_ok().then_some(&self.output)
     }
 
-    /// `Ok`, `Fail`, or `Info`, which is also the outcome without a completion.
+    /// The outcome: `Ok`, `Fail` or `Info`. An operation without a completion is `Info`.
     pub fn outcome(&self) -> EventKind {
         self.outcome
     }

@@ -25,7 +25,7 @@ pub struct Reading {
 pub enum NilRead {
     /// The register had no value. The default for JSON and for Porcupine's files.
     Absent,
-    /// The read says nothing. The default for Jepsen's files, as in Knossos.
+    /// The read matches any value. The default for Jepsen's files, as in Knossos.
     Any,
 }
 
@@ -36,7 +36,6 @@ pub enum FailedCas {
     /// It did not happen, for whatever reason. The default for JSON and for Jepsen's files.
     DidNotHappen,
     /// It found another value than it expected. The default for Porcupine's logs.
-    #[value(alias = "observed-mismatch")]
     Mismatch,
 }
 

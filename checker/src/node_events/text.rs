@@ -8,7 +8,7 @@ use super::NodeEventKind;
 
 impl NodeEventKind {
     /// Whether [`Self::name`] equals `name`. This is faster for the frequent events.
-    pub fn is_called(&self, name: &str) -> bool {
+    pub fn has_name(&self, name: &str) -> bool {
         match self.node_event() {
             Some(super::Transition::Synced(_)) => name == "synced",
             Some(super::Transition::Committed { .. }) => name == "committed",

@@ -54,7 +54,7 @@ fn check_shard(history: &History, records: &NodeEventIndex<'_>, shard: u32) -> V
             "the event final_state is missing for node {missing}, a voter of shard {shard}"
         ));
     }
-    if let Some(verdict) = disturbed(history, &states, shard) {
+    if let Some(verdict) = recent_write(history, &states, shard) {
         return verdict;
     }
     let mut live: Vec<FinalState<'_>> = states.into_iter().filter(|state| state.live).collect();
@@ -84,7 +84,7 @@ fn differ(one: &FinalState<'_>, other: &FinalState<'_>) -> bool {
 
 /// Verdict `unknown` if the shard may have been written to too shortly before its members reported
 /// their states.
-fn disturbed(history: &History, states: &[FinalState<'_>], shard: u32) -> Option<Verdict> {
+fn recent_write(history: &History, states: &[FinalState<'_>], shard: u32) -> Option<Verdict> {
     let first = states.iter().min_by_key(|state| state.event.index)?;
     let last = states.iter().map(|state| state.event.index).max()?;
     let quiet_since = first.event.time.saturating_sub(first.quiet_ns);

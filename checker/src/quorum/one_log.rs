@@ -52,12 +52,12 @@ fn diverged(history: &History, records: &NodeEventIndex<'_>) -> Option<Verdict> 
         let Some((one, other)) = parted else { continue };
         let mut pair = [one.event, other.event];
         pair.sort_by_key(|event| event.index);
-        let who = match pair.map(|event| event.node.unwrap_or_default()) {
+        let committers = match pair.map(|event| event.node.unwrap_or_default()) {
             [one, other] if one == other => format!("node {one} committed two"),
             [one, other] => format!("nodes {one} and {other} committed"),
         };
         let offset = one.version.offset;
-        let why = format!("at offset {offset} of shard {shard}, {who} different entries");
+        let why = format!("at offset {offset} of shard {shard}, {committers} different entries");
         return Some(history.violation(why, pair, []));
     }
     None

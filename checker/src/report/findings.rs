@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::{
     faults::Fault,
-    nodes::{NodeLane, WriterSpan, calm, newest_writer, writers},
+    nodes::{NodeLane, WriterSpan, newest_writer, without_emphasis, writers},
     run::{Recorded, Run},
 };
 use crate::{
@@ -197,7 +197,7 @@ fn steps(
                     node,
                     is_evidence: true,
                     actor: node.map_or("test".to_owned(), |node| format!("n{node}")),
-                    text: calm(&text.unwrap_or_else(|| event.kind.to_string())),
+                    text: without_emphasis(&text.unwrap_or_else(|| event.kind.to_string())),
                     remark: None,
                 });
             }

@@ -136,7 +136,7 @@ impl NodeLane {
             && self.events.len() < EVENTS_MAX
             && self.events.last().is_none_or(|(_, last)| *last != text)
         {
-            self.events.push((at, calm(&text)));
+            self.events.push((at, without_emphasis(&text)));
         }
     }
 }
@@ -153,7 +153,7 @@ pub(super) fn newest_writer(lanes: &[NodeLane], shard: u32, at: u64) -> Option<(
 }
 
 /// Writes words in lower case that a timeline without colours emphasizes by capitals.
-pub(super) fn calm(text: &str) -> String {
+pub(super) fn without_emphasis(text: &str) -> String {
     let word = |word: &str| {
         if word.len() > 1 && word.chars().all(|c| c.is_ascii_uppercase()) {
             word.to_lowercase()

@@ -366,7 +366,7 @@ fn printed(run: &Run, findings: &[Finding]) -> Markup {
 
 /// Draws the first cycle of transactions, or else the messages around the first violation that has
 /// some, as an SVG file.
-pub fn diagram_alone(run: &Run) -> Option<String> {
+pub fn diagram_svg(run: &Run) -> Option<String> {
     let (lanes, faults) = (lanes(run), faults(run));
     let findings = findings(run, &lanes, &faults);
     let cycle = findings.iter().find_map(|finding| cycle::diagram(run, &finding.evidence));

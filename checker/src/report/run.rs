@@ -74,12 +74,12 @@ pub(super) struct About {
     pub(super) shrink: Option<String>,
     /// Lines of statistics. Only a run of nodes over stdin and stdout has them.
     pub(super) statistics: Vec<String>,
-    guarantees: Vec<Judged>,
+    guarantees: Vec<RunnerVerdict>,
 }
 
 /// A verdict of the runner.
 #[derive(Deserialize)]
-struct Judged {
+struct RunnerVerdict {
     guarantee: String,
     #[serde(flatten)]
     verdict: Verdict,
@@ -109,8 +109,9 @@ impl Run {
         let verdict = fs::read(path.with_file_name("verdict.json")).unwrap_or_default();
         run.about = serde_json::from_slice(&verdict).unwrap_or_default();
         if let Some(analysis) = run.analysis.as_mut().filter(|_| !run.about.statistics.is_empty()) {
-            let is_judged = |name: &str| run.about.guarantees.iter().any(|it| it.guarantee == name);
-            analysis.verdicts.retain(|it| !run.about.inconclusive || is_judged(&it.guarantee));
+            let is_checked =
+                |name: &str| run.about.guarantees.iter().any(|it| it.guarantee == name);
+            analysis.verdicts.retain(|it| !run.about.inconclusive || is_checked(&it.guarantee));
             std::mem::take(&mut run.about.guarantees)
                 .into_iter()
                 .for_each(|it| it.add_to(analysis));
@@ -248,7 +249,7 @@ impl Run {
     }
 }
 
-impl Judged {
+impl RunnerVerdict {
     /// Adds what the history alone does not show: the verdict on a limit, or the cause of a
     /// violation.
     fn add_to(self, analysis: &mut Analysis) {

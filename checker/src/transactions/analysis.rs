@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::{
     anomaly::{Kind, Order},
     graph::{self, Edge, Graph},
-    transaction::{self, Keys, Shape, Step, TransactionId},
+    transaction::{self, Datatype, Keys, Step, TransactionId},
 };
 use crate::{
     error::Invalid,
@@ -27,7 +27,7 @@ pub(super) struct Write {
 
 pub(super) struct Analysis<'h> {
     pub(super) history: &'h History,
-    pub(super) shape: Shape,
+    pub(super) datatype: Datatype,
     pub(super) steps: Vec<Vec<Step<'h>>>,
     pub(super) keys: Keys<'h>,
     writes: Map<(u32, &'h Value), Write>,
@@ -43,8 +43,8 @@ pub(super) struct Analysis<'h> {
 }
 
 impl<'h> Analysis<'h> {
-    pub(super) fn new(history: &'h History, shape: Shape) -> Result<Self, Invalid> {
-        let (steps, keys) = transaction::parse(history, shape)?;
+    pub(super) fn new(history: &'h History, datatype: Datatype) -> Result<Self, Invalid> {
+        let (steps, keys) = transaction::parse(history, datatype)?;
         let operations = history.operations();
         let mut writes: Map<(u32, &Value), Write> = Map::default();
         let mut written_by = vec![TransactionId::MAX; keys.len()];
@@ -72,7 +72,7 @@ impl<'h> Analysis<'h> {
         let (graph, found) = (Graph::new(operations.len()), BTreeMap::new());
         Ok(Self {
             history,
-            shape,
+            datatype,
             steps,
             keys,
             writes,
@@ -159,7 +159,7 @@ impl<'h> Analysis<'h> {
                 if first.is_write || !steps.iter().any(|step| step.is_write) {
                     continue;
                 }
-                let other = *updates.entry((key, first.seen(self.shape))).or_insert(id);
+                let other = *updates.entry((key, first.seen(self.datatype))).or_insert(id);
                 if other != id {
                     self.report(Kind::LostUpdate, &[other, id], |it| {
                         let (key, value) = (it.key_name(key), first.value.brief());
@@ -181,13 +181,13 @@ impl<'h> Analysis<'h> {
         for step in steps {
             if step.is_write {
                 future.swap_remove(step.value);
-                if self.shape == Shape::Register {
+                if self.datatype == Datatype::Register {
                     (read, written) = (Some(&[][..]), Vec::new());
                 }
                 written.push(step.value);
                 continue;
             }
-            let seen = step.seen(self.shape);
+            let seen = step.seen(self.datatype);
             let result = |it: &Self| {
                 format!("a transaction read {} = {}", it.key_name(step.key), step.value.brief())
             };

@@ -5,7 +5,7 @@ use super::{
     anomaly::{Cycle, Order},
     cycles::Link,
     graph::Kind,
-    transaction::{Shape, Step, TransactionId},
+    transaction::{Datatype, Step, TransactionId},
 };
 use crate::{
     value::Value,
@@ -42,7 +42,7 @@ pub(super) fn evidence(analysis: &Analysis<'_>, cycle: Cycle, mut links: Vec<Lin
     let mut evidence =
         analysis.history.evidence(why, members.iter().map(|id| analysis.operation(*id)));
     let dependency = |words: &Words<'_, '_>| {
-        let (kind, why) = words.tell(&name, words.reader(&members));
+        let (kind, why) = words.explain_link(&name, words.reader(&members));
         Dependency {
             from: place(words.link.from),
             to: place(words.link.to),
@@ -77,9 +77,9 @@ impl<'h> Words<'_, 'h> {
     /// The first write of a transaction that is not among these; of a register, its last one.
     fn write_after(&self, id: TransactionId, seen: &[Value]) -> String {
         let mut writes = self.steps(id, true).map(|step| step.value);
-        let write = match self.analysis.shape {
-            Shape::List => writes.nth(seen.iter().filter(|value| self.is_by(id, value)).count()),
-            Shape::Register => writes.next_back(),
+        let write = match self.analysis.datatype {
+            Datatype::List => writes.nth(seen.iter().filter(|value| self.is_by(id, value)).count()),
+            Datatype::Register => writes.next_back(),
         };
         write.map_or("more".to_owned(), Value::brief)
     }
@@ -95,20 +95,20 @@ impl<'h> Words<'_, 'h> {
     fn reader(&self, preferred: &[TransactionId]) -> Option<TransactionId> {
         let earlier = self.earlier()?;
         let shows = |id: &TransactionId| {
-            self.steps(*id, false).any(|it| it.seen(Shape::List).starts_with(earlier))
+            self.steps(*id, false).any(|it| it.seen(Datatype::List).starts_with(earlier))
         };
         preferred.iter().copied().find(shows).or(Some(self.analysis.longest[&self.link.edge.key].0))
     }
 
     /// The kind of the dependency, and its reason.
-    fn tell(
+    fn explain_link(
         &self,
         name: &dyn Fn(TransactionId) -> String,
         reader: Option<TransactionId>,
     ) -> (&'static str, String) {
-        let (Link { from, to, edge }, shape) = (self.link, self.analysis.shape);
+        let (Link { from, to, edge }, datatype) = (self.link, self.analysis.datatype);
         let (first, second, key) = (name(from), name(to), || self.analysis.key_name(edge.key));
-        let wrote = if shape == Shape::List { "appended" } else { "wrote" };
+        let wrote = if datatype == Datatype::List { "appended" } else { "wrote" };
         let text = |read: Option<&Step<'_>>| {
             read.filter(|it| !it.value.is_null())
                 .map_or("nothing".to_owned(), |it| it.value.brief())
@@ -131,7 +131,7 @@ impl<'h> Words<'_, 'h> {
                     ),
                 )
             }
-            (Kind::WriteWrite, _) if shape == Shape::List => {
+            (Kind::WriteWrite, _) if datatype == Datatype::List => {
                 let why = format!(
                     "{first} missed a write of {second}, so the other order is a G-single, too"
                 );
@@ -150,9 +150,11 @@ impl<'h> Words<'_, 'h> {
             (Kind::WriteRead, _) => {
                 let read = self
                     .steps(to, false)
-                    .find(|it| it.seen(shape).last().is_some_and(|it| self.is_by(from, it)));
-                let value =
-                    read.and_then(|it| it.seen(shape).last()).map(Value::brief).unwrap_or_default();
+                    .find(|it| it.seen(datatype).last().is_some_and(|it| self.is_by(from, it)));
+                let value = read
+                    .and_then(|it| it.seen(datatype).last())
+                    .map(Value::brief)
+                    .unwrap_or_default();
                 (
                     "wr",
                     format!(
@@ -164,10 +166,10 @@ impl<'h> Words<'_, 'h> {
             }
             (Kind::ReadWrite, _) => {
                 let missed = |step: &&Step<'_>| {
-                    step.seen(shape).iter().filter(|it| self.is_by(to, it)).count()
+                    step.seen(datatype).iter().filter(|it| self.is_by(to, it)).count()
                 };
                 let read = self.steps(from, false).min_by_key(missed);
-                let after = self.write_after(to, read.map_or(&[], |it| it.seen(shape)));
+                let after = self.write_after(to, read.map_or(&[], |it| it.seen(datatype)));
                 (
                     "rw",
                     format!(

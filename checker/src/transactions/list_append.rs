@@ -7,7 +7,7 @@ use super::{
     analysis::Analysis,
     anomaly::Kind,
     graph::{self, Edge},
-    transaction::{Shape, Step, TransactionId},
+    transaction::{Datatype, Step, TransactionId},
 };
 use crate::{map::Set, value::Value};
 
@@ -31,7 +31,7 @@ pub(super) fn infer(analysis: &mut Analysis<'_>) {
             if step.is_write {
                 list.appends.push((id, step.value));
             } else {
-                list.reads.push((id, step.seen(Shape::List)));
+                list.reads.push((id, step.seen(Datatype::List)));
             }
         }
     }
@@ -153,7 +153,7 @@ fn order_unread(analysis: &mut Analysis<'_>, key: u32, unread: &[TransactionId])
         };
         let misses = |read: &Step<'_>| {
             let first = steps(writer, true).find(|write| write.key == read.key);
-            first.is_some_and(|write| !read.seen(Shape::List).contains(write.value))
+            first.is_some_and(|write| !read.seen(Datatype::List).contains(write.value))
         };
         if reader != writer && steps(reader, false).any(misses) {
             analysis.graph.add(

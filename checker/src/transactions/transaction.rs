@@ -12,7 +12,7 @@ pub(super) type TransactionId = u32;
 
 /// What a key holds.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Shape {
+pub(super) enum Datatype {
     List,
     Register,
 }
@@ -28,11 +28,11 @@ pub(super) struct Step<'h> {
 
 impl<'h> Step<'h> {
     /// The writes that a read has seen: the elements of a list, or the value of a register.
-    pub(super) fn seen(&self, shape: Shape) -> &'h [Value] {
-        match (self.value, shape) {
+    pub(super) fn seen(&self, datatype: Datatype) -> &'h [Value] {
+        match (self.value, datatype) {
             (Value::Null, _) => &[],
-            (_, Shape::List) => self.value.as_list().unwrap_or_default(),
-            (_, Shape::Register) => std::slice::from_ref(self.value),
+            (_, Datatype::List) => self.value.as_list().unwrap_or_default(),
+            (_, Datatype::Register) => std::slice::from_ref(self.value),
         }
     }
 }
@@ -43,32 +43,36 @@ pub(super) type Keys<'h> = Set<(KeyId, &'h Value)>;
 /// The steps of each transaction. One that is not `ok` has only its writes.
 pub(super) fn parse<'h>(
     history: &'h History,
-    shape: Shape,
+    datatype: Datatype,
 ) -> Result<(Vec<Vec<Step<'h>>>, Keys<'h>), Invalid> {
     let mut keys = Keys::default();
-    let all = history.operations().iter().map(|operation| steps(operation, shape, &mut keys));
+    let all = history.operations().iter().map(|operation| steps(operation, datatype, &mut keys));
     Ok((all.collect::<Result<_, _>>()?, keys))
 }
 
 fn steps<'h>(
     operation: &'h Operation,
-    shape: Shape,
+    datatype: Datatype,
     keys: &mut Keys<'h>,
 ) -> Result<Vec<Step<'h>>, Invalid> {
     // Some of Jepsen's workloads name a transaction after its steps.
     if !matches!(operation.f(), "txn" | "read" | "write") {
         return Err(operation.unknown_function("txn"));
     }
-    let expected = match shape {
-        Shape::List => "a list of steps, each [\"append\", key, element] or [\"r\", key, list]",
-        Shape::Register => "a list of steps, each [\"w\", key, value] or [\"r\", key, value]",
+    let expected = match datatype {
+        Datatype::List => "a list of steps, each [\"append\", key, element] or [\"r\", key, list]",
+        Datatype::Register => "a list of steps, each [\"w\", key, value] or [\"r\", key, value]",
     };
     let mut step = |step: &'h Value| {
         let [f, key, value] = step.as_list()? else { return None };
-        let is_write = match (f.as_str()?, shape) {
-            ("r" | "read", Shape::List) if value.is_null() || value.as_list().is_some() => false,
-            ("r" | "read", Shape::Register) => false,
-            ("append", Shape::List) | ("w" | "write", Shape::Register) if !value.is_null() => true,
+        let is_write = match (f.as_str()?, datatype) {
+            ("r" | "read", Datatype::List) if value.is_null() || value.as_list().is_some() => false,
+            ("r" | "read", Datatype::Register) => false,
+            ("append", Datatype::List) | ("w" | "write", Datatype::Register)
+                if !value.is_null() =>
+            {
+                true
+            }
             _ => return None,
         };
         Some(Step { is_write, key: keys.insert_full((operation.key, key)).0 as u32, value })

@@ -315,7 +315,7 @@ fn search_beyond_its_limits_is_unknown_and_says_how_far_it_came() {
 }
 
 #[test]
-fn the_oracle_itself_tells_right_from_wrong() {
+fn oracle_accepts_valid_and_rejects_invalid_histories() {
     let step = |f: &str, value: i64, begin| Step {
         f: f.to_owned(),
         value: value.into(),

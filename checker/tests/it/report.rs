@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::Value;
 use splitbrain_checker::{
     Options, Reading,
-    report::{Run, diagram_alone, page, trace},
+    report::{Run, diagram_svg, page, trace},
 };
 
 fn run_of(history: &str, events: Option<&str>) -> Run {
@@ -41,7 +41,7 @@ const WRITE: &str = r#"{"process":1,"type":"invoke","f":"write","key":"a","value
 "#;
 
 #[test]
-fn page_names_the_replaced_writer_the_stale_read_and_the_operation_without_a_place() {
+fn page_explains_a_stale_read_at_a_replaced_writer() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let run = split_brain::read(dir.path());
     let page = page(&run).replace("<wbr>", "");
@@ -57,9 +57,9 @@ fn page_names_the_replaced_writer_the_stale_read_and_the_operation_without_a_pla
     }
     assert_eq!(outcomes(&page), serde_json::json!([0, 2, 0, 1, 0]));
     assert_eq!(page.matches("splitbrain check").count(), 1);
-    let diagram = diagram_alone(&run).expect("there are messages");
+    let diagram = diagram_svg(&run).expect("there are messages");
     assert_eq!(diagram.matches("Seal").count(), 2, "sent at the same time");
-    assert!(diagram.contains(">1.9 s later<"), "a gap does not look like a timestamp: {diagram}");
+    assert!(diagram.contains(">900 ms later<"), "a gap does not look like a timestamp");
     assert!(
         diagram.contains("Prepare 2")
             && diagram.contains("stroke=\"var(--violated)\" stroke-width=\"3\"")
@@ -107,7 +107,7 @@ fn texts_are_harmless_and_short() {
 #[test]
 fn page_stays_small() {
     for (operations, bytes_max) in [(1_000, 1_000_000), (5_000, 1_500_000)] {
-        let run = crate::whole_run::run::Run::play(7, operations);
+        let run = crate::whole_run::run::Run::generate(7, operations);
         let (history, events) = (lines(&run.history), lines(&run.events));
         let run = run_of(&history, Some(&events));
         assert!(run.errors().is_empty(), "{:?}", run.errors());
@@ -164,6 +164,6 @@ fn cycle_is_drawn_without_control_characters() {
     let path = crate::known::dir().join("models/list-append.violated.G1c.edn");
     let history = std::fs::read_to_string(path).expect("a history");
     let history = history.replace(":x", r#""\u001b[2J\u009b""#);
-    let diagram = diagram_alone(&run_of(&history, None)).expect("a cycle");
+    let diagram = diagram_svg(&run_of(&history, None)).expect("a cycle");
     assert!(diagram.contains("T2") && !diagram.contains(|c: char| c.is_control() && c != '\n'));
 }

@@ -28,7 +28,7 @@ fn violated(run: &Run) -> Vec<Guarantee> {
 #[test]
 fn every_guarantee_holds_in_a_run_that_keeps_them_all() {
     for seed in 1..20 {
-        let run = Run::play(seed * 7919, OPERATIONS);
+        let run = Run::generate(seed * 7919, OPERATIONS);
         for (guarantee, verdict) in check(&run) {
             assert_eq!(verdict, Verdict::Holds, "seed {seed}, {guarantee}");
         }
@@ -36,8 +36,8 @@ fn every_guarantee_holds_in_a_run_that_keeps_them_all() {
 }
 
 #[test]
-fn what_is_written_out_reads_back_and_holds() {
-    let run = Run::play(7, OPERATIONS);
+fn serialized_run_parses_and_holds() {
+    let run = Run::generate(7, OPERATIONS);
     let lines = |events: &[NodeEvent]| -> String {
         let line = |event: &NodeEvent| serde_json::to_string(event).expect("JSON") + "\n";
         events.iter().map(line).collect()
@@ -48,7 +48,7 @@ fn what_is_written_out_reads_back_and_holds() {
 
 #[test]
 fn an_accepted_loss_excuses_only_the_writes_of_its_shard() {
-    let mut run = Run::play(7, OPERATIONS);
+    let mut run = Run::generate(7, OPERATIONS);
     for event in &mut run.events {
         if let Kind::FinalLog { shard: 1, committed, .. } = &mut event.kind {
             *committed -= 1;
@@ -63,7 +63,7 @@ fn an_accepted_loss_excuses_only_the_writes_of_its_shard() {
 /// Each case corrupts the last matching event of the run, and names the guarantee that must then be
 /// violated.
 #[test]
-fn one_thing_that_goes_wrong_breaks_what_it_should() {
+fn each_corruption_violates_its_guarantee() {
     type Spoil = fn(&mut Kind) -> bool;
     let cases: [(&str, Guarantee, Spoil); 7] = [
         ("another entry", Guarantee::OneLog, |kind| match kind {
@@ -118,7 +118,7 @@ fn one_thing_that_goes_wrong_breaks_what_it_should() {
         }),
     ];
     for (what, guarantee, spoil) in cases {
-        let mut run = Run::play(7, OPERATIONS);
+        let mut run = Run::generate(7, OPERATIONS);
         let spoilt = run.events.iter_mut().rev().any(|event| spoil(&mut event.kind));
         assert!(spoilt, "vacuous: nothing to spoil for {what}");
         assert_eq!(violated(&run), [guarantee], "{what}");

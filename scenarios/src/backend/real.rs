@@ -61,9 +61,9 @@ use crate::scenario::{DiskFault, Fault, FaultKind, Scenario};
 /// Where the processes of a system run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum RealBackend {
-    /// Processes, each node in a network namespace of its own
+    /// Processes, each node in its own network namespace
     Local,
-    /// Processes on loopback addresses, without faults of the network
+    /// Processes on loopback addresses, without network faults
     Plain,
     /// Containers of a compose file
     Docker,

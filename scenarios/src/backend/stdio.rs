@@ -3,19 +3,19 @@
 //!
 //! ```text
 //!  sessions ── requests ──►┌───────────┐── stdin ──►┌──────┐
-//!  nemesis ─── faults ────►│   world   │◄─ stdout ──│ node │   a process in real time,
+//!  nemesis ─── faults ────►│ scheduler │◄─ stdout ──│ node │   a process in real time,
 //!  services ◄─────────────►│ one queue │◄─ stderr ──└──────┘   or a tracee in virtual time
 //!                          └───────────┘
 //! ```
 //!
-//! A run has one thread. The world is a state machine with a queue of events, and knows the time
-//! only as an argument. In virtual time the clock of the runtime is paused, so it jumps to the next
-//! timer whenever all tasks wait. Nothing else differs.
+//! A run has one thread. The scheduler is a state machine with a queue of events, and knows the
+//! time only as an argument. In virtual time the clock of the runtime is paused, so it jumps to the
+//! next timer whenever all tasks wait. Nothing else differs.
 //!
 //! | file | content |
 //! |---|---|
-//! | `cluster.rs` | the world as a [`Cluster`](crate::cluster::Cluster), with its clients and its clock |
-//! | `world.rs` | the queue, and the life of the nodes |
+//! | `cluster.rs` | the scheduler as a [`Cluster`](crate::cluster::Cluster), with its clients and its clock |
+//! | `scheduler.rs` | the queue, and the lifecycle of the nodes |
 //! | `routing.rs` | what a line on stdout means, and what is wrong with it |
 //! | `network.rs`, `services.rs` | latency and faults of links; `lin-kv`, `seq-kv`, `lww-kv`, `lin-tso` |
 //! | `process.rs`, `tracee.rs` | a node in real time; in virtual time |
@@ -25,11 +25,11 @@ mod cluster;
 mod network;
 mod process;
 mod routing;
+mod scheduler;
 mod services;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod tracee;
 mod transcript;
-mod world;
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};

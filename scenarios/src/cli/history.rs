@@ -152,7 +152,7 @@ fn write_report(
         Format::Html => (report::page(&run), "report.html"),
         Format::ChromeTrace => (report::trace(&run), "trace.json"),
         Format::Svg => {
-            let diagram = report::diagram_alone(&run).with_context(|| {
+            let diagram = report::diagram_svg(&run).with_context(|| {
                 format!(
                     "{} has no diagram: that needs a cycle of transactions, or a violation and a \
                      messages.jsonl next to the history",

@@ -11,7 +11,7 @@ use super::{Host, print, program, runs_dir};
 use crate::error::Error;
 use crate::repeat;
 use crate::run_dir::{self, Reproduction};
-use crate::runner::{can_go_on, fit, run_seed};
+use crate::runner::{check_not_aborted, fit, run_seed};
 use crate::scenario::Expected;
 use crate::timeline::{self, Around};
 use crate::units::ByteSize;
@@ -57,7 +57,7 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
     };
     let scenario = Arc::new(fit(backend, scenario, flags.limit.bytes)?).drawn(seed);
     let (report, result) = run_seed(backend, &scenario, seed);
-    can_go_on(&report)?;
+    check_not_aborted(&report)?;
     let timeline = match &flags.around {
         None => timeline::render(&scenario, &report, &result),
         Some(around) => {
@@ -65,7 +65,7 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
             text.ok_or_else(|| Error::NothingThere { around: around.to_string() })?
         }
     };
-    print(&timeline::for_people(timeline));
+    print(&timeline::colourize(timeline));
     let out = flags.out.clone().unwrap_or_else(runs_dir);
     // The scenario may be the file of a kept run.
     let beside = Path::new(&flags.scenario).parent().filter(|_| scenario.seed == Some(seed));

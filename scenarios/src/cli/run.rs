@@ -332,7 +332,7 @@ fn run_on(
             || batches.iter().any(|it| it.scenario.is_of_programs() && it.seeds.len() == 1),
         out: Some(root.join(dir)),
         again: if backend.is_real() {
-            Reproduction::Judged(root.join(dir))
+            Reproduction::Checked(root.join(dir))
         } else {
             Reproduction::Replayed
         },

@@ -18,7 +18,7 @@ pub(super) enum ParseSeedsError {
     #[error(
         "invalid seed range; write the first and the last seed, such as 1..1000 (both included)"
     )]
-    Shape,
+    Syntax,
     #[error("the range is empty: {first} comes after {last}; write the smaller seed first")]
     Empty { first: u64, last: u64 },
     #[error("the range has {count} seeds; the maximum is {SEEDS_MAX}")]
@@ -29,9 +29,9 @@ impl FromStr for Seeds {
     type Err = ParseSeedsError;
 
     fn from_str(text: &str) -> Result<Self, ParseSeedsError> {
-        let (first, last) = text.split_once("..").ok_or(ParseSeedsError::Shape)?;
+        let (first, last) = text.split_once("..").ok_or(ParseSeedsError::Syntax)?;
         let last = last.strip_prefix('=').unwrap_or(last);
-        let number = |text: &str| text.trim().parse::<u64>().map_err(|_| ParseSeedsError::Shape);
+        let number = |text: &str| text.trim().parse::<u64>().map_err(|_| ParseSeedsError::Syntax);
         let (first, last) = (number(first)?, number(last)?);
         if first > last {
             return Err(ParseSeedsError::Empty { first, last });
@@ -70,9 +70,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_range_is_refused() {
+    fn invalid_range_is_refused() {
         for text in ["", "7", "..", "1..", "..3", "a..b", "1...3", "-1..3", "1..2..3"] {
-            assert_eq!(seeds(text), Err(ParseSeedsError::Shape), "{text}");
+            assert_eq!(seeds(text), Err(ParseSeedsError::Syntax), "{text}");
         }
         assert_eq!(seeds("3..1"), Err(ParseSeedsError::Empty { first: 3, last: 1 }));
         assert!(matches!(seeds("0..18446744073709551615"), Err(ParseSeedsError::TooMany { .. })));

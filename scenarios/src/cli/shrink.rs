@@ -15,7 +15,7 @@ use crate::backend::Backend;
 use crate::check::Check;
 use crate::error::Error;
 use crate::run_dir::write_file;
-use crate::runner::{can_go_on, fit, run_seed};
+use crate::runner::{check_not_aborted, fit, run_seed};
 use crate::scenario::{SEEDS_TO_SHOW_VIOLATION, Scenario};
 use crate::shrink::{Options, Symptom, shrink};
 
@@ -97,7 +97,7 @@ fn failing_run(
     let fails = |(scenario, seed): &(Arc<Scenario>, u64)| {
         let (report, _) = run_seed(backend, scenario, *seed);
         match flags.guarantee {
-            _ if can_go_on(&report).is_err() => true, // Shrinking it reports the reason.
+            _ if check_not_aborted(&report).is_err() => true, // Shrinking it reports the reason.
             Some(wanted) => {
                 report.verdicts.iter().any(|(it, verdict)| *it == wanted && verdict.is_violated())
             }

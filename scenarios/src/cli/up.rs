@@ -190,9 +190,9 @@ pub(super) fn exec(flags: &ExecFlags) -> Result<ExitCode, Error> {
 /// Active runs are not affected.
 #[expect(clippy::disallowed_methods, reason = "it waits for real processes")]
 pub(super) fn down() -> Result<ExitCode, Error> {
-    let mut said = String::new();
+    let mut output = String::new();
     for (number, found) in Sandbox::all().map_err(Error::Backend)? {
-        said += &match found {
+        output += &match found {
             Found::Owned(dir) if let Some(keeper) = Keeper::of(&dir) => {
                 terminate(keeper.process);
                 let began = Instant::now();
@@ -216,6 +216,6 @@ pub(super) fn down() -> Result<ExitCode, Error> {
             }
         };
     }
-    print(if said.is_empty() { "there is nothing to remove\n" } else { &said });
+    print(if output.is_empty() { "there is nothing to remove\n" } else { &output });
     Ok(ExitCode::SUCCESS)
 }

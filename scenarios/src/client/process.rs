@@ -22,7 +22,7 @@ use super::{Alarm, timed_out};
 use crate::backend::real::layout::Layout;
 use crate::backend::real::process::{Process, last_lines, open_log};
 use crate::cluster::{Client, Completion, Endpoint, Invocation};
-use crate::protocol::{MALFORMED, NO_SUCH_KEY, NOT_SUPPORTED, answers, definite, request};
+use crate::protocol::{MALFORMED, NO_SUCH_KEY, NOT_SUPPORTED, definite, matches_request, request};
 use crate::scenario::Function;
 use crate::seed::stream;
 
@@ -124,7 +124,7 @@ impl ClientProcess {
 
                 return Err(format!(
                     "has ended instead of answering {request}: {}",
-                    process.last_words().unwrap_or(closed)
+                    process.exit_summary().unwrap_or(closed)
                 ));
             }
             _ if is_late => "the line has no end; print a newline, and flush stdout".to_owned(),
@@ -171,7 +171,7 @@ impl ClientProcess {
         })
     }
 
-    fn give_up(&mut self, why: &str) -> Completion {
+    fn abort(&mut self, why: &str) -> Completion {
         self.running = None;
         self.alarm.raise(format!("the client of {} {why}", self.node));
         Completion::info("the client does not work")
@@ -205,7 +205,7 @@ fn completion(invocation: &Invocation, reply: Reply) -> Result<Completion, Strin
             (EventKind::Ok, rows.ok_or("`value` must be a list of [key, integer]")?)
         }
         (None, Function::Txn) => {
-            let steps = reply.txn.filter(|steps| answers(&invocation.value, steps));
+            let steps = reply.txn.filter(|steps| matches_request(&invocation.value, steps));
             (
                 EventKind::Ok,
                 steps.ok_or(
@@ -240,7 +240,7 @@ impl Client for ClientProcess {
             && self.alarm.reason().is_none()
             && let Err(why) = self.init().await
         {
-            self.give_up(&why);
+            self.abort(&why);
         }
     }
 
@@ -262,7 +262,7 @@ impl Client for ClientProcess {
                 self.running = None;
                 timed_out(deadline)
             }
-            Err(why) => self.give_up(&why),
+            Err(why) => self.abort(&why),
         }
     }
 }

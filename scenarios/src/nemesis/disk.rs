@@ -89,7 +89,7 @@ impl Nemesis {
     }
 
     /// Waits until the disk has failed, and ensures that the node is down then.
-    async fn break_disk(&self, disk: Disk, patience: Duration) -> FaultResult {
+    async fn break_disk(&self, disk: Disk, wait_max: Duration) -> FaultResult {
         let Disk { index, node, fault } = disk;
         let down = Fault::Kill(disk.process());
         let mut active = self.active.lock().await;
@@ -102,7 +102,7 @@ impl Nemesis {
         }
         drop(active);
         let rng = stream(self.seed, "disk", index as u64 * 1000 + node);
-        let failed = timeout(patience, self.cluster.break_disk(node, fault, rng)).await;
+        let failed = timeout(wait_max, self.cluster.break_disk(node, fault, rng)).await;
         let Ok(what) = failed else {
             // At once: the next operation would still fail.
             self.repair(disk, &mut *self.active.lock().await).await;

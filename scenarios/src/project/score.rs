@@ -129,8 +129,8 @@ impl Scorer<'_> {
             )));
         };
         scenario.faults.clear();
-        let calm = self.run(&Arc::new(scenario), &[seed], None)?;
-        Ok(calm
+        let without_faults = self.run(&Arc::new(scenario), &[seed], None)?;
+        Ok(without_faults
             .iter()
             .find(is_broken)
             .map(|_| format!("{file} violates linearizability without its partitions, too")))

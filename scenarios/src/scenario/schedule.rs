@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_trigger_is_refused() {
+    fn unknown_trigger_is_refused() {
         for text in [
             "writer(0)",
             "writer(0) dies",

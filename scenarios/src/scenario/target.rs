@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_target_is_refused_with_the_allowed_ones() {
+    fn unknown_target_is_refused_with_the_allowed_ones() {
         let kv = kv();
         for text in ";leader(0);writer;writer();writer(0;writer(x);writer(-1);any(0,1)".split(';') {
             let refused = Target::parse(kv, text).unwrap_err().to_string();

@@ -1,13 +1,14 @@
 //! Delta debugging: finds the needed items of a list (Zeller and Hildebrandt, *Simplifying and
 //! Isolating Failure-Inducing Input*, 2002, section 3).
 
-/// Returns a subset of the items that passes `still`, and from which no single item can be removed.
+/// Returns a subset of the items that passes `still_fails`, and from which no single item can be
+/// removed.
 ///
-/// `still` tests a subset. It must be true for all items together. The order of the items stays the
-/// same.
-pub fn minimise<T: Clone>(items: &[T], mut still: impl FnMut(&[T]) -> bool) -> Vec<T> {
+/// `still_fails` tests a subset. It must be true for all items together. The order of the items
+/// stays the same.
+pub fn minimise<T: Clone>(items: &[T], mut still_fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
     let mut items = items.to_vec();
-    if items.is_empty() || still(&[]) {
+    if items.is_empty() || still_fails(&[]) {
         return Vec::new();
     }
     let mut parts = 2;
@@ -17,7 +18,7 @@ pub fn minimise<T: Clone>(items: &[T], mut still: impl FnMut(&[T]) -> bool) -> V
         let smaller = starts.find_map(|start| {
             let mut rest = items[..start].to_vec();
             rest.extend_from_slice(&items[(start + size).min(items.len())..]);
-            still(&rest).then_some(rest)
+            still_fails(&rest).then_some(rest)
         });
         match smaller {
             Some(rest) => {
@@ -36,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_needed_stays() {
+    fn unneeded_items_are_removed() {
         let items: Vec<u32> = (0..100).collect();
         let needed = [3, 41, 42, 97];
         let mut tries = 0;

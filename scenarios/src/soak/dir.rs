@@ -21,7 +21,7 @@ struct Version {
 }
 
 impl Version {
-    fn ours() -> Self {
+    fn current() -> Self {
         Self { format: FORMAT, program: env!("CARGO_PKG_VERSION").to_owned() }
     }
 
@@ -75,7 +75,7 @@ pub fn open(dir: &Path) -> Result<(), Error> {
     if file.exists() {
         return Ok(check_version(dir)?);
     }
-    let text = format!("{:#}\n", serde_json::json!(Version::ours()));
+    let text = format!("{:#}\n", serde_json::json!(Version::current()));
     let made = fs::create_dir_all(dir).and_then(|()| fs::write(&file, text));
     made.map_err(|source| Error::Unwritable { path: file, source })
 }
@@ -88,12 +88,12 @@ pub(super) fn check_version(dir: &Path) -> Result<(), SoakDirError> {
         return Err(SoakDirError::NoVersion { dir });
     };
     let found: Version = read(&file, &text)?;
-    let ours = Version::ours();
-    if (found.format, &found.program) != (ours.format, &ours.program) {
+    let current = Version::current();
+    if (found.format, &found.program) != (current.format, &current.program) {
         return Err(SoakDirError::OtherVersion {
             dir: dir.to_owned(),
             found: found.name(),
-            known: ours.name(),
+            known: current.name(),
         });
     }
     Ok(())

@@ -26,7 +26,7 @@ pub(super) fn write(batch: &BatchSummary, text: &mut String) -> Result {
     if batch.failed.len() > FAILED_SHOWN_MAX {
         writeln!(text, "    and {} more seeds failed", batch.failed.len() - FAILED_SHOWN_MAX)?;
     }
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for tally in batch.guarantees.iter().filter(|it| it.is_worth_a_line()) {
         let verdict = match (tally.violated, tally.unknown) {
             (0, 1..) if *seeds == 1 => "is unknown".to_owned(),
@@ -49,8 +49,8 @@ pub(super) fn write(batch: &BatchSummary, text: &mut String) -> Result {
             expected => format!(" (expected: {expected})"),
         };
         writeln!(text, "    {} {verdict}{remark}", tally.guarantee)?;
-        let Some(why) = tally.why.as_ref().filter(|it| !told.contains(it)) else { continue };
-        told.push(why);
+        let Some(why) = tally.why.as_ref().filter(|it| !reported.contains(it)) else { continue };
+        reported.push(why);
         let seed = tally.first_violated.or(tally.first_unknown).unwrap_or(0);
         writeln!(text, "        {}{}", of(seed), printable(why))?;
         // The sentences of the other checks name their nodes and times.

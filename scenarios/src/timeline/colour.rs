@@ -8,7 +8,7 @@ use clap::builder::styling::{AnsiColor, Style};
 
 /// Adds colours to a timeline if stdout is a terminal.
 #[must_use]
-pub fn for_people(timeline: String) -> String {
+pub fn colourize(timeline: String) -> String {
     if stdout().is_terminal() { painted(&timeline) } else { timeline }
 }
 

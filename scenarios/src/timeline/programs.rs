@@ -38,7 +38,7 @@ impl TimelineWriter {
             ));
         }
         for it in &result.messages {
-            let (sent, who) = (it.sent.unwrap_or(0), format!("{} -> {}", it.from, it.to));
+            let (sent, actor) = (it.sent.unwrap_or(0), format!("{} -> {}", it.from, it.to));
             let fate = match (it.lost, it.received) {
                 (Some(loss), _) => format!("LOST {loss}: "),
                 (None, Some(time)) if time > sent + CLOSE_NS => {
@@ -46,7 +46,7 @@ impl TimelineWriter {
                 }
                 _ => String::new(),
             };
-            lines.push((sent, None, it.evidence || is_close(sent), who, fate + &it.text));
+            lines.push((sent, None, it.evidence || is_close(sent), actor, fate + &it.text));
         }
         for (it, index) in operations() {
             lines.push((
@@ -58,13 +58,13 @@ impl TimelineWriter {
             ));
         }
         for it in &result.events {
-            let who = it.node.map_or("nemesis".to_owned(), |node| format!("n{node}"));
+            let actor = it.node.map_or("nemesis".to_owned(), |node| format!("n{node}"));
             lines.extend(
-                event(it).map(|what| (it.time, Some(it.index), is_kept(it.index), who, what)),
+                event(it).map(|what| (it.time, Some(it.index), is_kept(it.index), actor, what)),
             );
         }
         lines.sort_by_key(|line| (line.0, line.1));
-        for (time, index, is_shown, who, what) in lines {
+        for (time, index, is_shown, actor, what) in lines {
             if !is_shown {
                 self.left_out += 1;
                 continue;
@@ -74,7 +74,7 @@ impl TimelineWriter {
                 if index.is_some_and(|it| self.evidence.contains(&it)) { ">>" } else { "  " };
             writeln!(
                 self.text,
-                "{mark} {:>8.4}s  {who:<14} {}",
+                "{mark} {:>8.4}s  {actor:<14} {}",
                 time as f64 / 1e9,
                 shortened(&what, TEXT_MAX)
             )?;

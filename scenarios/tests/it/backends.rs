@@ -12,7 +12,7 @@ use splitbrain::system::SHIPPED;
 use crate::subject;
 
 #[test]
-fn a_fault_that_a_backend_lacks_is_refused_by_name_with_what_to_do() {
+fn unsupported_fault_is_refused_with_a_remedy() {
     for (backend, name, kind, remedy) in [
         (Local, "power-loss-of-writer", "power_loss", "use `kill`"),
         (Local, "clock-drift-within", "clock", "one clock"),

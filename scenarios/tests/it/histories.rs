@@ -51,7 +51,7 @@ pub(crate) fn file(dir: &tempfile::TempDir, name: &str, content: &str) -> PathBu
 }
 
 #[test]
-fn what_holds_exits_with_0() {
+fn valid_history_exits_with_0() {
     let output =
         checker(&["check", &testdata("linearizable.holds.an_open_write_takes_effect_late.jsonl")]);
     assert_eq!(code(&output), Some(0), "{output:?}");
@@ -61,14 +61,14 @@ fn what_holds_exits_with_0() {
 }
 
 #[test]
-fn a_violation_exits_with_1_and_tells_its_story() {
+fn violation_exits_with_1_and_prints_its_evidence() {
     let output = checker(&["check", &testdata("linearizable.violated.a_stale_read.jsonl")]);
     assert_eq!(code(&output), Some(1), "{output:?}");
     assert!(text(&output.stdout).contains("5.000 to 6.000 ms  process 1  read a = 1  ok"));
 }
 
 #[test]
-fn what_is_unknown_exits_with_3_and_a_violation_beats_it() {
+fn unknown_verdict_exits_with_3_unless_there_is_a_violation() {
     let stale = testdata("linearizable.violated.a_stale_read.jsonl");
     let output = checker(&["check", &stale, "--guarantee", "quorum-durability"]);
     assert_eq!(code(&output), Some(3), "{output:?}");
@@ -133,7 +133,7 @@ fn an_unknown_guarantee_is_answered_with_the_allowed_ones() {
 }
 
 #[test]
-fn a_history_that_is_empty_is_no_pass() {
+fn empty_history_does_not_pass() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = file(&dir, "history.jsonl", "");
     let output = checker(&["check", &path.display().to_string()]);
@@ -327,14 +327,14 @@ fn every_guarantee_is_explained() {
 }
 
 #[test]
-fn what_is_no_guarantee_is_not_explained() {
+fn unknown_guarantee_is_not_explained() {
     let output = checker(&["explain", "serializable"]);
     assert_eq!(code(&output), Some(2));
     assert!(text(&output.stderr).contains("the guarantees are read_your_writes, "), "{output:?}");
 }
 
 #[test]
-fn without_node_events_what_clients_see_is_judged() {
+fn client_guarantees_are_checked_without_node_events() {
     let plain = testdata("linearizable.holds.reads_overlap_and_see_different_values.jsonl");
     let judged = |path: &str| {
         let output = checker(&["check", path, "--json"]);

@@ -45,7 +45,7 @@ fn summary(flaw: Flaw, scenario: &Arc<Scenario>, seeds: u64) -> Summary {
     Summary::new(&batches, &reports, &Reproduction::Replayed)
 }
 
-fn faults(played: &RunResult) -> Vec<(String, String, f64)> {
+fn faults(result: &RunResult) -> Vec<(String, String, f64)> {
     let text = |event: &NodeEvent, name: &str| match &event.kind {
         NodeEventKind::Other { kind, fields } if kind == "fault" => Some(fields[name].to_string()),
         _ => None,
@@ -54,7 +54,7 @@ fn faults(played: &RunResult) -> Vec<(String, String, f64)> {
         let seconds = event.time as f64 / 1e9;
         Some((text(event, "phase")?, text(event, "roles")?, seconds))
     };
-    played.events.iter().filter_map(fault).collect()
+    result.events.iter().filter_map(fault).collect()
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn a_right_backend_passes_simple_scenarios() {
         "pause-past-lease",
     ] {
         let scenario = subject("kv").find(name).unwrap();
-        let (report, played) =
+        let (report, result) =
             run_seed(&FakeBackend(Flaw::Nothing), &Arc::new(scenario.clone()), 3);
         assert_eq!(report.failures, [], "{}", scenario.id);
         assert_eq!(report.verdicts.len(), Guarantee::ALL.len());
@@ -79,7 +79,7 @@ fn a_right_backend_passes_simple_scenarios() {
         }
         assert!(report.ok() >= 300, "{} has {} ok", scenario.id, report.ok());
         assert!(!report.is_worth_keeping());
-        assert_eq!(faults(&played).len(), 2 * scenario.faults.len());
+        assert_eq!(faults(&result).len(), 2 * scenario.faults.len());
     }
 }
 
@@ -132,7 +132,7 @@ fn a_fault_that_never_fires_fails_the_run() {
 }
 
 #[test]
-fn what_could_not_be_judged_is_not_as_expected() {
+fn unknown_verdict_is_not_as_expected() {
     let summary = summary(Flaw::RecordsNothing, &scenario(""), 2);
     assert_eq!(summary.outcome, Outcome::Unknown);
     assert_eq!(summary.outcome.exit_code(), 3);
@@ -159,7 +159,7 @@ fn a_panic_and_a_node_that_stops_are_reported_and_do_not_end_the_others() {
 
 #[test]
 fn faults_fire_by_time_by_event_and_by_count_and_stay_with_their_node() {
-    let (_, played) = run(
+    let (_, result) = run(
         Flaw::Nothing,
         r#"
         [[fault]]
@@ -175,7 +175,7 @@ fn faults_fire_by_time_by_event_and_by_count_and_stay_with_their_node() {
         restart = "replica(1, 0)"
         "#,
     );
-    let faults = faults(&played);
+    let faults = faults(&result);
     let roles: Vec<(&str, &str)> =
         faults.iter().map(|(phase, roles, _)| (&**phase, &**roles)).collect();
     let mut expected = vec![
@@ -198,25 +198,25 @@ fn faults_fire_by_time_by_event_and_by_count_and_stay_with_their_node() {
 
 #[test]
 fn everything_heals_when_the_workload_is_over() {
-    let (report, played) =
+    let (report, result) =
         run(Flaw::Nothing, "[[fault]]\nat = \"29s\"\npower_loss = \"writer(0)\"\n");
     assert_eq!(report.failures, []);
     let ends: Vec<f64> =
-        faults(&played).iter().filter(|fault| fault.0 == "\"end\"").map(|fault| fault.2).collect();
+        faults(&result).iter().filter(|fault| fault.0 == "\"end\"").map(|fault| fault.2).collect();
     assert_eq!(ends.iter().map(|end| end.round()).collect::<Vec<_>>(), [30.0]);
-    let last = played.history.last().unwrap();
+    let last = result.history.last().unwrap();
     assert_eq!((last.session, last.kind), (Some(8), EventKind::Ok));
 }
 
 #[test]
-fn after_an_unknown_outcome_a_session_goes_on_as_another_process() {
-    let (_, played) =
+fn session_continues_as_a_new_process_after_an_unknown_outcome() {
+    let (_, result) =
         run(Flaw::Nothing, "[[fault]]\nat = \"5s\"\npause = \"writer(0)\"\nuntil = \"12s\"\n");
-    let infos = played.history.iter().filter(|event| event.kind == EventKind::Info);
+    let infos = result.history.iter().filter(|event| event.kind == EventKind::Info);
     let infos: Vec<_> = infos.map(|event| (event.session, event.process)).collect();
     assert!(!infos.is_empty());
     for (session, process) in infos {
-        let mut of_process = played.history.iter().filter(|event| event.process == process).rev();
+        let mut of_process = result.history.iter().filter(|event| event.process == process).rev();
         assert_eq!(of_process.next().map(|event| event.kind), Some(EventKind::Info));
         assert_eq!(process % 9, session.unwrap());
     }
@@ -299,14 +299,14 @@ fn the_dir_of_a_run_runs_again_by_itself() {
     let dir = out.path().join("test/kv-none/5");
     let again = subject("kv").load(&dir.join("scenario.toml")).unwrap();
     assert_eq!((again.seed, again.variant), (Some(5), "none"));
-    let (report, played) = run_seed(&FakeBackend(Flaw::LosesWrites), &Arc::new(again), 5);
+    let (report, result) = run_seed(&FakeBackend(Flaw::LosesWrites), &Arc::new(again), 5);
     assert_eq!(report, reports[0][0]);
     let history = checker::History::read(&dir.join("history.jsonl")).unwrap();
     let events =
         |of: &checker::History| of.operations().iter().map(|it| of.events(it)).collect::<Vec<_>>();
-    assert_eq!(events(&history), events(&checker::History::from_events(&played.history).unwrap()));
+    assert_eq!(events(&history), events(&checker::History::from_events(&result.history).unwrap()));
     let events = checker::node_events::read(&dir.join("events.jsonl")).unwrap();
-    assert_eq!(events.len(), played.events.len());
+    assert_eq!(events.len(), result.events.len());
     // The directory's finding is outdated: a correct backend has nothing to keep for that seed.
     run_all(&FakeBackend(Flaw::Nothing), &batches, &options, &|_, _| {}).unwrap();
     assert!(!dir.exists());

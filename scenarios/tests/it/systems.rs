@@ -16,7 +16,7 @@ fn alone() -> MutexGuard<'static, ()> {
 
 #[test]
 #[ignore = "long, needs servers"]
-fn known_results_come_out() {
+fn systems_show_their_known_results() {
     let _alone = alone();
     let site = Site::new();
     let systems = "etcd:linearizable,etcd:serializable,redis:plain";

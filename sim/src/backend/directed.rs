@@ -66,7 +66,7 @@ async fn operation(
         _ => (Function::Write, None),
     };
     let work = Box::pin(async move {
-        session.do_one(function, KEY, level).await;
+        session.perform_single(function, KEY, level).await;
     });
     cluster.spawn(number, work).await
 }

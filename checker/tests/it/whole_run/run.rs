@@ -41,7 +41,7 @@ struct Client {
 
 impl Run {
     /// Simulates a run with the given number of operations.
-    pub(crate) fn play(seed: u64, operations: usize) -> Self {
+    pub(crate) fn generate(seed: u64, operations: usize) -> Self {
         let mut run = Self { random: seed | 1, ..Self::default() };
         run.begin();
         let mut clients: Vec<Client> = (0..CLIENTS).map(client).collect();
@@ -115,29 +115,29 @@ impl Run {
     /// Invokes the client's next operation, or completes the open one.
     fn step(&mut self, client: &mut Client) {
         let Some(asked) = client.open.take() else {
-            let event = self.ask(client);
+            let event = self.invocation_of(client);
             client.open = Some(event.clone());
-            self.tell(event);
+            self.record_event(event);
             return;
         };
-        let mut answer = asked;
-        answer.token = None;
-        answer.kind = match self.draw(40) {
+        let mut completion = asked;
+        completion.token = None;
+        completion.kind = match self.draw(40) {
             0 => EventKind::Fail,
             1 => EventKind::Info,
             _ => EventKind::Ok,
         };
-        if answer.kind != EventKind::Fail {
-            self.take_effect(&mut answer, client);
+        if completion.kind != EventKind::Fail {
+            self.take_effect(&mut completion, client);
         }
-        if answer.kind == EventKind::Info {
+        if completion.kind == EventKind::Info {
             client.process += CLIENTS + 1;
-            (answer.shard, answer.node, answer.version) = (None, None, None);
+            (completion.shard, completion.node, completion.version) = (None, None, None);
         }
-        self.tell(answer);
+        self.record_event(completion);
     }
 
-    fn ask(&mut self, client: &Client) -> Event {
+    fn invocation_of(&mut self, client: &Client) -> Event {
         let key = self.draw(KEYS);
         let (f, value) = match self.draw(12) {
             0..5 => ("read", Value::Null),
@@ -167,30 +167,30 @@ impl Run {
         if self.draw(2) == 0 { self.next_value } else { self.next_value % 3 }.into()
     }
 
-    fn take_effect(&mut self, answer: &mut Event, client: &mut Client) {
-        let name = answer.key.as_deref().unwrap_or_default();
+    fn take_effect(&mut self, completion: &mut Event, client: &mut Client) {
+        let name = completion.key.as_deref().unwrap_or_default();
         let key: u64 = name[1..].parse().expect("a key is k and a number");
         let shard = shard_of(key);
-        answer.shard = Some(shard);
-        answer.node = Some(nodes(shard)[0]);
-        if &*answer.f == "read" {
+        completion.shard = Some(shard);
+        completion.node = Some(nodes(shard)[0]);
+        if &*completion.f == "read" {
             let (value, version) = self.values.get(&key).cloned().unzip();
-            (answer.value, answer.version) = (value.unwrap_or(Value::Null), version);
+            (completion.value, completion.version) = (value.unwrap_or(Value::Null), version);
         } else {
             let present = self.values.get(&key).map_or(&Value::Null, |(value, _)| value);
-            let value = match answer.value.as_pair() {
+            let value = match completion.value.as_pair() {
                 Some((from, _)) if from != present => {
-                    answer.kind = EventKind::Fail;
+                    completion.kind = EventKind::Fail;
                     return;
                 }
                 Some((_, to)) => to.clone(),
-                None => answer.value.clone(),
+                None => completion.value.clone(),
             };
-            let version = self.append(shard, answer.kind == EventKind::Ok);
+            let version = self.append(shard, completion.kind == EventKind::Ok);
             self.values.insert(key, (value, version));
-            answer.version = Some(version);
+            completion.version = Some(version);
         }
-        if let Some(version) = answer.version.filter(|_| answer.kind == EventKind::Ok) {
+        if let Some(version) = completion.version.filter(|_| completion.kind == EventKind::Ok) {
             let token = client.tokens.entry(shard).or_insert(version);
             *token = version.max(*token);
         }
@@ -239,10 +239,10 @@ impl Run {
             if f == "write" {
                 event.value = self.new_value();
             }
-            self.tell(event.clone());
+            self.record_event(event.clone());
             event.kind = EventKind::Ok;
             self.take_effect(&mut event, &mut last);
-            self.tell(event);
+            self.record_event(event);
         }
         self.time += QUIET_NS + STEP_NS;
         for shard in 0..SHARDS {
@@ -282,7 +282,7 @@ impl Run {
         });
     }
 
-    fn tell(&mut self, mut event: Event) {
+    fn record_event(&mut self, mut event: Event) {
         self.index += 1;
         self.time += STEP_NS;
         (event.index, event.time) = (Some(self.index), self.time);

@@ -106,7 +106,7 @@ impl RealCluster {
     }
 
     /// Reads the events that have been written so far.
-    fn look(&self) -> MutexGuard<'_, State> {
+    fn refreshed_state(&self) -> MutexGuard<'_, State> {
         let mut guard = self.state();
         let state = &mut *guard;
         for tail in &mut state.tails {
@@ -139,10 +139,13 @@ impl RealCluster {
     /// The nodes that have a role of the system file.
     pub(super) async fn holders(&self, name: &str, shard: u16) -> Result<BTreeSet<u64>, NotYet> {
         let holders = match self.layout.system().roles.get(name).expect("the role exists") {
-            Role::Command(command) => self.ask(name, command).await?,
-            Role::Event(kind) => {
-                self.look().holders.get(&(kind.clone(), shard.into())).cloned().unwrap_or_default()
-            }
+            Role::Command(command) => self.query_role(name, command).await?,
+            Role::Event(kind) => self
+                .refreshed_state()
+                .holders
+                .get(&(kind.clone(), shard.into()))
+                .cloned()
+                .unwrap_or_default(),
         };
         let why = match holders.len() {
             0 => format!("no node has the role {name}"),
@@ -158,12 +161,12 @@ impl RealCluster {
         Err(NotYet { why, is_hopeless: false })
     }
 
-    async fn ask(&self, name: &str, command: &Template) -> Result<BTreeSet<u64>, NotYet> {
+    async fn query_role(&self, name: &str, command: &Template) -> Result<BTreeSet<u64>, NotYet> {
         let (mut hosts, states) =
             (self.layout.hosts_of(command), self.call(|it| it.states()).await);
         let paused = self.state().paused.clone();
-        let answers = |host: &Endpoint| states.contains_key(host) && !paused.contains(host);
-        hosts.retain(|host| *host == Endpoint::Clients || answers(host));
+        let is_responsive = |host: &Endpoint| states.contains_key(host) && !paused.contains(host);
+        hosts.retain(|host| *host == Endpoint::Clients || is_responsive(host));
         let outputs = self.prober().each((command, &[]), hosts, ROLE_TIMEOUT).await;
         let mut holders = BTreeSet::new();
         for (host, output) in outputs.iter().filter(|(_, output)| output.is_ok()) {
@@ -219,7 +222,9 @@ impl RealCluster {
                     (_, None) => {}
                 }
             }
-            if let Some(why) = self.look().observers.iter_mut().find_map(Process::last_words) {
+            if let Some(why) =
+                self.refreshed_state().observers.iter_mut().find_map(Process::exit_summary)
+            {
                 self.alarm.raise(format!("an observer stopped by itself: {why}"));
             }
             if let Some(what) = self.alarm.reason() {
@@ -407,12 +412,12 @@ impl Cluster for RealCluster {
     }
 
     fn drain(&self) -> Vec<NodeEvent> {
-        std::mem::take(&mut self.look().events)
+        std::mem::take(&mut self.refreshed_state().events)
     }
 
     async fn roles(&self, wanted: &[Target]) -> Roles {
         let (system, mut roles) = (self.layout.system(), Roles::default());
-        for (&shard, record) in &self.look().records {
+        for (&shard, record) in &self.refreshed_state().records {
             let (leader, members) = (record.writer, record.voters.iter().copied().collect());
             roles
                 .shards

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_read_once_and_only_when_their_line_is_whole() {
+    fn events_are_read_once_and_only_from_complete_lines() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("events.jsonl");
         let mut tail = EventTail::new(path.clone(), None);

@@ -143,7 +143,7 @@ impl RealCluster {
     }
 
     /// Runs the command of an action until it is possible, or may no longer start.
-    async fn act(
+    async fn run_action(
         &self,
         nemesis: &Nemesis,
         index: usize,
@@ -210,10 +210,10 @@ impl RealCluster {
         let cuts: Vec<_> = links.map(|(from, to)| Fault::OneWay { from, to: Some(to) }).collect();
         nemesis.set_active(index, action, true).await;
         nemesis.inject_all(index, &cuts).await;
-        let mut result = self.act(nemesis, index, action, false).await;
+        let mut result = self.run_action(nemesis, index, action, false).await;
         if action.rule.has_end() && result == FaultResult::Fired {
             sleep(nemesis.time_until(self.layout().scenario().faults[index].end)).await;
-            result = self.act(nemesis, index, action, true).await;
+            result = self.run_action(nemesis, index, action, true).await;
         }
         nemesis.heal_all(index, &cuts).await;
         nemesis.set_active(index, action, false).await;

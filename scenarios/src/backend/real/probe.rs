@@ -113,7 +113,7 @@ impl Prober<'_> {
                     "a program is missing, so install it or correct its name{}",
                     last_lines(line)
                 ),
-                None => process.last_words().filter(|_| status.is_some()).unwrap_or_else(hangs),
+                None => process.exit_summary().filter(|_| status.is_some()).unwrap_or_else(hangs),
             },
             stderr,
         }

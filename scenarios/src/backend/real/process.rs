@@ -148,7 +148,7 @@ impl Process {
     }
 
     /// Describes how the process exited, with the last lines of its log. `None` while it runs.
-    pub fn last_words(&mut self) -> Option<String> {
+    pub fn exit_summary(&mut self) -> Option<String> {
         Some(ending(self.ended()?) + &last_lines(&self.log()))
     }
 }

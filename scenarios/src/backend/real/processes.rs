@@ -144,7 +144,7 @@ impl Machines for Processes {
                 } else {
                     ""
                 };
-                Some(format!("{name}{hint}{}", process.last_words()?))
+                Some(format!("{name}{hint}{}", process.exit_summary()?))
             });
             State { ended, is_alive: processes.iter_mut().any(Process::is_alive) }
         };

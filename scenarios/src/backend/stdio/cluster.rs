@@ -1,4 +1,4 @@
-//! The world as the runner sees it: a cluster with clients and faults, on the clock of the runtime.
+//! The scheduler as the runner sees it: a cluster with clients and faults, on the runtime's clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::network::Address;
 use super::routing::Reply;
-use super::world::{Packet, World};
+use super::scheduler::{Packet, Scheduler};
 use super::{Fatal, Stdio};
 use crate::backend::real::{INTERRUPTED, lock};
 use crate::cluster::{
@@ -45,7 +45,7 @@ const MOVE_RETRY_AFTER: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub(super) struct StdioCluster {
-    world: Arc<Mutex<World>>,
+    scheduler: Arc<Mutex<Scheduler>>,
     scenario: Arc<Scenario>,
     began: Instant,
     seed: u64,
@@ -53,39 +53,39 @@ pub(super) struct StdioCluster {
 
 impl StdioCluster {
     pub(super) fn new(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> Self {
-        let world = Arc::new(Mutex::new(World::new(backend, scenario.clone(), dir, seed)));
-        Self { world, scenario, began: Instant::now(), seed }
+        let scheduler = Arc::new(Mutex::new(Scheduler::new(backend, scenario.clone(), dir, seed)));
+        Self { scheduler, scenario, began: Instant::now(), seed }
     }
 
-    /// The world at the present time, for a change.
-    fn world(&self) -> MutexGuard<'_, World> {
-        let mut world = lock(&self.world);
-        if world.backend.is_virtual {
-            world.advance(self.now());
+    /// Returns the scheduler at the current time, in order to change it.
+    fn scheduler(&self) -> MutexGuard<'_, Scheduler> {
+        let mut scheduler = lock(&self.scheduler);
+        if scheduler.backend.is_virtual {
+            scheduler.advance(self.now());
         }
-        world.now = world.now.max(self.now());
-        world.waker.wake_by_ref();
-        world
+        scheduler.now = scheduler.now.max(self.now());
+        scheduler.waker.wake_by_ref();
+        scheduler
     }
 
-    /// Handles the events of the world at their times, until one ends the run.
+    /// Handles the events of the scheduler at their times, until one ends the run.
     pub(super) async fn drive(&self) -> Failure {
         let mut timer = pin!(sleep_until(self.began));
         poll_fn(|task| {
-            let mut world = lock(&self.world);
-            world.waker.clone_from(task.waker());
-            let next = world.advance(self.now());
+            let mut scheduler = lock(&self.scheduler);
+            scheduler.waker.clone_from(task.waker());
+            let next = scheduler.advance(self.now());
             if INTERRUPTED.load(Ordering::Relaxed) {
-                world.failure = Some(Failure::Interrupted);
+                scheduler.failure = Some(Failure::Interrupted);
             }
-            if let Some(failure) = &world.failure {
+            if let Some(failure) = &scheduler.failure {
                 return Poll::Ready(failure.clone());
             }
             if timer.deadline() != self.began + next {
                 timer.as_mut().reset(self.began + next);
             }
             // A timer would round up to the next millisecond.
-            if next <= world.now || timer.as_mut().poll(task).is_ready() {
+            if next <= scheduler.now || timer.as_mut().poll(task).is_ready() {
                 task.waker().wake_by_ref();
             }
             Poll::Pending
@@ -95,19 +95,22 @@ impl StdioCluster {
 
     /// Starts all nodes, and waits until they are set up. The workload begins then.
     pub(super) async fn start(&self) {
-        self.scenario.nodes().for_each(|id| self.world().start(id));
-        let is_ready = |world: &World| {
-            world.nodes.values().all(|it| it.process.as_ref().is_some_and(|it| it.setup.is_empty()))
+        self.scenario.nodes().for_each(|id| self.scheduler().start(id));
+        let is_ready = |scheduler: &Scheduler| {
+            scheduler
+                .nodes
+                .values()
+                .all(|it| it.process.as_ref().is_some_and(|it| it.setup.is_empty()))
         };
-        while !is_ready(&self.world()) {
+        while !is_ready(&self.scheduler()) {
             sleep(POLL_INTERVAL).await;
         }
-        self.world().transcript.origin = Some(self.now());
+        self.scheduler().transcript.origin = Some(self.now());
     }
 
     /// Kills all nodes, and completes the result of the run.
     pub(super) fn finish(&self, mut result: RunResult) -> RunResult {
-        lock(&self.world).finish(&mut result);
+        lock(&self.scheduler).finish(&mut result);
         result
     }
 
@@ -118,8 +121,9 @@ impl StdioCluster {
 
     /// Injects or heals a fault, except the wait for a node that is asked to stop.
     fn change(&self, fault: &Fault<Endpoint>, is_active: bool) {
-        let world = &mut *self.world();
-        let (now, clients) = (world.now, (0..self.scenario.sessions()).chain([self.operator()]));
+        let scheduler = &mut *self.scheduler();
+        let (now, clients) =
+            (scheduler.now, (0..self.scenario.sessions()).chain([self.operator()]));
         let addresses = |endpoint: Endpoint| match endpoint.node() {
             Some(id) => vec![Address::Node(id)],
             None => clients.clone().map(Address::Client).collect(),
@@ -129,7 +133,7 @@ impl StdioCluster {
                 for from in addresses(from) {
                     addresses(to)
                         .into_iter()
-                        .for_each(|to| world.network.link(from, to).is_cut = is_active);
+                        .for_each(|to| scheduler.network.link(from, to).is_cut = is_active);
                 }
             }
             Fault::Network {
@@ -137,36 +141,36 @@ impl StdioCluster {
                 from: Some(Endpoint::Node(from)),
                 to: Some(Endpoint::Node(to)),
             } => {
-                let link = world.network.link(Address::Node(from), Address::Node(to));
+                let link = scheduler.network.link(Address::Node(from), Address::Node(to));
                 link.conditions = if is_active { conditions } else { LinkConditions::default() };
             }
-            Fault::Kill(Endpoint::Node(id)) if is_active => world.kill(id),
+            Fault::Kill(Endpoint::Node(id)) if is_active => scheduler.kill(id),
             Fault::Kill(Endpoint::Node(id))
-                if world.is_retired(id) || world.node(id).process.is_some() => {}
+                if scheduler.is_retired(id) || scheduler.node(id).process.is_some() => {}
             Fault::Kill(Endpoint::Node(id)) => {
-                world.note(id, "restarted", None);
-                world.start(id);
+                scheduler.note(id, "restarted", None);
+                scheduler.start(id);
             }
             Fault::Stop(Endpoint::Node(id)) => {
-                if let Some(running) = &mut world.node(id).process {
+                if let Some(running) = &mut scheduler.node(id).process {
                     running.may_end = true;
                     running.instance.terminate();
                 }
             }
             Fault::Pause(Endpoint::Node(id)) => {
-                let node = world.node(id);
+                let node = scheduler.node(id);
                 node.is_paused = is_active;
                 node.process.iter_mut().for_each(|it| it.instance.set_paused(is_active));
             }
             Fault::Suspend(Endpoint::Node(id)) => {
-                world.node(id).clock.jump(now, Duration::ZERO);
-                world.node(id).clock.is_stopped = is_active;
+                scheduler.node(id).clock.jump(now, Duration::ZERO);
+                scheduler.node(id).clock.is_stopped = is_active;
             }
             Fault::Clock { node: Endpoint::Node(id), offset, drift_ppm } => {
                 let (offset, drift_ppm) =
                     if is_active { (offset, drift_ppm) } else { Default::default() };
-                world.node(id).clock.jump(now, offset);
-                world.node(id).clock.drift_ppm = drift_ppm;
+                scheduler.node(id).clock.jump(now, offset);
+                scheduler.node(id).clock.drift_ppm = drift_ppm;
             }
             _ => unreachable!("refused before the start: {fault:?}"),
         }
@@ -175,7 +179,7 @@ impl StdioCluster {
                 .targets()
                 .into_iter()
                 .filter_map(Endpoint::node)
-                .for_each(|id| world.wake(id, now));
+                .for_each(|id| scheduler.wake(id, now));
         }
     }
 }
@@ -187,20 +191,22 @@ impl Cluster for StdioCluster {
     }
 
     fn stamp(&self) -> u64 {
-        let mut world = lock(&self.world);
-        world.stamps += 1;
-        world.stamps
+        let mut scheduler = lock(&self.scheduler);
+        scheduler.stamps += 1;
+        scheduler.stamps
     }
 
     fn drain(&self) -> Vec<NodeEvent> {
-        std::mem::take(&mut lock(&self.world).events)
+        std::mem::take(&mut lock(&self.scheduler).events)
     }
 
     async fn roles(&self, wanted: &[Target]) -> Roles {
-        let [first, second] = self.world().leaders.map(|(leader, _)| leader);
-        let (leader, members) =
-            (if self.world().has_moved { second } else { first }, self.scenario.nodes().collect());
-        let is_new = self.now() <= self.world().elected + NEW_FOR;
+        let [first, second] = self.scheduler().leaders.map(|(leader, _)| leader);
+        let (leader, members) = (
+            if self.scheduler().has_moved { second } else { first },
+            self.scenario.nodes().collect(),
+        );
+        let is_new = self.now() <= self.scheduler().elected + NEW_FOR;
         let any =
             stream(self.seed, "any", nanoseconds(self.now())).random_range(self.scenario.nodes());
         let holders = wanted.iter().filter_map(|target| match target {
@@ -224,7 +230,7 @@ impl Cluster for StdioCluster {
         self.change(fault, true);
         if let Fault::Stop(Endpoint::Node(id)) = *fault {
             let is_stopping =
-                || self.world().node(id).process.as_ref().is_some_and(|it| it.may_end);
+                || self.scheduler().node(id).process.as_ref().is_some_and(|it| it.may_end);
             wait_for_stop(|| async { is_stopping() }).await;
         }
     }
@@ -270,11 +276,11 @@ impl Actions for StdioCluster {
             if protocol::field(&reply.body, "type").and_then(checker::Value::as_str)
                 == Some("move_ok")
             {
-                let mut world = self.world();
-                world.has_moved = true;
-                for id in self.scenario.nodes().take(world.group_size() as usize) {
-                    world.kill(id);
-                    world.note(id, "stopped for good", None);
+                let mut scheduler = self.scheduler();
+                scheduler.has_moved = true;
+                for id in self.scenario.nodes().take(scheduler.group_size() as usize) {
+                    scheduler.kill(id);
+                    scheduler.note(id, "stopped for good", None);
                 }
                 return FaultResult::Fired;
             }
@@ -295,14 +301,14 @@ struct Session {
 impl Session {
     /// Gives a request its `msg_id`, and sends it unless the node is down.
     fn send(&self, request: &mut Value) -> Option<oneshot::Receiver<Reply>> {
-        let (mut world, (reply, replied)) = (self.cluster.world(), oneshot::channel());
-        world.node(self.node).process.as_ref()?;
-        let requests = world.clients.entry(self.client).or_default();
+        let (mut scheduler, (reply, replied)) = (self.cluster.scheduler(), oneshot::channel());
+        scheduler.node(self.node).process.as_ref()?;
+        let requests = scheduler.clients.entry(self.client).or_default();
         (requests.node, requests.last, requests.reply) =
             (Some(self.node), requests.last + 1, Some(reply));
         request["msg_id"] = requests.last.into();
         let (src, dest) = (Address::Client(self.client), Address::Node(self.node));
-        world.send(Packet { from: src, src, dest, body: request.to_string().into() });
+        scheduler.send(Packet { from: src, src, dest, body: request.to_string().into() });
         Some(replied)
     }
 
@@ -314,7 +320,7 @@ impl Session {
             return Completion::fail("the node is down");
         };
         let Ok(Ok(reply)) = timeout(workload.deadline, replied).await else {
-            return protocol::unanswered(
+            return protocol::without_reply(
                 invocation,
                 format!("no reply in {}", HumanDuration(workload.deadline)),
             );
@@ -324,7 +330,7 @@ impl Session {
                 "answered\n  {request}\nwith\n  {}\nThe reply is invalid: {why}",
                 reply.text
             );
-            self.cluster.world().fail(reply.node, Fatal::Misbehaved("a wrong reply", what));
+            self.cluster.scheduler().fail(reply.node, Fatal::Misbehaved("a wrong reply", what));
             Completion::info("the reply is wrong")
         })
     }
@@ -334,9 +340,9 @@ impl Session {
 impl Client for Session {
     /// After a move, the clients of the first group turn to the second.
     async fn prepare(&mut self) {
-        let world = lock(&self.cluster.world);
-        if world.is_retired(self.node) {
-            self.node += world.group_size();
+        let scheduler = lock(&self.cluster.scheduler);
+        if scheduler.is_retired(self.node) {
+            self.node += scheduler.group_size();
         }
     }
 

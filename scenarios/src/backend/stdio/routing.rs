@@ -9,8 +9,8 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::network::Address;
+use super::scheduler::{Packet, Scheduler};
 use super::services;
-use super::world::{Packet, World};
 use crate::protocol::{exact, field};
 
 /// The name to which a node reports its role.
@@ -61,7 +61,7 @@ fn why_no_message(line: &[u8]) -> String {
     }
 }
 
-impl World {
+impl Scheduler {
     /// Handles a line of a node.
     pub(super) fn route(&mut self, id: u64, line: &[u8]) -> Result<(), String> {
         if line.trim_ascii().is_empty() {

@@ -46,10 +46,7 @@ pub(super) fn never_reached(workload: &Workload, wanted: Count) -> Option<String
 /// The last session of a run writes to each shard and reads every key. It shows lost writes, but
 /// not what clients see of each other's writes. A script is the result of shrinking a failing run.
 /// There, the reads of the last session count if they suffice.
-pub(super) fn says_nothing_about(
-    workload: &Workload,
-    guarantee: Guarantee,
-) -> Option<&'static str> {
+pub(super) fn why_not_exercised(workload: &Workload, guarantee: Guarantee) -> Option<&'static str> {
     let shown = if workload.script.is_empty() {
         by_shares(workload.levels, guarantee)
     } else {

@@ -71,7 +71,7 @@ fn one(
             Some(Problem::Invalid(scenario.description().needs_events(check)))
         }
         (Check::Register(guarantee), WorkloadKind::Register) => {
-            let why = exercise::says_nothing_about(workload, guarantee);
+            let why = exercise::why_not_exercised(workload, guarantee);
             why.filter(|_| expected != Expected::Any)
                 .map(|it| Problem::contradiction(check.name(), it))
         }

@@ -9,9 +9,9 @@ use super::{checker, code};
 
 #[test]
 #[ignore = "needs ../shared/corpora"]
-fn the_corpora_are_judged_right() {
+fn corpora_get_their_expected_verdicts() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/corpora");
-    let judge = |file: &str, flags: &[&str], is_legal: bool| {
+    let check = |file: &str, flags: &[&str], is_legal: bool| {
         let output = checker(&[&["check", dir.join(file).to_str().unwrap()], flags].concat());
         assert_eq!(code(&output), Some(i32::from(!is_legal)), "{file} {flags:?}: {output:?}");
     };
@@ -26,13 +26,13 @@ fn the_corpora_are_judged_right() {
             model => model,
         };
         for file in [&entry["file"], &entry["raw"]].into_iter().filter_map(Value::as_str) {
-            judge(file, &["--model", model], entry["expected"] == "ok");
-            judge(file, &[], entry["expected"] == "ok");
+            check(file, &["--model", model], entry["expected"] == "ok");
+            check(file, &[], entry["expected"] == "ok");
         }
     }
     for model in ["counter", "set", "bank"] {
-        judge(&format!("raw/elle-cli/{model}.edn"), &["--model", model], true);
+        check(&format!("raw/elle-cli/{model}.edn"), &["--model", model], true);
     }
-    judge("raw/elle-cli/bank-negative-balances.json", &["--model", "bank"], false);
-    judge("elle_si-without-g-single.jsonl", &["--consistency", "snapshot-isolation"], true);
+    check("raw/elle-cli/bank-negative-balances.json", &["--model", "bank"], false);
+    check("elle_si-without-g-single.jsonl", &["--consistency", "snapshot-isolation"], true);
 }

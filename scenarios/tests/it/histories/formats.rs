@@ -110,7 +110,7 @@ fn conversion_that_would_make_two_values_equal_is_refused() {
 }
 
 #[test]
-fn bad_input_gets_one_line_with_its_place() {
+fn invalid_input_gets_a_one_line_error_with_its_location() {
     let good = jsonl(&[WRITE]);
     let edn = "{:process 0, :type :invoke, :f :read}\n";
     let txn = |steps| ("txn", steps, "ok", steps);

@@ -12,8 +12,8 @@ use super::run;
 
 /// Calls of the nemesis to the cluster, each with the second in which it happened.
 fn calls(faults: &str) -> Vec<String> {
-    let (_, played) = run(Flaw::Nothing, faults);
-    let calls = played.events.iter().filter_map(|event| match &event.kind {
+    let (_, result) = run(Flaw::Nothing, faults);
+    let calls = result.events.iter().filter_map(|event| match &event.kind {
         NodeEventKind::Other { kind, fields } if kind == "call" => {
             let second = event.time / 1_000_000_000;
             Some(format!("{second} {}", fields["call"].as_str()?))
@@ -162,14 +162,14 @@ fn a_node_with_damage_in_an_old_file_has_to_refuse_and_stays_down() {
         panic!("it refuses, and no failure is reported");
     };
     let later = "[[fault]]\nat = \"15s\"\nkill = \"node(2)\"\nuntil = \"18s\"\n";
-    let (report, played) = run(Flaw::DamageIsSeen, &format!("{}{later}", flip("sealed")));
+    let (report, result) = run(Flaw::DamageIsSeen, &format!("{}{later}", flip("sealed")));
     assert_eq!(report.failures, []);
-    let calls = played.events.iter().map(|event| event.kind.to_string());
+    let calls = result.events.iter().map(|event| event.kind.to_string());
     assert_eq!(calls.filter(|call| call.contains("heal Kill")).count(), 1);
 }
 
 #[test]
-fn nobody_starts_a_node_before_the_last_fault_that_keeps_it_down_is_over() {
+fn node_stays_down_until_its_last_fault_heals() {
     let disk = "[[fault]]\nat = \"5s\"\ndisk = { node = \"node(2)\", fault = \"full\" }\nuntil = \"10s\"\n";
     let restart = "[[fault]]\nat = \"8s\"\nrestart = \"node(2)\"\n";
     assert_eq!(
@@ -245,8 +245,8 @@ fn suspended_node_stands_still_with_its_clock() {
 /// The nodes without the coordination service, each time they change, with the second in which that
 /// happened.
 fn without_coordination(faults: &str) -> Vec<(u64, Vec<u64>)> {
-    let (_, played) = run(Flaw::Nothing, faults);
-    let changes = played.events.into_iter().filter_map(|event| match event.kind {
+    let (_, result) = run(Flaw::Nothing, faults);
+    let changes = result.events.into_iter().filter_map(|event| match event.kind {
         NodeEventKind::Links { without_coordination, .. } => {
             Some((event.time / 1_000_000_000, without_coordination?))
         }
@@ -300,7 +300,7 @@ fn a_disk_fault_that_nothing_came_of_has_not_fired() {
 }
 
 #[test]
-fn a_node_that_goes_on_after_its_disk_failed_fails_the_run() {
+fn node_that_keeps_running_after_a_disk_failure_fails_the_run() {
     for fault in ["failed-fsync", "full"] {
         let fault = format!(
             "[[fault]]\nat = \"5s\"\ndisk = {{ node = \"writer(0)\", fault = \"{fault}\" }}\nfor = \"5s\"\n"

@@ -98,7 +98,7 @@ fn the_times_of_a_shrunk_file_are_whole_milliseconds_and_those_that_were_run() {
 }
 
 #[test]
-fn a_panic_a_stopped_node_and_what_is_unknown_shrink_as_well() {
+fn panics_stopped_nodes_and_unknown_verdicts_are_shrunk() {
     let stopped = Failure::NodeStopped { node: 2, why: "the disk is full".to_owned() };
     for (flaw, symptom) in [
         (Flaw::Panics, None),
@@ -113,14 +113,14 @@ fn a_panic_a_stopped_node_and_what_is_unknown_shrink_as_well() {
 }
 
 #[test]
-fn what_shows_nothing_is_not_made_smaller() {
+fn vacuous_run_is_not_shrunk() {
     let vacuous = scenario("[workload]\nmin_ok = 900\n");
     let refused = shrunk(Flaw::Nothing, &vacuous, None).unwrap_err();
     assert!(refused.to_string().starts_with("nothing to shrink: "));
 }
 
 #[test]
-fn to_stop_in_the_middle_leaves_what_is_smallest_by_then() {
+fn interrupted_shrinking_returns_the_smallest_scenario_so_far() {
     let options = Options { symptom: None, runs_max: 1000 };
     let few = |progress: Progress| {
         if progress.runs < 5 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -177,7 +177,7 @@ fn every_kind_of_failure_is_kept_and_tallied() {
 }
 
 #[test]
-fn what_a_scenario_expects_is_kept_only_if_it_is_asked_for() {
+fn expected_violations_are_kept_only_on_request() {
     let expected = "[expect]\nread_your_writes = \"any\"\nmonotonic_reads = \"any\"\nno_lost_write = \"any\"\n\
                     linearizable = \"any\"\nread_your_writes_stable = \"any\"\n";
     for (keep, found) in [(Keep::Unexpected, 0), (Keep::Violated, 2)] {
@@ -188,7 +188,7 @@ fn what_a_scenario_expects_is_kept_only_if_it_is_asked_for() {
 }
 
 #[test]
-fn a_soak_that_is_stopped_ends_in_the_middle_of_shrinking_and_keeps_what_it_has() {
+fn soak_stopped_during_shrinking_keeps_its_finding() {
     let out = tempfile::tempdir().unwrap();
     let mut plan = plan(CROWDED, out.path(), Keep::Unexpected, 1_000_000);
     plan.jobs = 1;

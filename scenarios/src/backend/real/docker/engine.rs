@@ -38,15 +38,15 @@ impl Docker {
             docker("Docker is not installed", remedy)
         })?;
         if !output.status.success() {
-            let said = said(&output);
-            return Err(if said.contains("permission denied") {
+            let stderr_line = stderr_line(&output);
+            return Err(if stderr_line.contains("permission denied") {
                 docker(
                     "you do not have permission to use the Docker engine",
                     "join the group `docker` and log in again, or run as root",
                 )
             } else {
                 docker(
-                    &format!("the Docker engine does not respond ({said})"),
+                    &format!("the Docker engine does not respond ({stderr_line})"),
                     "start it with `systemctl start docker`",
                 )
             });
@@ -117,12 +117,12 @@ pub(super) fn run(program: &[&str], arguments: &[&str]) -> Result<String, String
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    Err(format!("`{} {}` failed: {}", program.join(" "), arguments.join(" "), said(&output)))
+    Err(format!("`{} {}` failed: {}", program.join(" "), arguments.join(" "), stderr_line(&output)))
 }
 
 /// Output of a failed command on stderr, in one line.
-fn said(output: &Output) -> String {
-    let said = String::from_utf8_lossy(&output.stderr);
-    let lines: Vec<&str> = said.lines().map(str::trim).collect();
+fn stderr_line(output: &Output) -> String {
+    let stderr_line = String::from_utf8_lossy(&output.stderr);
+    let lines: Vec<&str> = stderr_line.lines().map(str::trim).collect();
     lines.join("; ")
 }

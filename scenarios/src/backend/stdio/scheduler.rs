@@ -34,7 +34,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 const INIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time for which a node may leave its input unread, and the same at the end of a run.
-const DEAF_MAX: Duration = Duration::from_secs(10);
+const UNREAD_TIMEOUT: Duration = Duration::from_secs(10);
 const DEAF_AT_END_MAX: Duration = Duration::from_secs(5);
 
 /// Time for which a line on stdout may stay unfinished without growing.
@@ -57,7 +57,7 @@ const BURST_MAX: u32 = 50_000;
 /// Bytes of unread input at which a node that runs cannot keep up.
 const UNREAD_MAX: usize = 32 << 20;
 
-pub(super) struct World {
+pub(super) struct Scheduler {
     pub(super) scenario: Arc<Scenario>,
     pub(super) backend: Stdio,
     /// Time of the event that is handled, since the start of the cluster.
@@ -78,7 +78,7 @@ pub(super) struct World {
     pub(super) stamps: u64,
     /// The reason to end the run at once.
     pub(super) failure: Option<Failure>,
-    /// The task that advances the world.
+    /// The task that advances the scheduler.
     pub(super) waker: Waker,
     services: Services,
     queue: BTreeMap<(Duration, u64), Event>,
@@ -186,7 +186,7 @@ enum Event {
     Watch,
 }
 
-impl World {
+impl Scheduler {
     pub(super) fn new(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> Self {
         Self {
             backend,
@@ -326,8 +326,10 @@ impl World {
             setup[0]["groups"] = json!(names.split_at(names.len() / 2));
         }
         if scenario.workload.kind == WorkloadKind::Broadcast {
-            let shape = scenario.parameter("topology").map(text).unwrap_or_default();
-            setup.push_back(json!({ "type": "topology", "topology": topology(&shape, &names) }));
+            let topology_name = scenario.parameter("topology").map(text).unwrap_or_default();
+            setup.push_back(
+                json!({ "type": "topology", "topology": topology(&topology_name, &names) }),
+            );
         }
         self.node(id).process = Some(Running {
             instance,
@@ -591,7 +593,7 @@ impl World {
             .parameter("max_dir_size")
             .and_then(|it| text(it).parse::<ByteSize>().ok());
         for id in self.scenario.nodes() {
-            if let Some(fatal) = self.look_at(id, DEAF_MAX) {
+            if let Some(fatal) = self.check_for_hang(id, UNREAD_TIMEOUT) {
                 self.fail(id, fatal);
             }
             if let Some(most) = most.filter(|most| size(&self.dir.join(format!("n{id}"))) > most.0)
@@ -605,7 +607,7 @@ impl World {
     }
 
     /// Finds out whether a node hangs.
-    fn look_at(&mut self, id: u64, deaf_max: Duration) -> Option<Fatal> {
+    fn check_for_hang(&mut self, id: u64, unread_timeout: Duration) -> Option<Fatal> {
         let init_timeout = INIT_TIMEOUT.max(Duration::from_secs(self.nodes.len() as u64));
         let Node { process: Some(running), is_paused: false, .. } = self.node(id) else {
             return None;
@@ -637,7 +639,7 @@ impl World {
                 };
                 format!("has not answered {kind} in {seconds} s. {why}")
             }
-            ([_, wait, _], None) if wait >= deaf_max => format!(
+            ([_, wait, _], None) if wait >= unread_timeout => format!(
                 "has not read its input for {} s. Look for a deadlock, or a loop that waits for a reply which only it could read",
                 wait.as_secs()
             ),
@@ -650,7 +652,9 @@ impl World {
     pub(super) fn finish(&mut self, result: &mut RunResult) {
         let had_failed = self.failure.take().is_some();
         for id in self.scenario.nodes() {
-            self.look_at(id, DEAF_AT_END_MAX).into_iter().for_each(|fatal| self.fail(id, fatal));
+            self.check_for_hang(id, DEAF_AT_END_MAX)
+                .into_iter()
+                .for_each(|fatal| self.fail(id, fatal));
             self.kill(id);
         }
         if let Some(failure) =
@@ -658,7 +662,7 @@ impl World {
         {
             result.failures = vec![failure];
         }
-        let has_leader = result.events.iter().any(|it| it.kind.is_called("leader"));
+        let has_leader = result.events.iter().any(|it| it.kind.has_name("leader"));
         for failure in result.failures.iter_mut().filter(|_| !has_leader) {
             if let Failure::NoTarget { why, .. } = failure {
                 *why = "no node has reported that it leads; a leader sends the body {\"type\":\"leader\"} to \"splitbrain\"".to_owned();
