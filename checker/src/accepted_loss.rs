@@ -12,7 +12,7 @@ use crate::{
     node_events::{NodeEvent, NodeEventKind, Slots, Transition},
 };
 
-/// The history and the events without what was given up. `None` if nothing was.
+/// The history and the events without the data whose loss was accepted. `None` if nothing was.
 pub(crate) fn remains(
     history: &History,
     events: &[NodeEvent],

@@ -87,7 +87,8 @@ pub struct Analysis {
     pub reading: Vec<String>,
     /// The verdicts, in the order in which they are reported.
     pub verdicts: Vec<Named>,
-    /// The guarantees of registers that were left out, so that nobody takes them for checked.
+    /// The guarantees of registers that were left out, so that they are not mistaken for checked
+    /// ones.
     pub not_checked: Vec<Guarantee>,
 }
 

@@ -128,7 +128,7 @@ impl Places {
     }
 }
 
-/// Receives each event of a file, or the reason why it is unreadable. Returns whether to go on.
+/// Receives each event of a file, or the reason why it is unreadable. Returns whether to continue.
 type Sink<'s> = dyn FnMut(Place, Result<&mut Record<'_>, Problem>) -> bool + 's;
 
 /// A file whose format is known.

@@ -16,7 +16,7 @@ pub struct Limits {
     /// Maximum memory of the search in bytes, for all threads together and without the history
     /// itself. The default is 1 GiB.
     pub memory: usize,
-    /// Maximum number of keys that are searched at once. The default is the number of cores.
+    /// Maximum number of keys that are searched in parallel. The default is the number of cores.
     pub threads: Option<NonZero<usize>>,
     /// Whether to leave out the search for cycles of transactions that the level allows.
     pub is_verdict_enough: bool,

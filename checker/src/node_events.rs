@@ -103,7 +103,7 @@ pub enum NodeEventKind {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         slow_links: Vec<(u64, u64)>,
     },
-    /// An operator has given up data of a shard before this event.
+    /// An operator has accepted the loss of data in a shard before this event.
     AcceptedLoss {
         /// The shard.
         shard: u32,

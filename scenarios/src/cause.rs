@@ -1,5 +1,5 @@
-//! Looks in the messages of programs for the cause of a missing value: who sent it to the node that
-//! lacks it, and what became of those messages.
+//! Looks in the messages of programs for the cause of a missing value: which nodes sent it to the
+//! node that lacks it, and what happened to those messages.
 //!
 //! The protocol between the nodes is unknown, so a message *carries* a value if it has that number
 //! in a field that never held a number before a client had sent it. That excludes counters and ids.

@@ -23,7 +23,7 @@ pub enum Check {
     Counter,
     /// Transactions have this level of isolation.
     Isolation(Consistency),
-    /// A promise of a workload of Maelstrom.
+    /// A guarantee of a Maelstrom workload.
     Promise(Promise),
     /// A limit on the statistics of a run.
     Limit(Limit),

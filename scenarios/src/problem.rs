@@ -62,7 +62,7 @@ impl Problem {
     }
 
     /// Creates the error for fields of which exactly one must be given. Each entry of `fields` says
-    /// whether that field is.
+    /// whether that field was given.
     #[must_use]
     pub fn exactly_one(what: &'static str, fields: &[(&str, bool)], allowed: &str) -> Self {
         let given: Vec<&str> = fields.iter().filter(|it| it.1).map(|it| it.0).collect();

@@ -23,9 +23,9 @@ pub struct RunResult {
     pub events: Vec<NodeEvent>,
     /// Messages between the nodes; empty if the backend does not record them.
     pub messages: Vec<Message>,
-    /// Of programs: their lines on stderr.
+    /// For stdio nodes: their lines on stderr.
     pub printed: Vec<Printed>,
-    /// Of programs: the amount of their messages.
+    /// For stdio nodes: the amount of their messages.
     pub traffic: Option<Traffic>,
     /// Of programs in virtual time: what the run depends on.
     pub inputs: Option<Inputs>,
@@ -77,9 +77,9 @@ pub struct SeedReport {
     pub verdicts: Vec<(Check, Verdict)>,
     /// Longest time that clients waited for a write while enough members were healthy.
     pub longest_gap: Option<Gap>,
-    /// Of programs: the statistics.
+    /// For stdio nodes: the statistics.
     pub statistics: Option<Statistics>,
-    /// Of programs: where a second run of the seed has differed.
+    /// For stdio nodes: where a second run of the seed has differed.
     pub divergence: Option<String>,
 }
 

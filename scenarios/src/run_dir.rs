@@ -52,7 +52,7 @@ pub(crate) fn lock(out: &Path, scenario: &Scenario) -> Result<fs::File, Error> {
     }
 }
 
-/// What the checker is asked about the history of a scenario.
+/// The checker's options for the history of a scenario.
 pub(crate) fn checker_options(scenario: &Scenario) -> Options {
     let mut options = Options::default();
     for check in scenario.checks() {
@@ -68,7 +68,7 @@ pub(crate) fn checker_options(scenario: &Scenario) -> Options {
     options
 }
 
-/// The flags of `splitbrain check` that ask for the same.
+/// The flags of `splitbrain check` that select the same checks.
 fn checker_flags(scenario: &Scenario) -> Vec<String> {
     let Options { model, consistency, .. } = checker_options(scenario);
     let level = consistency.map(|level| format!("--consistency={}", level.name()));
@@ -225,7 +225,7 @@ struct VerdictFile<'a> {
     failures: Vec<String>,
     guarantees: Vec<GuaranteeVerdict<'a>>,
     longest_gap: Option<&'a checker::Gap>,
-    /// Of programs: the statistics for people.
+    /// For stdio nodes: the human-readable statistics.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     statistics: Vec<String>,
     replay: String,

@@ -87,7 +87,7 @@ fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (Seed
     }
     // A history in which the test did not take place as planned shows no guarantee.
     if (backend.is_real() || scenario.is_of_programs()) && !report.failures.is_empty() {
-        // A missed limit tells why too few operations were ok.
+        // A missed limit explains why too few operations were ok.
         let is_whole = report.failures.iter().all(|it| matches!(it, Failure::TooFewOk { .. }));
         report.verdicts.retain(|(check, verdict)| {
             verdict.is_violated() && (is_whole || !matches!(check, Check::Limit(_)))

@@ -102,10 +102,10 @@ pub struct BatchSummary {
     /// Seeds whose runs have a page, the one to look at first in front. Together they show every
     /// violation and failure.
     pub pages: Vec<u64>,
-    /// Of programs: the seed to look at first, or else the first seed, and its statistics.
+    /// For stdio nodes: the seed to look at first, or else the first seed, and its statistics.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub statistics: Option<(u64, Statistics)>,
-    /// Of programs: where a second run of that seed has differed. There is no replay then.
+    /// For stdio nodes: where a second run of that seed has differed. There is no replay then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub divergence: Option<String>,
     #[serde(skip)]

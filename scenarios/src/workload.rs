@@ -68,7 +68,7 @@ trait Generator: Send {
         unreachable!("only programs run this workload")
     }
 
-    /// Of programs: the next operation that shows what one node has in the end, after some have
+    /// For stdio nodes: the next operation that shows what one node has in the end, after some have
     /// been `ok`. `None` once that is known.
     fn final_operation(&mut self, ok: u64) -> Option<Invocation> {
         (ok == 0).then(|| Invocation::new(Function::FinalRead, None, ()))

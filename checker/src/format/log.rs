@@ -1,7 +1,7 @@
 //! Jepsen's log: `INFO  jepsen.util - 3 :ok :cas [1 2]`, with or without the logger's part.
 //!
 //! The columns are the process, the type, the name, the value in EDN, and an optional error. Errors
-//! and the messages of other loggers may go on over several lines.
+//! and the messages of other loggers may continue over several lines.
 
 use std::borrow::Cow;
 
@@ -28,7 +28,7 @@ fn is_message(line: &str) -> bool {
 /// Parses the lines of a log, one after the other.
 #[derive(Default)]
 pub(super) struct Parser {
-    /// Whether the last line was text that may go on.
+    /// Whether the last line was text that may continue.
     is_in_text: bool,
 }
 

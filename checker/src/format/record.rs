@@ -16,7 +16,7 @@ pub(super) struct Record<'a> {
     pub(super) kind: Name<'a>,
     pub(super) f: Name<'a>,
     pub(super) key: Name<'a>,
-    /// `None` if it is missing in a format that tells this from null.
+    /// `None` if it is missing in a format that distinguishes this from null.
     pub(super) value: Option<Value>,
     pub(super) time: Value,
     pub(super) others: Vec<(String, Value)>,

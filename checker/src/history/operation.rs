@@ -23,7 +23,7 @@ pub(crate) struct KeyId(pub(crate) u32);
 pub(crate) struct ValueId(pub(crate) u32);
 
 impl ValueId {
-    /// The value before the first write. As a rule it is no value, which a delete writes, too.
+    /// The value before the first write. Usually that is no value, which a delete writes, too.
     pub(crate) const INITIAL: Self = Self(0);
 }
 

@@ -38,6 +38,17 @@ impl Recorder {
     }
 
     /// Like [`Self::invoke`], for one of several independent objects, identified by its key.
+    ///
+    /// ```
+    /// use splitbrain_checker::{Check, Recorder, Registers};
+    ///
+    /// let recorder = Recorder::new();
+    /// recorder.invoke_on(0, "write", "a", 1).ok(());
+    /// recorder.invoke_on(0, "write", "b", 2).ok(());
+    /// recorder.invoke_on(1, "read", "a", ()).ok(1);
+    /// assert!(Registers.check(&recorder.finish()?)?.holds());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn invoke_on(&self, process: u64, f: &str, key: &str, input: impl Into<Value>) -> Call<'_> {
         self.begin(Event::new(process, EventKind::Invoke, f, key, input.into()))
     }

@@ -8,8 +8,8 @@
 //!   just-in-time linearization). It copes with many timeouts, where the ways to use them are too
 //!   many to try: keeping only the cheapest ways can find a linearization, and merging the ways can
 //!   prove that there is none.
-//! - A violation is local as a rule. So the merging sweep is first tried on short windows before
-//!   the operation that the others could not get past.
+//! - A violation is usually local. So the merging sweep is first tried on short windows before the
+//!   operation that the others could not get past.
 //!
 //! All explore the same [`space`]. Budgets are counted in steps, so that only the user's limits
 //! make a result depend on the machine.
@@ -49,7 +49,7 @@ pub(super) enum Decision {
     Refuted(Vec<Entry>),
 }
 
-/// A search that goes on in rounds.
+/// A search that proceeds in rounds.
 #[derive(Clone, Debug)]
 pub(super) struct Search {
     rounds: u32,

@@ -7,8 +7,8 @@
 //! entries. So if both the node that replied and the holder of the final log recorded `committed`
 //! for that version, the chained checksums must agree. If they differ there and agree just before,
 //! the entry itself is another one: the write is lost. If they differ before too, this write cannot
-//! be told from its predecessors, and the verdict is `unknown` unless another write proves the
-//! loss.
+//! be distinguished from its predecessors, and the verdict is `unknown` unless another write proves
+//! the loss.
 //!
 //! **Without.** For each written key, the final read is the last `ok` read to begin (of level
 //! lease, quorum or none: a local or replica read may merely be stale). Let W be the writes that

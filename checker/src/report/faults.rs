@@ -16,7 +16,7 @@ const OPEN_MAX: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Fault {
     pub(super) from: u64,
-    /// Equal to `from` for a fault that is over at once.
+    /// Equal to `from` for a fault that is instantaneous.
     pub(super) to: u64,
     pub(super) text: String,
     #[serde(skip)]

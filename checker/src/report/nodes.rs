@@ -152,7 +152,7 @@ pub(super) fn newest_writer(lanes: &[NodeLane], shard: u32, at: u64) -> Option<(
     before.max_by_key(|(_, span)| (span.epoch, span.from))
 }
 
-/// Writes words in lower case that a timeline without colours emphasizes by capitals.
+/// Lowercases the words that the text timeline capitalizes for emphasis.
 pub(super) fn without_emphasis(text: &str) -> String {
     let word = |word: &str| {
         if word.len() > 1 && word.chars().all(|c| c.is_ascii_uppercase()) {

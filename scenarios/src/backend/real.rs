@@ -249,7 +249,7 @@ async fn run(cluster: &Arc<RealCluster>, seed: u64) -> RunResult {
         run.workload(cluster.clone()).await;
         run.final_checks(&**cluster).await;
     };
-    // A process that does not work ends the run at once. All else would follow from it.
+    // A broken process ends the run immediately. All else would follow from it.
     let broken = tokio::select! {
         biased;
         failure = cluster.broken() => Some(failure),

@@ -54,7 +54,7 @@ pub(super) struct ScoreFlags {
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// For a grader's sandbox: do not build, read the first seed from stdin, and give each node a
-    /// /tmp of its own
+    /// private /tmp
     #[arg(long, hide = true, conflicts_with = "first_seed")]
     sandboxed: bool,
 }

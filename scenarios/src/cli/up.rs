@@ -65,7 +65,7 @@ pub(super) struct ExecFlags {
 #[derive(Serialize, Deserialize)]
 struct Keeper {
     process: u32,
-    /// Whether the cluster has a network of its own.
+    /// Whether the cluster has its own network namespace.
     has_namespace: bool,
 }
 

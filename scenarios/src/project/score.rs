@@ -190,7 +190,7 @@ impl Scorer<'_> {
             (scenario, seed) = (Arc::new(self.subject.load(&path)?), shrunk.seed);
         }
         let again = self.run(&scenario, &[seed], Some(self.out))?.remove(0);
-        // The first report tells where a run that does not repeat has differed.
+        // The first report shows where a nondeterministic run diverged.
         text +=
             &summary(&scenario, if report.divergence.is_some() { report } else { &again }).text();
         Ok((text, run_dir::write_page(self.out, &scenario, seed)?))

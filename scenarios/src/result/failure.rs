@@ -109,7 +109,7 @@ pub enum Failure {
         /// Description of the disk fault.
         what: String,
     },
-    /// The cluster has not come to rest after the last fault.
+    /// The cluster has not settled after the last fault.
     Unfinished {
         /// Description of the unfinished work.
         what: String,

@@ -65,8 +65,8 @@ pub enum Fault<T = Group> {
     /// Stops the clock, as on a suspended machine whose clock does not count that time. The nemesis
     /// also pauses the process, with a [`Pause`](Self::Pause) of its own. Both resume at the end.
     Suspend(T),
-    /// Starts a copy of the machine, with its disk, beside the original. Both have the same id. The
-    /// copy is killed at the end.
+    /// Starts a copy of the machine, with its disk, alongside the original. Both have the same id.
+    /// The copy is killed at the end.
     Clone(T),
     /// Moves the clock forward and changes its rate.
     Clock {

@@ -37,7 +37,7 @@ pub enum Target {
     Idle(u16),
     /// Every node, without services and clients.
     All,
-    /// A machine of the system that is no node.
+    /// A machine of the system that is not a node.
     Service(&'static str),
     /// The machines of the clients.
     Clients,

@@ -45,16 +45,16 @@ pub struct Description {
     /// Files of each node, by their paths in its directory.
     #[serde(default)]
     pub files: Named<Template>,
-    /// Machines that are no node, by their names as targets.
+    /// Machines that are not nodes, by their names as targets.
     #[serde(default)]
     pub services: Named<Service>,
-    /// Processes beside the clients, which no fault affects. They print events.
+    /// Helper processes, which no fault affects. They print events.
     #[serde(default)]
     pub observer: Vec<Process>,
     /// Behaviour of a node's disk.
     #[serde(default)]
     pub disk: Disk,
-    /// Commands that look at the cluster.
+    /// Commands that inspect the cluster.
     #[serde(default)]
     pub probe: Probes,
     /// Targets of faults.

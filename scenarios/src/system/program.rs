@@ -25,7 +25,7 @@ pub struct Program {
     pub environment: Vec<(String, String)>,
     /// The directory of the runs, if it is not the default. A replay finds its recorded run there.
     pub runs: Option<PathBuf>,
-    /// Whether each node gets a `/tmp` of its own in virtual time, instead of the machine's.
+    /// Whether each node gets a private `/tmp` in virtual time, instead of the machine's.
     pub has_private_tmp: bool,
 }
 

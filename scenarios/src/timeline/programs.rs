@@ -26,7 +26,7 @@ impl TimelineWriter {
             self.kept.is_none()
                 || times.range(time.saturating_sub(CLOSE_NS)..=time + CLOSE_NS).next().is_some()
         };
-        // Time, index, whether it is shown, who, what.
+        // Time, index, whether it is shown, actor, text.
         let mut lines: Vec<(u64, Option<u64>, bool, String, String)> = Vec::new();
         for it in &result.printed {
             lines.push((

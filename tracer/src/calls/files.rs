@@ -172,7 +172,7 @@ impl Tracee {
     }
 
     fn is_ready(&mut self, index: usize, files: &[(OwnedFd, PollFlags)]) -> bool {
-        // A file at its end is ready for ever, which is no progress.
+        // A file at its end is ready forever, which is no progress.
         let events = sys::poll(files).into_iter().collect::<PollFlags>();
         if events.contains(PollFlags::IN) {
             self.threads[index].spin.rest();
@@ -326,7 +326,7 @@ fn write_in_parts(thread: &mut Thread, file: OwnedFd) {
 fn use_socket(thread: &mut Thread, address: u64) -> Result<(), Error> {
     match i32::from(sys::words::<1>(thread.id, address)[0] as u16) {
         libc::AF_NETLINK => Ok(()),
-        // The C library looks for a cache of the names of users, and does without.
+        // The C library probes for the name service cache, and works without it.
         libc::AF_UNIX
             if [&b"/var/run/nscd/"[..], b"/run/systemd/"]
                 .iter()

@@ -215,7 +215,7 @@ pub(crate) struct Timer {
 enum Name {
     Alarm,
     Posix(u32),
-    /// A timerfd, by the id of the eventfd that the program has got in its place.
+    /// A timerfd, by the id of the eventfd that the program received instead.
     File(u64),
 }
 

@@ -86,8 +86,8 @@ impl Configuration {
         (self.level, self.state, SmallVec::from_slice(&self.bits[..self.bits.len() / 3]))
     }
 
-    /// Whether this can go on in every way that another with the same key can: it owes no more, and
-    /// has used up no more.
+    /// Whether this can continue in every way that another with the same key can: it owes no more,
+    /// and has used up no more.
     pub(super) fn covers(&self, other: &Self) -> bool {
         self.is_unobserved <= other.is_unobserved
             && self.bits.iter().zip(&other.bits).all(|(own, other)| own & !other == 0)

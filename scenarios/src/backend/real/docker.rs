@@ -36,7 +36,7 @@ pub(super) struct Containers {
 }
 
 impl Containers {
-    /// Creates the containers, and starts those that are no host.
+    /// Creates the containers, and starts those that are not hosts.
     pub(super) fn create(layout: Arc<Layout>) -> Result<Self, String> {
         let (engine, number) = (Docker::find()?, layout.sandbox().number());
         let (section, project) =

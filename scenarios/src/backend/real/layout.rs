@@ -154,7 +154,7 @@ impl Layout {
         self.scenario.system().dir.as_deref().unwrap_or(Path::new("."))
     }
 
-    /// A command of the system file. It also finds programs beside this one.
+    /// A command of the system file. It also finds programs in the directory of this one.
     pub(crate) fn command(
         &self,
         template: &Template,

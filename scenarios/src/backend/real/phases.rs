@@ -29,7 +29,7 @@ use crate::workload::readiness;
 
 /// Time that the commands at the end of a run have beyond `recovery_timeout`.
 const ENDING_TIMEOUT: Duration = Duration::from_secs(70);
-/// Time that the command of an action has beyond the timeout that it is told.
+/// Time that the command of an action has beyond the timeout that it is given.
 const GRACE: Duration = Duration::from_secs(10);
 /// Exit code of an action that is not possible now (`EX_TEMPFAIL`). It is tried again.
 const TRY_AGAIN: i32 = 75;

@@ -20,7 +20,7 @@ use crate::backend::real::strays;
 const CHUNK: usize = 64 * 1024;
 const READS_MAX: usize = 4;
 
-/// Time between two looks whether the process has ended. A child may keep its pipes open.
+/// Poll interval for the exit of the process. A child may keep its pipes open.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Real {

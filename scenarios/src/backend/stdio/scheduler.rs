@@ -27,7 +27,7 @@ use crate::system::text;
 use crate::units::{ByteSize, nanoseconds};
 use crate::workload::topology;
 
-/// Time between two looks for nodes that hang, and for directories that grow.
+/// Poll interval for hung nodes and oversized directories.
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Time for the reply to `init`. A large cluster has a second for each node.
@@ -114,10 +114,10 @@ pub(super) struct Running {
     held: Vec<u8>,
     /// Its entry in the queue, if it has one.
     turn: Option<(Duration, u64)>,
-    /// Number of bytes that it was given, and that it had read at the last look.
+    /// Number of bytes that it was given, and that it had read at the last poll.
     given: u64,
     read: u64,
-    /// Length of its unfinished line at the last look.
+    /// Length of its unfinished line at the last poll.
     unfinished: usize,
     /// Time for which it has not been set up, has not read, and has not finished its line.
     waits: [Duration; 3],

@@ -13,8 +13,8 @@ use crate::cluster::Endpoint;
 use crate::problem::listed;
 use crate::system::{Container, Docker};
 
-/// Converts a compose file, as `compose config` prints it. Also returns the services that are no
-/// host.
+/// Converts a compose file, as `compose config` prints it. Also returns the services that are not
+/// hosts.
 pub(super) fn file(
     mut file: Value,
     (layout, docker): (&Layout, &Docker),
