@@ -179,7 +179,7 @@ fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
                 summary {
                     @let (heading, sentence) = finding.heading();
                     @if finding.is_violation { (name(heading)) } @else { b { (heading) " (allowed)" } }
-                    " " span { (breakable(sentence)) }
+                    ": " span { (breakable(sentence)) }
                 }
                 @if let Some(summary) = meaning(&finding.guarantee) {
                     p.muted { "Violated guarantee: " (summary) }
@@ -210,7 +210,7 @@ fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
                 ul {
                     @for (guarantee, verdict) in with(Verdict::is_unknown) {
                         @if let Verdict::Unknown(reason) = verdict {
-                            li { (name(guarantee)) " " (reason) }
+                            li { (name(guarantee)) ": " (reason) }
                         }
                     }
                 }

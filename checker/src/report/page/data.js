@@ -65,8 +65,8 @@ function readColours() {
 }
 readColours();
 
-// Width of the names on the left of all drawings.
-const GUTTER = 84;
+// Width of the names on the left of all drawings. It grows with the longest name of a client.
+const GUTTER = run.clients.reduce((width, name) => Math.max(width, 12 + 7 * name.length), 84);
 
 // Prepares a canvas of the given height for its resolution. Returns its context and its width.
 function prepare(canvas, height) {

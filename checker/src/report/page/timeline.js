@@ -211,6 +211,7 @@ function drawMarks(context, width) {
       y = NODES_TOP + (lane + 0.5) * NODE_HEIGHT;
     }
     let x = xOf(step.to, width) + (operation === null ? 0 : 9);
+    if (step.to <= view.to) x = Math.min(x, width - 10);
     while (taken.some((other) => Math.abs(other.x - x) < 17 && Math.abs(other.y - y) < 17)) x += 17;
     taken.push({ x, y });
     context.fillStyle = colour;
