@@ -8,7 +8,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    history::{Access, Event, EventKind, History, Operation},
+    history::{Access, Event, EventKind, History, Operation, Session},
     node_events::NodeEvent,
     text::{printable, shortened},
     value::Value,
@@ -88,7 +88,7 @@ impl Evidence {
 }
 
 impl Verdict {
-    /// The verdict that the input shows neither, for this reason.
+    /// Creates an `unknown` verdict with its reason.
     pub fn unknown(reason: impl Into<String>) -> Self {
         Self::Unknown(Reason { reason: reason.into() })
     }
@@ -98,7 +98,7 @@ impl Verdict {
         matches!(self, Self::Holds)
     }
 
-    /// Whether the guarantee was shown to be broken.
+    /// Whether the guarantee was shown to be violated.
     pub fn is_violated(&self) -> bool {
         matches!(self, Self::Violated(_))
     }
@@ -150,7 +150,7 @@ impl fmt::Display for Reason {
 }
 
 impl History {
-    /// Evidence that consists of a sentence and the operations that prove it.
+    /// Creates evidence from an explanation and the operations that prove it.
     pub fn evidence<'o>(
         &self,
         why: String,
@@ -291,12 +291,10 @@ fn write_operation(
     invoke: &Event,
     completion: Option<&Event>,
 ) -> fmt::Result {
-    write!(f, "  process {}", invoke.process)?;
     let last = completion.unwrap_or(invoke);
-    if let Some(session) = invoke.session.or(last.session) {
-        write!(f, " (session {session})")?;
-    }
-    write!(f, "  {}", describe(invoke, completion))?;
+    let client =
+        invoke.session.or(last.session).map_or(Session::Process(invoke.process), Session::Named);
+    write!(f, "  {client}  {}", describe(invoke, completion))?;
     if let Some(level) = last.level.or(invoke.level) {
         write!(f, "  level {level}")?;
     }

@@ -1,5 +1,5 @@
-//! Looks in the messages of programs for the cause of a missing value: who sent it to the node that
-//! lacks it, and what became of those messages.
+//! Looks in the messages of programs for the cause of a missing value: which nodes sent it to the
+//! node that lacks it, and what happened to those messages.
 //!
 //! The protocol between the nodes is unknown, so a message *carries* a value if it has that number
 //! in a field that never held a number before a client had sent it. That excludes counters and ids.
@@ -40,7 +40,7 @@ pub(crate) fn explain(verdicts: &mut [(Check, Verdict)], result: &mut RunResult)
     }
 }
 
-/// Calls `visit` with each whole number in a body, and the name of its field.
+/// Calls `visit` with each integer in a body, and the name of its field.
 fn numbers(value: &Value, field: &str, visit: &mut impl FnMut(&str, i64)) {
     match value {
         Value::Number(number) => number.as_i64().into_iter().for_each(|it| visit(field, it)),
@@ -110,7 +110,7 @@ fn follow(evidence: &Evidence, result: &mut RunResult) -> Option<String> {
 
     if evidence.why.contains(" has lost ") {
         let restart = result.events.iter().rfind(|it| {
-            it.node == Some(*node) && it.time > add.time && it.kind.is_called("restarted")
+            it.node == Some(*node) && it.time > add.time && it.kind.has_name("restarted")
         });
         return restart.map(|it| format!("n{node} was restarted at {}", seconds(it.time)));
     }

@@ -23,9 +23,9 @@ pub struct RunResult {
     pub events: Vec<NodeEvent>,
     /// Messages between the nodes; empty if the backend does not record them.
     pub messages: Vec<Message>,
-    /// Of programs: their lines on stderr.
+    /// For stdio nodes: their lines on stderr.
     pub printed: Vec<Printed>,
-    /// Of programs: the amount of their messages.
+    /// For stdio nodes: the amount of their messages.
     pub traffic: Option<Traffic>,
     /// Of programs in virtual time: what the run depends on.
     pub inputs: Option<Inputs>,
@@ -49,7 +49,7 @@ pub struct Traffic {
 }
 
 impl RunResult {
-    /// The shard that has answered first for a key.
+    /// The shard that first replied for a key.
     #[must_use]
     pub fn shard_of(&self, key: &str) -> Option<u32> {
         self.history.iter().filter(|it| it.key.as_deref() == Some(key)).find_map(|it| it.shard)
@@ -77,14 +77,14 @@ pub struct SeedReport {
     pub verdicts: Vec<(Check, Verdict)>,
     /// Longest time that clients waited for a write while enough members were healthy.
     pub longest_gap: Option<Gap>,
-    /// Of programs: the statistics.
+    /// For stdio nodes: the statistics.
     pub statistics: Option<Statistics>,
-    /// Of programs: where a second run of the seed has differed.
+    /// For stdio nodes: where a second run of the seed has differed.
     pub divergence: Option<String>,
 }
 
 impl SeedReport {
-    /// Whether something broke, or nothing could be shown, so that the run is worth keeping.
+    /// Whether the run is worth keeping: something failed or was violated, or a verdict is unknown.
     #[must_use]
     pub fn is_worth_keeping(&self) -> bool {
         !self.failures.is_empty() || self.verdicts.iter().any(|(_, verdict)| !verdict.holds())

@@ -87,7 +87,7 @@ fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (Seed
     }
     // A history in which the test did not take place as planned shows no guarantee.
     if (backend.is_real() || scenario.is_of_programs()) && !report.failures.is_empty() {
-        // A missed limit tells why too few operations were ok.
+        // A missed limit explains why too few operations were ok.
         let is_whole = report.failures.iter().all(|it| matches!(it, Failure::TooFewOk { .. }));
         report.verdicts.retain(|(check, verdict)| {
             verdict.is_violated() && (is_whole || !matches!(check, Check::Limit(_)))
@@ -204,10 +204,10 @@ pub fn run_all(
         while let Some((batch, seed)) = work.get(next.fetch_add(1, Ordering::Relaxed)) {
             let scenario = &batches[*batch].scenario.drawn(*seed);
             let (mut report, result) = run_seed(backend, scenario, *seed);
-            let kept = can_go_on(&report).and_then(|()| {
+            let kept = check_not_aborted(&report).and_then(|()| {
                 if result.inputs.is_some() && report.is_worth_keeping() {
                     let (again, second) = run_seed(backend, scenario, *seed);
-                    can_go_on(&again)?;
+                    check_not_aborted(&again)?;
                     report.divergence = repeat::divergence(&result, &second);
                 }
                 keep(config, scenario, &report, &result)
@@ -237,7 +237,7 @@ pub fn run_all(
 }
 
 /// Fails if a run has ended for a reason that applies to all further runs.
-pub(crate) fn can_go_on(report: &SeedReport) -> Result<(), Error> {
+pub(crate) fn check_not_aborted(report: &SeedReport) -> Result<(), Error> {
     report.failures.iter().try_for_each(|failure| match failure {
         Failure::Interrupted => Err(Error::Interrupted),
         Failure::NeedsRealTime { what } => Err(Error::NeedsRealTime(what.clone())),
@@ -260,18 +260,18 @@ fn keep(
     }
 }
 
-/// Default of the memory that one run may need.
+/// Default memory limit of one run.
 pub const MEMORY_LIMIT: ByteSize = ByteSize(4 << 30);
 /// Bytes of one operation in the history and in the checker, and of the events that it causes at
 /// one member.
 const OPERATION_BYTES: f64 = 1500.0;
 const EVENT_BYTES: f64 = 1000.0;
 
-/// Checks that the backend supports everything that a scenario needs, within a limit of memory.
-/// Returns the scenario without the random faults that the backend lacks.
+/// Checks that the backend supports everything that a scenario needs, within a memory limit.
+/// Returns the scenario without the random faults that the backend does not support.
 ///
 /// # Errors
-/// Names the first fault or feature that it does not support.
+/// Names the first unsupported fault or feature, or the memory that a run would need.
 pub fn fit(
     backend: &dyn Backend,
     mut scenario: Scenario,

@@ -1,12 +1,12 @@
-//! The choices in which tools read the same events differently.
+//! The points on which Jepsen, Knossos and Porcupine interpret the same events differently.
 
 use clap::ValueEnum;
 use serde::Serialize;
 
 use crate::value::Value;
 
-/// How the events of a history are read. A field that is `None` follows the tool that writes the
-/// file's format.
+/// How to interpret the events of a history. A field that is `None` takes the default of the file's
+/// format.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reading {
     /// Meaning of a read that returns nil.
@@ -25,7 +25,7 @@ pub struct Reading {
 pub enum NilRead {
     /// The register had no value. The default for JSON and for Porcupine's files.
     Absent,
-    /// The read says nothing. The default for Jepsen's files, as in Knossos.
+    /// The read matches any value. The default for Jepsen's files, as in Knossos.
     Any,
 }
 
@@ -36,7 +36,6 @@ pub enum FailedCas {
     /// It did not happen, for whatever reason. The default for JSON and for Jepsen's files.
     DidNotHappen,
     /// It found another value than it expected. The default for Porcupine's logs.
-    #[value(alias = "observed-mismatch")]
     Mismatch,
 }
 

@@ -43,8 +43,7 @@ pub(super) fn evidence<M: Model>(
         |entry: &Entry| history.invoked_at(entry.invoked).map(|(_, operation)| operation);
     let last = core.iter().max_by_key(|entry| entry.deadline).and_then(operation);
     let last = last.expect("no operations have a linearization");
-    let last =
-        format!("`{}` of process {}", shortened(&history.describe(last), CALL_MAX), last.process);
+    let last = format!("`{}` of {}", shortened(&history.describe(last), CALL_MAX), last.session());
     let (on, count) = (history.on(problem.key), core.len() + support.len());
     let is_minimal = matches!(reduced, Ok(Some(())));
     let hidden = if is_minimal { 0 } else { core.len().saturating_sub(SHOWN_MAX) };
@@ -55,13 +54,14 @@ pub(super) fn evidence<M: Model>(
     };
     let why = match (count, hidden) {
         (1, _) => format!("{last} has a result that no order of the other operations{on} explains"),
-        _ if is_minimal => format!("{}; the last to end is {last}", claim("these ")),
+        _ if is_minimal => format!("{}; the last to complete is {last}", claim("these ")),
         (_, 0) => format!(
-            "{}; the last to end is {last}, and a smaller proof was not found",
+            "{}; the last to complete is {last}, and no smaller counterexample was found",
             claim("these ")
         ),
         _ => format!(
-            "{}; a smaller proof was not found, so these are the last {SHOWN_MAX}, up to {last}",
+            "{}; no smaller counterexample was found, so these are the last {SHOWN_MAX}, up to \
+             {last}",
             claim("some ")
         ),
     };

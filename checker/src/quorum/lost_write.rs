@@ -7,8 +7,8 @@
 //! entries. So if both the node that replied and the holder of the final log recorded `committed`
 //! for that version, the chained checksums must agree. If they differ there and agree just before,
 //! the entry itself is another one: the write is lost. If they differ before too, this write cannot
-//! be told from its predecessors, and the verdict is `unknown` unless another write proves the
-//! loss.
+//! be distinguished from its predecessors, and the verdict is `unknown` unless another write proves
+//! the loss.
 //!
 //! **Without.** For each written key, the final read is the last `ok` read to begin (of level
 //! lease, quorum or none: a local or replica read may merely be stale). Let W be the writes that
@@ -145,7 +145,8 @@ fn check_by_final_read(history: &History, key: KeyId) -> Verdict {
         && let Some(write) = history.on_key(key).find(newer)
     {
         let why = format!(
-            "the write {} is ok, but the final read shows {}, which has an older version",
+            "the write {} was acknowledged, but the final read shows {}, which has an older \
+             version",
             history.text(write),
             history.text(last)
         );
@@ -169,7 +170,8 @@ fn check_by_final_read(history: &History, key: KeyId) -> Verdict {
             ));
         }
         let why = format!(
-            "the write {} is ok, but the final read shows {}, and no later write explains it",
+            "the write {} was acknowledged, but the final read shows {}, and no later write \
+             explains it",
             history.text(write),
             history.text(last)
         );

@@ -16,7 +16,7 @@ const OPEN_MAX: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Fault {
     pub(super) from: u64,
-    /// Equal to `from` for a fault that is over at once.
+    /// Equal to `from` for a fault that is instantaneous.
     pub(super) to: u64,
     pub(super) text: String,
     #[serde(skip)]
@@ -102,7 +102,7 @@ fn undoes(action: &str, fault: &str) -> bool {
     }
 }
 
-/// Description of a fault. It names nodes in place of roles.
+/// Description of a fault. It names nodes instead of roles.
 fn text(fields: &Map<String, Value>) -> String {
     let what = fields.get("what").or_else(|| fields.get("description"));
     let mut rest = what.and_then(Value::as_str).unwrap_or("fault");

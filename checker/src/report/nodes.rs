@@ -21,7 +21,8 @@ pub(super) struct NodeLane {
     pub(super) writer: Vec<WriterSpan>,
     /// Times when the node is down or paused.
     pub(super) down: Vec<(u64, u64)>,
-    /// Whether it speaks over stdin and stdout. Its writer is called leader, and its epoch term.
+    /// Whether it communicates over stdin and stdout. Its writer is called leader, and its epoch
+    /// term.
     pub(super) is_program: bool,
     /// Other events.
     pub(super) events: Vec<(u64, String)>,
@@ -135,7 +136,7 @@ impl NodeLane {
             && self.events.len() < EVENTS_MAX
             && self.events.last().is_none_or(|(_, last)| *last != text)
         {
-            self.events.push((at, calm(&text)));
+            self.events.push((at, without_emphasis(&text)));
         }
     }
 }
@@ -151,8 +152,8 @@ pub(super) fn newest_writer(lanes: &[NodeLane], shard: u32, at: u64) -> Option<(
     before.max_by_key(|(_, span)| (span.epoch, span.from))
 }
 
-/// Writes words in lower case that a timeline without colours emphasizes by capitals.
-pub(super) fn calm(text: &str) -> String {
+/// Lowercases the words that the text timeline capitalizes for emphasis.
+pub(super) fn without_emphasis(text: &str) -> String {
     let word = |word: &str| {
         if word.len() > 1 && word.chars().all(|c| c.is_ascii_uppercase()) {
             word.to_lowercase()

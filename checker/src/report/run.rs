@@ -1,4 +1,4 @@
-//! Reads a run: the history, and the files beside it, as far as they exist and are valid.
+//! Reads a run: the history, and the files next to it, as far as they exist and are valid.
 
 use std::{fs, io::Read, path::Path};
 
@@ -74,19 +74,19 @@ pub(super) struct About {
     pub(super) shrink: Option<String>,
     /// Lines of statistics. Only a run of nodes over stdin and stdout has them.
     pub(super) statistics: Vec<String>,
-    guarantees: Vec<Judged>,
+    guarantees: Vec<RunnerVerdict>,
 }
 
 /// A verdict of the runner.
 #[derive(Deserialize)]
-struct Judged {
+struct RunnerVerdict {
     guarantee: String,
     #[serde(flatten)]
     verdict: Verdict,
 }
 
 impl Run {
-    /// Reads a history and the files beside it, and checks the run. `events` replaces
+    /// Reads a history and the files next to it, and checks the run. `events` replaces
     /// `events.jsonl`.
     ///
     /// Invalid events are left out and reported on the page.
@@ -109,15 +109,16 @@ impl Run {
         let verdict = fs::read(path.with_file_name("verdict.json")).unwrap_or_default();
         run.about = serde_json::from_slice(&verdict).unwrap_or_default();
         if let Some(analysis) = run.analysis.as_mut().filter(|_| !run.about.statistics.is_empty()) {
-            let is_judged = |name: &str| run.about.guarantees.iter().any(|it| it.guarantee == name);
-            analysis.verdicts.retain(|it| !run.about.inconclusive || is_judged(&it.guarantee));
+            let is_checked =
+                |name: &str| run.about.guarantees.iter().any(|it| it.guarantee == name);
+            analysis.verdicts.retain(|it| !run.about.inconclusive || is_checked(&it.guarantee));
             std::mem::take(&mut run.about.guarantees)
                 .into_iter()
                 .for_each(|it| it.add_to(analysis));
         }
         if let Some(analysis) = run.analysis.as_mut().filter(|_| run.about.inconclusive) {
             for named in analysis.verdicts.iter_mut().filter(|it| it.checked.verdict.holds()) {
-                named.checked.verdict = Verdict::unknown("the run has failed");
+                named.checked.verdict = Verdict::unknown("the run failed");
             }
         }
         let has_evidence =
@@ -178,7 +179,8 @@ impl Run {
         })
     }
 
-    /// Sets the flags that the page adds to its commands, so that they check the same.
+    /// Sets the flags that the report adds to the commands it suggests, so that they reach the same
+    /// verdicts.
     #[must_use]
     pub fn with_flags(self, flags: &[String]) -> Self {
         Self { flags: flags.iter().map(|flag| format!(" {}", quoted(flag))).collect(), ..self }
@@ -247,7 +249,7 @@ impl Run {
     }
 }
 
-impl Judged {
+impl RunnerVerdict {
     /// Adds what the history alone does not show: the verdict on a limit, or the cause of a
     /// violation.
     fn add_to(self, analysis: &mut Analysis) {

@@ -61,9 +61,9 @@ use crate::scenario::{DiskFault, Fault, FaultKind, Scenario};
 /// Where the processes of a system run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum RealBackend {
-    /// Processes, each node in a network namespace of its own
+    /// Processes, each node in its own network namespace
     Local,
-    /// Processes on loopback addresses, without faults of the network
+    /// Processes on loopback addresses, without network faults
     Plain,
     /// Containers of a compose file
     Docker,
@@ -106,21 +106,22 @@ impl Backend for RealBackend {
     fn unsupported(&self, kind: FaultKind) -> Option<String> {
         let why = match (kind, self) {
             (FaultKind::PowerLoss, _) => {
-                "data that a killed process wrote stays with the operating system; use `kill`"
+                "a killed process's writes survive in the page cache; use `kill`"
             }
-            (FaultKind::Clock, _) => "all processes of a machine have one clock",
+            (FaultKind::Clock, _) => "all processes on a machine share one clock",
             (FaultKind::Suspend, _) => {
-                "all processes of a machine have one clock, which cannot stop; use `pause`"
+                "all processes on a machine share one clock, which cannot be stopped; use `pause`"
             }
             (FaultKind::Clone, _) => {
-                "a node has its address and its data to itself; use `disk` with `old-copy`"
+                "two processes cannot share a node's address and data; use `disk` with `old-copy`"
             }
-            (FaultKind::SlowDisk, _) => "all processes of a machine have one disk",
+            (FaultKind::SlowDisk, _) => "all processes on a machine share one disk",
             (FaultKind::Partition | FaultKind::Network, Self::Plain) => {
                 "all nodes share the loopback device; use the backend local"
             }
             (FaultKind::Network, Self::Docker) => {
-                "no router stands between the containers; use the backend local"
+                "traffic between containers does not pass through Splitbrain's router; use the \
+                 backend local"
             }
             (FaultKind::Disk, Self::Docker) => {
                 "the compose file decides where containers keep their data; use the backend local"
@@ -248,7 +249,7 @@ async fn run(cluster: &Arc<RealCluster>, seed: u64) -> RunResult {
         run.workload(cluster.clone()).await;
         run.final_checks(&**cluster).await;
     };
-    // A process that does not work ends the run at once. All else would follow from it.
+    // A broken process ends the run immediately. All else would follow from it.
     let broken = tokio::select! {
         biased;
         failure = cluster.broken() => Some(failure),

@@ -3,19 +3,19 @@
 //!
 //! ```text
 //!  sessions ── requests ──►┌───────────┐── stdin ──►┌──────┐
-//!  nemesis ─── faults ────►│   world   │◄─ stdout ──│ node │   a process in real time,
+//!  nemesis ─── faults ────►│ scheduler │◄─ stdout ──│ node │   a process in real time,
 //!  services ◄─────────────►│ one queue │◄─ stderr ──└──────┘   or a tracee in virtual time
 //!                          └───────────┘
 //! ```
 //!
-//! A run has one thread. The world is a state machine with a queue of events, and knows the time
-//! only as an argument. In virtual time the clock of the runtime is paused, so it jumps to the next
-//! timer whenever all tasks wait. Nothing else differs.
+//! A run has one thread. The scheduler is a state machine with a queue of events, and knows the
+//! time only as an argument. In virtual time the clock of the runtime is paused, so it jumps to the
+//! next timer whenever all tasks wait. Nothing else differs.
 //!
 //! | file | content |
 //! |---|---|
-//! | `cluster.rs` | the world as a [`Cluster`](crate::cluster::Cluster), with its clients and its clock |
-//! | `world.rs` | the queue, and the life of the nodes |
+//! | `cluster.rs` | the scheduler as a [`Cluster`](crate::cluster::Cluster), with its clients and its clock |
+//! | `scheduler.rs` | the queue, and the lifecycle of the nodes |
 //! | `routing.rs` | what a line on stdout means, and what is wrong with it |
 //! | `network.rs`, `services.rs` | latency and faults of links; `lin-kv`, `seq-kv`, `lww-kv`, `lin-tso` |
 //! | `process.rs`, `tracee.rs` | a node in real time; in virtual time |
@@ -25,11 +25,11 @@ mod cluster;
 mod network;
 mod process;
 mod routing;
+mod scheduler;
 mod services;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod tracee;
 mod transcript;
-mod world;
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -79,11 +79,11 @@ pub struct Log {
 }
 
 impl Stdio {
-    /// Tries whether this machine has virtual time. Returns what a seed does not repeat here, if
-    /// there is something.
+    /// Checks whether this machine supports virtual time. If it does so only in part, returns what
+    /// a seed does not reproduce here.
     ///
     /// # Errors
-    /// The reason why it has not.
+    /// The reason why virtual time is unavailable.
     pub fn probe_virtual_time() -> Result<Option<&'static str>, String> {
         #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
         return tracee::probe();
@@ -125,7 +125,7 @@ enum State {
     Ended(ExitStatus),
 }
 
-/// Reason why a node cannot go on. Each text continues a sentence that begins with its name.
+/// Reason why a node cannot continue. Each text continues a sentence that begins with its name.
 enum Fatal {
     /// A short name for what it did, and the text.
     Misbehaved(&'static str, String),
@@ -171,13 +171,16 @@ impl Backend for Stdio {
     fn unsupported(&self, kind: FaultKind) -> Option<String> {
         let why = match kind {
             FaultKind::Clock | FaultKind::Suspend if !self.is_virtual => {
-                "only in virtual time does a node have a clock of its own"
+                "nodes have their own clocks only in virtual time"
             }
             FaultKind::PowerLoss => {
-                "data that a killed process wrote stays in its directory; use `kill`"
+                "a killed process's writes survive in its directory; use `kill`"
             }
-            FaultKind::Clone => "one name belongs to one process; use `pause`",
-            FaultKind::SlowDisk | FaultKind::Disk => "the directory of a node is an ordinary one",
+            FaultKind::Clone => "two processes cannot share a node's name; use `pause`",
+            FaultKind::SlowDisk | FaultKind::Disk => {
+                "a node's directory is an ordinary directory, in which disk faults cannot be \
+                 injected"
+            }
             _ => return None,
         };
         Some(why.to_owned())

@@ -11,7 +11,7 @@ use super::{Host, print, program, runs_dir};
 use crate::error::Error;
 use crate::repeat;
 use crate::run_dir::{self, Reproduction};
-use crate::runner::{can_go_on, fit, run_seed};
+use crate::runner::{check_not_aborted, fit, run_seed};
 use crate::scenario::Expected;
 use crate::timeline::{self, Around};
 use crate::units::ByteSize;
@@ -19,20 +19,19 @@ use crate::units::ByteSize;
 /// Flags of `replay`.
 #[derive(Debug, Args)]
 pub(super) struct ReplayFlags {
-    /// Shipped scenario by name, or scenario file by path
+    /// Built-in scenario name or scenario file
     #[arg(value_name = "NAME|FILE")]
     scenario: String,
     /// Run this seed [default: the one in the file]
     #[arg(long)]
     seed: Option<u64>,
-    /// Print only events related to this: `verdict`, a key, a time such as 12.5s, or the index
-    /// of an event
+    /// Print only the events around `verdict`, a key, a time such as 12.5s, or an event index
     #[arg(long, value_name = "EVIDENCE")]
     around: Option<Around>,
-    /// Keep the run in `runs`, with its page, and print the path of the page
+    /// Save the run with an HTML report, and print the path of the report
     #[arg(long)]
     report: bool,
-    /// Find and keep runs in this directory [default: runs]
+    /// Find and save runs in this directory [default: runs]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     #[command(flatten)]
@@ -44,7 +43,7 @@ pub(super) struct ReplayFlags {
 /// The flag `--memory-limit`.
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct MemoryLimit {
-    /// Refuse a scenario of which one run would need more memory
+    /// Refuse a scenario if one run would need more memory than this
     #[arg(long = "memory-limit", value_name = "SIZE", default_value_t = crate::runner::MEMORY_LIMIT)]
     pub(super) bytes: ByteSize,
 }
@@ -58,7 +57,7 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
     };
     let scenario = Arc::new(fit(backend, scenario, flags.limit.bytes)?).drawn(seed);
     let (report, result) = run_seed(backend, &scenario, seed);
-    can_go_on(&report)?;
+    check_not_aborted(&report)?;
     let timeline = match &flags.around {
         None => timeline::render(&scenario, &report, &result),
         Some(around) => {
@@ -66,7 +65,7 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
             text.ok_or_else(|| Error::NothingThere { around: around.to_string() })?
         }
     };
-    print(&timeline::for_people(timeline));
+    print(&timeline::colourize(timeline));
     let out = flags.out.clone().unwrap_or_else(runs_dir);
     // The scenario may be the file of a kept run.
     let beside = Path::new(&flags.scenario).parent().filter(|_| scenario.seed == Some(seed));

@@ -15,21 +15,21 @@ use crate::backend::Backend;
 use crate::check::Check;
 use crate::error::Error;
 use crate::run_dir::write_file;
-use crate::runner::{can_go_on, fit, run_seed};
+use crate::runner::{check_not_aborted, fit, run_seed};
 use crate::scenario::{SEEDS_TO_SHOW_VIOLATION, Scenario};
 use crate::shrink::{Options, Symptom, shrink};
 
 /// Flags of `shrink`.
 #[derive(Debug, Args)]
 pub(super) struct ShrinkFlags {
-    /// Scenario of the suite by name, or scenario file by path
+    /// Built-in scenario name or scenario file
     #[arg(value_name = "NAME|FILE")]
     scenario: String,
     /// Shrink the run of this seed [default: the one in the file, or the first of 1..100 that
     /// fails]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Keep this guarantee violated, such as `linearizable`
+    /// Preserve the violation of this guarantee, such as `linearizable`
     ///
     /// Default: a violated guarantee, preferably one that the scenario expects to be violated. If
     /// there is none, a panic or another failure of the run. If there is none either, a guarantee
@@ -97,7 +97,7 @@ fn failing_run(
     let fails = |(scenario, seed): &(Arc<Scenario>, u64)| {
         let (report, _) = run_seed(backend, scenario, *seed);
         match flags.guarantee {
-            _ if can_go_on(&report).is_err() => true, // Shrinking it reports the reason.
+            _ if check_not_aborted(&report).is_err() => true, // Shrinking it reports the reason.
             Some(wanted) => {
                 report.verdicts.iter().any(|(it, verdict)| *it == wanted && verdict.is_violated())
             }

@@ -40,7 +40,7 @@ pub(super) struct UpFlags {
     /// Scenario whose cluster to start, by name or file; its faults are not injected
     #[arg(value_name = "NAME|FILE", default_value = "no-faults")]
     scenario: String,
-    /// Start this system: a shipped one by name, or a system file by path
+    /// Start this built-in system or system file
     #[arg(short, long, value_name = "NAME|FILE")]
     system: Option<String>,
     /// Run on this backend: local, plain or docker [default: local]
@@ -53,7 +53,7 @@ pub(super) struct UpFlags {
 /// Flags of `exec`.
 #[derive(Clone, Debug, Args)]
 pub(super) struct ExecFlags {
-    /// Enter the cluster of this number [default: the only one]
+    /// Enter the cluster with this number [default: the only one]
     #[arg(long, value_name = "NUMBER")]
     cluster: Option<u8>,
     /// The command and its arguments [default: your shell]
@@ -65,7 +65,7 @@ pub(super) struct ExecFlags {
 #[derive(Serialize, Deserialize)]
 struct Keeper {
     process: u32,
-    /// Whether the cluster has a network of its own.
+    /// Whether the cluster has its own network namespace.
     has_namespace: bool,
 }
 
@@ -82,7 +82,7 @@ fn terminate(process: u32) {
 /// Starts a keeper and waits until its cluster is ready. Ctrl-C meanwhile removes the cluster.
 pub(super) fn up(_flags: &UpFlags) -> Result<ExitCode, Error> {
     let not_started =
-        |error| Error::Backend(format!("cannot start the keeper of the cluster: {error}"));
+        |error| Error::Backend(format!("cannot start the cluster's background process: {error}"));
     let mut signals =
         signal_hook::iterator::Signals::new([SIGINT, SIGTERM]).map_err(Error::NoSignals)?;
     let mut command = Command::new(std::env::current_exe().map_err(not_started)?);
@@ -140,7 +140,8 @@ pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
             );
         }
         if has_namespace {
-            text += "Its network is its own: `splitbrain exec COMMAND` runs a command there, `splitbrain exec` a shell.\n";
+            text += "It has its own network: `splitbrain exec COMMAND` runs a command there, and \
+                     `splitbrain exec` a shell.\n";
         }
         print(&format!("{text}`splitbrain down` removes it.\n{READY}\n"));
         Ok(())
@@ -189,9 +190,9 @@ pub(super) fn exec(flags: &ExecFlags) -> Result<ExitCode, Error> {
 /// Active runs are not affected.
 #[expect(clippy::disallowed_methods, reason = "it waits for real processes")]
 pub(super) fn down() -> Result<ExitCode, Error> {
-    let mut said = String::new();
+    let mut output = String::new();
     for (number, found) in Sandbox::all().map_err(Error::Backend)? {
-        said += &match found {
+        output += &match found {
             Found::Owned(dir) if let Some(keeper) = Keeper::of(&dir) => {
                 terminate(keeper.process);
                 let began = Instant::now();
@@ -199,7 +200,7 @@ pub(super) fn down() -> Result<ExitCode, Error> {
                     if began.elapsed() > ENDS_TIMEOUT {
                         let process = keeper.process;
                         return Err(Error::Backend(format!(
-                            "cluster {number} does not end; run `kill -KILL {process}`"
+                            "cluster {number} did not stop; run `kill -KILL {process}`"
                         )));
                     }
                     std::thread::sleep(POLL_INTERVAL);
@@ -215,6 +216,6 @@ pub(super) fn down() -> Result<ExitCode, Error> {
             }
         };
     }
-    print(if said.is_empty() { "there is nothing to remove\n" } else { &said });
+    print(if output.is_empty() { "there is nothing to remove\n" } else { &output });
     Ok(ExitCode::SUCCESS)
 }

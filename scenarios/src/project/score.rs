@@ -129,8 +129,8 @@ impl Scorer<'_> {
             )));
         };
         scenario.faults.clear();
-        let calm = self.run(&Arc::new(scenario), &[seed], None)?;
-        Ok(calm
+        let without_faults = self.run(&Arc::new(scenario), &[seed], None)?;
+        Ok(without_faults
             .iter()
             .find(is_broken)
             .map(|_| format!("{file} violates linearizability without its partitions, too")))
@@ -190,7 +190,7 @@ impl Scorer<'_> {
             (scenario, seed) = (Arc::new(self.subject.load(&path)?), shrunk.seed);
         }
         let again = self.run(&scenario, &[seed], Some(self.out))?.remove(0);
-        // The first report tells where a run that does not repeat has differed.
+        // The first report shows where a nondeterministic run diverged.
         text +=
             &summary(&scenario, if report.divergence.is_some() { report } else { &again }).text();
         Ok((text, run_dir::write_page(self.out, &scenario, seed)?))
@@ -208,10 +208,9 @@ fn failure(scenario: &Arc<Scenario>, report: &SeedReport) -> String {
     let wrong = summary.batches[0].guarantees.iter().filter(|it| it.outcome != Outcome::AsExpected);
     let (violated, unknown): (Vec<_>, Vec<_>) = wrong.partition(|it| it.violated > 0);
     let mut reasons = (violated.iter().map(|it| format!("{} is violated", it.guarantee)))
-        .chain(report.failures.iter().map(ToString::to_string))
+        .chain(report.failures.iter().map(|it| it.reason()))
         .chain(unknown.iter().map(|it| format!("{} is unknown", it.guarantee)));
     let first = reasons.next().unwrap_or_default();
     let line = first.lines().next().unwrap_or_default().trim_end_matches(':');
-    let line = line.trim_start_matches("vacuous: ");
     format!("seed {}: {}", report.seed, checker::text::shortened(line, FAILURE_MAX))
 }

@@ -65,8 +65,8 @@ pub enum Fault<T = Group> {
     /// Stops the clock, as on a suspended machine whose clock does not count that time. The nemesis
     /// also pauses the process, with a [`Pause`](Self::Pause) of its own. Both resume at the end.
     Suspend(T),
-    /// Starts a copy of the machine, with its disk, beside the original. Both have the same id. The
-    /// copy is killed at the end.
+    /// Starts a copy of the machine, with its disk, alongside the original. Both have the same id.
+    /// The copy is killed at the end.
     Clone(T),
     /// Moves the clock forward and changes its rate.
     Clock {
@@ -263,13 +263,13 @@ impl<T> Fault<T> {
         }
     }
 
-    /// Whether the fault ends by itself, so that a scenario gives it no end.
+    /// Whether the fault is instantaneous, so that a scenario gives it no end.
     #[must_use]
     pub fn is_instantaneous(&self) -> bool {
         matches!(self, Self::Restart(_)) || matches!(self, Self::Action(it) if !it.rule.has_end())
     }
 
-    /// Whether the fault is a command, as of an operator.
+    /// Whether the fault is an operator's command.
     #[must_use]
     pub fn is_command(&self) -> bool {
         matches!(self, Self::Action(action) if action.rule.is_command())

@@ -37,7 +37,7 @@ pub enum Target {
     Idle(u16),
     /// Every node, without services and clients.
     All,
-    /// A machine of the system that is no node.
+    /// A machine of the system that is not a node.
     Service(&'static str),
     /// The machines of the clients.
     Clients,
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_target_is_refused_with_the_allowed_ones() {
+    fn unknown_target_is_refused_with_the_allowed_ones() {
         let kv = kv();
         for text in ";leader(0);writer;writer();writer(0;writer(x);writer(-1);any(0,1)".split(';') {
             let refused = Target::parse(kv, text).unwrap_err().to_string();

@@ -51,7 +51,7 @@ pub(crate) fn file(dir: &tempfile::TempDir, name: &str, content: &str) -> PathBu
 }
 
 #[test]
-fn what_holds_exits_with_0() {
+fn valid_history_exits_with_0() {
     let output =
         checker(&["check", &testdata("linearizable.holds.an_open_write_takes_effect_late.jsonl")]);
     assert_eq!(code(&output), Some(0), "{output:?}");
@@ -61,14 +61,14 @@ fn what_holds_exits_with_0() {
 }
 
 #[test]
-fn a_violation_exits_with_1_and_tells_its_story() {
+fn violation_exits_with_1_and_prints_its_evidence() {
     let output = checker(&["check", &testdata("linearizable.violated.a_stale_read.jsonl")]);
     assert_eq!(code(&output), Some(1), "{output:?}");
     assert!(text(&output.stdout).contains("5.000 to 6.000 ms  process 1  read a = 1  ok"));
 }
 
 #[test]
-fn what_is_unknown_exits_with_3_and_a_violation_beats_it() {
+fn unknown_verdict_exits_with_3_unless_there_is_a_violation() {
     let stale = testdata("linearizable.violated.a_stale_read.jsonl");
     let output = checker(&["check", &stale, "--guarantee", "quorum-durability"]);
     assert_eq!(code(&output), Some(3), "{output:?}");
@@ -99,15 +99,16 @@ fn report_is_written_for_a_cut_history_and_refused_without_one() {
     let page = dir.path().join("page.html").display().to_string();
     let output = checker(&["report", &cut.display().to_string(), "-o", &page]);
     assert_eq!(code(&output), Some(0), "{output:?}");
-    assert!(text(&output.stderr).contains("line 3: the file is cut"));
-    assert!(fs::read_to_string(&page).expect("the page").contains("line 3: the file is cut"));
+    assert!(text(&output.stderr).contains("line 3: the file is truncated"));
+    assert!(fs::read_to_string(&page).expect("the page").contains("line 3: the file is truncated"));
     let output = checker(&["report", "no-such-file.jsonl", "-o", &page]);
     assert_eq!(code(&output), Some(2), "{output:?}");
     let stale = testdata("linearizable.violated.a_stale_read.jsonl");
     let output = checker(&["report", &stale, "--format", "svg", "-o", &page]);
     assert_eq!(code(&output), Some(2), "{output:?}");
     assert!(
-        text(&output.stderr).contains("has no diagram: it needs a violation, and messages.jsonl")
+        text(&output.stderr)
+            .contains("has no diagram: that needs a cycle of transactions, or a violation")
     );
 }
 
@@ -132,7 +133,7 @@ fn an_unknown_guarantee_is_answered_with_the_allowed_ones() {
 }
 
 #[test]
-fn a_history_that_is_empty_is_no_pass() {
+fn empty_history_does_not_pass() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = file(&dir, "history.jsonl", "");
     let output = checker(&["check", &path.display().to_string()]);
@@ -149,8 +150,11 @@ fn each_bad_history_gets_one_clear_line_and_exit_code_2() {
             format!("{INVOKE}\n{INVOKE}\n"),
             "line 2: process 1 already has an open operation, invoked on line 1",
         ),
-        (format!("{INVOKE}\n{}", &OK[..30]), "line 2: the file is cut in the middle of this line"),
-        (format!("{INVOKE}\nhello\n{OK}\n"), "line 2: this is not JSON"),
+        (
+            format!("{INVOKE}\n{}", &OK[..30]),
+            "line 2: the file is truncated in the middle of this line",
+        ),
+        (format!("{INVOKE}\nhello\n{OK}\n"), "line 2: invalid JSON"),
         (
             format!("{INVOKE}\n{}\n", OK.replace("\"a\"", "\"b\"")),
             "line 2: this line completes the operation",
@@ -323,14 +327,14 @@ fn every_guarantee_is_explained() {
 }
 
 #[test]
-fn what_is_no_guarantee_is_not_explained() {
+fn unknown_guarantee_is_not_explained() {
     let output = checker(&["explain", "serializable"]);
     assert_eq!(code(&output), Some(2));
     assert!(text(&output.stderr).contains("the guarantees are read_your_writes, "), "{output:?}");
 }
 
 #[test]
-fn without_node_events_what_clients_see_is_judged() {
+fn client_guarantees_are_checked_without_node_events() {
     let plain = testdata("linearizable.holds.reads_overlap_and_see_different_values.jsonl");
     let judged = |path: &str| {
         let output = checker(&["check", path, "--json"]);

@@ -36,7 +36,7 @@ pub(super) struct Containers {
 }
 
 impl Containers {
-    /// Creates the containers, and starts those that are no host.
+    /// Creates the containers, and starts those that are not hosts.
     pub(super) fn create(layout: Arc<Layout>) -> Result<Self, String> {
         let (engine, number) = (Docker::find()?, layout.sandbox().number());
         let (section, project) =
@@ -81,7 +81,7 @@ impl Containers {
         format!("{}-{host}", self.project)
     }
 
-    /// Sends a signal. It is no error if the container has ended by itself.
+    /// Sends a signal. It is not an error if the container has ended by itself.
     fn send(&self, host: Endpoint, signal: &str) -> Result<(), String> {
         let container = self.container(host);
         let sent = docker(&["kill", "--signal", signal, &container]);
@@ -130,7 +130,7 @@ impl Machines for Containers {
                 host,
                 State {
                     is_alive,
-                    ended: (!is_alive).then(|| format!("its container has ended{}", log())),
+                    ended: (!is_alive).then(|| format!("its container exited{}", log())),
                 },
             )
         };

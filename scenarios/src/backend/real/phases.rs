@@ -29,7 +29,7 @@ use crate::workload::readiness;
 
 /// Time that the commands at the end of a run have beyond `recovery_timeout`.
 const ENDING_TIMEOUT: Duration = Duration::from_secs(70);
-/// Time that the command of an action has beyond the timeout that it is told.
+/// Time that the command of an action has beyond the timeout that it is given.
 const GRACE: Duration = Duration::from_secs(10);
 /// Exit code of an action that is not possible now (`EX_TEMPFAIL`). It is tried again.
 const TRY_AGAIN: i32 = 75;
@@ -143,7 +143,7 @@ impl RealCluster {
     }
 
     /// Runs the command of an action until it is possible, or may no longer start.
-    async fn act(
+    async fn run_action(
         &self,
         nemesis: &Nemesis,
         index: usize,
@@ -210,10 +210,10 @@ impl RealCluster {
         let cuts: Vec<_> = links.map(|(from, to)| Fault::OneWay { from, to: Some(to) }).collect();
         nemesis.set_active(index, action, true).await;
         nemesis.inject_all(index, &cuts).await;
-        let mut result = self.act(nemesis, index, action, false).await;
+        let mut result = self.run_action(nemesis, index, action, false).await;
         if action.rule.has_end() && result == FaultResult::Fired {
             sleep(nemesis.time_until(self.layout().scenario().faults[index].end)).await;
-            result = self.act(nemesis, index, action, true).await;
+            result = self.run_action(nemesis, index, action, true).await;
         }
         nemesis.heal_all(index, &cuts).await;
         nemesis.set_active(index, action, false).await;

@@ -41,7 +41,7 @@ pub(super) fn all(scenario: &Scenario, written: &Spanned<DeValue<'_>>) -> Locate
         let why = if stated.insert(check, expected).is_some() {
             "is named twice; remove one"
         } else if stated.keys().filter(|it| is_level(it)).count() > 1 {
-            "is a second level of isolation, and a run checks one; remove it"
+            "is a second isolation level, and a run checks only one; remove it"
         } else {
             continue;
         };
@@ -71,7 +71,7 @@ fn one(
             Some(Problem::Invalid(scenario.description().needs_events(check)))
         }
         (Check::Register(guarantee), WorkloadKind::Register) => {
-            let why = exercise::says_nothing_about(workload, guarantee);
+            let why = exercise::why_not_exercised(workload, guarantee);
             why.filter(|_| expected != Expected::Any)
                 .map(|it| Problem::contradiction(check.name(), it))
         }

@@ -27,14 +27,14 @@ use crate::system::text;
 use crate::units::{ByteSize, nanoseconds};
 use crate::workload::topology;
 
-/// Time between two looks for nodes that hang, and for directories that grow.
+/// Poll interval for hung nodes and oversized directories.
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Time for the reply to `init`. A large cluster has a second for each node.
 const INIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time for which a node may leave its input unread, and the same at the end of a run.
-const DEAF_MAX: Duration = Duration::from_secs(10);
+const UNREAD_TIMEOUT: Duration = Duration::from_secs(10);
 const DEAF_AT_END_MAX: Duration = Duration::from_secs(5);
 
 /// Time for which a line on stdout may stay unfinished without growing.
@@ -57,7 +57,7 @@ const BURST_MAX: u32 = 50_000;
 /// Bytes of unread input at which a node that runs cannot keep up.
 const UNREAD_MAX: usize = 32 << 20;
 
-pub(super) struct World {
+pub(super) struct Scheduler {
     pub(super) scenario: Arc<Scenario>,
     pub(super) backend: Stdio,
     /// Time of the event that is handled, since the start of the cluster.
@@ -69,7 +69,7 @@ pub(super) struct World {
     /// Of each group: the node that has last reported to lead, unless it is down or has stepped
     /// down, and the highest term so far.
     pub(super) leaders: [(Option<u64>, u64); 2],
-    /// Whether the first of two groups is stopped for good.
+    /// Whether the first of two groups is stopped permanently.
     pub(super) has_moved: bool,
     /// The time at which a node has last begun to lead.
     pub(super) elected: Duration,
@@ -78,7 +78,7 @@ pub(super) struct World {
     pub(super) stamps: u64,
     /// The reason to end the run at once.
     pub(super) failure: Option<Failure>,
-    /// The task that advances the world.
+    /// The task that advances the scheduler.
     pub(super) waker: Waker,
     services: Services,
     queue: BTreeMap<(Duration, u64), Event>,
@@ -114,10 +114,10 @@ pub(super) struct Running {
     held: Vec<u8>,
     /// Its entry in the queue, if it has one.
     turn: Option<(Duration, u64)>,
-    /// Number of bytes that it was given, and that it had read at the last look.
+    /// Number of bytes that it was given, and that it had read at the last poll.
     given: u64,
     read: u64,
-    /// Length of its unfinished line at the last look.
+    /// Length of its unfinished line at the last poll.
     unfinished: usize,
     /// Time for which it has not been set up, has not read, and has not finished its line.
     waits: [Duration; 3],
@@ -186,7 +186,7 @@ enum Event {
     Watch,
 }
 
-impl World {
+impl Scheduler {
     pub(super) fn new(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> Self {
         Self {
             backend,
@@ -229,7 +229,7 @@ impl World {
         usize::from(id >= self.scenario.nodes().start() + self.group_size())
     }
 
-    /// Whether a node is stopped for good.
+    /// Whether a node is stopped permanently.
     pub(super) fn is_retired(&self, id: u64) -> bool {
         self.has_moved && self.group_of(id) == 0
     }
@@ -326,8 +326,10 @@ impl World {
             setup[0]["groups"] = json!(names.split_at(names.len() / 2));
         }
         if scenario.workload.kind == WorkloadKind::Broadcast {
-            let shape = scenario.parameter("topology").map(text).unwrap_or_default();
-            setup.push_back(json!({ "type": "topology", "topology": topology(&shape, &names) }));
+            let topology_name = scenario.parameter("topology").map(text).unwrap_or_default();
+            setup.push_back(
+                json!({ "type": "topology", "topology": topology(&topology_name, &names) }),
+            );
         }
         self.node(id).process = Some(Running {
             instance,
@@ -577,7 +579,7 @@ impl World {
         });
         if self.services.bytes > BACKLOG_MAX {
             let what = format!(
-                "has filled {service} with more than {}; write less, or use keys again",
+                "has filled {service} with more than {}; write less, or reuse keys",
                 ByteSize(BACKLOG_MAX as u64)
             );
             self.fail(id, Fatal::Misbehaved("a full service", what));
@@ -591,7 +593,7 @@ impl World {
             .parameter("max_dir_size")
             .and_then(|it| text(it).parse::<ByteSize>().ok());
         for id in self.scenario.nodes() {
-            if let Some(fatal) = self.look_at(id, DEAF_MAX) {
+            if let Some(fatal) = self.check_for_hang(id, UNREAD_TIMEOUT) {
                 self.fail(id, fatal);
             }
             if let Some(most) = most.filter(|most| size(&self.dir.join(format!("n{id}"))) > most.0)
@@ -605,7 +607,7 @@ impl World {
     }
 
     /// Finds out whether a node hangs.
-    fn look_at(&mut self, id: u64, deaf_max: Duration) -> Option<Fatal> {
+    fn check_for_hang(&mut self, id: u64, unread_timeout: Duration) -> Option<Fatal> {
         let init_timeout = INIT_TIMEOUT.max(Duration::from_secs(self.nodes.len() as u64));
         let Node { process: Some(running), is_paused: false, .. } = self.node(id) else {
             return None;
@@ -637,7 +639,7 @@ impl World {
                 };
                 format!("has not answered {kind} in {seconds} s. {why}")
             }
-            ([_, wait, _], None) if wait >= deaf_max => format!(
+            ([_, wait, _], None) if wait >= unread_timeout => format!(
                 "has not read its input for {} s. Look for a deadlock, or a loop that waits for a reply which only it could read",
                 wait.as_secs()
             ),
@@ -650,7 +652,9 @@ impl World {
     pub(super) fn finish(&mut self, result: &mut RunResult) {
         let had_failed = self.failure.take().is_some();
         for id in self.scenario.nodes() {
-            self.look_at(id, DEAF_AT_END_MAX).into_iter().for_each(|fatal| self.fail(id, fatal));
+            self.check_for_hang(id, DEAF_AT_END_MAX)
+                .into_iter()
+                .for_each(|fatal| self.fail(id, fatal));
             self.kill(id);
         }
         if let Some(failure) =
@@ -658,7 +662,7 @@ impl World {
         {
             result.failures = vec![failure];
         }
-        let has_leader = result.events.iter().any(|it| it.kind.is_called("leader"));
+        let has_leader = result.events.iter().any(|it| it.kind.has_name("leader"));
         for failure in result.failures.iter_mut().filter(|_| !has_leader) {
             if let Failure::NoTarget { why, .. } = failure {
                 *why = "no node has reported that it leads; a leader sends the body {\"type\":\"leader\"} to \"splitbrain\"".to_owned();
@@ -672,7 +676,8 @@ impl World {
 fn unfinished(line: &[u8]) -> Fatal {
     let shown = shortened(&String::from_utf8_lossy(&line[..line.len().min(1000)]), 200);
     let what = format!(
-        "has printed a line without an end:\n  {shown}\nEnd each message with a newline, and flush stdout"
+        "has printed an unterminated line:\n  {shown}\nEnd each message with a newline, and flush \
+         stdout"
     );
     Fatal::Misbehaved("a wrong message", what)
 }
