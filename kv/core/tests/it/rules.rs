@@ -2,7 +2,7 @@
 //! scenario that would break it.
 //!
 //! The cluster is n1 to n3 with a write quorum of two, unless a test sets another one. n1 is the
-//! writer of epoch 1, whose `EpochStart` is the entry 1.1. R20 is tested elsewhere.
+//! writer of epoch 1, whose `EpochStart` is the entry 1.1.
 
 mod catch_up;
 mod commit;
