@@ -27,7 +27,7 @@ USER kv
 WORKDIR /data
 # gRPC and HTTP, with the ports of the first node in docker-compose.yml.
 EXPOSE 7001 8001
-# On SIGTERM a writer first steps down. Allow a grace period of more than ten seconds.
+# On SIGTERM a writer first steps down.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["kv"]
 CMD ["--help"]

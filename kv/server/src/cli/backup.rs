@@ -22,7 +22,7 @@ const BAR_LENGTH: u64 = 1000;
 Examples:
   kv backup create /backups/monday
   kv backup verify /backups/monday
-  kv backup restore /backups/monday --node 127.0.0.1:8001
+  kv backup restore /backups/monday --node 127.0.0.1:7101
 
 A backup contains each key as it was at some moment during the backup. It is not a consistent
 snapshot across keys.")]

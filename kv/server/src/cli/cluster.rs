@@ -180,16 +180,17 @@ struct ClusterMonitor {
 }
 
 impl ClusterMonitor {
-    /// Runs until Ctrl-C, or until the last node has stopped.
+    /// Runs until Ctrl-C or SIGTERM, or until the last node has stopped.
     async fn run(mut self) {
         eprintln!("starting {} nodes ...", self.running.len());
+        let mut shutdown = std::pin::pin!(super::shutdown_requested());
         let mut polls = tokio::time::interval(POLL_INTERVAL);
         let mut poll_count = 0;
         let mut ready = false;
         loop {
             tokio::select! {
                 biased;
-                _ = tokio::signal::ctrl_c() => return,
+                () = &mut shutdown => return,
                 stop = self.stops.recv() => match stop {
                     Some((id, error)) => self.on_stop(id, &error),
                     None => {
