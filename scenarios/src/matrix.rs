@@ -247,7 +247,7 @@ mod tests {
         let links = index.matches("href=\"a%20%231%3F/none/3/report.html\"").count();
         assert_eq!(links, 3, "the verdict and two violated guarantees have a page");
         assert!(!index.contains("href=\"wrong"), "a page that is gone has no link");
-        assert!(index.find(">wrong<").unwrap() < index.find(odd).unwrap());
+        assert!(index.find(">wrong <").unwrap() < index.find(odd).unwrap());
         let files = fs::read_dir(out).expect("the directory is there").count();
         assert_eq!(files, 3, "nothing unfinished stays behind");
     }

@@ -207,7 +207,7 @@ fn impossible_workloads_are_refused() {
         ),
         (
             "min_ok = 2\nscript = [{ at = \"1s\", client = 0, set = \"k0\" }]",
-            "3: min_ok is 2; allowed: 0 to 1,",
+            "3: min_ok is 2; allowed: 0 to 1;",
         ),
         (
             "script = [{ at = \"1s\", client = 0, set = \"k0\" }]\n[[fault]]\nafter = \"1 ok reads\"\nkill = \"any\"",

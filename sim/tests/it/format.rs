@@ -254,7 +254,7 @@ fn incomplete_partitions_and_link_conditions_are_refused() {
         "bad.toml:4: ring needs at least 4 nodes, or it cuts nothing; shard(0) is 3 here"
     );
     assert!(
-        partition("ring = [\"all\", \"clients\"]").starts_with("bad.toml:4: clients is no node")
+        partition("ring = [\"all\", \"clients\"]").starts_with("bad.toml:4: clients is not a node")
     );
     assert!(
         partition("split = [[\"any\"]]").starts_with("bad.toml:4: split needs at least two groups")

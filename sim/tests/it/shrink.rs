@@ -144,7 +144,7 @@ fn merging_refuses_dirs_of_other_versions() {
     refusal("finding.json: EOF while parsing");
     let version = dir.join("version.json");
     fs::write(&version, "{\"format\": 7, \"program\": \"9.9.9\"}").unwrap();
-    refusal("was written by version 9.9.9 (format 7) and this is ");
+    refusal("was written by version 9.9.9 (format 7), and this is ");
     fs::remove_file(&version).unwrap();
     refusal("is not a soak directory: it has no version.json");
 }
@@ -176,7 +176,10 @@ fn script_round_trips_and_its_errors_are_one_line() {
             "[{ at = \"1s\", client = 0 }]",
             "a step of the script needs exactly one of get, set, delete; it has none",
         ),
-        ("[{ at = \"1s\", client = 0, set = \"k0\", level = \"lease\" }]", "level is about reads"),
+        (
+            "[{ at = \"1s\", client = 0, set = \"k0\", level = \"lease\" }]",
+            "level applies only to reads",
+        ),
         (
             "[{ at = \"1s\", client = 0, get = \"k0\", level = \"best\" }]",
             "allowed: lease, quorum, local, replica",

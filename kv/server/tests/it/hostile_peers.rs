@@ -4,7 +4,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use kv::admission::AdmissionResult;
@@ -24,7 +24,7 @@ use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 
 use crate::support::frames::{PREFACE, Raw};
-use crate::support::guarded::{Certs, Guarded, TIMEOUT, client, holds, serves, start};
+use crate::support::guarded::{Certs, Guarded, TIMEOUT, client, holds, serves, start, until};
 use crate::support::ports::free_address;
 use crate::support::watched::Watched;
 
@@ -56,14 +56,6 @@ fn hears(address: &str, says: &[u8]) -> Vec<u8> {
         heard.extend(&part[..count]);
     }
     heard
-}
-
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !is_so() {
-        assert!(started.elapsed() < TIMEOUT, "never: {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 fn garbage(seed: u8) -> Vec<u8> {

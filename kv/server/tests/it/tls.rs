@@ -21,7 +21,9 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Code, Request, Status};
 
-use crate::support::guarded::{Certs, Guarded, TIMEOUT, client, holds, serves, start, write};
+use crate::support::guarded::{
+    Certs, Guarded, TIMEOUT, client, holds, serves, start, until, write,
+};
 
 const TOKEN: &str = "correct-horse-battery-staple";
 const PEER_TOKEN: &str = "only-nodes-know-this-one";
@@ -149,7 +151,8 @@ async fn foreign_and_expired_certificates_are_refused() {
             Err(_) => true,
         };
         assert!(refused, "{name}");
-        assert!(nodes[0].count(AdmissionResult::ProtocolError) > before, "{name}");
+        // The alert may reach the client before the node has counted the refusal.
+        until(name, || nodes[0].count(AdmissionResult::ProtocolError) > before).await;
     }
     let mut foreign = client(&nodes, others.access("client"), Duration::from_millis(600));
     let Outcome::Fail(ClientError::TlsFailed { why, .. }) = foreign.delete("kept".into()).await

@@ -136,7 +136,7 @@ fn bad_bounds_get_one_clear_line() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
     let refused = line(&["play", "--port", &port]);
-    assert!(refused.starts_with(&format!("error: port {port} is taken: ")), "{refused}");
+    assert!(refused.starts_with(&format!("error: port {port} is in use: ")), "{refused}");
     assert_eq!(
         line(&["play", "--trace", "/no/such/file"]),
         "error: cannot read /no/such/file: No such file or directory (os error 2)"

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kv::admission::AdmissionResult;
@@ -158,6 +158,15 @@ pub(crate) fn client(nodes: &[Guarded], access: Credentials, timeout: Duration) 
 }
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Waits until a condition holds. Panics after [`TIMEOUT`].
+pub(crate) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !is_so() {
+        assert!(started.elapsed() < TIMEOUT, "never: {what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
 
 /// Checks that the nodes serve: writes a value and reads it again.
 pub(crate) async fn serves(client: &mut Client, key: &str) {
