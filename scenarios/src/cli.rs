@@ -179,7 +179,8 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
     let mut command = Arguments::command().name(program(host)).bin_name(program(host));
     // A simulator runs its suite without a command.
     command = match host {
-        Some(_) => <run::Flags as clap::Args>::augment_args(command),
+        Some(_) => <run::Flags as clap::Args>::augment_args(command)
+            .about("Run fault scenarios in the simulator; without a command, the whole suite"),
         None => command.arg_required_else_help(true),
     };
     let matches = command.get_matches();

@@ -45,18 +45,18 @@ impl Junit {
     /// stops with an error, CI then does not show the results of an earlier run.
     ///
     /// # Errors
-    /// If the file cannot be written, or exists with other content than XML.
+    /// If the file cannot be written, or exists and is not a JUnit report.
     pub(super) fn begin(&self) -> Result<(), Error> {
         let Some(path) = &self.junit else { return Ok(()) };
         if path.exists() && !path.is_file() && !path.is_dir() {
             return Ok(()); // A pipe must get only one report.
         }
         let mut start = Vec::new();
-        let _ = File::open(path).and_then(|file| file.take(5).read_to_end(&mut start));
-        if !DECLARATION.as_bytes().starts_with(&start) {
+        let _ = File::open(path).and_then(|file| file.take(128).read_to_end(&mut start));
+        if !start.is_empty() && !String::from_utf8_lossy(&start).contains("<testsuite") {
             let path = path.display();
             return Err(Error::Usage(format!(
-                "{path} exists and is not an XML report; give --junit another file"
+                "{path} exists and is not a JUnit report; give --junit another file"
             )));
         }
         self.write(&[Case {
@@ -72,8 +72,19 @@ impl Junit {
         let Some(path) = &self.junit else { return Ok(()) };
         fs::create_dir_all(path.parent().unwrap_or(Path::new("")))
             .and_then(|()| fs::write(path, report(cases)))
-            .map_err(|source| Error::Unwritable { path: path.clone(), source })
+            .map_err(|error| {
+                let path = path.display();
+                Error::Usage(format!("cannot write {path}: {error}; give --junit another file"))
+            })
     }
+}
+
+/// The line of a case's output that dashboards show: the first bad verdict, or else the first line.
+fn reason(output: &str) -> &str {
+    let verdict = output
+        .lines()
+        .find(|line| [" violated", " unknown"].iter().any(|word| line.contains(word)));
+    verdict.or(output.lines().next()).unwrap_or_default().trim()
 }
 
 fn report(cases: &[Case]) -> String {
@@ -90,7 +101,7 @@ fn report(cases: &[Case]) -> String {
                 @for case in cases {
                     // XML cannot represent most control characters.
                     @let text = Vec::from_iter(case.output.lines().map(printable)).join("\n");
-                    @let message = text.lines().next().unwrap_or_default();
+                    @let message = reason(&text);
                     "\n"
                     testcase classname=(printable(&case.class)) name=(printable(&case.name)) {
                         @match case.outcome {

@@ -75,7 +75,7 @@ pub(super) struct RunFlags {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    junit: Junit,
+    pub(super) junit: Junit,
     /// Also save the reproducible runs in which nothing failed
     #[arg(long)]
     keep_all: bool,
@@ -359,10 +359,11 @@ fn run_on(
     } else {
         print(&summary.text());
     }
-    flags.run.junit.write(&test_cases(&summary, &left_out))?;
+    let cases = test_cases(&summary, &left_out);
     let first = write_pages(&config, &batches, &summary)?;
     matrix.rows.extend(left_out);
     let index = matrix.write(&root)?;
+    flags.run.junit.write(&cases)?;
     if let Some(page) =
         first.as_ref().filter(|_| summary.is_one_run_of_programs() && !flags.run.json)
     {

@@ -214,6 +214,7 @@ const FLAGS: [(&str, &str); 8] = [
 ];
 
 pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
+    flags.run.junit.begin()?;
     let text = flags.scenario()?;
     let system = flags.program.system(&flags.arguments, None)?.expect("--bin is required");
     let scenario =

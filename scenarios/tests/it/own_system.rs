@@ -81,8 +81,12 @@ fn junit_report_agrees_with_exit_code_and_is_never_stale() {
     assert!(report().contains(r#"tests="2" failures="0" errors="1""#), "{}", report());
     assert!(report().contains(r#"name="a&lt;\u{1}&amp;.edn""#), "{}", report());
 
+    // Regression: a node that had failed to build left the earlier report.
+    site.line("test -w echo --bin ./missing --junit results/junit.xml").assert(2, &[]);
+    assert!(report().contains("did not finish"), "{}", report());
+
     // A forgotten file name must not cost a history.
-    site.run(&["check", "--junit", "a<\u{1}&.edn", "missing.edn"]).assert(2, &["not an XML"]);
+    site.run(&["check", "--junit", "a<\u{1}&.edn", "missing.edn"]).assert(2, &["not a JUnit"]);
     assert_eq!(std::fs::read_to_string(site.path("a<\u{1}&.edn")).unwrap(), history);
 }
 

@@ -24,13 +24,28 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use super::config::LogFormat;
 
+/// Parses a list such as `info,kv::agent=debug`. Returns `None` for a bare word that is not a
+/// level: `Targets` would take it for a module, and log nothing else.
+pub(super) fn parse_filter(text: &str) -> Option<Targets> {
+    let is_valid = |directive: &str| {
+        let level = directive.rsplit('=').next().unwrap_or(directive);
+        !level.is_empty() && level.parse::<LevelFilter>().is_ok()
+    };
+    text.parse().ok().filter(|_| text.split(',').all(is_valid))
+}
+
 /// Starts the log, which ends when the guard is dropped. `RUST_LOG` overrides the config.
 ///
 /// A node does not wait for the reader of its log. Lines that do not fit into the queue are
 /// dropped.
 pub(super) fn start(filter: Targets, format: LogFormat) -> WorkerGuard {
-    let from_environment = std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty());
-    let filter = from_environment.and_then(|text| text.parse().ok()).unwrap_or(filter);
+    let filter = match std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty()) {
+        None => filter,
+        Some(text) => parse_filter(&text).unwrap_or_else(|| {
+            eprintln!("warning: RUST_LOG is not a list of LEVEL or MODULE=LEVEL; using log.level");
+            filter
+        }),
+    };
     let (writer, guard) = tracing_appender::non_blocking(std::io::stderr());
     let lines = tracing_subscriber::fmt()
         .with_max_level(LevelFilter::TRACE)
@@ -165,6 +180,19 @@ pub(super) async fn follow_agent(node: NodeId, mut state: watch::Receiver<AgentS
         }
         if state.changed().await.is_err() {
             return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn misspelled_level_is_refused() {
+        assert!(parse_filter("info,kv::agent=debug").is_some());
+        for text in ["warning", "", "info,", "kv=bogus"] {
+            assert!(parse_filter(text).is_none(), "{text}");
         }
     }
 }

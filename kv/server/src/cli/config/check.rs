@@ -98,7 +98,7 @@ impl ConfigFile {
             migration_bytes_per_second: self.cluster.migration_rate.0.max(1),
         };
         let level = &self.log.level;
-        let log = level.parse::<Targets>().map_err(|_| {
+        let log = crate::cli::log::parse_filter(level).ok_or_else(|| {
             anyhow!(
                 "log.level is {level}; allowed: error, warn, info, debug or trace, also by module, such as `info,kv::agent=debug`"
             )
