@@ -46,7 +46,10 @@ jobs:
           docker run --rm --user 65534 --workdir /tmp --volume "$PWD:/dist:ro" debian:bookworm-slim \
             sh -ec 'tar -xzf /dist/*.tar.gz --strip-components 1
                     PATH=$PWD/bin:$PATH
-                    splitbrain run no-faults --system kv --backend plain'
+                    kv cluster > cluster.log 2>&1 &
+                    timeout 60 sh -c "until kv info; do sleep 1; done"
+                    kv load --duration 2s --history history.jsonl
+                    splitbrain check history.jsonl --guarantee linearizable'
 
   publish:
     needs: try
