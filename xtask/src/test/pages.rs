@@ -3,7 +3,7 @@
 //! The `sh` blocks of a page run in order, in one shell, in a fresh copy of the repository. Every
 //! command must succeed, unless it ends with the comment `# exits with 1` or `# may exit with 1`.
 //! The programs are those of the test builds, so `cargo sim` and `cargo model` compile nothing, and
-//! `cargo install` only checks its path. `cargo lab` and `cargo xtask` only parse their arguments:
+//! `cargo install` only checks its path. `cargo lab` and `cargo xtask` only look up their command:
 //! other steps of the test command run the labs.
 //!
 //! `docs/your-node.md` has a test of its own in `scenarios/tests/it/nodes.rs`, because its reader
@@ -36,8 +36,8 @@ cargo() {
     case $1 in
         sim | model) "$@" ;;
         install) test -f "${!#}/Cargo.toml" ;;
-        xtask) "$@" --help ;;
-        *) xtask "$@" --help ;;
+        xtask) xtask help "$2" ;;
+        *) xtask help "$1" "$2" ;;
     esac
 }
 # The tour commits a solution, which this copy does not have.
