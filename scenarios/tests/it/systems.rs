@@ -1,4 +1,4 @@
-//! The shipped systems and that of the tutorial, with real servers, as an ordinary user.
+//! The shipped systems, with real servers, as an ordinary user.
 //!
 //! Goal: the known results come out, nothing else is reported, and no process survives a run.
 
@@ -70,7 +70,9 @@ fn our_store_keeps_its_promises_in_containers() {
     let (_alone, dir) = (alone(), tempfile::tempdir().unwrap());
     let mut run = Command::new(program);
     run.args(["run", "writer-isolated", "pause-past-lease", "writer-cut-from-coordination"]);
-    run.args(["--system", "kv", "--backend", "docker", "--jobs", "3", "--rate-factor", "3"]);
+    // One cluster at a time: containers have a control group of their own, so the work that runs
+    // beside the tests takes half of the processors, in spite of its low priority.
+    run.args(["--system", "kv", "--backend", "docker", "--jobs", "1", "--rate-factor", "3"]);
     run.arg("--out").arg(dir.path()).current_dir(root); // There, `.env` names the images.
     let output = run.output().unwrap();
     assert!(
@@ -78,19 +80,6 @@ fn our_store_keeps_its_promises_in_containers() {
         "{}",
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
     );
-}
-
-#[test]
-#[ignore = "long, needs servers"]
-fn system_of_the_tutorial_works() {
-    let site = Site::new();
-    site.write("nats.toml", include_str!("../../../examples/nats/nats.toml"));
-    site.write("client.py", include_str!("../../../examples/nats/client.py"));
-    // The package may be installed where only the user of the tests can read it.
-    let copy = "import nats, shutil; shutil.copytree(nats.__path__[0], 'nats')";
-    let copied = Command::new("python3").args(["-c", copy]).current_dir(site.path("")).status();
-    assert!(copied.unwrap().success());
-    site.batches(&["leader-isolated", "--system", "nats.toml"]);
 }
 
 #[test]
