@@ -3,13 +3,14 @@
 //! A page links to a source file by its relative path, which works in a clone and on a code host.
 //! The site has no sources, so mdBook reads a copy of `docs/` in which such links are URLs.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::ensure;
 
-use crate::files::{tracked, update};
+use crate::files::{copy_tree, tracked};
 use crate::links;
 use crate::steps::step;
 
@@ -22,16 +23,14 @@ pub(crate) fn build(root: &Path, source_url: Option<&str>) -> anyhow::Result<()>
     ensure!(has_mdbook, "mdbook is not installed; run `cargo install --locked mdbook`");
     let source_url = source_url.map_or(format!("file://{}", root.display()), str::to_owned);
     let copy = tempfile::tempdir()?;
-    for file in tracked(root)? {
-        let Some(page) = file.strip_prefix("docs/").filter(|_| root.join(&file).is_file()) else {
-            continue;
-        };
-        let mut content = fs::read(root.join(&file))?;
-        if page.ends_with(".md") {
-            content = with_urls(page, &String::from_utf8(content)?, &source_url).into_bytes();
+    let mut pages = BTreeMap::new();
+    for file in tracked(root)?.into_iter().filter(|it| it.ends_with(".md")) {
+        if let Some(page) = file.strip_prefix("docs/") {
+            let text = with_urls(page, &fs::read_to_string(root.join(&file))?, &source_url);
+            pages.insert(page.to_owned(), text);
         }
-        update(&copy.path().join(page), &content)?;
     }
+    copy_tree(&root.join("docs"), copy.path(), &pages, &|_| false)?;
     let site = root.join("target/book");
     let mut mdbook = Command::new("mdbook");
     mdbook.arg("build").arg(copy.path()).arg("--dest-dir").arg(&site);

@@ -4,6 +4,7 @@
 //! splitbrain-VERSION-TARGET/
 //!   bin/            splitbrain, kv
 //!   completions/    for bash, fish and zsh
+//!   docs/           the pages that messages refer to
 //!   examples/       nodes, and a system file with its client
 //!   kv.example.toml, LICENSE, CHANGELOG.md
 //! ```
@@ -28,8 +29,6 @@ pub(crate) fn build(root: &Path) -> anyhow::Result<()> {
     let target = root.join("target");
     let mut build = cargo(&["build", "--locked", "--release", "--target-dir"]);
     build.arg(&target).args(PROGRAMS.iter().flat_map(|program| ["--bin", program]));
-    // The default features, named so that the libraries of `cargo kv` are reused.
-    build.args(["--no-default-features", "--features", "kv-server/jemalloc"]);
     step("build", build)?;
 
     let cargo_version = captured(&mut cargo(&["-vV"]))?;
@@ -73,7 +72,9 @@ fn fill(directory: &Path, root: &Path, built: &Path) -> anyhow::Result<()> {
     for file in FILES {
         copy(file, file.rsplit('/').next().unwrap_or(file))?;
     }
-    let mut examples = tracked(root)?;
-    examples.retain(|file| file.starts_with("examples/") && !file.ends_with(".rs"));
-    examples.iter().try_for_each(|file| copy(file, file))
+    let is_wanted = |file: &&String| match file.rsplit_once('/') {
+        Some(("docs" | "docs/images", name)) => !name.ends_with(".toml"),
+        _ => file.starts_with("examples/") && !file.ends_with(".rs"),
+    };
+    tracked(root)?.iter().filter(is_wanted).try_for_each(|file| copy(file, file))
 }
