@@ -25,6 +25,7 @@ mod up;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use serde_json::json;
@@ -185,12 +186,12 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
     };
     let matches = command.get_matches();
     let done = match Arguments::from_arg_matches(&matches).unwrap_or_else(|it| it.exit()).command {
-        None => run::run(
+        None => run::command(
             host,
             &[],
             &run::Flags::from_arg_matches(&matches).unwrap_or_else(|it| it.exit()),
         ),
-        Some(Command::Run { scenarios, flags }) => run::run(host, &scenarios, &flags),
+        Some(Command::Run { scenarios, flags }) => run::command(host, &scenarios, &flags),
         #[cfg(not(madsim))]
         Some(Command::Test(flags)) => test::run(*flags),
         #[cfg(not(madsim))]
@@ -224,10 +225,11 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
             Ok(ExitCode::SUCCESS)
         }
     };
-    done.unwrap_or_else(|error| {
+    let code = done.unwrap_or_else(|error| {
         eprintln!("error: {error}");
         ExitCode::from(USAGE)
-    })
+    });
+    if STDOUT_FAILED.load(Ordering::Relaxed) { ExitCode::from(USAGE) } else { code }
 }
 
 fn exit_code(outcome: Outcome) -> ExitCode {
@@ -239,7 +241,8 @@ fn simulator(host: Host, command: &str) -> Result<&'static dyn Simulator, Error>
     host.ok_or_else(|| {
         Error::Usage(format!(
             "`{command}` needs deterministic runs, and runs of real servers are not; name a node \
-             with --bin, or use `cargo sim {command}` to simulate the store kv"
+             with --bin, or simulate the store kv with `cargo sim {command}` in Splitbrain's \
+             repository"
         ))
     })
 }
@@ -285,8 +288,17 @@ fn runs_dir() -> PathBuf {
     "runs".into()
 }
 
-/// Prints to stdout. Ignores errors, since a reader such as `head` may close the pipe early.
+/// Whether some output was lost. The command still writes its files, and then exits with 2.
+static STDOUT_FAILED: AtomicBool = AtomicBool::new(false);
+
+/// Prints to stdout, and reports the first write that fails. A reader that stops early, such as
+/// `head`, is not an error.
 pub fn print(text: &str) {
     let mut out = io::stdout().lock();
-    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    if let Err(error) = out.write_all(text.as_bytes()).and_then(|()| out.flush())
+        && error.kind() != io::ErrorKind::BrokenPipe
+        && !STDOUT_FAILED.swap(true, Ordering::Relaxed)
+    {
+        eprintln!("error: cannot write to stdout: {error}");
+    }
 }

@@ -190,8 +190,12 @@ impl Summary {
         let runs: usize = self.batches.iter().map(|batch| batch.seeds).sum();
         let good = self.batches.iter().filter(|batch| batch.outcome == Outcome::AsExpected).count();
         let (all, runs) = (self.batches.len(), checker::text::counted(runs, "run"));
-        writeln!(text, "\n{good} of {all} as expected, {runs}: {}", self.outcome.text())
-            .expect("a string takes everything");
+        writeln!(
+            text,
+            "\nOverall: {} ({good} of {all} results as expected, {runs})",
+            self.outcome.text()
+        )
+        .expect("a string takes everything");
         text
     }
 }
@@ -276,6 +280,21 @@ impl BatchSummary {
         }
     }
 
+    /// Describes the first result that is not as expected.
+    pub(crate) fn reason(&self) -> Option<String> {
+        let bad = |it: &&Tally| it.outcome == self.outcome && it.outcome != Outcome::AsExpected;
+        let of_guarantee = self.guarantees.iter().find(bad).map(|tally| {
+            let (guarantee, why) = (tally.guarantee, tally.why.as_deref().unwrap_or_default());
+            match (tally.outcome, tally.violated) {
+                (Outcome::Unknown, _) => format!("{guarantee} unknown: {why}"),
+                (_, 0) => format!("{guarantee} was expected to be violated, and was not"),
+                _ => format!("{guarantee} violated: {why}"),
+            }
+        });
+        let of_run = |it: &FailedSeed| format!("seed {} failed: {}", it.seed, it.why.join("; "));
+        of_guarantee.or(self.failed.first().map(of_run))
+    }
+
     /// Returns this batch's part of [`Summary::text`].
     pub(crate) fn text(&self) -> String {
         let mut text = String::new();
@@ -293,7 +312,7 @@ impl BatchSummary {
             let gap = longest_gap.as_ref().map_or(0, |longest| longest.gap.waited_ns) as f64 / 1e9;
             writeln!(
                 text,
-                "{scenario:<30} {label:<6} {seeds:>5} seeds  ok min {ok_min:>4} mean {ok_mean:>6.1}  gap max {gap:>5.2} s  {outcome}"
+                "{scenario:<30} {label:<6} {seeds:>5} seeds  ok min {ok_min:>4} mean {ok_mean:>6.1}  longest outage {gap:>5.2} s  {outcome}"
             )?;
         } else {
             let runs = checker::text::counted(*seeds, "run");
@@ -444,6 +463,14 @@ impl Tally {
             || (self.holds > 0 && self.expected == Expected::Violated.word())
     }
 
+    /// What the scenario expects of the guarantee, as a remark on its verdict.
+    fn expectation(&self) -> String {
+        match self.expected {
+            any if any == Expected::Any.word() => "not promised".to_owned(),
+            expected => format!("expected: {expected}"),
+        }
+    }
+
     fn write(&self, text: &mut String, seeds: usize) -> std::fmt::Result {
         let Self { guarantee, violated, unknown, expected, .. } = self;
         write!(text, "    {guarantee:<25} violated in {violated} of {seeds}")?;
@@ -454,7 +481,7 @@ impl Tally {
         if too_few && *violated == 0 {
             return writeln!(text, " (expected: violated, within {SEEDS_TO_SHOW_VIOLATION} seeds)");
         }
-        writeln!(text, " (expected: {expected})")
+        writeln!(text, " ({})", self.expectation())
     }
 }
 

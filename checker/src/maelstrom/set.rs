@@ -88,7 +88,10 @@ impl<'h> Elements<'h> {
         let (reader, value) = (node(read), value.brief());
         let what = match had {
             Some((had, _)) => {
-                format!("{reader} has lost a value that it still had at {}: {value}", time(had))
+                format!(
+                    "{reader} has lost the value {value}, which it had returned at {}",
+                    time(had)
+                )
             }
             None if known.node() == read.node() => format!("{reader} has lost the value {value}"),
             None => format!("{reader} never returned {value}"),

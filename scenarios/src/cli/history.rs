@@ -9,7 +9,7 @@ mod output;
 
 use std::{
     fs,
-    io::{self, Read, Write},
+    io::{self, Read},
     path::{Path, PathBuf},
     process::ExitCode,
     sync::mpsc::{self, RecvTimeoutError},
@@ -30,6 +30,7 @@ use clap::ValueEnum;
 pub(super) use self::flags::Command;
 use self::flags::{Format, Input, flag};
 use super::junit::{Case, Junit};
+use super::print;
 use crate::summary::Outcome;
 
 const EXIT_USAGE: u8 = 2;
@@ -47,8 +48,8 @@ pub(super) fn run(command: Command) -> ExitCode {
         }
         Command::Convert { history, output, to } => convert(&history, output.as_deref(), to),
         Command::Explain { guarantee } => {
-            print(guarantee.map_or_else(output::summaries, output::explanation).as_bytes())
-                .map(|()| 0)
+            print(&guarantee.map_or_else(output::summaries, output::explanation));
+            Ok(0)
         }
     };
     ExitCode::from(done.unwrap_or_else(|error| failed(&error)))
@@ -57,16 +58,6 @@ pub(super) fn run(command: Command) -> ExitCode {
 fn failed(error: &anyhow::Error) -> u8 {
     eprintln!("error: {}", printable(&format!("{error:#}")));
     EXIT_USAGE
-}
-
-/// Writes to stdout. A reader that stops early, such as `head`, is not an error.
-fn print(text: &[u8]) -> anyhow::Result<()> {
-    match io::stdout().write_all(text) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            Err(error).context("cannot write to stdout")
-        }
-        _ => Ok(()),
-    }
 }
 
 /// Opens a file, or stdin for `-`.
@@ -96,7 +87,7 @@ fn with_progress<T>(progress: &Progress, work: impl FnOnce() -> T) -> T {
 fn check_each(paths: &[PathBuf], input: &Input, json: bool, junit: &Junit) -> anyhow::Result<u8> {
     junit.begin()?;
     let options = input.options();
-    let check = |number: usize, path: &Path| -> anyhow::Result<(Outcome, String)> {
+    let check = |number: usize, path: &Path| -> anyhow::Result<(Outcome, String, String)> {
         let name = path.display().to_string();
         options.limits.progress.set(format!("reading {name}"));
         let history = History::parse(open(path)?, &name, &input.reading())?;
@@ -109,32 +100,36 @@ fn check_each(paths: &[PathBuf], input: &Input, json: bool, junit: &Junit) -> an
             .transpose()?;
         let analysis = Analysis::new(&history, events.as_deref(), &options)?;
         let is_default = options.guarantees.is_empty();
-        let text = output::text(&name, &history, events.as_deref(), &analysis, is_default);
-        if json {
-            print(output::json(&name, &history, &analysis).as_bytes())?;
+        let text = if json && !junit.is_requested() {
+            String::new()
         } else {
-            print(format!("{}{text}", if number > 0 { "\n" } else { "" }).as_bytes())?;
+            output::text(&name, &history, events.as_deref(), &analysis, is_default)
+        };
+        if json {
+            print(&output::json(&name, &history, &analysis));
+        } else {
+            print(&format!("{}{text}", if number > 0 { "\n" } else { "" }));
         }
         if number + 1 == paths.len() {
             std::mem::forget(history); // The process ends, which frees it faster.
         }
-        let any = |is_it: fn(&Verdict) -> bool| {
-            analysis.verdicts.iter().any(|it| is_it(&it.checked.verdict))
+        let first = |is_it: fn(&Verdict) -> bool| {
+            let found = analysis.verdicts.iter().find(|it| is_it(&it.checked.verdict))?;
+            Some(format!("{} {}", found.guarantee, found.checked.verdict))
         };
-        let outcome = match (any(Verdict::is_violated), any(Verdict::is_unknown)) {
-            (true, _) => Outcome::NotAsExpected,
-            (false, true) => Outcome::Unknown,
-            (false, false) => Outcome::AsExpected,
-        };
-        Ok((outcome, text))
+        Ok(match (first(Verdict::is_violated), first(Verdict::is_unknown)) {
+            (Some(reason), _) => (Outcome::NotAsExpected, reason, text),
+            (None, Some(reason)) => (Outcome::Unknown, reason, text),
+            (None, None) => (Outcome::AsExpected, String::new(), text),
+        })
     };
     let case = |(number, path): (usize, &PathBuf)| {
-        let (outcome, output) = check(number, path).unwrap_or_else(|error| {
+        let (outcome, reason, output) = check(number, path).unwrap_or_else(|error| {
             failed(&error);
-            (Outcome::Broken, format!("{error:#}"))
+            (Outcome::Broken, format!("{error:#}"), format!("{error:#}"))
         });
         let name = path.display().to_string();
-        Case { class: "check".to_owned(), name, outcome: Some(outcome), output }
+        Case { class: "check".to_owned(), name, outcome: Some(outcome), reason, output }
     };
     let cases: Vec<Case> =
         with_progress(&options.limits.progress, || paths.iter().enumerate().map(case).collect());
@@ -174,7 +169,7 @@ fn write_report(
     for error in run.errors() {
         eprintln!("warning: {error}; the report shows the valid lines");
     }
-    print(format!("{}\n", printable(&output.display().to_string())).as_bytes())?;
+    print(&format!("{}\n", printable(&output.display().to_string())));
     Ok(0)
 }
 
@@ -200,7 +195,7 @@ fn convert(
     let (converted, reading) = format::convert(&content, &history.display().to_string(), to)?;
     match output {
         Some(path) => write_file(path, &converted, history)?,
-        None => print(&converted)?,
+        None => print(&String::from_utf8_lossy(&converted)),
     }
     let flags = [flag("nil-read", reading.nil_read), flag("failed-cas", reading.failed_cas)];
     let flags: Vec<String> = flags.into_iter().flatten().collect();

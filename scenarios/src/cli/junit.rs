@@ -32,6 +32,8 @@ pub(super) struct Case {
     pub(super) name: String,
     /// `None` if the case was skipped.
     pub(super) outcome: Option<Outcome>,
+    /// Why the case failed or was skipped. Dashboards show its first line.
+    pub(super) reason: String,
     /// What the terminal shows for the case.
     pub(super) output: String,
 }
@@ -63,7 +65,8 @@ impl Junit {
             class: "splitbrain".to_owned(),
             name: "command".to_owned(),
             outcome: Some(Outcome::Broken),
-            output: "the command did not finish; see its output".to_owned(),
+            reason: "the command did not finish; see its output".to_owned(),
+            output: String::new(),
         }])
     }
 
@@ -77,14 +80,6 @@ impl Junit {
                 Error::Usage(format!("cannot write {path}: {error}; give --junit another file"))
             })
     }
-}
-
-/// The line of a case's output that dashboards show: the first bad verdict, or else the first line.
-fn reason(output: &str) -> &str {
-    let verdict = output
-        .lines()
-        .find(|line| [" violated", " unknown"].iter().any(|word| line.contains(word)));
-    verdict.or(output.lines().next()).unwrap_or_default().trim()
 }
 
 fn report(cases: &[Case]) -> String {
@@ -101,7 +96,7 @@ fn report(cases: &[Case]) -> String {
                 @for case in cases {
                     // XML cannot represent most control characters.
                     @let text = Vec::from_iter(case.output.lines().map(printable)).join("\n");
-                    @let message = reason(&text);
+                    @let message = printable(case.reason.lines().next().unwrap_or_default());
                     "\n"
                     testcase classname=(printable(&case.class)) name=(printable(&case.name)) {
                         @match case.outcome {

@@ -253,9 +253,14 @@ fn untolerated(scenario: &Scenario) -> Option<String> {
     faults.find(|name| !scenario.description().tolerates(name))
 }
 
+/// Runs the command `run`.
+pub(super) fn command(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
+    flags.run.junit.begin()?;
+    run(host, named, flags)
+}
+
 /// Runs the named scenarios, or else the suite.
 pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
-    flags.run.junit.begin()?;
     let systems = flags.selection.systems(host, &flags.system, flags.run.out.clone())?;
     #[cfg(not(madsim))]
     if flags.selection.program.bin.is_some() {
@@ -382,13 +387,15 @@ fn test_cases(summary: &Summary, left_out: &[Row]) -> Vec<Case> {
         class: batch.label.clone(),
         name: batch.scenario.clone(),
         outcome: Some(batch.outcome),
+        reason: batch.reason().unwrap_or_default(),
         output: batch.text(),
     });
     let skipped = left_out.iter().map(|row| Case {
         class: row.system.clone(),
         name: row.scenario.clone(),
         outcome: None,
-        output: row.why.clone().unwrap_or_default(),
+        reason: row.why.clone().unwrap_or_default(),
+        output: String::new(),
     });
     ran.chain(skipped).collect()
 }

@@ -74,7 +74,7 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let text = shrunk.file(&path.display().to_string());
     write_file(&path, &text)?;
     print(&format!(
-        "{text}\n{} runs, from {}\nto {}: {}\n",
+        "{text}\nShrunk in {} runs.\nBefore: {}\nAfter:  {}\nWritten to {}\n",
         shrunk.runs,
         shrunk.before,
         shrunk.after,

@@ -46,7 +46,7 @@ pub(super) fn write(batch: &BatchSummary, text: &mut String) -> Result {
             it if it == Expected::Any.word() && tally.guarantee.is_strict() => {
                 " (Maelstrom does not check this; it counts with --strict)".to_owned()
             }
-            expected => format!(" (expected: {expected})"),
+            _ => format!(" ({})", tally.expectation()),
         };
         writeln!(text, "    {} {verdict}{remark}", tally.guarantee)?;
         let Some(why) = tally.why.as_ref().filter(|it| !reported.contains(it)) else { continue };

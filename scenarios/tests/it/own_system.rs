@@ -62,6 +62,18 @@ fn violation_names_a_command_and_a_page_that_work_with_odd_file_names() {
     assert!(index.contains("href=\"plain/short/my%20system/1/report.html\""), "{index}");
 }
 
+/// Regression: the exit code was 0.
+#[test]
+fn output_that_cannot_be_written_is_an_error() {
+    for arguments in [&["show", "etcd"][..], &["list"], &["explain"]] {
+        let (site, full) = (Site::new(), std::fs::File::create("/dev/full").unwrap());
+        let output = site.command(arguments).stdout(full).output().unwrap();
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        let errors = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(errors.matches("cannot write to stdout").count(), 1, "{errors}");
+    }
+}
+
 #[test]
 fn junit_report_agrees_with_exit_code_and_is_never_stale() {
     let site = site(&format!("{SERVER}{CLIENT}"), "");
@@ -69,6 +81,8 @@ fn junit_report_agrees_with_exit_code_and_is_never_stale() {
     let junit = ["--junit", "results/junit.xml"];
     site.run(&[&RUN[..], &junit].concat()).assert(1, &[]);
     assert!(report().contains(r#"tests="1" failures="1" errors="0""#), "{}", report());
+    let message = report().split("<failure message=\"").nth(1).unwrap().to_owned();
+    assert_eq!(message.split(' ').nth(1), Some("violated:"), "{message}");
     assert!(report().contains("no_lost_write"), "{}", report());
 
     site.run(&[&["run", "--system", "unknown"], &junit[..]].concat()).assert(2, &[]);
