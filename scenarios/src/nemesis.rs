@@ -341,6 +341,9 @@ impl Nemesis {
         let (mut slow_disks, mut slow_links) = (BTreeSet::new(), BTreeSet::new());
         for (_, fault) in &active.faults {
             match fault {
+                Fault::Kill(node) if !self.is_dead(*node, active) => {
+                    slow_disks.extend(node.node());
+                }
                 Fault::Kill(process)
                 | Fault::PowerLoss(process)
                 | Fault::Stop(process)
@@ -424,11 +427,19 @@ impl Nemesis {
                 active.killed.insert(process);
                 self.cluster.inject(&fault).await;
             }
+            Fault::Pause(process) if active.is_paused(process) => {}
             // A process that is down can be paused only after its restart.
-            Fault::Pause(process) if active.is_down(process) || active.is_paused(process) => {}
+            Fault::Pause(process) if self.is_dead(process, &active) => {}
             _ => self.cluster.inject(&fault).await,
         }
         active.faults.push((index, fault));
+    }
+
+    /// Whether a process is known not to run. A node that nothing but a failed disk keeps down may
+    /// still serve requests, unless the system promises to stop then.
+    fn is_dead(&self, process: Endpoint, active: &ActiveFaults) -> bool {
+        let must_stop = self.scenario.description().disk.stops_on_error;
+        active.is_down(process) && (must_stop || active.killed.contains(&process))
     }
 
     /// Starts a node, and pauses it at once if another fault still requires that.
@@ -447,11 +458,9 @@ impl Nemesis {
         }
         match *fault {
             // Another fault keeps the process down or paused.
-            Fault::Kill(process)
-            | Fault::PowerLoss(process)
-            | Fault::Stop(process)
-            | Fault::Pause(process)
+            Fault::Kill(process) | Fault::PowerLoss(process) | Fault::Stop(process)
                 if active.is_down(process) => {}
+            Fault::Pause(process) if self.is_dead(process, &active) => {}
             Fault::Pause(process) if active.is_paused(process) => {}
             Fault::Kill(service @ Endpoint::Service(_)) => {
                 active.starting.insert(service);

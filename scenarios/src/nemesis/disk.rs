@@ -8,8 +8,9 @@
 //!
 //! A disk fault that never hits counts as never fired. After a failed sync, or a write that found
 //! no space, the node may stop by itself. With `stops_on_error` in the system file it must: the
-//! nemesis does not stop it. The node is not started again before the end of the fault. If a disk
-//! is already full when another fault fills it, its node stays down until both faults are over.
+//! nemesis does not stop it. Otherwise the node may keep serving, so the history records it as
+//! having a slow disk, not as down. The node is not started again before the end of the fault. If a
+//! disk is already full when another fault fills it, its node stays down until both are over.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -21,15 +21,18 @@ use splitbrain::result::SeedReport;
 use splitbrain::result::{Failure, RunResult};
 use splitbrain::run_dir::Reproduction;
 use splitbrain::runner::{Batch, MEMORY_LIMIT, RunnerConfig, fit, run_all, run_seed};
-use splitbrain::scenario::Scenario;
-
+use splitbrain::scenario::{Scenario, Subject};
 use splitbrain::summary::{Outcome, Summary};
+use splitbrain::system::{SHIPPED, System};
 
 use crate::subject;
 
+/// A scenario for our store, whose nodes stop when their disk fails, as those of the backend do.
 fn scenario(faults: &str) -> Arc<Scenario> {
+    let (name, file) = SHIPPED.into_iter().find(|(name, _)| *name == "kv").unwrap();
+    let system = System::parse(name, name, &[file, "disk.stops_on_error = true"]).unwrap();
     let text = format!("name = \"a test\"\n{faults}");
-    Arc::new(subject("kv").parse("test", "test.toml", &text).unwrap())
+    Arc::new(Subject::new(system.leak()).parse("test", "test.toml", &text).unwrap())
 }
 
 fn run(flaw: Flaw, faults: &str) -> (SeedReport, RunResult) {

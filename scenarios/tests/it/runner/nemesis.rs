@@ -3,16 +3,22 @@
 //! Goal: a fault lasts from its start to its end, whatever other faults affect the same node in the
 //! meantime.
 
+use std::sync::Arc;
+
 use checker::NodeEventKind;
+use splitbrain::result::{Failure, RunResult};
+use splitbrain::runner::run_seed;
 
-use splitbrain::result::Failure;
-
-use super::fake::Flaw;
+use super::fake::{FakeBackend, Flaw};
 use super::run;
+use crate::subject;
 
 /// Calls of the nemesis to the cluster, each with the second in which it happened.
 fn calls(faults: &str) -> Vec<String> {
-    let (_, result) = run(Flaw::Nothing, faults);
+    calls_in(&run(Flaw::Nothing, faults).1)
+}
+
+fn calls_in(result: &RunResult) -> Vec<String> {
     let calls = result.events.iter().filter_map(|event| match &event.kind {
         NodeEventKind::Other { kind, fields } if kind == "call" => {
             let second = event.time / 1_000_000_000;
@@ -310,4 +316,42 @@ fn node_that_keeps_running_after_a_disk_failure_fails_the_run() {
             panic!("{:?}", report.failures);
         };
     }
+}
+
+/// Regression: a node with a full disk was recorded as down while it kept serving. A delete that it
+/// acknowledged was then reported as a write without a quorum.
+#[test]
+fn node_that_need_not_stop_after_a_disk_failure_is_down_only_while_it_is_paused() {
+    let text = r#"
+        name = "a test"
+        [[fault]]
+        at = "4s"
+        disk = { node = "node(2)", fault = "full" }
+        until = "10s"
+        [[fault]]
+        at = "7s"
+        pause = "node(2)"
+        until = "8s"
+    "#;
+    let scenario = Arc::new(subject("kv").parse("test", "test.toml", text).unwrap());
+    let (report, result) = run_seed(&FakeBackend(Flaw::NodeGoesOn), &scenario, 7);
+    assert_eq!(report.failures, []);
+    let calls = calls_in(&result);
+    assert_eq!(calls[1..3], ["7 inject Pause(Node(2))", "8 heal Pause(Node(2))"]);
+    let changes = result.events.iter().filter_map(|event| match &event.kind {
+        NodeEventKind::Links { down, slow_disks, .. } => {
+            Some((event.time / 1_000_000_000, down.contains(&2), slow_disks.contains(&2)))
+        }
+        _ => None,
+    });
+    assert_eq!(
+        changes.collect::<Vec<_>>(),
+        [
+            (0, false, false),
+            (5, false, true),
+            (7, true, true),
+            (8, false, true),
+            (10, false, false)
+        ]
+    );
 }
