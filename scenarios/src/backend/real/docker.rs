@@ -64,7 +64,7 @@ impl Containers {
             }
         }
 
-        engine.remove(number)?;
+        engine.clear(&project)?;
         let guard = Guard::new(&Docker::removal(&project))
             .map_err(|it| format!("cannot start sh: {it}"))?;
         let (firewall, started) = Default::default();

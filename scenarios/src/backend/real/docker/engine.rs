@@ -74,12 +74,25 @@ impl Docker {
 
     /// A shell command that removes everything of a project.
     pub(super) fn removal(project: &str) -> String {
+        let networks = format!("docker network ls --quiet --filter label={LABEL}={project}");
+        format!("{} && {networks} | xargs -r docker network rm", Self::clearing(project))
+    }
+
+    /// A shell command that removes the containers and volumes of a project. It removes one
+    /// container at a time: otherwise Docker can miscount the endpoints of their network, and then
+    /// refuses to remove that network until the engine restarts.
+    fn clearing(project: &str) -> String {
         let of_project = format!("--quiet --filter label={LABEL}={project}");
         format!(
-            "docker ps --all {of_project} | xargs -r docker rm --force --volumes && \
-             docker network ls {of_project} | xargs -r docker network rm && \
+            "docker ps --all {of_project} | xargs -r -n 1 docker rm --force --volumes && \
              docker volume ls {of_project} | xargs -r docker volume rm"
         )
+    }
+
+    /// Removes the containers and volumes that an earlier cluster has left. Its network can be used
+    /// again, because the addresses depend only on the project.
+    pub(super) fn clear(self, project: &str) -> Result<(), String> {
+        run(&["sh", "-c"], &[&Self::clearing(project)]).map(drop)
     }
 
     /// Removes the containers, networks and volumes of a sandbox.
