@@ -243,7 +243,7 @@ async fn main() {
             shown(&without.connects),
             shown(&with.connects),
             with.failed,
-            node.memory_mib() - before,
+            node.memory_mib().saturating_sub(before),
         );
         node.still_serves();
     }

@@ -62,7 +62,7 @@ async fn unfinished_unauthenticated_calls_use_little_memory() {
         let _ = tokio::time::timeout(Duration::from_millis(200), sent).await;
         calls.push(call);
     }
-    let grown = node.memory_mib() - before;
+    let grown = node.memory_mib().saturating_sub(before);
     assert!(grown < 32, "{grown} MiB more for {} calls", calls.len());
     node.still_serves();
 }
@@ -98,7 +98,7 @@ async fn unfinished_writes_take_no_more_than_their_budget() {
         let _ = tokio::time::timeout(TIMEOUT, sent).await;
         calls.push(call);
     }
-    let grown = node.memory_mib() - before;
+    let grown = node.memory_mib().saturating_sub(before);
     assert!(grown < 48, "{grown} MiB more");
     let mut good = node.client(&node.address, TIMEOUT);
     let large = Bytes::from(vec![b'v'; MIB]);
@@ -142,7 +142,7 @@ async fn unread_replies_take_no_more_than_their_budget() {
         let read = good.get("large".into(), kv_core::Level::Local).await;
         assert_eq!(read.ok().unwrap().value, Some(large.clone()));
     }
-    let grown = node.memory_mib() - before;
+    let grown = node.memory_mib().saturating_sub(before);
     assert!(grown < 48, "{grown} MiB more");
     drop(unread);
     node.still_serves();

@@ -210,7 +210,7 @@ fn messages_of_a_gib_are_refused_before_they_are_buffered() {
             assert!(raw.hears(OUT_OF_RANGE), "{path} is refused");
         }
     }
-    let grown = node.memory_mib() - before;
+    let grown = node.memory_mib().saturating_sub(before);
     assert!(grown < 64, "{grown} MiB more");
     node.still_serves();
 }
@@ -257,7 +257,7 @@ async fn stalled_readers_use_little_memory_and_block_nobody() {
     }
     // Replies of 1 GB in total were requested. Those beyond 16 MiB were refused, except for the
     // data in the streams' own windows.
-    let grown = node.memory_mib() - before;
+    let grown = node.memory_mib().saturating_sub(before);
     assert!(grown < 120, "{grown} MiB more");
     drop(slow);
     node.still_serves();

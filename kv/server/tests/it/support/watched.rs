@@ -66,7 +66,8 @@ impl Watched {
         Client::new(vec![address.to_owned()], options)
     }
 
-    /// Peak resident memory of the node, in MiB.
+    /// Peak resident memory of the node, in MiB. The kernel counts it approximately, so a later
+    /// reading can be slightly lower.
     pub(crate) fn memory_mib(&self) -> u64 {
         let path = format!("/proc/{}/status", self.process.id());
         let status = std::fs::read_to_string(path).unwrap();
