@@ -170,7 +170,7 @@ fn bench_compare(options: &[String]) -> anyhow::Result<()> {
 /// Checks the normal and the simulated build. They have target directories of their own, so they do
 /// not wait for each other.
 fn lint() -> anyhow::Result<()> {
-    let mut simulated = simulated(&root(), "clippy", &["--all-targets"]);
+    let mut simulated = simulated(&root(), "clippy", &["--all-targets", "--no-deps"]);
     for package in ["sim", "splitbrain"] {
         simulated.args(["-p", package]);
     }
