@@ -1,5 +1,6 @@
 //! Commands as named steps, one after the other or side by side.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
@@ -18,6 +19,14 @@ pub(crate) fn root() -> PathBuf {
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO"));
     command.args(arguments).current_dir(root());
+    // `cargo run` sets these for this program. Some build scripts depend on them, and would run
+    // again whenever a build by hand alternates with one from here.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
     command
 }
 
@@ -34,7 +43,12 @@ pub(crate) fn simulated(directory: &Path, verb: &str, arguments: &[&str]) -> Com
 pub(crate) fn with_low_priority(command: &Command) -> Command {
     let mut nice = Command::new("nice");
     nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
-    nice.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => nice.env(name, value),
+            None => nice.env_remove(name),
+        };
+    }
     if let Some(directory) = command.get_current_dir() {
         nice.current_dir(directory);
     }
@@ -53,9 +67,10 @@ pub(crate) fn timed<T>(name: &str, work: impl FnOnce() -> anyhow::Result<T>) -> 
 
 /// Runs a command that prints to the terminal.
 pub(crate) fn step(name: &str, mut command: Command) -> anyhow::Result<()> {
-    timed(name, || match command.status().with_context(|| format!("cannot start {command:?}"))? {
+    let shown = shown(&command);
+    timed(name, || match command.status().with_context(|| format!("cannot start {shown}"))? {
         status if status.success() => Ok(()),
-        _ => bail!("{command:?} failed"),
+        _ => bail!("{shown} failed"),
     })
 }
 
@@ -64,13 +79,19 @@ pub(crate) fn step(name: &str, mut command: Command) -> anyhow::Result<()> {
 /// # Errors
 /// Contains the whole output, so that steps that run beside this one do not hide it.
 pub(crate) fn captured(command: &mut Command) -> anyhow::Result<String> {
-    let output = command.stdin(Stdio::null()).output();
-    let output = output.with_context(|| format!("cannot start {command:?}"))?;
+    let (shown, output) = (shown(command), command.stdin(Stdio::null()).output());
+    let output = output.with_context(|| format!("cannot start {shown}"))?;
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     if !output.status.success() {
-        bail!("{command:?} failed\n{}{stdout}", String::from_utf8_lossy(&output.stderr));
+        bail!("{shown} failed\n{}{stdout}", String::from_utf8_lossy(&output.stderr));
     }
     Ok(stdout)
+}
+
+/// The program and the arguments of a command, for a message.
+fn shown(command: &Command) -> String {
+    let words = std::iter::once(command.get_program()).chain(command.get_args());
+    format!("`{}`", words.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" "))
 }
 
 /// Runs two jobs at the same time. Returns the errors of both.
