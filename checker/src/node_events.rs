@@ -102,6 +102,12 @@ pub enum NodeEventKind {
         /// The same for links, each in one direction.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         slow_links: Vec<(u64, u64)>,
+        /// The links that lose, duplicate or delay messages, each in one direction.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        lossy_links: Vec<(u64, u64)>,
+        /// The nodes that may refuse values for lack of disk space, and keep their roles.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        low_space: Vec<u64>,
     },
     /// An operator has accepted the loss of data in a shard before this event.
     AcceptedLoss {
@@ -115,6 +121,9 @@ pub enum NodeEventKind {
     Availability {
         /// In nanoseconds.
         timeout_ns: u64,
+        /// The shorter maximum that applies while no election is needed, in nanoseconds.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        steady_ns: Option<u64>,
     },
     /// A session that shows that a shard works again: after `healed` it writes this key until a
     /// write is `ok`.

@@ -30,7 +30,7 @@ use self::targets::ResolvedTargets;
 use crate::cluster::{Cluster, Endpoint};
 use crate::problem::listed;
 use crate::record::RunRecorder;
-use crate::scenario::{Action, End, Fault, Scenario, ScheduledFault, Start, Target};
+use crate::scenario::{Action, DiskFault, End, Fault, Scenario, ScheduledFault, Start, Target};
 use crate::units::nanoseconds;
 
 /// Poll interval for events that a fault waits for.
@@ -155,7 +155,8 @@ impl Nemesis {
     /// no fault is active yet.
     pub async fn begin(&self) {
         let timeout_ns = nanoseconds(self.scenario.workload.availability_timeout);
-        self.record.note(None, NodeEventKind::Availability { timeout_ns });
+        let steady_ns = self.scenario.subject.rules.steady_timeout(&self.scenario).map(nanoseconds);
+        self.record.note(None, NodeEventKind::Availability { timeout_ns, steady_ns });
         self.note_links().await;
     }
 
@@ -338,7 +339,10 @@ impl Nemesis {
         let services: Vec<Endpoint> = services.map(Endpoint::Service).collect();
         let mut down = active.starting.clone();
         let mut cut = BTreeSet::new();
-        let (mut slow_disks, mut slow_links) = (BTreeSet::new(), BTreeSet::new());
+        let mut slow_disks = BTreeSet::new();
+        let mut slow_links = BTreeSet::new();
+        let mut lossy_links = BTreeSet::new();
+        let mut low_space = BTreeSet::new();
         for (_, fault) in &active.faults {
             match fault {
                 Fault::Kill(node) if !self.is_dead(*node, active) => {
@@ -365,6 +369,10 @@ impl Nemesis {
                 {
                     slow_links.extend(from.node().zip(to.node()));
                 }
+                Fault::Network { from: Some(from), to: Some(to), .. } => {
+                    lossy_links.extend(from.node().zip(to.node()));
+                }
+                Fault::Disk { node, fault: DiskFault::LowSpace } => low_space.extend(node.node()),
                 _ => {}
             }
         }
@@ -395,6 +403,8 @@ impl Nemesis {
             without_clients: without(&[Endpoint::Clients]),
             slow_disks: slow_disks.into_iter().collect(),
             slow_links: slow_links.into_iter().collect(),
+            lossy_links: lossy_links.into_iter().collect(),
+            low_space: low_space.into_iter().collect(),
         };
         if active.recorded.as_ref() != Some(&links) {
             self.record.note(None, links.clone());

@@ -9,6 +9,7 @@ mod directed;
 mod direction;
 mod disk;
 mod ending;
+mod every_request;
 mod messages;
 mod operator;
 mod records;
@@ -210,7 +211,9 @@ async fn run(
     let operator =
         Arc::new(SimOperator::begin(cluster.clone(), run.record.clone(), session_timeout).await);
     if steps.is_empty() {
-        run.workload(operator.clone()).await;
+        let ((), failure) =
+            futures::join!(run.workload(operator.clone()), cluster.make_every_request());
+        run.failures.extend(failure);
     } else {
         let missed = directed::run(&run, cluster, steps).await;
         run.failures.extend(missed);
@@ -296,14 +299,9 @@ impl splitbrain::cluster::Cluster for SimCluster {
         } else {
             &new_client(&self.addresses, session, false)
         };
-        let (workload, seed) =
-            (&self.scenario.workload, stream(self.settings.seed, "client", session).random());
-        Box::new(StoreClient(Session::new(
-            base,
-            seed,
-            workload.deadline,
-            workload.value_bytes as usize,
-        )))
+        let seed = stream(self.settings.seed, "client", session).random();
+        let shape = Settings::of(&self.scenario).shape;
+        Box::new(StoreClient(Session::new(base, seed, self.scenario.workload.deadline, shape)))
     }
 
     async fn spawn(&self, session: u64, work: Work) -> JoinHandle<()> {
@@ -515,7 +513,12 @@ fn storage(scenario: &Scenario, stated: &Settings, seed: u64) -> Storage {
     }
     let value_bytes =
         usize::try_from(scenario.workload.value_bytes).expect("a value fits into memory");
-    storage.store.part_bytes = rng.random_range(100..2000) + 2 * value_bytes;
+    storage.store.part_bytes = match stated.part_bytes {
+        Some(bytes) => bytes as usize,
+        // In small parts, the largest value would take thousands of round trips.
+        None if stated.shape.has_extreme_sizes => storage.store.part_bytes,
+        None => rng.random_range(100..2000) + 2 * value_bytes,
+    };
     let [segment_bytes, checkpoint_bytes, log_retain_bytes] = stated.sizes;
     let set = |to: &mut u64, said: Option<u64>| *to = said.unwrap_or(*to);
     set(&mut storage.wal.segment_bytes, segment_bytes);

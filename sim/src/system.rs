@@ -12,6 +12,7 @@ use checker::{Event, Level};
 use kv::config::{ClusterConfig, ConfigError};
 use kv::engine::EngineKind;
 use kv_core::{Fencing, QuorumError};
+use kv_testbed::data::DataShape;
 use splitbrain::problem::{Located, Problem};
 use splitbrain::scenario::{
     BitFlipTarget, DiskFault, Fault, FaultKind, Random, Rules, Scenario, ScheduledFault, Subject,
@@ -24,6 +25,10 @@ use splitbrain::units::{ByteSize, HumanDuration};
 pub const COORDINATION: &str = "coordination";
 /// Name of the role of the node that runs an election.
 pub const ELECTOR: &str = "elector";
+
+/// Longest wait for a write while no election is needed. A healthy simulated disk takes up to a
+/// second for a sync, and a write may wait for two.
+const STEADY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reads the description of the store.
 #[must_use]
@@ -59,6 +64,14 @@ pub struct Settings {
     pub vary_sizes: bool,
     /// Whether each start of a node changes its address.
     pub vary_addresses: bool,
+    /// Size of the parts of snapshots and moves, if set.
+    pub part_bytes: Option<u64>,
+    /// Free space of a disk at the start of the fault `low-space`, if set.
+    pub free_bytes: Option<u64>,
+    /// The keys, values and pages of the clients.
+    pub shape: DataShape,
+    /// Whether one more client makes every kind of request that the API has.
+    pub every_request: bool,
 }
 
 impl Settings {
@@ -71,6 +84,7 @@ impl Settings {
         let value = |name| scenario.parameter(name).map(text);
         let is_on = |name| scenario.parameter(name).and_then(toml::Value::as_bool) == Some(true);
         let size = |name| Some(value(name)?.parse::<ByteSize>().ok()?.0);
+        let count = |name| value(name)?.parse::<u16>().ok();
         let timeout = value("session_timeout").and_then(|it| it.parse::<HumanDuration>().ok());
         Self {
             config: config(scenario).expect("it was checked"),
@@ -81,6 +95,15 @@ impl Settings {
             grpc_links: is_on("grpc_links"),
             vary_sizes: is_on("vary_sizes"),
             vary_addresses: is_on("vary_addresses"),
+            part_bytes: size("part_bytes"),
+            free_bytes: size("free_bytes"),
+            shape: DataShape {
+                value_bytes: scenario.workload.value_bytes as usize,
+                key_slots: count("key_slots"),
+                has_extreme_sizes: is_on("extreme_sizes"),
+                page_rows: count("page_rows").map_or(DataShape::default().page_rows, u32::from),
+            },
+            every_request: is_on("every_request"),
         }
     }
 }
@@ -177,6 +200,14 @@ impl Rules for StoreRules {
     fn may_miss(&self, scenario: &Scenario, fault: &Fault) -> bool {
         matches!(fault.kind(), FaultKind::Partition | FaultKind::Network)
             || (needs_checkpoints(fault) && !is_fenced(scenario))
+    }
+
+    /// An operator's commands freeze slots and move the writer's role, which takes longer.
+    fn steady_timeout(&self, scenario: &Scenario) -> Option<Duration> {
+        let has_commands = scenario.actions().any(|action| {
+            action.name != action::LOST_MACHINE && !action.exists_in(Fencing::None.name())
+        });
+        (is_fenced(scenario) && !has_commands).then_some(STEADY_TIMEOUT)
     }
 
     /// | fault | what still works | page |

@@ -7,7 +7,8 @@
 //! 2. each is up, and linked both ways with the others, the coordination service and the clients;
 //! 3. at least E have intact disks;
 //! 4. no voter that the clients do not reach can keep the writer's role. One that is up and reaches
-//!    the coordination service and Q voters can, and no node notices.
+//!    the coordination service and Q voters can, and no node notices. The same goes for a voter
+//!    that is low on disk space.
 //!
 //! `health.rs` determines the times when this was so. The wait begins again when every healthy set
 //! has lost a member, even if another set is healthy at once: its members may first have to notice,
@@ -16,6 +17,10 @@
 //! A wait is the total time in which a write of the shard is open since the last `ok` write. Time
 //! in which no client writes does not count. A write without an `ok` counts for a second longer,
 //! since its client would retry: a shard that refuses everything at once is not available.
+//!
+//! A fault that needs no election gets no time for one. If the event has `steady_ns`, that shorter
+//! bound applies after each write that a member of a healthy set has acknowledged, provided that
+//! the set has no lossy link, and has had the longer bound to recover from earlier faults.
 //!
 //! A disk or a link that the `links` event lists as slow counts as failed. Other links that lose or
 //! delay messages count as up: the bound includes the cost of such faults. The verdict is `unknown`
@@ -28,7 +33,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use self::health::{Health, Span};
+use self::health::{Health, LossyLinks, Span};
 use super::records::{Availability, Configuration, NodeEventIndex};
 use crate::{
     history::{History, KeyId, Operation, Position},
@@ -55,6 +60,15 @@ pub struct Gap {
     pub healthy: Vec<u64>,
 }
 
+/// What a shard may have to do before it can acknowledge the next write.
+#[derive(Clone, Copy)]
+enum Need {
+    /// Detect a failure, and elect a writer.
+    Election,
+    /// Nothing: the writer and its quorum have been healthy for `recovery_ns`, and stay so.
+    NoElection { steady_ns: u64, recovery_ns: u64 },
+}
+
 /// Checks availability.
 pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict {
     let Some(bound) = records.availability else {
@@ -67,11 +81,22 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
         let had_slots = |it: &Configuration<'_>| !it.has_no_slots();
         records.configurations(*shard).iter().all(had_slots) || writes.of(*shard).next().is_some()
     };
-    let gaps: Vec<Result<Gap, String>> =
-        records.configured().filter(is_served).map(|shard| writes.longest_gap(shard)).collect();
+    let gaps: Vec<Result<Gap, String>> = records
+        .configured()
+        .filter(is_served)
+        .map(|shard| writes.longest_gap(shard, Need::Election))
+        .collect();
     let longest = gaps.iter().flatten().max_by_key(|gap| gap.waited_ns);
     if let Some(gap) = longest.filter(|gap| gap.waited_ns > bound.timeout_ns) {
-        return writes.violated(gap, &bound);
+        return writes.violated(gap, &bound, Need::Election);
+    }
+    if let Some(steady_ns) = bound.steady_ns {
+        let need = Need::NoElection { steady_ns, recovery_ns: bound.timeout_ns };
+        let mut gaps =
+            records.configured().filter_map(|shard| writes.longest_gap(shard, need).ok());
+        if let Some(gap) = gaps.find(|gap| gap.waited_ns > steady_ns) {
+            return writes.violated(&gap, &bound, need);
+        }
     }
     if gaps.is_empty() {
         return Verdict::unknown("the event shard_record is missing");
@@ -83,7 +108,8 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
 /// The longest gap of all shards.
 pub(crate) fn longest_gap(history: &History, records: &NodeEventIndex<'_>) -> Option<Gap> {
     let writes = Writes::new(history, records);
-    let gaps = records.configured().filter_map(|shard| writes.longest_gap(shard).ok());
+    let gaps =
+        records.configured().filter_map(|shard| writes.longest_gap(shard, Need::Election).ok());
     gaps.max_by_key(|gap| gap.waited_ns)
 }
 
@@ -167,7 +193,8 @@ impl<'a, 'e> Writes<'a, 'e> {
     /// The period in which a client wants a write.
     fn wanted(&self, write: &Operation) -> Span {
         let completion = write.completion;
-        let retry = if write.is_ok() { 0 } else { RETRY_NS };
+        // A condition that does not hold is an answer, and its client does not retry.
+        let retry = if write.is_ok() || write.has_observed() { 0 } else { RETRY_NS };
         let from = write.invocation.time;
         Span {
             from,
@@ -176,31 +203,48 @@ impl<'a, 'e> Writes<'a, 'e> {
     }
 
     /// The longest gap of a shard, or the reason why there is none.
-    fn longest_gap(&self, shard: u32) -> Result<Gap, String> {
-        let eras = Health::of(self.records, shard)?;
+    fn longest_gap(&self, shard: u32, need: Need) -> Result<Gap, String> {
+        let lossy_links = match need {
+            Need::Election => LossyLinks::Up,
+            Need::NoElection { .. } => LossyLinks::Failed,
+        };
+        let eras = Health::of(self.records, shard, lossy_links)?;
+
         let mut wanted: Vec<Span> = self.of(shard).map(|write| self.wanted(write)).collect();
         wanted.sort_unstable();
         let wanted = merged(&wanted);
+
+        // The node that has acknowledged a write, by the time of its reply.
         let answered = self.of(shard).filter(|write| write.is_ok());
-        let mut answered: Vec<u64> =
-            answered.filter_map(|write| Some(write.completion?.time)).collect();
-        answered.sort_unstable();
+        let answered: BTreeMap<u64, Option<u64>> =
+            answered.filter_map(|write| Some((write.completion?.time, write.node()))).collect();
+
         let mut longest: Option<Gap> = None;
         let periods = eras.iter().flat_map(|health| {
             health.periods().into_iter().map(move |(period, members)| (period, health, members))
         });
         for (period, health, members) in periods {
-            let first = answered.partition_point(|at| *at <= period.from);
-            let within = answered[first..].iter().take_while(|at| **at < period.to);
+            let healthy = health.ids(members);
+            let applies_from = |from: u64| match need {
+                Need::Election => true,
+                Need::NoElection { recovery_ns, .. } => {
+                    let has_recovered =
+                        health.is_since_start(period) || from - period.from >= recovery_ns;
+                    let writer = answered.get(&from).copied().flatten();
+                    has_recovered && writer.is_some_and(|writer| healthy.contains(&writer))
+                }
+            };
+
+            let within = answered.range(period.from + 1..period.to).map(|(at, _)| *at);
             let mut from = period.from;
-            for to in within.copied().chain([period.to]) {
+            for to in within.chain([period.to]) {
                 let least = longest.as_ref().map_or(0, |gap| gap.waited_ns);
                 if to - from > least
+                    && applies_from(from)
                     && let Some(gap) = waited(&wanted, Span { from, to })
                     && gap.waited_ns > least
                 {
-                    let healthy = health.ids(members);
-                    longest = Some(Gap { shard, healthy, ..gap });
+                    longest = Some(Gap { shard, healthy: healthy.clone(), ..gap });
                 }
                 from = to;
             }
@@ -210,15 +254,19 @@ impl<'a, 'e> Writes<'a, 'e> {
         })
     }
 
-    fn violated(&self, gap: &Gap, bound: &Availability<'e>) -> Verdict {
+    fn violated(&self, gap: &Gap, bound: &Availability<'e>, need: Need) -> Verdict {
+        let (limit, limit_ns) = match need {
+            Need::Election => ("the limit", bound.timeout_ns),
+            Need::NoElection { steady_ns, .. } => ("the limit with a healthy writer", steady_ns),
+        };
         let Gap { shard, from_ns, to_ns, waited_ns, healthy } = gap;
         let why = format!(
             "no write to shard {shard} succeeded from {} to {} ms, although its members \
-             {healthy:?} were healthy; clients waited {} ms, and the limit is {} ms",
+             {healthy:?} were healthy; clients waited {} ms, and {limit} is {} ms",
             Milliseconds(*from_ns),
             Milliseconds(*to_ns),
             Milliseconds(*waited_ns),
-            Milliseconds(bound.timeout_ns),
+            Milliseconds(limit_ns),
         );
         let since = self.records.conditions.iter().rfind(|event| event.time <= *from_ns).copied();
         let is_within = |write: &&Operation| {

@@ -89,6 +89,8 @@ pub(crate) struct Links<'e> {
     pub(crate) without_clients: Option<&'e [u64]>,
     pub(crate) slow_disks: &'e [u64],
     pub(crate) slow_links: &'e [(u64, u64)],
+    pub(crate) lossy_links: &'e [(u64, u64)],
+    pub(crate) low_space: &'e [u64],
     pub(crate) event: &'e NodeEvent,
 }
 
@@ -96,6 +98,8 @@ pub(crate) struct Links<'e> {
 #[derive(Clone, Copy)]
 pub(crate) struct Availability<'e> {
     pub(crate) timeout_ns: u64,
+    /// The maximum while no election is needed.
+    pub(crate) steady_ns: Option<u64>,
     pub(crate) event: &'e NodeEvent,
 }
 
@@ -199,6 +203,8 @@ impl<'e> NodeEventIndex<'e> {
                 ref without_clients,
                 ref slow_disks,
                 ref slow_links,
+                ref lossy_links,
+                ref low_space,
             } => {
                 self.links.push(Links {
                     down,
@@ -208,12 +214,14 @@ impl<'e> NodeEventIndex<'e> {
                     without_clients: without_clients.as_deref(),
                     slow_disks,
                     slow_links,
+                    lossy_links,
+                    low_space,
                     event,
                 });
                 self.conditions.push(event);
             }
-            Kind::Availability { timeout_ns } => {
-                self.availability = Some(Availability { timeout_ns, event });
+            Kind::Availability { timeout_ns, steady_ns } => {
+                self.availability = Some(Availability { timeout_ns, steady_ns, event });
             }
             Kind::Probe { shard, session, ref key, within_ns } => {
                 let probe = Probe { session, key, within_ns, event };

@@ -88,7 +88,7 @@ fn each_corruption_violates_its_guarantee() {
             _ => false,
         }),
         ("slow", Guarantee::Availability, |kind| match kind {
-            Kind::Availability { timeout_ns } => {
+            Kind::Availability { timeout_ns, .. } => {
                 *timeout_ns = 10_000_000; // Less than any write takes.
                 true
             }

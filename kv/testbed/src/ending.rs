@@ -11,6 +11,7 @@ use kv_core::{Level, SlotRange, slot_of};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::data::PROBE_PREFIX;
 use crate::number;
 
 /// Quiet period before the members' states are compared: several heartbeats of an idle writer.
@@ -109,7 +110,7 @@ fn writer(statuses: &Statuses, shard: u32) -> Option<(u64, &Status)> {
 
 /// A key in one of these slots that no client uses.
 fn key_in(slots: SlotRange) -> String {
-    let mut candidates = (0..).map(|number| format!("probe{number}"));
+    let mut candidates = (0..).map(|number| format!("{PROBE_PREFIX}{number}"));
     let key = candidates.find(|key| slots.contains(slot_of(key.as_bytes())));
     key.expect("some key hashes into every slot")
 }

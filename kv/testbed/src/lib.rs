@@ -18,6 +18,7 @@
 //!
 //! Events are JSON objects as `checker/FORMAT.md` describes them.
 
+pub mod data;
 pub mod ending;
 pub mod operator;
 pub mod order;

@@ -11,10 +11,8 @@ use kv::scan::{Row, Scan};
 use kv_core::{Condition, Etag, Level, slot_of};
 use serde::Serialize;
 
+use crate::data::{DataShape, PRIVATE_PREFIX, integer, key_name};
 use crate::number;
-
-/// The most rows of a page of a scan.
-const PAGE_ROWS: u32 = 5;
 
 /// An operation on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,8 +62,7 @@ pub struct Answer {
 /// Client of the store, for one session.
 pub struct Session {
     client: Client,
-    /// Minimum size of a value.
-    value_bytes: usize,
+    shape: DataShape,
     /// The bytes of each key that was used.
     keys: BTreeMap<String, Bytes>,
     /// The last value that was read or written, with its version.
@@ -77,10 +74,10 @@ impl Session {
     /// Creates a session that shares the config and the connections of `base`. `seed` decides its
     /// jitter.
     #[must_use]
-    pub fn new(base: &Client, seed: u64, deadline: Duration, value_bytes: usize) -> Self {
+    pub fn new(base: &Client, seed: u64, deadline: Duration, shape: DataShape) -> Self {
         let mut client = base.new_session(seed);
         client.set_timeout(deadline);
-        Self { client, value_bytes, keys: BTreeMap::new(), seen: None, deadline }
+        Self { client, shape, keys: BTreeMap::new(), seen: None, deadline }
     }
 
     /// Checks that the session token of a reply is not older than the one that the client had, and
@@ -108,16 +105,17 @@ impl Session {
 
     /// Performs an operation. Returns at the deadline at the latest.
     pub async fn perform(&mut self, key: &str, operation: Operation) -> Answer {
-        let key = self.keys.entry(key.to_owned());
-        let key = key.or_insert_with_key(|name| key_bytes(name).into()).clone();
+        let shape = self.shape;
+        let key = match operation {
+            Operation::Scan(_) => Bytes::copy_from_slice(key.as_bytes()),
+            _ => self.keys.entry(key.to_owned()).or_insert_with(|| shape.key(key)).clone(),
+        };
         let client = &mut self.client;
         let owner = client.cluster().owner(slot_of(&key));
         let had = client.token(&key).filter(|_| operation == Operation::Read(Level::Replica));
         let outcome = match operation {
             Operation::Read(level) => client.get(key.clone(), level).await,
-            Operation::Write(value) => {
-                client.set(key.clone(), text(value, self.value_bytes).into()).await
-            }
+            Operation::Write(value) => client.set(key.clone(), shape.value(value)).await,
             Operation::Delete => client.delete(key.clone()).await,
             Operation::Cas(from, to) => {
                 // A run writes each value once, so its version stands for it. Both are used.
@@ -125,9 +123,9 @@ impl Session {
                 let condition = match (from, seen) {
                     (None, _) => Condition::Absent,
                     (_, Some((_, etag))) => Condition::Version(etag),
-                    (Some(from), None) => Condition::Value(text(from, self.value_bytes).into()),
+                    (Some(from), None) => Condition::Value(shape.value(from)),
                 };
-                client.set_if(key.clone(), text(to, self.value_bytes).into(), condition).await
+                client.set_if(key.clone(), shape.value(to), condition).await
             }
             Operation::Scan(level) => return self.scan(key, level).await,
         };
@@ -146,9 +144,10 @@ impl Session {
         Answer { violation: checked.err(), ..Answer::new(&key, outcome) }
     }
 
-    /// Reads all pages of a scan. They are small, so that much can happen between them.
+    /// Reads all pages of a scan.
     async fn scan(&mut self, prefix: Bytes, level: Level) -> Answer {
-        let mut scan = Scan { prefix, values: true, limit: PAGE_ROWS, level, cursor: None };
+        let limit = self.shape.page_rows;
+        let mut scan = Scan { prefix, values: true, limit, level, cursor: None };
         let mut rows = Vec::new();
         let pages = async {
             loop {
@@ -168,6 +167,7 @@ impl Session {
             rows.is_sorted_by(|a, b| (slot_of(&a.key), &a.key) < (slot_of(&b.key), &b.key));
         let is_valid = is_ordered && rows.iter().all(|row| row.key.starts_with(&scan.prefix));
         let violation = "scans a key twice, out of order, or without the prefix";
+        rows.retain(|row| !row.key.starts_with(PRIVATE_PREFIX));
         let row = |row: &Row| (key_name(&row.key), row.value.as_deref().map_or(-1, integer));
         let (rows, violation) =
             (Some(rows.iter().map(row).collect()), (!is_valid).then(|| violation.to_owned()));
@@ -199,61 +199,5 @@ impl Answer {
             Outcome::Fail(why) => Self { error: Some(why.to_string()), ..plain },
             Outcome::Info(why) => Self { error: Some(why.to_string()), is_unknown: true, ..plain },
         }
-    }
-}
-
-/// The bytes that a client sends for a key of the history. A history has text only, so this is
-/// where long keys get an end that is not UTF-8. Length and slot stay the same.
-#[must_use]
-pub fn key_bytes(name: &str) -> Vec<u8> {
-    let Some(start) = name.strip_suffix("longlong") else {
-        return name.into();
-    };
-    let slot = slot_of(name.as_bytes());
-    let with_end = |end: u32| [start.as_bytes(), b"\0\xff\n\x80", &end.to_le_bytes()].concat();
-    let bytes = (0..=u32::MAX).map(with_end).find(|key| slot_of(key) == slot);
-    bytes.expect("four bytes can give any checksum")
-}
-
-/// The reverse of [`key_bytes`].
-fn key_name(key: &[u8]) -> String {
-    match key.split_last_chunk::<8>() {
-        Some((start, end)) if end.starts_with(b"\0\xff") => {
-            format!("{}longlong", String::from_utf8_lossy(start))
-        }
-        _ => String::from_utf8_lossy(key).into_owned(),
-    }
-}
-
-/// The stored value for a number. The first one is empty, and some are long.
-fn text(number: i64, bytes_min: usize) -> String {
-    let bytes = match number {
-        1 => return String::new(),
-        _ if number % 16 == 0 => bytes_min.max(2000),
-        _ => bytes_min,
-    };
-    let digits = number.to_string();
-    " ".repeat(bytes.saturating_sub(digits.len())) + &digits
-}
-
-/// Parses the number that a session wrote. Any other value becomes -1, which no session writes.
-fn integer(value: &[u8]) -> i64 {
-    if value.is_empty() {
-        return 1;
-    }
-    let text = std::str::from_utf8(value.trim_ascii_start()).ok();
-    text.and_then(|text| text.parse().ok()).unwrap_or(-1)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_long_key_is_not_text_and_keeps_its_slot() {
-        let name = format!("k7-{}", "long".repeat(20));
-        assert_eq!(slot_of(&key_bytes(&name)), slot_of(name.as_bytes()));
-        assert!(String::from_utf8(key_bytes(&name)).is_err());
-        assert_eq!(key_name(&key_bytes(&name)), name);
     }
 }

@@ -112,7 +112,7 @@ impl Nemesis {
         self.note_disk("hit", disk, &what);
         let mut result = FaultResult::Fired;
         match fault {
-            DiskFault::LostWrites | DiskFault::LowSpace => return result, // The node keeps running.
+            DiskFault::LostWrites | DiskFault::LowSpace => {} // The node keeps running.
             DiskFault::FailedFsync | DiskFault::Full => {
                 self.active.lock().await.faults.push((index, down));
                 if self.scenario.description().disk.stops_on_error

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::path::Path;
+use std::time::Duration;
 
 use checker::Event;
 
@@ -71,6 +72,12 @@ pub trait Rules: Sync {
     /// Whether a run is valid although this fault has found no opportunity, or no link.
     fn may_miss(&self, _scenario: &Scenario, _fault: &Fault) -> bool {
         false
+    }
+
+    /// The bound of `availability` while no election is needed. Real machines have none: a busy one
+    /// causes elections without any fault.
+    fn steady_timeout(&self, _scenario: &Scenario) -> Option<Duration> {
+        None
     }
 
     /// Whether operations like this completion must succeed while the fault is the only one.

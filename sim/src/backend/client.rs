@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use checker::{EventKind, Value};
 use kv::error::client_outcome;
 use kv::handle::NodeHandle;
 use kv::request::Request;
 use kv_core::{Epoch, Level};
-use kv_testbed::session::{Answer, Operation, Session, key_bytes};
+use kv_testbed::data::DataShape;
+use kv_testbed::session::{Answer, Operation, Session};
 use splitbrain::cluster::{Client, Completion, Invocation};
 use splitbrain::scenario::Function;
 
@@ -81,7 +81,7 @@ impl Client for DirectClient {
             return Completion::of(EventKind::Fail);
         };
         let (name, operation) = operation(invocation);
-        let key = Bytes::from(key_bytes(name));
+        let key = DataShape::default().key(name);
         let request = match operation {
             Operation::Read(level) => Request::Get { key, level, token: None, since: Epoch(0) },
             Operation::Write(value) => Request::Set { key, value: value.to_string().into() },

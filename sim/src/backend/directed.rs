@@ -27,6 +27,8 @@ pub(super) async fn run(run: &Run, cluster: &SimCluster, steps: &[DirectedStep])
         without_clients: None,
         slow_disks: Vec::new(),
         slow_links: Vec::new(),
+        lossy_links: Vec::new(),
+        low_space: Vec::new(),
     };
     run.record.note(None, links);
     let mut operations = Vec::new();

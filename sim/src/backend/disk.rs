@@ -15,6 +15,7 @@ use splitbrain::units::HumanDuration;
 use tokio::time::sleep;
 
 use super::SimCluster;
+use crate::system::Settings;
 
 /// Poll interval for data in which a bit can be flipped.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -54,6 +55,7 @@ impl SimCluster {
             DiskFault::LowSpace => {
                 // Below half of the reserve, a follower accepts no entries either.
                 let free = rng.random_range(RESERVE_BYTES * 3 / 8..RESERVE_BYTES * 5 / 8);
+                let free = Settings::of(&self.scenario).free_bytes.unwrap_or(free);
                 disk.set_reported_space(Some(free));
                 let what = format!("the node sees that {} KiB are free", free / 1024);
                 (|now| now.space_reports, what)

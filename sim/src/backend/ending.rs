@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::operator::{SimOperator, note};
 use crate::checks;
-use crate::system::has_operator;
+use crate::system::{Settings, has_operator};
 
 impl SimOperator {
     fn placement(&self) -> Placement {
@@ -62,6 +62,7 @@ impl Ending for SimOperator {
                 &processes,
                 &cluster.coordination,
                 &cluster.settings,
+                Settings::of(&cluster.scenario).shape,
             );
             let failure = |what| Failure::Unfinished {
                 what: format!("some seconds after the last operation, {what}"),

@@ -16,7 +16,9 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::{SimCluster, new_client};
-use crate::system::action::{self, LOST_DISKS, LOST_RECORDS, SESSION_LOSS, SLOW_COORDINATION};
+use crate::system::action::{
+    self, LOST_DISKS, LOST_MACHINE, LOST_RECORDS, SESSION_LOSS, SLOW_COORDINATION,
+};
 use crate::system::has_operator;
 
 /// The operator of a simulated cluster.
@@ -101,6 +103,11 @@ impl Actions for SimOperator {
             LOST_DISKS => {
                 let nodes = actions.iter().filter_map(|it| it.target?.node());
                 return self.lose_disks(nemesis, index, nodes.collect()).await;
+            }
+            LOST_MACHINE => {
+                let nodes = actions.iter().filter_map(|action| action.target);
+                nemesis.inject_all(index, &Vec::from_iter(nodes.map(Fault::PowerLoss))).await;
+                return FaultResult::Fired;
             }
             LOST_RECORDS => return self.lose_records(nemesis, index, &actions[0]).await,
             SESSION_LOSS => End::For(self.session_timeout), // Only then can the node open a new one.

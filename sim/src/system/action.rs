@@ -16,6 +16,9 @@ pub const SLOW_COORDINATION: &str = "slow_coordination";
 /// The nodes lose their disks at once, and start on empty ones at the end. If their shard cannot
 /// elect a writer then, an operator accepts the loss.
 pub const LOST_DISKS: &str = "lost_disks";
+/// The nodes lose power, and stay down even during the final checks. The others must do without
+/// them, as in TigerBeetle's liveness mode.
+pub const LOST_MACHINE: &str = "lost_machine";
 /// The coordination service loses its data. At the end, an operator restores the records as the
 /// runbook says.
 pub const LOST_RECORDS: &str = "lost_records";
@@ -79,6 +82,7 @@ pub(super) fn check(
         SLOW_COORDINATION if argument::<HumanDuration, _>(action)?.0 == Duration::ZERO => {
             "changes nothing; give a delay".to_owned()
         }
+        LOST_MACHINE => return Ok(()),
         _ if !action.rule.is_command() => return Ok(()),
         _ => match order(action, 1)? {
             Order::ReplaceMember(_) | Order::Drain(_) if nodes <= members => {

@@ -10,14 +10,13 @@
 //! seeds, most faults start about one timeout after an earlier fault starts or ends, and last about
 //! one timeout.
 //!
-//! Some seeds have idle nodes and an operator (`random/operator.rs`). When a fault sends the
-//! cluster down a rare path, such as a repair or a migration, another fault often targets that
-//! path.
-//!
-//! Some seeds begin by cloning a machine. A fault of the original then lets the clone replace it,
-//! and the other faults follow.
+//! Independent faults rarely reach the deep states of the store. So most seeds begin with the
+//! faults of a [`Theme`], and add the others to these. When a fault sends the cluster down a rare
+//! path, such as a repair or a migration, another fault often targets that path.
 
+mod data;
 mod operator;
+mod themes;
 
 use std::ops::RangeInclusive;
 
@@ -29,17 +28,17 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
 use splitbrain::scenario::{
-    Count, Counted, DiskFault, End, Fault, FaultKind, Group, Levels, LinkConditions, Mix, Random,
-    Scenario, ScheduledFault, Start, Target, Trigger, Workload,
+    Count, Counted, DiskFault, End, Fault, FaultKind, Group, LinkConditions, Random, Scenario,
+    ScheduledFault, Start, Target, Trigger,
 };
 use splitbrain::seed::stream;
 use splitbrain::units::HumanDuration;
 
+use self::themes::Theme;
 use super::action::{self, LOST_DISKS, SESSION_LOSS, SLOW_COORDINATION};
 use super::{COORDINATION, ELECTOR, Settings, is_fenced, store};
 
-/// The types of faults that are drawn at any time. For the others, see [`Draw::takeover`] and
-/// [`Draw::operations`].
+/// The types of faults that are drawn at any time. The others belong to a [`Theme`].
 const KINDS: [FaultKind; 13] = [
     FaultKind::Partition,
     FaultKind::Network,
@@ -66,7 +65,8 @@ const DRIFT_PPM_MAX: i64 = 9_000;
 /// Disk faults that the store survives on any node. `lost-writes` is excluded because no store
 /// survives it, and `bit-flip` because a shard survives it only if most of its disks are intact.
 /// Replaced disks have their own limit.
-const DISK_FAULTS: [DiskFault; 3] = [DiskFault::FailedFsync, DiskFault::Full, DiskFault::TornTail];
+const DISK_FAULTS: [DiskFault; 4] =
+    [DiskFault::FailedFsync, DiskFault::Full, DiskFault::LowSpace, DiskFault::TornTail];
 /// Age of a drawn copy of a disk. A younger one may lack writes that were synced after the last
 /// lease write, which no node can detect.
 const COPY_AGE_MS: RangeInclusive<u64> = 3_500..=5_000;
@@ -79,20 +79,18 @@ const WITHOUT_LEASE_WRITES: [FaultKind; 6] = [
     FaultKind::Action(SESSION_LOSS),
     FaultKind::Action(SLOW_COORDINATION),
 ];
-/// One seed in this many clones a machine, if its shards can survive the loss of a disk.
-const CLONES_ONE_IN: u32 = 6;
-/// How long a clone runs after its original fails. A process stops after waiting three session
-/// timeouts for its id.
-const CLONE_STAYS_MS: RangeInclusive<u64> = 2_000..=7_500;
-/// Share of the fenced seeds that have an operator.
-const OPERATOR_SHARE: f64 = 0.4;
+/// The session timeouts that are drawn: the server's default, and that of the other scenarios.
+const SESSION_TIMEOUTS: [&str; 2] = ["1s", "4s"];
+/// Share of the faults that last longer than clients may wait. After a shorter one, a cluster that
+/// only waits for the end of the fault passes.
+const OUTLASTING_SHARE: f64 = 0.25;
 /// Share of the slow disks and links whose delay is near a timeout.
 const VERY_SLOW_SHARE: f64 = 0.5;
 /// Maximum number of operations for which a fault waits.
 const OK_COUNT_MAX: u64 = 300;
 /// Earliest start of a fault. Half of it is the minimum duration.
 const SECOND_MS: u64 = 1_000;
-/// Maximum duration of a fault.
+/// Maximum duration of an ordinary fault.
 const LASTS_MS_MAX: u64 = 9_000;
 /// Maximum distance from a timeout for a time to count as near it. An election takes about this
 /// long.
@@ -100,65 +98,39 @@ const NEAR_MS: u64 = 200;
 
 /// Draws the cluster, the workload and the faults of a seed.
 pub(super) fn draw(mut drawn: Scenario, random: &Random, seed: u64) -> Scenario {
-    let (mut rng, stated) = (stream(seed, "scenario", 0), Settings::of(&drawn));
-    let (n, q) = *SHAPES.choose(&mut rng).expect("there are shapes");
-    let shards_max = u16::try_from((NODES_MAX / n).clamp(1, 3)).expect("three at most");
-    let has_operator = stream(seed, "operator", 0).random_bool(OPERATOR_SHARE) && is_fenced(&drawn);
-    let shards = rng.random_range(1..=shards_max);
-    let parameters = &mut drawn.cluster.parameters;
-    parameters.remove("election_quorum");
-    for (name, count) in [("shards", shards.into()), ("replication_factor", n), ("write_quorum", q)]
-    {
-        parameters.insert(name.to_owned(), (count as i64).into());
+    let mut rng = stream(seed, "scenario", 0);
+    let latest_ms = millis(drawn.workload.duration.saturating_sub(random.quiet_period));
+    let theme = Theme::draw(is_fenced(&drawn), latest_ms, &mut rng);
+    draw_cluster(&mut drawn, theme, &mut rng);
+    draw_session_timeout(&mut drawn, &mut rng);
+    data::draw(&mut drawn, theme, &mut rng);
+
+    let mut kinds = KINDS.to_vec();
+    kinds.retain(|_| rng.random_bool(0.4));
+    if kinds.is_empty() {
+        kinds.push(*KINDS.choose(&mut rng).expect("there are kinds"));
     }
-    drawn.cluster.nodes = shards * u16::try_from(n).expect("five at most");
-    if has_operator {
-        let idle = *[1, 2, n, n + 1].choose(&mut rng).expect("there are some");
-        drawn.cluster.nodes += u16::try_from(idle).expect("six at most");
-    }
-    draw_workload(&mut drawn.workload, &mut rng);
-    let (grpc_links, vary_sizes) = (rng.random_ratio(1, 8), rng.random_bool(0.5));
-    for (name, is_on) in [("grpc_links", grpc_links), ("vary_sizes", vary_sizes)] {
-        drawn.cluster.parameters.extend(is_on.then(|| (name.to_owned(), true.into())));
-    }
-    let timing = Timing::default();
-    let timeouts = [
-        timing.commit_timeout,
-        timing.election_timeout,
-        timing.quorum_timeout,
-        stated.session_timeout,
-    ];
+
+    let settings = Settings::of(&drawn);
+    let timing = Timing { session_timeout: settings.session_timeout, ..Timing::default() };
     let mut draw = Draw {
         near_share: if rng.random_bool(0.5) { 0.75 } else { 0.0 },
-        timeouts_ms: timeouts.map(millis),
+        timing,
+        bound_ms: millis(drawn.workload.availability_timeout),
         changes_ms: Vec::new(),
-        latest_ms: millis(drawn.workload.duration.saturating_sub(random.quiet_period)),
-        shards,
-        n: u16::try_from(n).expect("five at most"),
+        latest_ms,
+        shards: drawn.shards(),
+        n: drawn.members(),
         nodes: drawn.cluster.nodes,
-        replacements_left: q - 1,
-        copies_disks: false,
+        replacements_left: settings.config.write_quorum - 1,
+        copies_disks: !WITHOUT_LEASE_WRITES.iter().any(|kind| kinds.contains(kind)),
         calm_until_ms: None,
-        has_operator,
+        has_operator: theme.has_operator(),
         rng: &mut rng,
     };
+
     let count = draw.rng.random_range(1..=random.faults) as usize;
-    let mut kinds = KINDS.to_vec();
-    kinds.retain(|_| draw.rng.random_bool(0.4));
-    if kinds.is_empty() {
-        kinds.push(*KINDS.choose(draw.rng).expect("there are kinds"));
-    }
-    draw.copies_disks = !WITHOUT_LEASE_WRITES.iter().any(|kind| kinds.contains(kind));
-    let has_clone = count >= 2 && stream(seed, "clone", 0).random_ratio(1, CLONES_ONE_IN);
-    let (first, rest) = match (has_operator, has_clone) {
-        (true, _) => draw.operations(count),
-        (false, true) => {
-            let first = draw.takeover();
-            let rest = count - first.len();
-            (first, rest)
-        }
-        (false, false) => (Vec::new(), count),
-    };
+    let (first, rest) = draw.faults_of(theme, count);
     let mut first = first.into_iter();
     for _ in 0..first.len() + rest {
         let fault = first.next().unwrap_or_else(|| draw.scheduled(&kinds, &drawn.faults));
@@ -166,30 +138,62 @@ pub(super) fn draw(mut drawn: Scenario, random: &Random, seed: u64) -> Scenario 
             drawn.faults.push(fault); // A duplicate has no effect.
         }
     }
-    // Leases are safe only while the clocks run.
-    let suspends = |fault: &ScheduledFault| fault.fault.kind() == FaultKind::Suspend;
-    let lease_reads = !drawn.faults.iter().any(suspends);
-    drawn.cluster.parameters.insert("lease_reads".to_owned(), lease_reads.into());
+
+    // Leases are safe only while the clocks run, and a client knows its keys only while no write
+    // is lost.
+    let has = |kind| drawn.faults.iter().any(|scheduled| scheduled.fault.kind() == kind);
+    let lease_reads = !has(FaultKind::Suspend);
+    let keeps_writes = is_fenced(&drawn) && !has(FaultKind::Action(LOST_DISKS));
+    set(&mut drawn, "lease_reads", lease_reads);
+    if keeps_writes && rng.random_ratio(1, 3) {
+        set(&mut drawn, "every_request", true);
+    }
     drawn
 }
 
-fn draw_workload(workload: &mut Workload, rng: &mut StdRng) {
-    workload.clients = rng.random_range(4..=10);
-    workload.keys = *[1, 2, 5, 16, 40].choose(rng).expect("there are some");
-    workload.ops_per_second = f64::from(rng.random_range(20..=40_u32)) / 10.0;
-    workload.mix = Mix {
-        get: rng.random_range(20..=70),
-        set: rng.random_range(20..=70),
-        delete: rng.random_range(0..=20),
-        cas: rng.random_range(0..=30),
-        scan: rng.random_range(0..=3),
+fn draw_cluster(drawn: &mut Scenario, theme: Theme, rng: &mut StdRng) {
+    let mut shapes = SHAPES.to_vec();
+    shapes.retain(|(n, q)| theme.allows(*n, *q));
+    let (n, q) = *shapes.choose(rng).expect("each theme allows some");
+    let shards = rng.random_range(1..=(NODES_MAX / n).clamp(1, 3)).max(theme.shards_min());
+
+    drawn.cluster.parameters.remove("election_quorum");
+    set(drawn, "shards", shards as i64);
+    set(drawn, "replication_factor", n as i64);
+    set(drawn, "write_quorum", q as i64);
+
+    let idle = if theme.has_operator() {
+        *[1, 2, n, n + 1].choose(rng).expect("there are some")
+    } else {
+        0
     };
-    workload.levels = Levels {
-        lease: rng.random_range(1..=60),
-        quorum: rng.random_range(0..=40),
-        local: 0,
-        replica: rng.random_range(0..=40),
-    };
+    drawn.cluster.nodes = u16::try_from(shards * n + idle).expect("a cluster is small");
+
+    if rng.random_ratio(1, 8) {
+        set(drawn, "grpc_links", true);
+    }
+    if rng.random_bool(0.5) {
+        set(drawn, "vary_sizes", true);
+    }
+}
+
+/// Draws the session timeout, unless the scenario states one. The bound of `availability` includes
+/// that timeout, so it shrinks with it.
+fn draw_session_timeout(drawn: &mut Scenario, rng: &mut StdRng) {
+    if drawn.cluster.parameters.contains_key("session_timeout") {
+        return;
+    }
+    let default = Settings::of(drawn).session_timeout;
+    set(drawn, "session_timeout", *SESSION_TIMEOUTS.choose(rng).expect("there are some"));
+
+    let timeout = Settings::of(drawn).session_timeout;
+    let bound = &mut drawn.workload.availability_timeout;
+    *bound = (bound.saturating_sub(default) + timeout).min(*bound);
+}
+
+/// Sets a parameter of the cluster.
+fn set(drawn: &mut Scenario, name: &str, value: impl Into<toml::Value>) {
+    drawn.cluster.parameters.insert(name.to_owned(), value.into());
 }
 
 /// The triggers that show that a fault has led the cluster onto a rare path.
@@ -226,7 +230,9 @@ fn millis(time: Duration) -> u64 {
 struct Draw<'a> {
     /// Share of the times that are near the end of a timeout.
     near_share: f64,
-    timeouts_ms: [u64; 4],
+    timing: Timing,
+    /// The bound of `availability`.
+    bound_ms: u64,
     /// Times at which the faults so far start or end.
     changes_ms: Vec<u64>,
     /// Time by which all faults have ended.
@@ -246,42 +252,6 @@ struct Draw<'a> {
 }
 
 impl Draw<'_> {
-    /// A copy of a machine, and a fault that ends the session of the original. No fault starts
-    /// between the two, so a lease write shows that the copy is old. Returns no faults if the
-    /// cluster or the duration does not allow them.
-    fn takeover(&mut self) -> Vec<ScheduledFault> {
-        let copied_at = self.rng.random_range(SECOND_MS..=3 * SECOND_MS);
-        let fails_at = copied_at + self.rng.random_range(COPY_AGE_MS);
-        if self.replacements_left == 0 || fails_at + LASTS_MS_MAX > self.latest_ms {
-            return Vec::new();
-        }
-        self.replacements_left -= 1;
-        self.copies_disks = false;
-        self.calm_until_ms = Some(fails_at);
-        let node = Group(vec![Target::Node(self.rng.random_range(1..=self.nodes))]);
-        let clone = Fault::Clone(node.clone());
-        let failure = match self.rng.random_range(0..5) {
-            0 => Fault::Kill(node),
-            1 => Fault::PowerLoss(node),
-            2 => Fault::Stop(node),
-            3 => Fault::Pause(node),
-            _ => Fault::Isolate {
-                group: node,
-                from: Some(Group(vec![Target::Service(COORDINATION)])),
-            },
-        };
-        let removed_at = fails_at + self.rng.random_range(CLONE_STAYS_MS);
-        let healed_at = fails_at + self.rng.random_range(SECOND_MS..=LASTS_MS_MAX);
-        self.changes_ms.extend([fails_at, removed_at, healed_at]);
-        let during = |fault, from, until| ScheduledFault {
-            start: Start::At(Duration::from_millis(from)),
-            start_by: None,
-            fault,
-            end: End::Until(Duration::from_millis(until)),
-        };
-        vec![during(clone, copied_at, removed_at), during(failure, fails_at, healed_at)]
-    }
-
     fn scheduled(&mut self, kinds: &[FaultKind], earlier: &[ScheduledFault]) -> ScheduledFault {
         let kind = *kinds.choose(self.rng).expect("some kind is on");
         let fault = self.fault(kind);
@@ -292,7 +262,9 @@ impl Draw<'_> {
         let at = self.calm_until_ms.unwrap_or(SECOND_MS)..self.latest_ms - SECOND_MS - delay;
         let near = self.near_change().filter(|near| at.contains(near));
         let at = near.unwrap_or_else(|| self.rng.random_range(at));
-        let lasts = if self.rng.random_bool(self.near_share) {
+        let lasts = if self.rng.random_bool(OUTLASTING_SHARE) {
+            self.bound_ms + 2 * SECOND_MS
+        } else if self.rng.random_bool(self.near_share) {
             self.near_timeout()
         } else {
             self.rng.random_range(SECOND_MS / 2..=LASTS_MS_MAX)
@@ -347,7 +319,10 @@ impl Draw<'_> {
     }
 
     fn near_timeout(&mut self) -> u64 {
-        let timeout = *self.timeouts_ms.choose(self.rng).expect("there are some");
+        let Timing { commit_timeout, election_timeout, quorum_timeout, session_timeout, .. } =
+            self.timing;
+        let timeouts = [commit_timeout, election_timeout, quorum_timeout, session_timeout];
+        let timeout = millis(*timeouts.choose(self.rng).expect("there are some"));
         self.rng.random_range(timeout - NEAR_MS..=timeout + NEAR_MS)
     }
 
@@ -578,6 +553,13 @@ mod tests {
             "repair(",
             "grpc_links = true",
             "vary_sizes = true",
+            "session_timeout = \"1s\"",
+            "session_timeout = \"4s\"",
+            "low-space",
+            "power-loss-in-snapshot",
+            "key_slots",
+            "extreme_sizes",
+            "every_request",
         ] {
             assert!(words.contains(word), "{word} is never drawn");
         }

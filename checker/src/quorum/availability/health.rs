@@ -29,9 +29,17 @@ pub(super) struct Span {
 /// A set of voters of a shard, as bits.
 pub(super) type Members = u16;
 
+/// How a link that loses or delays some messages counts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LossyLinks {
+    Up,
+    Failed,
+}
+
 /// The health of a shard's voters, as long as the shard has these voters and this write quorum.
 pub(super) struct Health {
     era: Span,
+    lossy_links: LossyLinks,
     voters: Vec<u64>,
     write_quorum: u32,
     election_quorum: u32,
@@ -46,7 +54,7 @@ struct State {
     joined: Vec<Members>,
     /// The voters with intact disks.
     intact: Members,
-    /// Whether a voter that the clients do not reach can keep the writer's role.
+    /// Whether a voter that cannot serve the clients can keep the writer's role.
     hides_writer: bool,
 }
 
@@ -61,7 +69,11 @@ struct Condition<'e> {
 impl Health {
     /// Determines the health of the voters of a shard, or returns the reason why it is unknown.
     /// Each change of the voters or of the write quorum begins another element.
-    pub(super) fn of(records: &NodeEventIndex<'_>, shard: u32) -> Result<Vec<Self>, String> {
+    pub(super) fn of(
+        records: &NodeEventIndex<'_>,
+        shard: u32,
+        lossy_links: LossyLinks,
+    ) -> Result<Vec<Self>, String> {
         // Members observe a record late, but in the order of its epochs.
         let mut configurations: Vec<&Configuration<'_>> =
             records.configurations(shard).iter().collect();
@@ -77,7 +89,7 @@ impl Health {
         let eras = configurations.iter().zip(ends).map(|(known, to)| {
             let era = Span { from, to };
             from = to;
-            Self::during(era, shape(known), records, shard)
+            Self::during(era, shape(known), records, shard, lossy_links)
         });
         eras.collect()
     }
@@ -87,12 +99,14 @@ impl Health {
         (voters, write_quorum, election_quorum): (BTreeSet<u64>, usize, usize),
         records: &NodeEventIndex<'_>,
         shard: u32,
+        lossy_links: LossyLinks,
     ) -> Result<Self, String> {
         if voters.len() > VOTERS_MAX {
             return Err(format!("shard {shard} has more than {VOTERS_MAX} voters"));
         }
         let mut health = Self {
             era,
+            lossy_links,
             voters: voters.into_iter().collect(),
             write_quorum: u32::try_from(write_quorum).unwrap_or(u32::MAX),
             election_quorum: u32::try_from(election_quorum).unwrap_or(u32::MAX),
@@ -163,11 +177,15 @@ impl Health {
         let is_cut = |a: u64, b: u64| links.cut.contains(&(a, b)) || links.cut.contains(&(b, a));
         let is_in = |nodes: Option<&[u64]>, node| nodes.is_some_and(|nodes| nodes.contains(&node));
         let coordinated = bits(&|node| is_up(node) && !is_in(links.without_coordination, node));
-        let served = bits(&|node| !is_in(links.without_clients, node));
+        let served =
+            bits(&|node| !is_in(links.without_clients, node) && !links.low_space.contains(&node));
         let up = bits(&is_up);
         let linked = |voter: u64| bits(&|other| !is_cut(voter, other));
-        let is_slow =
-            |a, b| links.slow_links.contains(&(a, b)) || links.slow_links.contains(&(b, a));
+        let is_failed = |link| {
+            links.slow_links.contains(&link)
+                || (self.lossy_links == LossyLinks::Failed && links.lossy_links.contains(&link))
+        };
+        let is_slow = |a, b| is_failed((a, b)) || is_failed((b, a));
         let healthy = coordinated & served & bits(&|node| !links.slow_disks.contains(&node));
         let joined = |(bit, voter): (usize, &u64)| match healthy & (1 << bit) {
             0 => 0,
@@ -231,6 +249,11 @@ impl Health {
         !state.hides_writer
             && (members & state.intact).count_ones() >= self.election_quorum
             && joined.all(|(bit, joined)| members & (1 << bit) == 0 || joined & members == members)
+    }
+
+    /// Whether a period lasts since the first state, so that no fault came before it.
+    pub(super) fn is_since_start(&self, period: Span) -> bool {
+        self.states.first().is_some_and(|first| first.span.from == period.from)
     }
 
     /// The ids of the members.

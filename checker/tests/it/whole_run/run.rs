@@ -80,7 +80,7 @@ impl Run {
             self.record_in(shard, writer, Transition::Promoted { epoch: 1 });
         }
         let timeout_ns = 1_000_000_000;
-        self.record(None, Kind::Availability { timeout_ns });
+        self.record(None, Kind::Availability { timeout_ns, steady_ns: None });
         self.links(vec![], vec![]);
     }
 
@@ -103,6 +103,8 @@ impl Run {
             Kind::Links {
                 slow_disks: Vec::new(),
                 slow_links: Vec::new(),
+                lossy_links: Vec::new(),
+                low_space: Vec::new(),
                 down,
                 cut,
                 grace_ns,

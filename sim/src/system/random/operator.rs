@@ -16,11 +16,11 @@ use splitbrain::units::HumanDuration;
 use super::{Draw, NEAR_MS, SECOND_MS};
 use crate::system::action::{self, LOST_DISKS, LOST_RECORDS};
 
-fn admin(command: AdminAction) -> Fault {
+pub(super) fn admin(command: AdminAction) -> Fault {
     action::with("admin", command.to_string())
 }
 
-fn reshard(resharding: Resharding) -> Fault {
+pub(super) fn reshard(resharding: Resharding) -> Fault {
     action::with("reshard", resharding.to_string())
 }
 
@@ -44,13 +44,8 @@ impl Draw<'_> {
             } else {
                 self.rng.random_range(SECOND_MS..self.latest_ms - 2 * RETRIES_MS)
             };
-            self.changes_ms.push(at);
-            faults.push(ScheduledFault {
-                start: Start::At(Duration::from_millis(at)),
-                start_by: Some(Duration::from_millis((at + RETRIES_MS).min(self.latest_ms))),
-                fault: self.command(follows, changes_quorum),
-                end: End::WithTheWorkload,
-            });
+            let command = self.command(follows, changes_quorum);
+            faults.push(self.command_at(at, command));
         }
         let mut others = count / 2;
         let disaster = match self.rng.random_range(0..10) {
@@ -76,6 +71,17 @@ impl Draw<'_> {
         }
         faults.extend(disaster.and_then(|(fault, delay)| self.disaster(fault, delay)));
         (faults, others)
+    }
+
+    /// Schedules a command, which the cluster may refuse.
+    pub(super) fn command_at(&mut self, at_ms: u64, fault: Fault) -> ScheduledFault {
+        self.changes_ms.push(at_ms);
+        ScheduledFault {
+            start: Start::At(Duration::from_millis(at_ms)),
+            start_by: Some(Duration::from_millis((at_ms + RETRIES_MS).min(self.latest_ms))),
+            fault,
+            end: End::WithTheWorkload,
+        }
     }
 
     /// Schedules a loss that hits `delay` milliseconds after its start, often right after a

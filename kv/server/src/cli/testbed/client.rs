@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use kv::client::Client;
+use kv_testbed::data::DataShape;
 use kv_testbed::session::{Operation, Session};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -38,8 +39,12 @@ pub(super) async fn serve(base: &Client, seed: u64) -> anyhow::Result<()> {
         let request: Value = serde_json::from_str(&line).context("a request is not JSON")?;
         let operation = match Request::deserialize(&request).context("a request is invalid")? {
             Request::Init { timeout_ms, value_bytes } => {
-                session =
-                    Some(Session::new(base, seed, Duration::from_millis(timeout_ms), value_bytes));
+                session = Some(Session::new(
+                    base,
+                    seed,
+                    Duration::from_millis(timeout_ms),
+                    DataShape { value_bytes, ..DataShape::default() },
+                ));
                 None
             }
             Request::Read { key, level } => {
