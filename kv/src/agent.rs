@@ -48,18 +48,18 @@ use crate::coordination::CoordinationError;
 use crate::environment::Environment;
 use crate::error::Mismatch;
 use crate::operator::Commands;
-use crate::status::ClusterMap;
+use crate::status::{ClusterMap, Report};
 use crate::stored_records::StoredRecords;
 
-/// A lease is shorter than the granted timeout by this fraction (1/20), the resolution of the
-/// service's clock (R16).
-const LEASE_TICK_PART: u32 = 20;
+/// A lease is shorter than the granted timeout by this fraction (1/20), for the resolution of
+/// the clocks (R16). ZooKeeper's tick needs no margin: it rounds the end of a session up.
+const LEASE_MARGIN_PART: u32 = 20;
 /// Delay between a reply and the next lease write, in percent of the session timeout. It is a
 /// little more than a quarter, so that each write proves the one before
 /// ([`lease_renewal_interval`]) although clocks differ. One lost reply does not end the lease.
 const TOUCH_AFTER_PERCENT: u32 = 28;
 
-const _: () = assert!(3 * TOUCH_AFTER_PERCENT < 100 - 100 / LEASE_TICK_PART);
+const _: () = assert!(3 * TOUCH_AFTER_PERCENT < 100 - 100 / LEASE_MARGIN_PART);
 
 /// Commands of the driver to the agent. The agent answers each with one [`AgentEvent`], after about
 /// a session timeout at the latest. Without a session, it refuses `Lock` and `Set` at once, and
@@ -148,6 +148,7 @@ pub struct AgentHandle {
     cluster: watch::Receiver<ClusterMap>,
     state: watch::Receiver<AgentState>,
     joined: watch::Receiver<Option<u64>>,
+    report: watch::Sender<Option<Report>>,
     commands: Commands,
     task: AbortHandle,
 }
@@ -173,6 +174,7 @@ impl AgentHandle {
         let (state_sender, state) = watch::channel(AgentState::Connecting);
         let (joined_sender, joined) = watch::channel(None);
         let (session_sender, session) = watch::channel(None);
+        let (report, reported) = watch::channel(None);
         let commands = Commands::new(session, stored.clone());
         let channels = channels::AgentChannels {
             session: session_sender,
@@ -182,10 +184,12 @@ impl AgentHandle {
             cluster: cluster_sender,
             state: state_sender,
             joined: joined_sender,
+            report: reported,
         };
         let (config, environment) = (config.clone(), environment.clone());
         let task = tokio::spawn(task::run(config, environment, disk, incoming, channels));
-        let handle = Self { requests, cluster, state, joined, commands, task: task.abort_handle() };
+        let handle =
+            Self { requests, cluster, state, joined, report, commands, task: task.abort_handle() };
         (handle, agent_events)
     }
 
@@ -200,6 +204,11 @@ impl AgentHandle {
     #[must_use]
     pub fn cluster(&self) -> watch::Receiver<ClusterMap> {
         self.cluster.clone()
+    }
+
+    /// Sets the report that the next lease writes store.
+    pub(crate) fn set_report(&self, report: Report) {
+        self.report.send_replace(Some(report));
     }
 
     /// Returns the agent's state, kept up to date.
@@ -240,8 +249,8 @@ impl Drop for AgentHandle {
 #[must_use]
 pub fn lease_duration(session_timeout: Duration, clock_drift_ppm_max: u32) -> Duration {
     let drift = session_timeout * clock_drift_ppm_max / 1_000_000;
-    let tick = session_timeout / LEASE_TICK_PART;
-    session_timeout.saturating_sub(drift + tick)
+    let margin = session_timeout / LEASE_MARGIN_PART;
+    session_timeout.saturating_sub(drift + margin)
 }
 
 /// Minimum time between the reply to one lease write and the next write, if a reply alone does not

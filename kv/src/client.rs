@@ -20,14 +20,16 @@ use kv_core::{
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
+use crate::config::SESSION_TIMEOUT;
 use crate::credentials::Credentials;
-use crate::error::{ClientError, Indeterminate, Outcome};
+use crate::error::{ClientError, Indeterminate, OtherCluster, Outcome};
 use crate::request::{Reply, Request};
 use crate::scan::{Page, Scan};
 use crate::status::{ClusterMap, Status};
 use crate::wire::{Info, check_request};
 
 mod admin;
+mod identity;
 mod pool;
 mod retry;
 mod routes;
@@ -37,6 +39,7 @@ mod stream;
 mod tests;
 
 pub use admin::AdminError;
+use identity::Identity;
 use pool::ConnectionPool;
 use retry::RetryState;
 use routes::Routes;
@@ -53,9 +56,9 @@ pub struct ClientConfig {
     pub attempt_timeout: Duration,
     /// Maximum number of `Moved` redirects that an operation follows. Default: 16.
     pub moved_max: u32,
-    /// Backoff before the first retry. It doubles with each attempt. Default: 20 ms.
+    /// Backoff before the first retry. It doubles with each attempt. Default: 5 ms.
     pub backoff_first: Duration,
-    /// Maximum backoff between retries. Default: 500 ms.
+    /// Maximum backoff between retries. Default: 125 ms.
     pub backoff_max: Duration,
     /// The member that serves reads at level `replica`. Default: a random one.
     pub replica: ReplicaChoice,
@@ -73,23 +76,37 @@ pub struct ClientConfig {
     pub seed: u64,
     /// Client credentials. Default: none, and no TLS.
     pub access: Credentials,
+    /// Id of the cluster. Default: that of the nodes that answer first. The client never uses another
+    /// cluster, even if one takes over an address.
+    pub cluster: Option<u64>,
 }
 
 impl Default for ClientConfig {
     fn default() -> Self {
+        Self::for_session_timeout(SESSION_TIMEOUT)
+    }
+}
+
+impl ClientConfig {
+    /// The defaults for a cluster with this session timeout. A failover takes about that long, and
+    /// the backoff adds at most an eighth to it.
+    #[must_use]
+    pub fn for_session_timeout(session_timeout: Duration) -> Self {
+        let backoff_max = (session_timeout / 8).min(Duration::from_millis(500));
         let ms = Duration::from_millis;
         Self {
             timeout: ms(5000),
             attempt_timeout: ms(1000),
             moved_max: 16,
-            backoff_first: ms(20),
-            backoff_max: ms(500),
+            backoff_first: backoff_max / 25,
+            backoff_max,
             replica: ReplicaChoice::Random,
             sessions: true,
             connect_each_time: false,
             streams: false,
             seed: 0,
             access: Credentials::default(),
+            cluster: None,
         }
     }
 }
@@ -135,7 +152,7 @@ impl Client {
             pool: ConnectionPool::new(
                 config.connect_each_time,
                 config.streams,
-                config.access.clone(),
+                Identity::new(config.access.clone(), config.cluster),
             ),
             tokens: BTreeMap::new(),
             owners: BTreeMap::new(),
@@ -171,6 +188,15 @@ impl Client {
             admin_node: 0,
             rng: StdRng::seed_from_u64(seed),
         }
+    }
+
+    /// Sets [`ClientConfig::cluster`] for this client and all its sessions, for a caller that learns
+    /// the id late.
+    ///
+    /// # Errors
+    /// If the client already belongs to another cluster.
+    pub fn join(&self, cluster: u64) -> Result<(), OtherCluster> {
+        self.pool.caller.join(cluster)
     }
 
     /// Sets the timeout of later operations.
@@ -279,7 +305,7 @@ impl Client {
         digest: bool,
         access: &Credentials,
     ) -> Result<Info, ClientError> {
-        let pool = ConnectionPool::new(false, false, access.clone());
+        let pool = ConnectionPool::new(false, false, Identity::new(access.clone(), None));
         pool.info(address, timeout, digest).await
     }
 
@@ -296,7 +322,9 @@ impl Client {
 
     /// Stops the node at `address`. Fails unless the node was started with `allow_kill`.
     pub async fn kill(address: &str, timeout: Duration, access: &Credentials) -> Outcome<NodeId> {
-        ConnectionPool::new(false, false, access.clone()).kill(address, timeout).await
+        ConnectionPool::new(false, false, Identity::new(access.clone(), None))
+            .kill(address, timeout)
+            .await
     }
 
     /// Runs one operation, retrying until the outcome is decided or the timeout expires.
@@ -426,6 +454,7 @@ impl Client {
             Outcome::Fail(
                 ClientError::Mismatch(_)
                 | ClientError::Rejected(_)
+                | ClientError::SeveralClusters(..)
                 | ClientError::PlainToken { .. }
                 | ClientError::Refused(Refusal::DiskFull | Refusal::RolledBack),
             ) => return false,
@@ -459,6 +488,11 @@ impl Client {
         if addresses.is_empty() {
             return false;
         }
+        if let Err(ambiguous) = self.check_seeds(retry).await {
+            retry.refused = Some(ambiguous);
+            return false;
+        }
+
         let start = self.rng.random_range(0..addresses.len());
         let in_turn = addresses.iter().cycle().skip(start).take(addresses.len());
         let mut in_turn: Vec<&String> = in_turn.collect();
@@ -467,16 +501,17 @@ impl Client {
             if !retry.has_time() {
                 return false;
             }
-            match self.pool.info(address, retry.attempt_time(), false).await {
-                Ok(info) => {
+            match self.map_at(address, retry).await {
+                Ok(map) => {
                     retry.answered = Some(address.clone());
-                    self.routes.merge(info.cluster);
+                    self.routes.merge(map);
                     return true;
                 }
                 // A node answered with a refusal, or its TLS failed. Report that instead of an
                 // unreachable node.
                 Err(
                     refused @ (ClientError::Rejected(_)
+                    | ClientError::OtherCluster { .. }
                     | ClientError::TlsFailed { .. }
                     | ClientError::PlainToken { .. }
                     | ClientError::Refused(_)),
@@ -487,6 +522,43 @@ impl Client {
             }
         }
         false
+    }
+
+    /// Requests the map of the node at an address. The first map decides the client's cluster.
+    async fn map_at(&self, address: &str, retry: &RetryState) -> Result<ClusterMap, ClientError> {
+        let map = self.pool.info(address, retry.attempt_time(), false).await?.cluster;
+        if let Some(cluster) = map.id {
+            self.join(cluster).map_err(|mismatch| ClientError::OtherCluster {
+                address: address.to_owned(),
+                mismatch,
+            })?;
+        }
+        Ok(map)
+    }
+
+    /// Checks that the given nodes agree on the cluster, if the client has none yet. Otherwise chance
+    /// would decide where its requests go.
+    async fn check_seeds(&self, retry: &mut RetryState) -> Result<(), ClientError> {
+        if self.pool.caller.cluster().is_some() || self.seeds.len() < 2 {
+            return Ok(());
+        }
+
+        // A node that hangs must leave time for the operation.
+        let wait = retry.attempt_time().min(retry.time() / 4);
+        let asked = self.seeds.iter().map(|seed| self.pool.info(seed, wait, false));
+        let replies = futures::future::join_all(asked).await;
+
+        let mut clusters = BTreeMap::new();
+        for (seed, reply) in self.seeds.iter().zip(replies) {
+            match reply {
+                Ok(info) => clusters.extend(info.cluster.id.map(|cluster| (cluster, seed))),
+                Err(_) => retry.failed_at(seed),
+            }
+        }
+        match Vec::from_iter(clusters.into_values())[..] {
+            [one, other, ..] => Err(ClientError::SeveralClusters(one.clone(), other.clone())),
+            _ => Ok(()),
+        }
     }
 
     /// Returns all addresses that this client knows.

@@ -82,7 +82,7 @@ impl ClusterConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// Time after which the coordination service expires a silent session. It determines how fast a
-    /// dead writer is detected. Default: 4 s.
+    /// dead writer is detected. Default: 1 s.
     pub session_timeout: Duration,
     /// Maximum drift between two clocks, in parts per million. The lease is shortened accordingly
     /// (R16). Default: 10,000.
@@ -90,44 +90,59 @@ pub struct Timing {
     /// Whether the writer serves `lease` reads under its lease (R16). If not, they are `quorum`
     /// reads.
     pub lease_reads: bool,
-    /// Heartbeat interval of an idle writer, which sends empty `Prepare`s (R7). Default: 300 ms.
+    /// Heartbeat interval of an idle writer, which sends empty `Prepare`s (R7). Default: 75 ms.
     pub heartbeat_interval: Duration,
     /// How long a write may wait for Q voters before the writer rolls it back (R9). Keep it shorter
     /// than the clients' timeout. A writer whose commits keep taking about this long counts as slow
-    /// (R36). Default: 1 s.
+    /// (R36). Default: 500 ms.
     pub commit_timeout: Duration,
-    /// How long a writer may be without Q voters before it steps down (R17). Default: 3 s.
+    /// How long a writer may be without Q voters before it steps down (R17). Default: 1 s.
     pub quorum_timeout: Duration,
     /// How long an election may take to reach E voters before the elector releases the lock (R12).
-    /// Default: 1.5 s.
+    /// Default: 750 ms.
     pub election_timeout: Duration,
-    /// Interval at which an unanswered seal is resent. Default: 200 ms.
+    /// Interval at which an unanswered seal is resent. Default: 50 ms.
     pub seal_interval: Duration,
-    /// Mean delay before an election is retried, with jitter. Default: 300 ms.
+    /// Mean delay before an election is retried, with jitter. Default: 75 ms.
     pub election_backoff: Duration,
-    /// How long slots may stay frozen before their migration is aborted (R29). Default: 2 s.
+    /// How long slots may stay frozen before their migration is aborted (R29). Default: 1 s.
     pub freeze_timeout: Duration,
     /// How long a member retains its log after the last request of a node that is fetching a
     /// snapshot or slots. Default: 30 s.
     pub transfer_timeout: Duration,
 }
 
-impl Default for Timing {
-    fn default() -> Self {
+/// Default session timeout.
+pub const SESSION_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Timing {
+    /// Derives the other timeouts from the session timeout.
+    ///
+    /// Those that wait for a sync have a minimum, since a disk is no faster with a short session.
+    /// None grows beyond its value at 4 s, since clients wait no longer with a long one.
+    #[must_use]
+    pub fn for_session_timeout(session_timeout: Duration) -> Self {
         let ms = Duration::from_millis;
+        let base = session_timeout.clamp(ms(200), ms(4000));
         Self {
-            session_timeout: ms(4000),
+            session_timeout,
             clock_drift_ppm_max: 10_000,
             lease_reads: true,
-            heartbeat_interval: ms(300),
-            commit_timeout: ms(1000),
-            quorum_timeout: ms(3000),
-            election_timeout: ms(1500),
-            seal_interval: ms(200),
-            election_backoff: ms(300),
-            freeze_timeout: ms(2000),
+            heartbeat_interval: base * 3 / 40,
+            commit_timeout: (base / 4).max(ms(500)),
+            quorum_timeout: (base * 3 / 4).max(ms(1000)),
+            election_timeout: (base * 3 / 8).max(ms(750)),
+            seal_interval: base / 20,
+            election_backoff: base * 3 / 40,
+            freeze_timeout: (base / 2).max(ms(1000)),
             transfer_timeout: ms(30_000),
         }
+    }
+}
+
+impl Default for Timing {
+    fn default() -> Self {
+        Self::for_session_timeout(SESSION_TIMEOUT)
     }
 }
 

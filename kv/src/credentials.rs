@@ -10,13 +10,32 @@ use std::sync::Arc;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Endpoint;
 
-/// Name of the metadata that carries the calling node's cluster id: 16 hexadecimal digits.
+/// Name of the metadata that carries the caller's cluster id: 16 hexadecimal digits.
 pub const CLUSTER_HEADER: &str = "kv-cluster";
+
+/// Error for a text that [`parse_cluster`] refuses.
+pub const MALFORMED_CLUSTER: &str = "a cluster id has 16 hexadecimal digits; `kv info` shows it";
 
 /// Formats a cluster id for [`CLUSTER_HEADER`].
 #[must_use]
 pub fn cluster_name(cluster: u64) -> String {
     format!("{cluster:016x}")
+}
+
+/// Parses the result of [`cluster_name`].
+#[must_use]
+pub fn parse_cluster(name: &[u8]) -> Option<u64> {
+    let is_well_formed = name.len() == 16 && name.iter().all(u8::is_ascii_hexdigit);
+    u64::from_str_radix(std::str::from_utf8(name).ok().filter(|_| is_well_formed)?, 16).ok()
+}
+
+/// Names the cluster for which a request is meant, if that is known. Every other one refuses it.
+pub fn for_cluster<T>(mut request: tonic::Request<T>, cluster: Option<u64>) -> tonic::Request<T> {
+    if let Some(cluster) = cluster {
+        let name = cluster_name(cluster).parse().expect("hexadecimal digits are ASCII");
+        request.metadata_mut().insert(CLUSTER_HEADER, name);
+    }
+    request
 }
 
 /// Formats an error with all its causes.

@@ -14,6 +14,7 @@ mod jobs;
 mod pace;
 mod perform;
 mod phases;
+mod report;
 mod requests;
 pub(crate) mod snapshots;
 mod space;
@@ -54,7 +55,7 @@ use perform::Chains;
 use phases::Phases;
 use requests::Waiting;
 use snapshots::Snapshots;
-use space::Space;
+use space::{Shortages, Space};
 
 /// Maximum number of requests in one batch. While this many writes wait for the log, the driver
 /// accepts no more requests.
@@ -115,6 +116,9 @@ pub(crate) struct Driver {
     jobs: Jobs,
     /// Free space of the disk at the last check.
     space: Space,
+    shortages: Shortages,
+    /// Time of the last message of each other member.
+    heard_at: BTreeMap<NodeId, Instant>,
     /// Start of the last checkpoint of this process.
     last_checkpoint: Option<Instant>,
     /// Size of the engine's files after the last checkpoint. It is cached because reading it may
@@ -166,7 +170,9 @@ impl Driver {
             snapshots: Snapshots::default(),
             copies: Copies::default(),
             imports: Imports::default(),
-            space: Space::Enough,
+            space: Space::UNLIMITED,
+            shortages: Shortages::default(),
+            heard_at: BTreeMap::new(),
             last_checkpoint: None,
             engine_bytes: store.engine().bytes_on_disk().unwrap_or_default(),
             rng: StdRng::seed_from_u64(environment.seed),
@@ -286,7 +292,10 @@ impl Driver {
     }
 
     fn on_message(&mut self, from: NodeId, message: PeerMessage) -> Result<(), NodeError> {
-        if self.has_no_space_for(&message) {
+        if self.replica.accepts_from(from) {
+            self.heard_at.insert(from, Instant::now());
+        }
+        if self.has_no_space_for(from, &message) {
             return Ok(());
         }
         match message {
@@ -301,6 +310,10 @@ impl Driver {
                 self.send_chunk(from, epoch, at, position)
             }
             PeerMessage::SnapshotChunk { chunk, .. } => self.store_chunk(&chunk),
+            PeerMessage::LowSpace { .. } => {
+                self.on_low_space(from);
+                Ok(())
+            }
             PeerMessage::Probe { epoch, sent } => {
                 self.on_probe(from, epoch, sent);
                 Ok(())
@@ -310,6 +323,13 @@ impl Driver {
                 Ok(())
             }
         }
+    }
+
+    /// Whether another member has sent a message recently.
+    fn is_responsive(&self, member: NodeId) -> bool {
+        self.heard_at
+            .get(&member)
+            .is_some_and(|at| at.elapsed() < self.config.timing.quorum_timeout)
     }
 
     /// Records an event. Events that concern the shard are dropped until it is known.
@@ -401,6 +421,12 @@ impl Driver {
                 if self.config.timing.lease_reads {
                     self.events.lease_extended(session, until);
                 }
+
+                // Other programs may use the disk, so even an idle node has to look at it.
+                if !self.check_space().allows_moves() {
+                    self.trim_log();
+                }
+                self.agent.set_report(self.report());
                 Ok(())
             }
         }

@@ -46,6 +46,10 @@ pub trait Transport: Send + Sync {
     fn set_addresses(&self, addresses: &BTreeMap<NodeId, String>);
     /// Sends a message; it may be lost.
     fn send(&self, to: NodeId, message: PeerMessage);
+    /// The peers that keep refusing this node's messages, each with its reason.
+    fn refusals(&self) -> BTreeMap<NodeId, String> {
+        BTreeMap::new()
+    }
 }
 
 /// A node's own monotonic clock. It may start at any value and drift. Readings of two nodes are not

@@ -7,6 +7,7 @@ use kv_core::placement::Setting;
 use kv_core::{Fencing, NodeId, Refusal, ShardId, Slot};
 
 use crate::coordination::CoordinationError;
+use crate::credentials::{CLUSTER_HEADER, cluster_name, parse_cluster};
 use crate::data_dir::DataDirError;
 use crate::request::{Reply, ReplyKind};
 use crate::store::StoreError;
@@ -73,6 +74,17 @@ pub enum ClientError {
         /// The addresses that it named.
         tried: Vec<String>,
     },
+    /// The node at an address belongs to another cluster than this client, or to none yet.
+    #[error("{address} is not in the expected cluster: {mismatch}; check the addresses")]
+    OtherCluster {
+        /// The address.
+        address: String,
+        /// The two clusters.
+        mismatch: OtherCluster,
+    },
+    /// The addresses that the client was given lead to different clusters.
+    #[error("{0} and {1} belong to different clusters; name only the nodes of one cluster")]
+    SeveralClusters(String, String),
     /// The cluster has no shard yet.
     #[error("{up} of {needed} nodes {} up; a shard needs {needed} to be created", if *up == 1 { "is" } else { "are" })]
     TooFewNodes {
@@ -130,6 +142,7 @@ impl ClientError {
             Self::Limits(_) => "limits",
             Self::Unreachable { .. } => "unreachable",
             Self::Unresolved { .. } => "unresolved",
+            Self::OtherCluster { .. } | Self::SeveralClusters(..) => "other-cluster",
             Self::TooFewNodes { .. } => "too-few-nodes",
             Self::TlsFailed { .. } => "untrusted",
             Self::NoWriter { .. } => "no-writer",
@@ -138,6 +151,47 @@ impl ClientError {
             Self::PlainToken { .. } => "plain-token",
             Self::Rejected(_) => "rejected",
         }
+    }
+}
+
+/// A request is meant for another cluster than that of its node. It had no effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the node {}, but the caller belongs to cluster {}", match .node {
+    Some(cluster) => format!("belongs to cluster {}", cluster_name(*cluster)),
+    None => "has not joined a cluster yet".to_owned(),
+}, cluster_name(*.caller))]
+pub struct OtherCluster {
+    /// The cluster of the node, if it has joined one.
+    pub node: Option<u64>,
+    /// The cluster that the caller has named.
+    pub caller: u64,
+}
+
+impl OtherCluster {
+    /// Checks the cluster that a caller has named, if any, against that of a node.
+    ///
+    /// # Errors
+    /// Also if the node has none yet: it may join another cluster before it handles the request.
+    pub fn check(node: Option<u64>, caller: Option<u64>) -> Result<(), Self> {
+        match caller {
+            Some(caller) if node != Some(caller) => Err(Self { node, caller }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Recognizes the status with which a node has refused a caller.
+    pub(crate) fn of_status(status: &tonic::Status, caller: u64) -> Option<Self> {
+        let node = parse_cluster(status.metadata().get(CLUSTER_HEADER)?.as_bytes());
+        (status.code() == tonic::Code::FailedPrecondition).then_some(Self { node, caller })
+    }
+}
+
+impl From<OtherCluster> for tonic::Status {
+    fn from(mismatch: OtherCluster) -> Self {
+        let mut status = Self::failed_precondition(mismatch.to_string());
+        let name = mismatch.node.map_or("none".to_owned(), cluster_name);
+        status.metadata_mut().insert(CLUSTER_HEADER, name.parse().expect("the name is ASCII"));
+        status
     }
 }
 

@@ -154,6 +154,11 @@ impl NodeHandle {
         *self.cluster_id.borrow()
     }
 
+    /// Waits until the node has joined a cluster, and returns its id. `None` if the node stops first.
+    pub async fn joined(&self) -> Option<u64> {
+        *self.cluster_id.clone().wait_for(Option::is_some).await.ok()?
+    }
+
     /// Sets the limits on requests.
     #[must_use]
     pub fn with_limiter(self, limiter: RequestLimiter) -> Self {
@@ -253,7 +258,7 @@ impl NodeHandle {
         self.metrics.render(status.as_ref())
     }
 
-    /// Returns a snapshot of the engine's data. `None` if the node has stopped.
+    /// Returns a snapshot of the engine's data. `None` if the node has stopped or has no space.
     pub async fn snapshot(&self) -> Option<OfferedSnapshot> {
         let (reply, snapshot) = oneshot::channel();
         self.requests.send(DriverRequest::Snapshot(reply)).await.ok()?;

@@ -42,6 +42,11 @@ pub enum PeerMessage {
         /// The data.
         reply: CopyReply,
     },
+    /// Replica to writer: its disk has no space for a move, or for the offered snapshot.
+    LowSpace {
+        /// Epoch of the writer.
+        epoch: Epoch,
+    },
     /// Voter to voter, while commits are slow (R36).
     Probe {
         /// Epoch of the writer.

@@ -12,6 +12,7 @@
 //! coordination service has lost them.
 
 pub mod describe;
+mod reports;
 pub mod restore;
 
 use std::collections::BTreeSet;
@@ -23,6 +24,7 @@ use kv_core::NodeId;
 use kv_core::placement::{Accepted, Cluster, Command, Overview, PlacementMode, Refused};
 use tokio::sync::watch;
 
+use self::reports::Reports;
 use crate::coordination::registry::is_outdated;
 use crate::coordination::snapshot::Snapshot;
 use crate::coordination::{CoordinationError, Session};
@@ -71,8 +73,12 @@ impl Commands {
     /// # Errors
     /// Returns `Unavailable` if the node cannot use the coordination service.
     pub async fn overview(&self) -> Result<Overview, CommandError> {
-        let overview = self.update(|cluster| Ok(cluster.overview())).await?;
+        let session = self.session()?;
+        let cluster = self.update(|cluster| Ok(cluster.clone())).await?;
         self.stored.store().await.map_err(|_| CommandError::Unavailable)?;
+
+        let mut overview = cluster.overview();
+        Reports::read(session.as_ref(), &cluster).await.explain(&mut overview);
         Ok(overview)
     }
 
@@ -88,11 +94,18 @@ impl Commands {
         token: Option<u64>,
         is_dry_run: bool,
     ) -> Result<Accepted, CommandError> {
-        if is_dry_run {
-            return self.update(|cluster| cluster.clone().submit(command, token)).await;
-        }
-        let accepted = self.update(|cluster| cluster.submit(command, token)).await?;
-        self.stored.store().await.map_err(|_| CommandError::Unknown)?;
+        let session = self.session()?;
+        let submit = |cluster: &mut Cluster| Ok((cluster.submit(command, token)?, cluster.clone()));
+        let (mut accepted, cluster) = if is_dry_run {
+            self.update(|cluster| submit(&mut cluster.clone())).await?
+        } else {
+            let submitted = self.update(submit).await?;
+            self.stored.store().await.map_err(|_| CommandError::Unknown)?;
+            submitted
+        };
+
+        let reports = Reports::read(session.as_ref(), &cluster).await;
+        accepted.warnings.extend(reports.warnings(accepted.request));
         Ok(accepted)
     }
 
@@ -109,12 +122,16 @@ impl Commands {
         self.update(automate).await
     }
 
+    fn session(&self) -> Result<Arc<dyn Session>, CommandError> {
+        self.session.borrow().clone().ok_or(CommandError::Unavailable)
+    }
+
     /// Reads the cluster, changes it, and writes it back. Retries on a conflict.
     async fn update<T>(
         &self,
         change: impl Fn(&mut Cluster) -> Result<T, Refused>,
     ) -> Result<T, CommandError> {
-        let session = self.session.borrow().clone().ok_or(CommandError::Unavailable)?;
+        let session = self.session()?;
         for _ in 0..ATTEMPTS_MAX {
             let known = self.stored.known();
             let session = session.as_ref();

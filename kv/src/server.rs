@@ -11,8 +11,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::sync::mpsc;
 
+use crate::credentials::{CLUSTER_HEADER, MALFORMED_CLUSTER, parse_cluster};
 use crate::environment::MessageHandler;
-use crate::error::ServerError;
+use crate::error::{OtherCluster, ServerError};
 use crate::handle::NodeHandle;
 
 mod kv;
@@ -147,6 +148,18 @@ pub async fn serve(
         }
     });
     Ok(Server { address, shutdown, ends })
+}
+
+/// The cluster that a request names, if it does.
+fn named_cluster<T>(request: &tonic::Request<T>) -> Result<Option<u64>, tonic::Status> {
+    let malformed = || tonic::Status::invalid_argument(MALFORMED_CLUSTER);
+    let name = request.metadata().get(CLUSTER_HEADER);
+    name.map(|name| parse_cluster(name.as_bytes()).ok_or_else(malformed)).transpose()
+}
+
+/// Refuses a request that is meant for another cluster, whose node may have had this address.
+fn check_cluster<T>(node: &NodeHandle, request: &tonic::Request<T>) -> Result<(), tonic::Status> {
+    Ok(OtherCluster::check(node.cluster_id(), named_cluster(request)?)?)
 }
 
 /// Resolves a `HOST:PORT` to its first address.

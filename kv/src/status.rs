@@ -13,6 +13,8 @@ pub use health::Problem;
 /// The cluster, as one node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterMap {
+    /// Id of the cluster; `None` until the node has joined one.
+    pub id: Option<u64>,
     /// RPC addresses of the registered nodes, and of the members that are not registered at the
     /// moment.
     pub nodes: BTreeMap<NodeId, String>,
@@ -50,6 +52,13 @@ impl ClusterMap {
     #[must_use]
     pub fn lacks_nodes(&self) -> bool {
         self.shards.is_empty() && self.nodes.len() < self.nodes_needed
+    }
+
+    /// Returns the writer of a shard, unless its role has ended with its session (R11). The record
+    /// names it until an election begins.
+    #[must_use]
+    pub fn writer(&self, view: &ShardView) -> Option<NodeId> {
+        view.writer.filter(|writer| view.fencing == Fencing::None || !self.down.contains(writer))
     }
 
     /// Returns the shard that owns a slot. If two shards claim it, one record is stale and the
@@ -95,6 +104,19 @@ pub struct Status {
     pub unserved: Vec<SlotRange>,
 }
 
+/// What a node stores in the coordination service for operators, as JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Report {
+    /// Approximate size of its data on the disk, in bytes.
+    pub data_bytes: u64,
+    /// Free space that a move may use, in bytes.
+    pub room_bytes: u64,
+    /// Whether it has no space for a snapshot or for entries that a member needs to catch up.
+    pub blocks_catch_up: bool,
+    /// Problems that need an operator, as sentences.
+    pub problems: Vec<String>,
+}
+
 /// Progress of a migration, as the target's writer knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ImportProgress {
@@ -109,6 +131,17 @@ pub struct ImportProgress {
 }
 
 impl Status {
+    /// Whether the node is a writer. A node that is cut off may not know that its role has ended; only
+    /// without fencing can it still act in it.
+    #[must_use]
+    pub fn is_writer(&self, map: &ClusterMap) -> bool {
+        self.writer_of.zip(self.view(map)).is_some_and(|(epoch, view)| {
+            view.fencing == Fencing::None
+                || epoch > view.epoch
+                || map.writer(view) == Some(self.node)
+        })
+    }
+
     /// Returns the number of entries that a replica lacks on its disk, as its writer knows it.
     #[must_use]
     pub fn lag(&self, replica: &ReplicaProgress) -> u64 {

@@ -36,6 +36,7 @@ mod flush;
 mod generation;
 mod loading;
 mod memtable;
+mod reserve;
 mod rows;
 mod scan;
 pub mod snapshot;
@@ -51,6 +52,8 @@ pub use generation::{
     engine_files, fresh as fresh_generation, inspect, make_current as make_current_generation,
     migrate,
 };
+pub(crate) use reserve::ENGINE_FACTOR;
+pub use reserve::Reserve;
 pub(crate) use rows::slot as slot_of_row;
 pub use rows::{Position, decode_copied};
 pub use view::View;
@@ -118,6 +121,9 @@ impl Default for StoreConfig {
 
 /// Size in bytes of the applied rows in memory at which a checkpoint is also due.
 const MEMTABLE_BYTES_MAX: u64 = 32 * 1024 * 1024;
+
+/// Size in bytes of the smallest page of an engine that is a tree.
+const TREE_PAGE_BYTES: u64 = 4096;
 
 /// Maximum size in bytes of one scan of the engine.
 const SCAN_BYTES: usize = 1024 * 1024;
@@ -305,6 +311,19 @@ impl Store {
         self.active.log_bytes() + frozen.map_or(0, |frozen| frozen.log_bytes())
     }
 
+    /// Upper estimate of the bytes by which the next checkpoints grow the engine's files. A tree
+    /// copies a whole page for each changed row, however small, but at most all of its
+    /// `engine_bytes`.
+    pub(crate) fn checkpoint_growth(&self, engine_bytes: u64) -> u64 {
+        let tables = self.frozen.iter().chain([&self.active]);
+        let rows: u64 = tables.map(|table| table.row_count()).sum();
+        let copied_pages = match self.generation.kind {
+            EngineKind::Redb | EngineKind::Sled => engine_bytes.min(rows * TREE_PAGE_BYTES),
+            EngineKind::Memory | EngineKind::Rocksdb => 0,
+        };
+        ENGINE_FACTOR * self.unwritten_bytes() + copied_pages
+    }
+
     /// Whether the engine may have rows of slots that were cleared. Checkpoints remove them.
     fn has_stale_rows(&self) -> bool {
         !self.durable.stale.is_empty() || !self.active.cleared().is_empty()
@@ -341,6 +360,7 @@ impl Store {
                 stale: self.durable.stale.clone(),
             },
             tombstones_max: self.config.tombstones_max,
+            stale_bytes: flush::STALE_BYTES,
         })
     }
 

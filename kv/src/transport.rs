@@ -14,11 +14,11 @@ use kv_core::NodeId;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::{mpsc, watch};
-use tokio::time::timeout;
-use tonic::metadata::MetadataValue;
+use tokio::time::{Instant, timeout};
+use tonic::{Code, Status};
 
 use crate::backoff::Backoff;
-use crate::credentials::{CLUSTER_HEADER, Credentials, cluster_name, error_chain};
+use crate::credentials::{Credentials, error_chain, for_cluster};
 use crate::environment::Transport;
 use crate::message::PeerMessage;
 use crate::wire::proto::Envelope;
@@ -31,8 +31,8 @@ const QUEUE_MESSAGES_MAX: usize = 256;
 /// Maximum number of messages that have been passed to the connection but not written yet.
 const STREAM_MESSAGES_MAX: usize = 4;
 
-/// First and longest wait before reconnecting.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// First and longest wait before reconnecting. The longest is well below the quorum timeout.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(250));
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -42,6 +42,12 @@ const KEEPALIVE: Duration = Duration::from_secs(2);
 /// Time after which a stream that accepts no messages is reconnected, even if its connection is
 /// alive. A link can hang without an error, for example after a member restarts.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
+
+/// A peer *keeps* refusing messages while its refusals are at most this far apart.
+const REFUSALS_APART_MAX: Duration = Duration::from_secs(3);
+
+/// Maximum length of the reason for a refusal, in characters. The peer chooses the text.
+const REASON_CHARS_MAX: usize = 200;
 
 /// Links to the other members. Dropping it closes them.
 #[derive(Debug)]
@@ -62,6 +68,22 @@ struct Peers {
 struct PeerLink {
     queue: mpsc::Sender<PeerMessage>,
     address: watch::Sender<String>,
+    refusal: watch::Receiver<Option<Refusal>>,
+}
+
+/// The last time that a peer has ended a stream because of a message or its sender.
+#[derive(Debug)]
+struct Refusal {
+    at: Instant,
+    why: String,
+    /// Whether it followed another one.
+    is_repeated: bool,
+}
+
+impl Refusal {
+    fn is_recent(&self) -> bool {
+        self.at.elapsed() <= REFUSALS_APART_MAX
+    }
 }
 
 impl GrpcTransport {
@@ -97,7 +119,9 @@ impl Transport for GrpcTransport {
             } else {
                 let (queue, messages) = mpsc::channel(QUEUE_MESSAGES_MAX);
                 let (sender, receiver) = watch::channel(address.clone());
+                let (refused, refusal) = watch::channel(None);
                 let link = Link {
+                    refused,
                     from: self.node,
                     to: *peer,
                     messages,
@@ -109,9 +133,19 @@ impl Transport for GrpcTransport {
                 };
                 tokio::spawn(link.run());
                 let address = sender;
-                peers.links.insert(*peer, PeerLink { queue, address });
+                peers.links.insert(*peer, PeerLink { queue, address, refusal });
             }
         }
+    }
+
+    fn refusals(&self) -> BTreeMap<NodeId, String> {
+        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let lasting = |(peer, link): (&NodeId, &PeerLink)| {
+            let refusal = link.refusal.borrow();
+            let refusal = refusal.as_ref().filter(|last| last.is_repeated && last.is_recent())?;
+            Some((*peer, refusal.why.clone()))
+        };
+        peers.links.iter().filter_map(lasting).collect()
     }
 
     fn send(&self, to: NodeId, message: PeerMessage) {
@@ -142,6 +176,7 @@ struct Link {
     cluster: watch::Receiver<Option<u64>>,
     /// Last error, so that each one is logged once.
     last_error: Option<String>,
+    refused: watch::Sender<Option<Refusal>>,
     rng: StdRng,
 }
 
@@ -203,6 +238,21 @@ impl Link {
         }
     }
 
+    /// Notes the end of a stream, if the peer has refused something.
+    fn note_refusal(&self, status: &Status) {
+        use Code::{
+            FailedPrecondition, InvalidArgument, OutOfRange, PermissionDenied, Unauthenticated,
+        };
+        if let FailedPrecondition | InvalidArgument | OutOfRange | PermissionDenied
+        | Unauthenticated = status.code()
+        {
+            let printable = status.message().chars().filter(|letter| !letter.is_control());
+            let why = printable.take(REASON_CHARS_MAX).collect();
+            let is_repeated = self.refused.borrow().as_ref().is_some_and(Refusal::is_recent);
+            self.refused.send_replace(Some(Refusal { at: Instant::now(), why, is_repeated }));
+        }
+    }
+
     /// Passes messages to the stream until it ends.
     async fn forward(&mut self, mut peer: PeerClient<tonic::transport::Channel>) -> LinkEnd {
         let (written, unwritten) = mpsc::channel::<Envelope>(STREAM_MESSAGES_MAX);
@@ -210,13 +260,7 @@ impl Link {
             let envelope = unwritten.recv().await?;
             Some((envelope, unwritten))
         });
-        let mut request = self.access.request(envelopes);
-        let cluster = *self.cluster.borrow();
-        if let Some(cluster) = cluster
-            && let Ok(name) = MetadataValue::try_from(cluster_name(cluster))
-        {
-            request.metadata_mut().insert(CLUSTER_HEADER, name);
-        }
+        let request = for_cluster(self.access.request(envelopes), *self.cluster.borrow());
         let call = peer.deliver(request);
         let mut call = std::pin::pin!(call);
         loop {
@@ -242,6 +286,7 @@ impl Link {
                         self.last_error = None;
                         return LinkEnd::Lost(None);
                     };
+                    self.note_refusal(&status);
                     return LinkEnd::Lost(Some(status.message().to_owned()));
                 }
                 moved = self.address.changed() => {

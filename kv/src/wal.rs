@@ -66,6 +66,7 @@ mod writer;
 pub use error::WalError;
 pub(crate) use log_state::{RUN_BYTES, decode_runs, encode_runs};
 pub use progress::DurableLog;
+pub(crate) use read::operation_bytes;
 pub use writer::{Synced, WalWriter};
 
 use progress::Progress;
@@ -340,6 +341,14 @@ impl Wal {
     #[must_use]
     pub fn bytes_from(&self, offset: Offset) -> u64 {
         self.shared.progress().bytes_from(offset)
+    }
+
+    /// Size in bytes of the recent entries above an offset. These include all that are not written
+    /// yet.
+    pub(crate) fn recent_bytes_after(&self, offset: Offset) -> u64 {
+        let newest_first = self.tail.iter().rev().map(|tailed| &tailed.entry);
+        let entries = newest_first.take_while(|entry| entry.version.offset > offset);
+        entries.map(|entry| entry_bytes(entry) as u64).sum()
     }
 
     /// The entries from `first` to `last`, or to the end of the log. They have at most `bytes_max`

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use kv::engine::EngineKind;
 use kv::fs::FileSystem;
 use kv::fs::memory::MemoryFileSystem;
-use kv::store::{Batch, Store, StoreConfig};
+use kv::store::{Batch, Reserve, Store, StoreConfig};
 use kv::wal::record::Record;
 use kv::wire;
 use kv_core::{Body, Entry, Epoch, Level, LogEpochs, Message, NodeId, Offset, Operation, Version};
@@ -77,7 +77,9 @@ fn whole_snapshot() -> Vec<u8> {
     let position = store.begin_checkpoint(names).unwrap().run().unwrap();
     store.end_checkpoint(position);
     let name = |_| "snapshot".to_owned();
-    let written = kv::store::snapshot::write(store.engine().as_ref(), dir.as_ref(), name).unwrap();
+    let written =
+        kv::store::snapshot::write(store.engine().as_ref(), dir.as_ref(), name, Reserve(0))
+            .unwrap();
     let mut bytes = vec![0; written.bytes as usize];
     let file = dir.open(&written.name).unwrap();
     file.read_at(0, &mut bytes).unwrap();

@@ -140,10 +140,9 @@ fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) 
             direction::timing(&steps, stated.lease_reads)
         } else {
             Timing {
-                session_timeout: stated.session_timeout,
                 lease_reads: stated.lease_reads,
                 transfer_timeout: TRANSFER_TIMEOUT,
-                ..Timing::default()
+                ..Timing::for_session_timeout(stated.session_timeout)
             }
         },
         storage: storage(scenario, &stated, seed),
@@ -158,7 +157,7 @@ fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) 
         let start = Instant::now();
         let cluster = Cluster::start(settings.clone(), recorder.clone());
         let addresses: Vec<String> = cluster.addresses().into_values().collect();
-        let shared = [0, 1].map(|session| new_client(&addresses, session, true));
+
         let (coordination, checks) = (cluster.coordination().clone(), cluster.checks().clone());
         let cluster = Arc::new(SimCluster {
             settings,
@@ -167,7 +166,8 @@ fn simulate(scenario: &Scenario, seed: u64, watched: &OnceLock<Weak<Recorder>>) 
             recorder,
             checks: checks.clone(),
             addresses,
-            shared,
+            id: OnceLock::new(),
+            shared: OnceLock::new(),
             coordination,
             cluster: Mutex::new(cluster),
             sessions: Mutex::default(),
@@ -239,8 +239,10 @@ struct SimCluster {
     recorder: Arc<Recorder>,
     checks: Arc<Checks>,
     addresses: Vec<String>,
+    /// Id of the cluster, once it is ready.
+    id: OnceLock<u64>,
     /// The first two clients. With `grpc_links`, all sessions share their connections.
-    shared: [kv::client::Client; 2],
+    shared: OnceLock<[kv::client::Client; 2]>,
     coordination: CoordinationService,
     cluster: Mutex<Cluster>,
     sessions: Mutex<Sessions>,
@@ -295,9 +297,11 @@ impl splitbrain::cluster::Cluster for SimCluster {
 
     fn client(&self, session: u64) -> Box<dyn Client> {
         let base = if self.settings.grpc_links {
-            &self.shared[usize::from(session % 2 == 1)]
+            let shared =
+                self.shared.get_or_init(|| [0, 1].map(|session| self.new_client(session, true)));
+            &shared[usize::from(session % 2 == 1)]
         } else {
-            &new_client(&self.addresses, session, false)
+            &self.new_client(session, false)
         };
         let seed = stream(self.settings.seed, "client", session).random();
         let shape = Settings::of(&self.scenario).shape;
@@ -445,6 +449,10 @@ impl SimCluster {
             }
         };
         if timeout(READY_TIMEOUT, all_serve).await.is_ok() {
+            let processes = self.cluster.lock().await.processes();
+            if let Some(id) = processes.iter().find_map(|(node, _)| node.cluster_id()) {
+                self.id.get_or_init(|| id);
+            }
             return Ok(());
         }
         let stopped =
@@ -486,15 +494,16 @@ impl SimCluster {
             endpoints(from).into_iter().flat_map(|from| to.iter().map(move |to| (from, *to)));
         links.collect()
     }
-}
 
-fn new_client(addresses: &[String], session: u64, keeps_connections: bool) -> kv::client::Client {
-    let config = ClientConfig {
-        connect_each_time: !keeps_connections,
-        streams: session % 2 == 1, // Both ways to send a request are used.
-        ..ClientConfig::default()
-    };
-    kv::client::Client::new(addresses.to_vec(), config)
+    fn new_client(&self, session: u64, keeps_connections: bool) -> kv::client::Client {
+        let config = ClientConfig {
+            connect_each_time: !keeps_connections,
+            streams: session % 2 == 1, // Both ways to send a request are used.
+            cluster: self.id.get().copied(),
+            ..ClientConfig::for_session_timeout(self.settings.timing.session_timeout)
+        };
+        kv::client::Client::new(self.addresses.clone(), config)
+    }
 }
 
 /// Returns the storage config. If the scenario sets no sizes, half of the seeds use the production
@@ -510,6 +519,10 @@ fn storage(scenario: &Scenario, stated: &Settings, seed: u64) -> Storage {
         storage.store.checkpoint_bytes = rng.random_range(2048..16_384);
         storage.store.tombstones_max = rng.random_range(1..16);
         storage.log_retain_bytes = rng.random_range(0..8192);
+    }
+    if stated.every_request {
+        // Its client relies on the shard to remember a delete.
+        storage.store.tombstones_max = Storage::default().store.tombstones_max;
     }
     let value_bytes =
         usize::try_from(scenario.workload.value_bytes).expect("a value fits into memory");

@@ -150,6 +150,8 @@ struct State {
     names: Names,
     locked_by: Option<u64>,
     locks_given: u64,
+    /// Each sync and each job in progress holds a clone.
+    in_use: Arc<()>,
     sync_latency: RangeInclusive<Duration>,
     /// Rare long syncs and jobs, if there are any.
     tails: Option<Tails>,
@@ -193,6 +195,7 @@ impl SimDisk {
             names: Names::default(),
             locked_by: None,
             locks_given: 0,
+            in_use: Arc::default(),
             sync_latency,
             tails: None,
             holds_syncs: false,
@@ -324,6 +327,11 @@ impl SimDisk {
     /// Subscribes to the counters. They are published whenever an injected fault takes effect.
     pub fn watch(&self) -> watch::Receiver<DiskCounters> {
         self.state().published.subscribe()
+    }
+
+    /// Whether neither a sync nor a job is in progress, so that no accepted write waits.
+    pub fn is_idle(&self) -> bool {
+        Arc::strong_count(&self.state().in_use) == 1
     }
 
     /// Total size of the files, in bytes.

@@ -97,6 +97,12 @@ enum Bench {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         options: Vec<String>,
     },
+    /// Compare the store's failover with etcd's, and look for failovers under load.
+    Failover {
+        /// Pass these options on; `cargo run -p bench --bin failover -- --help` lists them.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        options: Vec<String>,
+    },
 }
 
 fn main() -> ExitCode {
@@ -125,6 +131,7 @@ fn run(task: Task) -> anyhow::Result<ExitCode> {
         Task::Book { source_url } => book::build(&root(), source_url.as_deref()),
         Task::Dist => dist::build(&root()),
         Task::Bench(Bench::Compare { options }) => bench_compare(&options),
+        Task::Bench(Bench::Failover { options }) => bench_failover(&options),
     }?;
     Ok(ExitCode::SUCCESS)
 }
@@ -165,6 +172,22 @@ fn bench_compare(options: &[String]) -> anyhow::Result<()> {
     bench.arg("--dir").arg(target.join("bench"));
     bench.args(options);
     step("bench compare", bench)
+}
+
+/// Builds the store in release mode, and measures its failover. The other programs mostly wait.
+fn bench_failover(options: &[String]) -> anyhow::Result<()> {
+    step(
+        "build the store",
+        cargo(&["build", "--release", "--no-default-features", "--bin", "kv"]),
+    )?;
+    step("build", cargo(&["build", "--workspace", "--bin", "splitbrain", "--bin", "failover"]))?;
+
+    let target = root().join("target");
+    let mut bench = Command::new(target.join("debug/failover"));
+    bench.arg("--kv").arg(target.join("release/kv"));
+    bench.arg("--splitbrain").arg(target.join("debug/splitbrain"));
+    bench.arg("--dir").arg(target.join("bench")).args(options);
+    step("bench failover", bench)
 }
 
 /// Checks the normal and the simulated build. They have target directories of their own, so they do

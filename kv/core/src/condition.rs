@@ -73,6 +73,9 @@ pub enum Condition {
     OtherVersion(Etag),
     /// The key has this value.
     Value(Bytes),
+    /// The key has no value, and the shard remembers no delete of it. [`Condition::holds`] knows no
+    /// deletes: the driver checks for them.
+    Unwritten,
 }
 
 /// The value of a key, with its version.
@@ -83,7 +86,7 @@ impl Condition {
     #[must_use]
     pub fn holds(&self, present: Option<&Versioned>) -> bool {
         match self {
-            Self::Absent => present.is_none(),
+            Self::Absent | Self::Unwritten => present.is_none(),
             Self::Exists => present.is_some(),
             Self::Version(expected) => present.is_some_and(|(etag, _)| etag == expected),
             Self::OtherVersion(other) => present.is_none_or(|(etag, _)| etag != other),

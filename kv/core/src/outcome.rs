@@ -64,7 +64,8 @@ pub enum Refusal {
     NotReady,
     /// R10: the writer has rolled back the write, and the rollback is committed.
     RolledBack,
-    /// The replica has not applied the entry that the token requires.
+    /// The replica has not applied the entry that the token requires, or does not keep the key up
+    /// to date (R43).
     Behind,
     /// Too few voters confirmed the writer's epoch in time.
     Unconfirmed,
@@ -100,7 +101,7 @@ impl fmt::Display for Refusal {
             }
             Self::RolledBack => "the write was rolled back: too few replicas confirmed it in time",
             Self::Behind => {
-                "the replica has not caught up with this session; try again, or read at the writer"
+                "the replica has not caught up, or no longer serves the key; try again, or read at the writer"
             }
             Self::Unconfirmed => {
                 "the writer could not confirm that it is still the writer; try again in a few \

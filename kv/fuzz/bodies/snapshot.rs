@@ -6,7 +6,7 @@ use kv::engine::{EngineConfig, EngineKind};
 use kv::fs::FileSystem;
 use kv::fs::memory::MemoryFileSystem;
 use kv::store::snapshot::{Reader, Snapshot, load};
-use kv::store::{Generation, inspect};
+use kv::store::{Generation, Reserve, inspect};
 
 /// A snapshot that can be read to its end can be loaded if it states its position. The engine must
 /// then report the same position. No other snapshot can be loaded.
@@ -28,7 +28,7 @@ pub fn snapshot(bytes: &[u8]) {
     };
     let snapshot = Snapshot { at, name: name.to_owned(), bytes: bytes.len() as u64 };
     let generation = Generation { kind: EngineKind::Memory, number: 1 };
-    if let Ok(position) = load(&dir, &snapshot, generation, EngineConfig::default()) {
+    if let Ok(position) = load(&dir, &snapshot, generation, EngineConfig::default(), Reserve(0)) {
         assert!(is_whole, "only what is whole is loaded");
         assert_eq!(position.names.end(), at);
         let (held, _) = inspect(&dir, generation, EngineConfig::default()).expect("it was loaded");

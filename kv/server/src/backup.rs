@@ -1,11 +1,12 @@
-//! Backups of a running cluster, and restores into a new one.
+//! Backups of a running cluster, and restores into a new one or into some slots of a live one.
 //!
 //! Both run as clients. A backup is a scan with values (R38), so it contains each key as it was at
 //! some moment during the backup. A restore writes keys, so the two clusters may have different
 //! shards and engines. `files.rs` describes the format.
 //!
 //! A restore is stateless and idempotent. It accepts a cluster whose keys are all in the backup
-//! with the same values, and never overwrites a different value.
+//! with the same values, and never overwrites a different value. A restore of chosen slots accepts
+//! any data, and writes only the keys of which the cluster knows neither a value nor a delete.
 
 mod files;
 
@@ -17,9 +18,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use kv::client::Client;
+use kv::credentials::cluster_name;
 use kv::error::{ClientError, Outcome};
 use kv::scan::{LIMIT_MAX, Page, Scan};
-use kv_core::{Condition, Level, Refusal, SLOT_COUNT, Slot, slot_of};
+use kv_core::{Condition, Level, SLOT_COUNT, Slot, SlotRange, slot_of};
 use tokio::sync::Semaphore;
 
 pub use files::Manifest;
@@ -68,8 +70,15 @@ pub enum BackupError {
     },
     /// The cluster has other data, and nothing was written.
     #[error("the cluster contains data that differs from the backup, such as the key `{}`; nothing \
-         was written; restore into a new cluster", .0.escape_ascii())]
+         was written; restore into a new cluster, or add only the missing keys of some slots with \
+         --slots, such as --slots 512..1024", .0.escape_ascii())]
     OtherData(Bytes),
+    /// The backup may be of another cluster than the one whose slots it is to fill.
+    #[error("{}; nothing was written; if its keys belong into this cluster, add --from-other-cluster", match .0 {
+    Some(cluster) => format!("the backup is of another cluster, {cluster}"),
+    None => "the backup was made by an earlier version, and does not name its cluster".to_owned(),
+})]
+    OtherCluster(Option<String>),
     /// Another client has written during the restore.
     #[error("another client has changed the key `{}` during the restore; stop it, and restore into a new cluster", .0.escape_ascii())]
     Changed(Bytes),
@@ -81,14 +90,15 @@ pub enum BackupError {
 /// Progress callback: receives the name of the step and the completed fraction, from 0 to 1.
 pub type Progress<'a> = &'a (dyn Fn(&'static str, f64) + Sync);
 
-/// Whether a request that has failed like this may succeed later.
+/// Whether a request that has failed like this may succeed later. A disk that is full during many
+/// writes has space again after its next checkpoint.
 fn is_transient(error: &ClientError) -> bool {
     !matches!(
         error,
         ClientError::Limits(_)
             | ClientError::Rejected(_)
             | ClientError::PlainToken { .. }
-            | ClientError::Refused(Refusal::DiskFull)
+            | ClientError::SeveralClusters(..)
     )
 }
 
@@ -155,7 +165,7 @@ pub async fn create(
 ) -> Result<Manifest, BackupError> {
     let mut writer = Writer::create(dir)?;
     read_all(client, retry_for, |done| progress("copying", done), |rows| writer.add(&rows)).await?;
-    writer.finish()
+    writer.finish(client.cluster().id.map(cluster_name))
 }
 
 /// Reads a whole backup, and checks it.
@@ -187,37 +197,103 @@ pub async fn restore(
     if let Some(key) = before.await?.other {
         return Err(BackupError::OtherData(key));
     }
-    let (rows, bytes) = (Mutex::new(Reader::open(dir)?), Semaphore::new(WRITE_BYTES_MAX));
-    let next = || rows.lock().unwrap_or_else(PoisonError::into_inner).next().transpose();
-    let write = async |mut session: Client| {
-        while let Some((key, value)) = next()? {
-            let _in_flight = bytes.acquire_many(value.len() as u32).await;
-            progress("writing", share(slot_of(&key)));
-            put(&mut session, key, value, retry_for).await?;
-        }
-        Ok::<_, BackupError>(())
-    };
-    try_join_all((0..WRITES_MAX).map(|seed| write(client.new_session(seed)))).await?;
+
+    // The comparison finds any key that has kept another value.
+    write_all(client, Reader::open(dir)?, &Condition::Absent, retry_for, progress).await?;
     let after = compare(client, dir, retry_for, |done| progress("comparing", done)).await?;
     after.other.or(after.missing).map_or(Ok(manifest), |key| Err(BackupError::Changed(key)))
 }
 
-/// Writes a key that is absent, or that has this value already.
+/// The slots of a live cluster that a restore fills.
+#[derive(Clone, Debug)]
+pub struct Fill {
+    /// The slots.
+    pub slots: Vec<SlotRange>,
+    /// Whether the backup may be of another cluster.
+    pub allows_other_cluster: bool,
+}
+
+/// The numbers of keys of a backup that a restore has handled.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Filled {
+    /// Keys that it has written.
+    pub written: u64,
+    /// Keys that the cluster had written or deleted already.
+    pub kept: u64,
+}
+
+/// Restores the keys of some slots while other clients use them. A key that has a value, or that
+/// was deleted, stays as it is.
+///
+/// # Errors
+/// Before any write, if the backup is not intact or is of another cluster. Later, if the cluster
+/// does not serve.
+pub async fn fill(
+    client: &Client,
+    dir: &Path,
+    fill: &Fill,
+    retry_for: Duration,
+    progress: Progress<'_>,
+) -> Result<Filled, BackupError> {
+    let cluster = verify(dir, progress)?.cluster;
+    let is_own = cluster.is_some() && cluster == client.cluster().id.map(cluster_name);
+    if !is_own && !fill.allows_other_cluster {
+        return Err(BackupError::OtherCluster(cluster));
+    }
+
+    let is_chosen = |key: &Bytes| fill.slots.iter().any(|range| range.contains(slot_of(key)));
+    let rows =
+        Reader::open(dir)?.filter(|row| row.as_ref().map_or(true, |(key, _)| is_chosen(key)));
+    write_all(client, rows, &Condition::Unwritten, retry_for, progress).await
+}
+
+/// Writes rows on a condition, many at a time.
+async fn write_all(
+    client: &Client,
+    rows: impl Iterator<Item = Result<(Bytes, Bytes), BackupError>>,
+    condition: &Condition,
+    retry_for: Duration,
+    progress: Progress<'_>,
+) -> Result<Filled, BackupError> {
+    let rows = Mutex::new(rows);
+    let next = || rows.lock().unwrap_or_else(PoisonError::into_inner).next().transpose();
+    let bytes = Semaphore::new(WRITE_BYTES_MAX);
+
+    let write = async |mut session: Client| {
+        let mut filled = Filled::default();
+        while let Some((key, value)) = next()? {
+            let _in_flight = bytes.acquire_many(value.len() as u32).await;
+            progress("writing", share(slot_of(&key)));
+            if put(&mut session, key, value, condition, retry_for).await? {
+                filled.written += 1;
+            } else {
+                filled.kept += 1;
+            }
+        }
+        Ok::<_, BackupError>(filled)
+    };
+    let sessions =
+        try_join_all((0..WRITES_MAX).map(|seed| write(client.new_session(seed)))).await?;
+
+    Ok(Filled {
+        written: sessions.iter().map(|session| session.written).sum(),
+        kept: sessions.iter().map(|session| session.kept).sum(),
+    })
+}
+
+/// Writes a key on a condition. Returns whether the condition held at the last attempt.
 async fn put(
     client: &mut Client,
     key: Bytes,
     value: Bytes,
+    condition: &Condition,
     retry_for: Duration,
-) -> Result<(), BackupError> {
-    let (began, mut condition) = (Instant::now(), Condition::Absent);
+) -> Result<bool, BackupError> {
+    let began = Instant::now();
     loop {
         let why = match client.set_if(key.clone(), value.clone(), condition.clone()).await {
-            Outcome::Ok(_) => return Ok(()),
-            Outcome::Fail(ClientError::Mismatch(_)) if condition == Condition::Absent => {
-                condition = Condition::Value(value.clone());
-                continue;
-            }
-            Outcome::Fail(ClientError::Mismatch(_)) => return Err(BackupError::Changed(key)),
+            Outcome::Ok(_) => return Ok(true),
+            Outcome::Fail(ClientError::Mismatch(_)) => return Ok(false),
             Outcome::Fail(error) if !is_transient(&error) => {
                 return Err(BackupError::Cluster(error.to_string()));
             }

@@ -40,13 +40,17 @@ use axum::{Extension, Router};
 use kv::admission::AdmissionResult;
 use kv::agent::AgentState;
 use kv::client::Client;
-use kv::error::ServerError;
+use kv::credentials::{CLUSTER_HEADER, MALFORMED_CLUSTER, parse_cluster};
+use kv::error::{ClientError, OtherCluster, Outcome, ServerError};
 use kv::handle::NodeHandle;
+use kv::request::Reply;
 use kv::server::{self, Shutdown};
+use kv_core::Refusal;
 use kv_core::limits::VALUE_BYTES_MAX;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tower_http::timeout::TimeoutLayer;
 
 use crate::admission::Admission;
@@ -72,11 +76,27 @@ struct HttpState {
 
 impl HttpState {
     /// A client's session with the rest of the cluster, for one request.
-    fn session(&self, deadline: Duration) -> Client {
+    ///
+    /// # Errors
+    /// If the node does not join a cluster in time. Only the node can tell which one is its own.
+    async fn session(&self, deadline: Duration) -> Result<Client, ClientError> {
+        let began = Instant::now();
+        let joined = tokio::time::timeout(deadline, self.node.joined()).await;
+        let cluster = joined.ok().flatten().ok_or(Refusal::NotReady)?;
+        self.client.join(cluster).expect("a node never changes its cluster");
+
         let number = self.sessions.fetch_add(1, Ordering::Relaxed);
         let mut client = self.client.new_session(number);
-        client.set_timeout(deadline);
-        client
+        client.set_timeout(deadline.saturating_sub(began.elapsed()));
+        Ok(client)
+    }
+
+    /// Sends a request to the node that serves it.
+    async fn forward(&self, request: kv::request::Request, deadline: Duration) -> Outcome<Reply> {
+        match self.session(deadline).await {
+            Ok(mut client) => client.perform(request).await,
+            Err(error) => Outcome::Fail(error),
+        }
     }
 }
 
@@ -155,6 +175,7 @@ fn routes(state: HttpState, admission: Admission, hosts: KnownHosts) -> Router {
         .route("/info", get(health::info))
         .route("/metrics", get(health::metrics))
         .route("/placement", get(placement::read).post(placement::change))
+        .route_layer(middleware::from_fn_with_state(state.clone(), check_cluster))
         .route_layer(middleware::from_fn_with_state(admission.clone(), authenticate))
         .merge(open)
         .fallback(async || refused(StatusCode::NOT_FOUND, "no-such-path", PATHS))
@@ -184,6 +205,21 @@ async fn authenticate(
         None => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
     };
     refused(status, error, &denied.to_string())
+}
+
+/// Refuses a request whose header `kv-cluster` names another cluster.
+async fn check_cluster(State(state): State<HttpState>, request: Request, next: Next) -> Response {
+    let named =
+        match request.headers().get(CLUSTER_HEADER).map(|name| parse_cluster(name.as_bytes())) {
+            Some(None) => return refused(StatusCode::BAD_REQUEST, "invalid", MALFORMED_CLUSTER),
+            named => named.flatten(),
+        };
+    match OtherCluster::check(state.node.cluster_id(), named) {
+        Ok(()) => next.run(request).await,
+        Err(mismatch) => {
+            refused(StatusCode::MISDIRECTED_REQUEST, "other-cluster", &mismatch.to_string())
+        }
+    }
 }
 
 /// Limits the requests that need no authentication.

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use kv::client::Client;
-use kv::credentials::Credentials;
+use kv::credentials::{Credentials, cluster_name, for_cluster};
 use kv::data_dir::{self, DataDirError};
 use kv::engine::{self, EngineKind};
 use kv::error::ClientError;
 use kv::fs::FileSystem;
-use kv::store::{self, StoreError, snapshot};
+use kv::store::{self, Reserve, StoreConfig, StoreError, snapshot};
 use kv::wal;
 use kv::wire::proto::{self, peer_client::PeerClient};
 use kv::wire::{self, MESSAGE_BYTES_MAX};
@@ -72,8 +72,13 @@ pub async fn repair(
         }
         (locked, _) => locked?,
     };
-    let shard = shard_to_copy(peer, node).await?;
-    let fetched = fetch(file_system, peer).await?;
+    let (cluster, shard) =
+        shard_to_copy(peer, node, data_dir::cluster(file_system.as_ref())?).await?;
+    let reserve = StoreConfig::default().reserve(file_system.disk_space());
+    let fetched = fetch(file_system, peer, cluster, reserve)
+        .await
+        .inspect_err(|_| discard_fetched(file_system))?;
+
     let new = match store::current_generation(file_system.as_ref()) {
         Ok(Some(old)) => old.next(kind.unwrap_or(old.kind)),
         // It is unknown which engine is current. The repair also restores that.
@@ -84,7 +89,13 @@ pub async fn repair(
     };
     let mut old = store::engine_files(file_system.as_ref())?;
     old.retain(|file| !file.starts_with(&new.name()));
-    let position = snapshot::load(file_system, &fetched, new, config)?;
+    let position = snapshot::load(file_system, &fetched, new, config, reserve)
+        .inspect_err(|_| discard_fetched(file_system))?;
+    if let Some(cluster) = cluster {
+        // An empty directory must not bring this data into another cluster.
+        data_dir::join(file_system.as_ref(), cluster).await?;
+    }
+
     let taken = file_system.list("").context("cannot list the directory")?;
     let mut aside = (1..).map(|number: u64| format!("{ASIDE}{number}"));
     let aside = aside.find(|aside| !taken.contains(aside));
@@ -104,11 +115,28 @@ pub async fn repair(
     Ok(Repaired { node, shard, at: fetched.at, bytes: fetched.bytes, aside: kept })
 }
 
-/// Checks that the peer can repair the node, and returns its shard.
-async fn shard_to_copy(peer: &Source, node: NodeId) -> anyhow::Result<ShardId> {
+/// Frees the space of a snapshot after an error, which matters more than one of the removal.
+fn discard_fetched(file_system: &Arc<dyn FileSystem>) {
+    let _ = file_system.remove(FETCHED);
+}
+
+/// Checks that the peer can repair a node of the cluster `own`. Returns its cluster and its shard.
+async fn shard_to_copy(
+    peer: &Source,
+    node: NodeId,
+    own: Option<u64>,
+) -> anyhow::Result<(Option<u64>, ShardId)> {
     let info = Client::info(&peer.address, peer.timeout, false, &peer.access).await?;
     let status = info.status.ok_or_else(|| unreachable(peer))?;
     let peer = &peer.address;
+    if let Some((own, other)) = own.zip(info.cluster.id) {
+        ensure!(
+            own == other,
+            "{peer} belongs to cluster {}, but the directory to {}; use a member of its own shard",
+            cluster_name(other),
+            cluster_name(own)
+        );
+    }
     ensure!(
         status.node != node,
         "{peer} is the damaged node itself; use another member of its shard"
@@ -116,7 +144,7 @@ async fn shard_to_copy(peer: &Source, node: NodeId) -> anyhow::Result<ShardId> {
     ensure!(!status.is_repairing, "{peer} is under repair itself; use another member of the shard");
     let view = status.shard.and_then(|shard| Some((shard, info.cluster.shards.get(&shard)?)));
     match view {
-        Some((shard, view)) if view.voters.contains(&node) => Ok(shard),
+        Some((shard, view)) if view.voters.contains(&node) => Ok((own.or(info.cluster.id), shard)),
         view => {
             let members = view.map_or_else(BTreeSet::new, |(_, view)| view.voters.clone());
             let members = names(&members);
@@ -135,6 +163,8 @@ fn unreachable(peer: &Source) -> ClientError {
 async fn fetch(
     file_system: &Arc<dyn FileSystem>,
     from: &Source,
+    cluster: Option<u64>,
+    reserve: Reserve,
 ) -> anyhow::Result<snapshot::Snapshot> {
     let peer = &from.address;
     let file = file_system.open(FETCHED);
@@ -148,7 +178,8 @@ async fn fetch(
         let why = status.message();
         anyhow!("the transfer of the snapshot from {peer} failed ({why}); run the command again")
     };
-    let chunks = client.fetch_snapshot(from.access.request(proto::FetchSnapshotRequest {})).await;
+    let request = for_cluster(from.access.request(proto::FetchSnapshotRequest {}), cluster);
+    let chunks = client.fetch_snapshot(request).await;
     let mut chunks = chunks.map_err(broken)?.into_inner();
     let (mut received, mut at) = (0, None);
     // The first chunk may take as long as the peer needs to write the snapshot.
@@ -160,6 +191,7 @@ async fn fetch(
             is_next && crc32fast::hash(&chunk.bytes) == chunk.crc,
             "{peer} sent a damaged snapshot chunk; run the command again"
         );
+        reserve.check(file_system.as_ref(), chunk.bytes.len() as u64)?;
         file.write_at(received, &chunk.bytes).context("cannot write the snapshot")?;
         at = Some(chunk.at);
         received += chunk.bytes.len() as u64;

@@ -19,6 +19,7 @@ mod calls;
 mod session;
 mod watches;
 
+use std::cmp::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -27,6 +28,7 @@ use zookeeper_client as zk;
 pub use self::address::{Identity, ZooKeeperAddress};
 use self::session::ZooKeeperSession;
 use kv::coordination::{Coordination, CoordinationError, LeaseProof, Session};
+use kv::units::HumanDuration;
 
 /// A ZooKeeper ensemble, a chroot in it, and the identity of this node.
 #[derive(Clone, Debug)]
@@ -90,6 +92,21 @@ impl ZooKeeper {
         connector.connect(&self.address.to_string()).await
     }
 
+    /// Warns if the servers have granted another session timeout than the requested one.
+    fn warn_of_other_timeout(&self, granted: Duration) {
+        let advice = match granted.as_millis().cmp(&self.session_timeout.as_millis()) {
+            Ordering::Equal => return,
+            Ordering::Greater => {
+                "a longer session timeout than requested, so a failover takes longer; lower its tickTime (100 suits 1s) or minSessionTimeout"
+            }
+            Ordering::Less => {
+                "a shorter session timeout than requested, so a shorter pause causes a failover; raise its maxSessionTimeout"
+            }
+        };
+        let requested = HumanDuration(self.session_timeout);
+        tracing::warn!(%requested, granted = %HumanDuration(granted), "ZooKeeper has granted {advice}");
+    }
+
     /// Access rights to new znodes.
     fn acls(&self) -> zk::Acls<'static> {
         match self.identity {
@@ -130,6 +147,7 @@ impl Coordination for ZooKeeper {
         if is_open {
             return Err(CoordinationError::Open);
         }
+        self.warn_of_other_timeout(client.session_timeout());
         Ok(Box::new(ZooKeeperSession::start(self.clone(), client)))
     }
 

@@ -201,7 +201,7 @@ impl Cache {
         before.records != self.content.records || before.nodes != self.content.nodes
     }
 
-    pub(super) fn cluster(&self) -> ClusterMap {
+    pub(super) fn cluster(&self, id: Option<u64>) -> ClusterMap {
         // A writer that has registered again is none, although no election may have replaced it.
         let writer = |record: &ShardRecord| {
             let writer = record.writer?;
@@ -225,6 +225,7 @@ impl Cache {
         let addresses = members.chain(registered); // The later one of a node counts.
         let shards = content.shards().map(|record| (record.shard, view(record)));
         ClusterMap {
+            id,
             nodes: addresses.map(|(node, at)| (*node, at.clone())).collect(),
             shards: shards.collect(),
             down: self.missing_members(),

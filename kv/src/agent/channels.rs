@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::{AgentEvent, AgentState};
 use crate::coordination::Session;
 use crate::operator::Commands;
-use crate::status::ClusterMap;
+use crate::status::{ClusterMap, Report};
 use crate::stored_records::StoredRecords;
 
 /// The channels through which the agent reports.
@@ -18,6 +18,8 @@ pub(super) struct AgentChannels {
     pub(super) joined: watch::Sender<Option<u64>>,
     /// The session under which the node is registered, for the commands of operators.
     pub(super) session: watch::Sender<Option<Arc<dyn Session>>>,
+    /// The driver's last report, which the next lease write stores.
+    pub(super) report: watch::Receiver<Option<Report>>,
     pub(super) commands: Commands,
     pub(super) stored: Arc<StoredRecords>,
 }

@@ -23,6 +23,8 @@ pub(super) struct LockRequest {
     need: Need,
     /// Whether the queue may contain a position of this node.
     entered: bool,
+    /// Whether a call to enter got no reply. It may still take effect, even after a release.
+    may_enter_late: bool,
     held: bool,
     /// Path of the position ahead of this node's.
     behind: Option<String>,
@@ -60,6 +62,7 @@ impl LockRequest {
             hold_max,
             need: Need::None,
             entered: false,
+            may_enter_late: false,
             held: false,
             behind: None,
             due_at: None,
@@ -132,6 +135,7 @@ impl LockRequest {
         now: Instant,
     ) {
         self.under_way = false;
+        self.may_enter_late |= position == Err(CoordinationError::Unknown);
         match position {
             Ok(LockPosition::Holder) => self.held = true,
             Ok(LockPosition::Behind { path, ahead }) => {
@@ -161,7 +165,9 @@ impl LockRequest {
     }
 
     /// Discards the position ahead, so that the queue is read again. A watch may have been missed.
+    /// A position that has appeared after its release is released again.
     pub(super) fn look_again(&mut self) {
+        self.entered |= self.may_enter_late;
         self.behind = None;
     }
 }
@@ -172,6 +178,23 @@ mod tests {
 
     const PAUSE: Duration = Duration::from_secs(1);
     const HOLD_MAX: Duration = Duration::from_secs(5);
+
+    /// Regression: such a position held the lock for the rest of the session.
+    #[test]
+    fn position_of_an_unanswered_call_is_released_again() {
+        let now = Instant::now();
+        let mut lock = LockRequest::new("lock".to_owned(), Duration::ZERO, HOLD_MAX);
+        lock.want();
+        assert_eq!(lock.next(now), Some(Step::Enter));
+        lock.on_entered(Err(CoordinationError::Unknown), now);
+        lock.release();
+        assert_eq!(lock.next(now), Some(Step::Leave));
+        lock.on_left(Ok(()), now);
+        assert_eq!(lock.next(now), None);
+
+        lock.look_again();
+        assert_eq!(lock.next(now), Some(Step::Leave));
+    }
 
     fn queue() -> (LockRequest, Instant) {
         let now = Instant::now();

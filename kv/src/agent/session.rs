@@ -422,7 +422,7 @@ impl<'a> SessionLoop<'a> {
             self.refresh_at = now + self.session.timeout() / RETRIES_PER_TIMEOUT;
         }
         // The driver needs the addresses before the record (R40).
-        let cluster = self.cache.cluster();
+        let cluster = self.cache.cluster(*self.channels.joined.borrow());
         self.channels.cluster.send_if_modified(|map| {
             let differs = *map != cluster;
             *map = cluster;
@@ -492,12 +492,16 @@ impl<'a> SessionLoop<'a> {
             disk.recorded = None;
         }
         let clock = self.environment.clock.clone();
+        let report = self.channels.report.borrow().clone();
         self.call(async move {
             let change = disk.change(session.as_ref()).await;
             // Taken before the write is sent, so the service receives it later than this (R16).
             let sent_at = clock.now();
             let touched = match change {
-                Ok(change) => registry::renew_lease(session.as_ref(), disk.node, change).await,
+                Ok(change) => {
+                    registry::renew_lease(session.as_ref(), disk.node, report.as_ref(), change)
+                        .await
+                }
                 Err(error) => Err(error),
             };
             let result = touched.map(|version| {

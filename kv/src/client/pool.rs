@@ -5,7 +5,8 @@
 //! connection, any failure is indeterminate, whatever the gRPC status (`Unavailable`, `Cancelled`,
 //! `DeadlineExceeded`), because the request may still have been executed. The exceptions are:
 //!
-//! - the status codes with which a node refuses an invalid or unauthorized request;
+//! - the status codes with which a node refuses an invalid or unauthorized request, or one for
+//!   another cluster;
 //! - connection errors of a kept connection that was found closed and could not be reopened:
 //!   nothing was sent;
 //! - HTTP/2's report that a stopping node has not accepted the request, and will not
@@ -23,9 +24,9 @@ use kv_core::{NodeId, Refusal};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use super::identity::Identity;
 use super::retry::RetryState;
 use super::stream::{RequestStream, StreamError};
-use crate::credentials::Credentials;
 use crate::error::{ClientError, Indeterminate, Outcome, client_outcome};
 use crate::request::{Reply, Request};
 use crate::wire::proto::kv_client::KvClient;
@@ -42,7 +43,7 @@ pub(super) type Rpc = KvClient<Channel>;
 pub(super) struct ConnectionPool {
     kept: Arc<Mutex<BTreeMap<String, PooledConnection>>>,
     connect_each_time: bool,
-    access: Credentials,
+    pub(super) caller: Identity,
     streams: bool,
 }
 
@@ -56,11 +57,13 @@ struct Connection {
     stream: Option<RequestStream>,
     /// Distinguishes it from later connections to the same address.
     identity: Arc<()>,
+    /// The cluster that the client had when it connected, which the stream has named.
+    cluster: Option<u64>,
 }
 
 impl ConnectionPool {
-    pub(super) fn new(connect_each_time: bool, streams: bool, access: Credentials) -> Self {
-        Self { kept: Arc::default(), connect_each_time, streams, access }
+    pub(super) fn new(connect_each_time: bool, streams: bool, caller: Identity) -> Self {
+        Self { kept: Arc::default(), connect_each_time, streams, caller }
     }
 
     /// Sends a request to an address and waits for the reply. A read without a reply has failed,
@@ -88,7 +91,7 @@ impl ConnectionPool {
                 }
                 _ => {
                     let client = &mut connection.client;
-                    call(client, &self.access, address, request, time).await
+                    call(client, &self.caller, address, request, time).await
                 }
             }
         };
@@ -113,7 +116,7 @@ impl ConnectionPool {
         digest: bool,
     ) -> Result<Info, ClientError> {
         let mut connection = self.connect(address, timeout).await?;
-        let asked = connection.client.info(self.access.request(proto::InfoRequest { digest }));
+        let asked = connection.client.info(self.caller.request(proto::InfoRequest { digest }));
         let info = match tokio::time::timeout(timeout, asked).await {
             Ok(Ok(reply)) => wire::info_from_proto(reply.into_inner()).map_err(ClientError::from),
             Ok(Err(status)) => Err(self.refused(address, status)),
@@ -125,7 +128,7 @@ impl ConnectionPool {
         info
     }
 
-    /// Makes a call of an operator at an address. The outer error means that it was not sent.
+    /// Makes a call of an operator at an address. The outer error means that it had no effect.
     pub(super) async fn operate<M, R, F>(
         &self,
         address: &str,
@@ -137,11 +140,14 @@ impl ConnectionPool {
         F: Future<Output = Result<tonic::Response<R>, tonic::Status>>,
     {
         let connection = self.connect(address, connecting).await?;
-        let asked = call(connection.client.clone(), self.access.request(message));
+        let asked = call(connection.client.clone(), self.caller.request(message));
         let late = || Err(tonic::Status::deadline_exceeded(format!("{address} does not answer")));
         let replied = tokio::time::timeout(answering, asked).await.unwrap_or_else(|_| late());
-        if replied.is_err() {
+        if let Err(status) = &replied {
             self.drop_failed(address, &connection).await;
+            if let Some(refusal) = self.caller.refusal(address, status) {
+                return Err(refusal);
+            }
         }
         Ok(replied.map(tonic::Response::into_inner))
     }
@@ -152,7 +158,7 @@ impl ConnectionPool {
             Ok(connection) => connection,
             Err(fail) => return Outcome::Fail(fail),
         };
-        let asked = connection.client.kill(self.access.request(proto::KillRequest {}));
+        let asked = connection.client.kill(self.caller.request(proto::KillRequest {}));
         match tokio::time::timeout(timeout, asked).await {
             Ok(Ok(reply)) => Outcome::Ok(wire::kill_from_proto(reply.get_ref())),
             Ok(Err(status)) => classify(address, status),
@@ -174,18 +180,19 @@ impl ConnectionPool {
     ) -> Result<Connection, ClientError> {
         let pooled = self.pooled(address);
         let mut pooled = pooled.lock().await;
-        if self.connect_each_time {
-            *pooled = None;
-        }
+
+        // A stream that has named no cluster may lead to any.
+        let cluster = self.caller.cluster();
+        pooled.take_if(|kept| self.connect_each_time || (self.streams && kept.cluster != cluster));
         if let Some(connection) = &*pooled {
             return Ok(connection.clone());
         }
         let failed = |error: tonic::transport::Error| self.unreachable(address, &error);
-        if self.access.would_leak_token(address) {
+        if self.caller.access.would_leak_token(address) {
             let address = address.to_owned();
             return Err(ClientError::PlainToken { address });
         }
-        let endpoint = self.access.endpoint(address).map_err(failed)?;
+        let endpoint = self.caller.access.endpoint(address).map_err(failed)?;
         let endpoint = endpoint
             .connect_timeout(timeout)
             .http2_keep_alive_interval(KEEPALIVE)
@@ -193,18 +200,21 @@ impl ConnectionPool {
         let channel = endpoint.connect().await.map_err(failed)?;
         let client = KvClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let stream = if self.streams {
-            let opened = RequestStream::open(client.clone(), &self.access).await;
+            let opened = RequestStream::open(client.clone(), &self.caller).await;
             Some(opened.map_err(|status| self.refused(address, status))?)
         } else {
             None
         };
-        let connection = Connection { client, stream, identity: Arc::default() };
+        let connection = Connection { client, stream, identity: Arc::default(), cluster };
         *pooled = Some(connection.clone());
         Ok(connection)
     }
 
     /// Returns the error for a call without effect that ended with this status.
     fn refused(&self, address: &str, status: Status) -> ClientError {
+        if let Some(refusal) = self.caller.refusal(address, &status) {
+            return refusal;
+        }
         match classify::<()>(address, status) {
             Outcome::Fail(error) => error,
             Outcome::Info(Indeterminate::Broken { status, .. }) => {
@@ -216,7 +226,7 @@ impl ConnectionPool {
 
     /// Returns the error for a node that could not be reached: TLS failed, or the network did.
     fn unreachable(&self, address: &str, error: &(dyn std::error::Error + 'static)) -> ClientError {
-        match self.access.tls_error(error) {
+        match self.caller.access.tls_error(error) {
             Some(why) => ClientError::TlsFailed { address: address.to_owned(), why },
             None => unreachable(address),
         }
@@ -258,7 +268,7 @@ type Replied = Result<kv_core::Outcome<Reply>, Outcome<Reply>>;
 /// Sends a request as a separate call.
 async fn call(
     client: &mut KvClient<Channel>,
-    access: &Credentials,
+    caller: &Identity,
     address: &str,
     request: &Request,
     time: Duration,
@@ -267,33 +277,36 @@ async fn call(
     let replied = match request.clone() {
         Request::Get { key, level, token, since } => {
             let request = wire::get_to_proto(key, level, token, since, deadline);
-            let reply = client.get(access.request(request)).await;
+            let reply = client.get(caller.request(request)).await;
             reply.map(|reply| wire::read_reply_from_proto(reply.into_inner()))
         }
         Request::Set { key, value } => {
             let request = wire::set_to_proto(key, value, deadline);
-            let reply = client.set(access.request(request)).await;
+            let reply = client.set(caller.request(request)).await;
             reply.map(|reply| wire::write_reply_from_proto(reply.into_inner()))
         }
         Request::Delete { key } => {
             let request = wire::delete_to_proto(key, deadline);
-            let reply = client.delete(access.request(request)).await;
+            let reply = client.delete(caller.request(request)).await;
             reply.map(|reply| wire::write_reply_from_proto(reply.into_inner()))
         }
         Request::WriteIf { key, value, condition } => {
             let request = wire::write_if_to_proto(key, value, condition, deadline);
-            let reply = client.write_if(access.request(request)).await;
+            let reply = client.write_if(caller.request(request)).await;
             reply.map(|reply| wire::write_reply_from_proto(reply.into_inner()))
         }
         Request::Scan(scan) => {
-            let reply = client.scan(access.request(wire::scan_to_proto(*scan, deadline))).await;
+            let reply = client.scan(caller.request(wire::scan_to_proto(*scan, deadline))).await;
             reply.map(|reply| wire::scan_reply_from_proto(reply.into_inner()))
         }
     };
     match replied {
         Ok(Ok(outcome)) => Ok(outcome),
         Ok(Err(error)) => Err(broken(address, Status::internal(error.to_string()))),
-        Err(status) => Err(classify(address, status)),
+        Err(status) => Err(match caller.refusal(address, &status) {
+            Some(refusal) => Outcome::Fail(refusal),
+            None => classify(address, status),
+        }),
     }
 }
 

@@ -70,17 +70,29 @@ impl Routes {
     /// disconnected has old data. The map replaces the redirects, since it is fetched when they
     /// have failed.
     pub(super) fn merge(&mut self, map: ClusterMap) {
+        self.map.id = self.map.id.or(map.id);
         if !map.nodes.is_empty() {
             self.map.nodes = map.nodes;
             self.map.down = map.down;
             self.map.nodes_needed = map.nodes_needed;
         }
+        let listed: BTreeSet<ShardId> = map.shards.keys().copied().collect();
         for (shard, view) in map.shards {
             let known = self.map.shards.get(&shard).map(|known| known.epoch);
             if known.is_none_or(|known| known <= view.epoch) {
                 self.writers.remove(&shard);
                 self.moved.clear();
                 self.map.shards.insert(shard, view);
+            }
+        }
+
+        // A shard that is not listed was removed, unless the node has not seen it yet. Then it is
+        // still the latest owner of its slots.
+        let unlisted: Vec<ShardId> =
+            self.map.shards.keys().copied().filter(|shard| !listed.contains(shard)).collect();
+        for shard in unlisted {
+            if !(0..).map_while(Slot::new).any(|slot| self.map.owner(slot) == Some(shard)) {
+                self.map.shards.remove(&shard);
             }
         }
     }

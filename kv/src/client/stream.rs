@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use crate::credentials::Credentials;
+use super::identity::Identity;
 use crate::wire::proto;
 use crate::wire::proto::kv_client::KvClient;
 
@@ -52,14 +52,14 @@ impl RequestStream {
     /// Opens a stream. The node has accepted it when this returns.
     pub(super) async fn open(
         mut client: KvClient<Channel>,
-        access: &Credentials,
+        identity: &Identity,
     ) -> Result<Self, Status> {
         let (requests, outgoing) = mpsc::channel(QUEUE_MAX);
         let outgoing = stream::unfold(outgoing, |mut outgoing| async {
             let request = outgoing.recv().await?;
             Some((request, outgoing))
         });
-        let replies = client.pipeline(access.request(outgoing)).await?.into_inner();
+        let replies = client.pipeline(identity.request(outgoing)).await?.into_inner();
         let pending = Arc::new(Mutex::new(PendingRequests::default()));
         tokio::spawn(receive(replies, Arc::clone(&pending)));
         Ok(Self { requests, pending })

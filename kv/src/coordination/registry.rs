@@ -37,6 +37,7 @@ use crate::coordination::records::{
 };
 use crate::coordination::{Change, CoordinationError, CreateMode, Session, lock};
 use crate::credentials::cluster_name;
+use crate::status::Report;
 
 pub const CLUSTER: &str = "cluster";
 pub const NODES: &str = "nodes";
@@ -184,12 +185,20 @@ async fn release_locks(session: &dyn Session, ended: SessionId) -> Result<(), Co
 pub async fn renew_lease(
     session: &dyn Session,
     node: NodeId,
+    report: Option<&Report>,
     with: Option<Change>,
 ) -> Result<Option<u64>, CoordinationError> {
-    let mut changes = vec![Change::Set { path: lease_path(node), data: Vec::new(), version: None }];
+    let data = report.map(encode).unwrap_or_default();
+    let mut changes = vec![Change::Set { path: lease_path(node), data, version: None }];
     changes.extend(with);
     let changed = session.multi(changes).await?;
     Ok(changed.get(1).map(|changed| changed.version))
+}
+
+/// The report of a node's last lease write; `None` if there is none that can be read now.
+pub async fn report(session: &dyn Session, node: NodeId) -> Option<Report> {
+    let (_, report) = read(session, &lease_path(node)).await.ok()??;
+    Some(report)
 }
 
 /// The session that is registered as the node, and the number of its lease writes. Sets a watch.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use kv_core::limits::BATCH_BYTES_MAX;
-use kv_core::{Entry, Etag, Input, Operation, RequestId, Version, Versioned};
+use kv_core::{Condition, Entry, Etag, Input, Level, Operation, RequestId, Version, Versioned};
 
 use super::Driver;
 use crate::error::NodeError;
@@ -12,7 +12,10 @@ use crate::store::StoredValue;
 
 impl Driver {
     /// Proposes a batch of writes, of which some may have conditions.
-    pub(super) fn propose(&mut self, writes: Vec<(RequestId, Operation)>) -> Result<(), NodeError> {
+    pub(super) fn propose(
+        &mut self,
+        mut writes: Vec<(RequestId, Operation)>,
+    ) -> Result<(), NodeError> {
         let condition = |request: &RequestId| self.waiting.get(request)?.condition();
         let conditional = writes.iter().filter(|(request, _)| condition(request).is_some());
         let keys: BTreeSet<&Bytes> = conditional.filter_map(|(_, write)| write.key()).collect();
@@ -20,12 +23,38 @@ impl Driver {
             return self.step(Input::Write(writes));
         }
         let uncommitted = self.uncommitted(&keys)?;
+        let reads = self.take_written(&mut writes, &uncommitted)?;
         let writes = writes.into_iter().map(|(id, write)| (id, write, condition(&id).cloned()));
         let stored = |key: &Bytes| self.store.get(key).map(|found| self.versioned(found));
         let inputs =
             self.replica.compare(self.cluster_id(), writes.collect(), &uncommitted, stored)?;
         self.follow_ups.push_back(Input::Lease(self.lease_holds()));
-        inputs.into_iter().try_for_each(|input| self.step(input))
+        inputs.into_iter().chain(reads).try_for_each(|input| self.step(input))
+    }
+
+    /// Removes the writes on the condition `Unwritten` whose keys were written or deleted. Returns
+    /// the reads that they become, like any write whose condition does not hold.
+    fn take_written(
+        &self,
+        writes: &mut Vec<(RequestId, Operation)>,
+        uncommitted: &[Entry],
+    ) -> Result<Vec<Input>, NodeError> {
+        let mut reads = Vec::new();
+        for (request, write) in std::mem::take(writes) {
+            let condition = self.waiting.get(&request).and_then(|waiting| waiting.condition());
+            if let (Some(Condition::Unwritten), Some(key)) = (condition, write.key()) {
+                let in_batch = writes.iter().map(|(_, earlier)| earlier);
+                let mut earlier = uncommitted.iter().map(|entry| &entry.operation).chain(in_batch);
+                if earlier.any(|earlier| earlier.key() == Some(key))
+                    || self.store.get(key)?.is_some()
+                {
+                    reads.push(Input::Read { request, level: Level::Lease, token: None });
+                    continue;
+                }
+            }
+            writes.push((request, write));
+        }
+        Ok(reads)
     }
 
     /// The writes of some keys in the uncommitted end of a serving writer's log.

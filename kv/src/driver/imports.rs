@@ -100,12 +100,19 @@ impl Driver {
         let wanted = self.replica.imports().into_iter();
         let wanted: Vec<(Migration, SlotState)> =
             wanted.map(|(it, state)| (it.clone(), state)).collect();
+        let has_space = wanted.is_empty() || self.has_space_for_moves();
         let running = &mut self.imports.running;
         running.retain(|id, _| wanted.iter().any(|(migration, _)| migration.id == *id));
         let (now, committed) = (Instant::now(), self.replica.committed());
         for (migration, state) in wanted {
             let import = running.entry(migration.id).or_insert_with(Import::new);
             if now < import.next_at || committed < import.appended {
+                continue;
+            }
+            if !has_space {
+                // Without requests, the source neither freezes the slots nor keeps its log for them.
+                import.next_at = now + self.config.timing.heartbeat_interval;
+                import.is_caught_up = false;
                 continue;
             }
             import.unanswered += usize::from(import.requested.is_some());
@@ -140,6 +147,9 @@ impl Driver {
         let id = reply.migration;
         if !self.can_be_from_source(from, &reply) {
             return Ok(());
+        }
+        if !self.has_space_for_moves() {
+            return Ok(()); // It is requested again when there is space.
         }
         let Some(import) = self.imports.running.get_mut(&id) else {
             return Ok(());

@@ -22,6 +22,8 @@ pub(crate) enum JobResult {
     Loaded(Loaded),
     /// The fetched file is not a valid snapshot.
     Refused(StoreError),
+    /// The disk has no space to write or to load a snapshot.
+    NoSpace,
 }
 
 /// A snapshot that was loaded into a separate engine.

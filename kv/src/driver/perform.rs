@@ -107,7 +107,14 @@ impl Driver {
         committed: Offset,
     ) -> Result<(), NodeError> {
         if prev.offset < last && prev.offset.next() < self.log.first() {
-            self.offer_snapshot(to, epoch);
+            if self.is_responsive(to) {
+                self.offer_snapshot(to, epoch);
+            } else {
+                // A snapshot, and the log after it, would wait on the disk for a member that may never
+                // return. A heartbeat shows when it is back.
+                let body = Body::Prepare { prev, entries: Vec::new(), committed };
+                self.transport.send(to, Message { epoch, body }.into());
+            }
             return Ok(());
         }
         let part_bytes = self.config.store.part_bytes;

@@ -8,7 +8,6 @@ use kv_core::{
 use tokio::time::Instant;
 
 use super::Driver;
-use super::space::Space;
 use crate::error::NodeError;
 use crate::handle::{DriverRequest, ReplyTo};
 use crate::request::{Reply, ReplyKind, Request};
@@ -46,7 +45,12 @@ impl Driver {
     /// held until the log is ready for them.
     pub(super) fn on_requests(&mut self, requests: Vec<DriverRequest>) -> Result<(), NodeError> {
         let is_write = |request: &DriverRequest| matches!(request, DriverRequest::Request(request, ..) if !request.is_read());
-        let has_space = !requests.iter().any(is_write) || self.check_space() >= Space::Low;
+        if requests.iter().any(is_write) {
+            self.check_space();
+            if self.should_leave_for_space() {
+                self.step(Input::StepDown)?;
+            }
+        }
         for request in requests {
             match request {
                 DriverRequest::Snapshot(reply) => self.want_snapshot(reply),
@@ -55,11 +59,6 @@ impl Driver {
                 // The caller may have stopped waiting.
                 DriverRequest::Status(reply) => drop(reply.send(self.status())),
                 DriverRequest::View(reply) => drop(reply.send((self.status(), self.store.view()?))),
-                DriverRequest::Request(request, _, reply)
-                    if !has_space && request.value().is_some() =>
-                {
-                    reply.send(Outcome::Fail(Refusal::DiskFull));
-                }
                 DriverRequest::Request(request, deadline, reply) => {
                     let Some(id) = self.wait(request.clone(), deadline, reply) else { continue };
                     match request {
@@ -69,16 +68,26 @@ impl Driver {
                         Request::Scan(scan) => self.read(id, scan.level, None)?,
                         Request::Set { key, value }
                         | Request::WriteIf { key, value: Some(value), .. } => {
-                            self.held.push((id, Operation::Set { key, value }));
+                            self.hold(id, Operation::Set { key, value });
                         }
                         Request::Delete { key } | Request::WriteIf { key, value: None, .. } => {
-                            self.held.push((id, Operation::Delete { key }));
+                            self.hold(id, Operation::Delete { key });
                         }
                     }
                 }
             }
         }
         Ok(())
+    }
+
+    /// Holds a write for the next batch, if the disk has space for it. A node that is not the writer
+    /// needs none to redirect it.
+    fn hold(&mut self, request: RequestId, write: Operation) {
+        if self.replica.role_of().is_none() || self.claim_space(&write) {
+            self.held.push((request, write));
+        } else {
+            self.perform_reply(request, Outcome::Fail(Refusal::DiskFull));
+        }
     }
 
     fn read(
@@ -122,7 +131,7 @@ impl Driver {
         reply: ReplyTo,
     ) -> Option<RequestId> {
         let slot = asked.slot();
-        if self.replica.slot_state(slot) == SlotState::Absent {
+        if self.replica.slot_state(slot) == SlotState::Absent || self.is_shard_removed() {
             reply.send(Outcome::Fail(self.redirect(slot)));
             return None;
         }
@@ -150,11 +159,28 @@ impl Driver {
         let state = self.replica.slot_state(slot);
         match (level, state) {
             (_, SlotState::Absent) => Some(self.redirect(slot)),
+            (Level::Replica, _) if !self.keeps_up_to_date(slot) => Some(Refusal::Behind),
             (Level::Replica, _) if state.admits_replica_read(waiting.since()) => None,
             (Level::Replica, _) => Some(Refusal::Behind),
             _ if state.admits_read() => None,
             _ => Some(state.refusal()),
         }
+    }
+
+    /// Whether the node's shard no longer exists. Its last record then never changes again.
+    fn is_shard_removed(&self) -> bool {
+        self.shard.is_some_and(|shard| !self.cluster.borrow().shards.contains_key(&shard))
+    }
+
+    /// R43: whether this node is responsible for a slot and still gets its writes, as far as it knows.
+    fn keeps_up_to_date(&self, slot: Slot) -> bool {
+        let is_responsible = self.replica.observed().is_some_and(|seen| {
+            seen.record.voters.contains(&self.config.id) && seen.record.since(slot).is_some()
+        });
+        is_responsible
+            && !self.is_shard_removed()
+            && !self.replica.is_repairing()
+            && !self.falls_behind()
     }
 
     /// Removes a waiting client.
@@ -196,7 +222,8 @@ impl Driver {
         let present = self.versioned(found);
         let (etag, mut value) = present.clone().unzip();
         if let Some(condition) = waiting.condition() {
-            if condition.holds(present.as_ref()) {
+            let is_deleted = *condition == Condition::Unwritten && version.is_some();
+            if condition.holds(present.as_ref()) && !is_deleted {
                 // The key has changed since the comparison. The client tries again.
                 waiting.reply.send(Outcome::Fail(Refusal::NotReady));
                 return Ok(());
@@ -280,7 +307,7 @@ impl Driver {
         Status {
             node: self.config.id,
             shard: self.shard,
-            writer_of: self.replica.writer_of(),
+            writer_of: self.replica.writer_of().filter(|_| !self.is_shard_removed()),
             promised: self.replica.promised(),
             end: self.replica.log().end(),
             committed: self.replica.committed(),

@@ -25,6 +25,7 @@ use tokio::time::Instant;
 
 use super::Driver;
 use super::jobs::{JobResult, Loaded};
+use super::space::Purpose;
 use crate::error::NodeError;
 use crate::fs::{File, FileSystem, FsError};
 use crate::handle::OfferedSnapshot;
@@ -45,6 +46,10 @@ pub(super) struct Snapshots {
     fetching: Option<Fetching>,
     /// Whether a job is loading the fetched snapshot. The job owns its file until it ends.
     is_loading: bool,
+    /// Time at which a snapshot did not fit on the disk, while the next attempt has to wait.
+    pub(super) lacked_space_at: Option<Instant>,
+    /// Free space, in bytes, that was too little then.
+    lacking_room: u64,
 }
 
 /// A snapshot that this node offers to followers.
@@ -109,6 +114,7 @@ impl Driver {
             return Ok(()); // The job may use the files.
         }
         let timeout = self.config.timing.transfer_timeout;
+        self.snapshots.lacked_space_at.take_if(|at| at.elapsed() >= timeout);
         let applied = self.store.applied().version.offset;
         let unused = self.snapshots.offered.take_if(|it| it.last_asked.elapsed() >= timeout);
         let has_left = {
@@ -130,14 +136,36 @@ impl Driver {
         Ok(())
     }
 
+    /// A snapshot did not fit on the disk.
+    pub(super) fn postpone_snapshots(&mut self) {
+        self.snapshots.is_loading = false;
+        self.snapshots.asked.clear();
+        self.snapshots.lacked_space_at = Some(Instant::now());
+        self.snapshots.lacking_room = self.check_space().room(Purpose::Value);
+    }
+
+    /// Whether the last snapshot did not fit. An attempt fills the disk for a moment, so the next one
+    /// waits for much more space, or for the transfer timeout.
+    fn are_snapshots_postponed(&mut self) -> bool {
+        if self.check_space().room(Purpose::Value) / 2 > self.snapshots.lacking_room {
+            self.snapshots.lacked_space_at = None;
+        }
+        self.snapshots.lacked_space_at.is_some()
+    }
+
     // Writer's side.
 
     /// Offers a snapshot to a follower that lacks entries which the log no longer has.
     pub(super) fn offer_snapshot(&mut self, to: NodeId, epoch: Epoch) {
+        // The log after a snapshot is kept while the snapshot is in use. A follower that cannot take
+        // it would make the log grow without end.
+        let can_take_it = !self.is_low_on_space(to);
         match &mut self.snapshots.offered {
             Some(offered) if offered.snapshot.at.offset.next() >= self.log.first() => {
                 let (at, bytes) = (offered.snapshot.at, offered.snapshot.bytes);
-                offered.last_asked = Instant::now();
+                if can_take_it {
+                    offered.last_asked = Instant::now();
+                }
                 let body = Body::SnapshotOffer { at, bytes };
                 self.transport.send(to, Message { epoch, body }.into());
             }
@@ -163,11 +191,18 @@ impl Driver {
             self.snapshots.hand_out(at, &file);
             return false;
         }
+        if self.are_snapshots_postponed() && self.snapshots.asked.is_empty() {
+            return false;
+        }
+
+        let reserve = self.space.kept_by(Purpose::Value);
         let engine = Arc::clone(self.store.engine());
         let file_system = Arc::clone(&self.jobs.file_system);
         self.jobs.start(move || {
-            let written = snapshot::write(engine.as_ref(), file_system.as_ref(), name_of);
-            written.map(JobResult::Written)
+            match snapshot::write(engine.as_ref(), file_system.as_ref(), name_of, reserve) {
+                Err(StoreError::NoSpace { .. }) => Ok(JobResult::NoSpace),
+                written => written.map(JobResult::Written),
+            }
         });
         true
     }
@@ -224,6 +259,8 @@ impl Driver {
         bytes: u64,
     ) -> Result<(), NodeError> {
         if self.snapshots.is_loading {
+            // A request for nothing shows the writer that the log after the snapshot is still needed.
+            self.transport.send(from, PeerMessage::SnapshotRequest { epoch, at, position: bytes });
             return Ok(());
         }
         let name = name_of_part(from, at, bytes);
@@ -235,7 +272,9 @@ impl Driver {
                 self.begin_fetching(from, epoch, snapshot)?
             }
         };
-        self.ask_for_more(&fetching);
+        if self.has_space_for_rest(&fetching) {
+            self.ask_for_more(&fetching);
+        }
         self.snapshots.fetching = Some(fetching);
         Ok(())
     }
@@ -264,6 +303,19 @@ impl Driver {
         Ok(Fetching { from, epoch, snapshot, file, received })
     }
 
+    /// Whether the rest of a snapshot fits on the disk, and an engine of the same size beside it.
+    /// If not, tells the writer.
+    fn has_space_for_rest(&mut self, fetching: &Fetching) -> bool {
+        let needed = fetching.snapshot.bytes.saturating_mul(2) - fetching.received;
+        let fits =
+            !self.are_snapshots_postponed() && self.space.room(Purpose::ReplicatedValue) > needed;
+        self.shortages.falls_behind = !fits;
+        if !fits {
+            self.send_low_space(fetching.from, fetching.epoch);
+        }
+        fits
+    }
+
     fn ask_for_more(&self, fetching: &Fetching) {
         if fetching.received < fetching.snapshot.bytes {
             let request = PeerMessage::SnapshotRequest {
@@ -284,7 +336,7 @@ impl Driver {
         let end = position.saturating_add(bytes.len() as u64);
         let is_next = fetching.snapshot.at == *at && fetching.received == *position;
         let fits = !bytes.is_empty() && end <= fetching.snapshot.bytes;
-        if is_next && fits && crc32fast::hash(bytes) == *crc {
+        if is_next && fits && crc32fast::hash(bytes) == *crc && self.has_space_for_rest(&fetching) {
             let written = fetching.file.write_at(*position, bytes);
             written.map_err(io("fetch a snapshot"))?;
             fetching.received = end;
@@ -301,16 +353,21 @@ impl Driver {
             return false;
         };
         self.snapshots.is_loading = true;
+        let reserve = self.check_space().kept_by(Purpose::ReplicatedValue);
         let snapshot = fetching.snapshot;
         let generation = self.store.generation();
         let generation = generation.next(generation.kind);
         let (file_system, config) = (Arc::clone(&self.jobs.file_system), self.config.store.engine);
         self.jobs.start(move || {
-            match snapshot::load(&file_system, &snapshot, generation, config) {
+            match snapshot::load(&file_system, &snapshot, generation, config, reserve) {
                 Ok(position) => Ok(JobResult::Loaded(Loaded { snapshot, generation, position })),
                 Err(error @ StoreError::Snapshot { .. }) => {
                     file_system.remove(&snapshot.name).map_err(io("remove a snapshot"))?;
                     Ok(JobResult::Refused(error))
+                }
+                Err(StoreError::NoSpace { .. }) => {
+                    file_system.remove(&snapshot.name).map_err(io("remove a snapshot"))?;
+                    Ok(JobResult::NoSpace)
                 }
                 Err(error) => Err(error),
             }

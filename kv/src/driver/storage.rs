@@ -12,7 +12,6 @@ use tokio::time::Instant;
 
 use super::Driver;
 use super::jobs::JobResult;
-use super::space::Space;
 use crate::error::NodeError;
 use crate::store::StoreError;
 
@@ -28,14 +27,19 @@ impl Driver {
         if !self.store.is_full() && (self.load_fetched() || self.write_wanted_snapshot()) {
             return Ok(());
         }
-        if self.store.wants_checkpoint() || self.is_checkpoint_urgent() {
+
+        // A checkpoint that does not fit would stop the node. The log keeps its entries meanwhile.
+        let is_due = self.store.wants_checkpoint() || self.is_checkpoint_urgent();
+        if is_due
+            && let Some(room) = self.check_space().after_checkpoint(self.store.unwritten_bytes())
+        {
             self.last_checkpoint = Some(Instant::now());
             let names = self.applied_names();
             if let Some(flush) = self.store.begin_checkpoint(names) {
                 self.events.stored(self.store.applied(), &self.store.view()?);
                 let engine = Arc::clone(self.store.engine());
                 self.jobs.start(move || {
-                    let position = flush.run()?;
+                    let position = flush.within(room).run()?;
                     Ok(JobResult::Checkpoint(position, engine.bytes_on_disk()?))
                 });
             }
@@ -48,8 +52,9 @@ impl Driver {
     fn is_checkpoint_urgent(&self) -> bool {
         let last = self.last_checkpoint;
         let is_worth_it = self.store.unwritten_bytes() >= self.config.store.checkpoint_bytes / 4
+            || self.space.is_worth_a_checkpoint()
             || last.is_none_or(|last| last.elapsed() >= CHECKPOINT_INTERVAL);
-        self.space != Space::Enough && self.store.has_changes() && is_worth_it
+        !self.space.allows_moves() && self.store.has_changes() && is_worth_it
     }
 
     /// Returns the log up to the last applied entry.
@@ -70,12 +75,17 @@ impl Driver {
                 let version = position.names.end();
                 self.store.end_checkpoint(position);
                 self.record(Event::Checkpoint(version));
+                self.check_space();
                 self.trim_log();
                 Ok(())
             }
             JobResult::Written(snapshot) => self.offer_written(snapshot),
             JobResult::Loaded(loaded) => self.install(loaded).await,
             JobResult::Refused(error) => self.forget_fetched(&error),
+            JobResult::NoSpace => {
+                self.postpone_snapshots();
+                Ok(())
+            }
         }
     }
 
@@ -101,10 +111,7 @@ impl Driver {
     /// Returns the lowest offset after which the log fits into the size that is kept for other
     /// members. At most `durable`.
     fn retained_after(&self, durable: Offset) -> Offset {
-        let retained_max = match self.space {
-            Space::Enough => self.config.log_retain_bytes,
-            Space::Low | Space::Short | Space::Full => 0,
-        };
+        let retained_max = if self.space.allows_moves() { self.config.log_retain_bytes } else { 0 };
         let (mut low, mut high) = (self.log.first().previous().0, durable.0);
         while low < high {
             let middle = low + (high - low) / 2;

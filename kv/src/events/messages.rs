@@ -44,6 +44,10 @@ impl<M: Messages + 'static> Transport for RecordingTransport<M> {
         self.transport.set_cluster_id(cluster);
     }
 
+    fn refusals(&self) -> BTreeMap<NodeId, String> {
+        self.transport.refusals()
+    }
+
     fn set_addresses(&self, addresses: &BTreeMap<NodeId, String>) {
         self.transport.set_addresses(addresses);
     }

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::shutdown::stopping;
-use super::{DEADLINE_DEFAULT, DEADLINE_MAX, ServerEnd, Shutdown, pipeline};
+use super::{DEADLINE_DEFAULT, DEADLINE_MAX, ServerEnd, Shutdown, check_cluster, pipeline};
 use crate::admission::{Caller, ONLY_OPERATORS, ReplyPermit};
 use crate::handle::NodeHandle;
 use crate::operator::CommandError;
@@ -97,6 +97,7 @@ impl Kv for KvService {
         &self,
         request: Request<Streaming<proto::PipelineRequest>>,
     ) -> Result<Response<Self::PipelineStream>, Status> {
+        check_cluster(&self.handle, &request)?;
         let service = Arc::new(self.clone());
         let answer = move |request| Arc::clone(&service).answer_streamed(request);
         let replies = pipeline::replies(request.into_inner(), Box::pin(self.stopped()), answer);
@@ -107,6 +108,7 @@ impl Kv for KvService {
         &self,
         request: Request<proto::GetRequest>,
     ) -> Result<Response<proto::ReadReply>, Status> {
+        check_cluster(&self.handle, &request)?;
         let (slot, outcome, permit) =
             self.perform(wire::get_from_proto(request.into_inner())).await?;
         Ok(respond(wire::read_reply_to_proto(&self.handle, slot, outcome), permit))
@@ -116,6 +118,7 @@ impl Kv for KvService {
         &self,
         request: Request<proto::ScanRequest>,
     ) -> Result<Response<proto::ScanReply>, Status> {
+        check_cluster(&self.handle, &request)?;
         let request = wire::scan_from_proto(request.into_inner(), self.handle.cluster_id());
         let (slot, outcome, permit) = self.perform(request).await?;
         Ok(respond(wire::scan_reply_to_proto(&self.handle, slot, outcome), permit))
@@ -125,6 +128,7 @@ impl Kv for KvService {
         &self,
         request: Request<proto::WriteIfRequest>,
     ) -> Result<Response<proto::WriteReply>, Status> {
+        check_cluster(&self.handle, &request)?;
         self.write(wire::write_if_from_proto(request.into_inner())).await
     }
 
@@ -132,6 +136,7 @@ impl Kv for KvService {
         &self,
         request: Request<proto::SetRequest>,
     ) -> Result<Response<proto::WriteReply>, Status> {
+        check_cluster(&self.handle, &request)?;
         self.write(wire::set_from_proto(request.into_inner())).await
     }
 
@@ -139,6 +144,7 @@ impl Kv for KvService {
         &self,
         request: Request<proto::DeleteRequest>,
     ) -> Result<Response<proto::WriteReply>, Status> {
+        check_cluster(&self.handle, &request)?;
         self.write(wire::delete_from_proto(request.into_inner())).await
     }
 
@@ -146,6 +152,7 @@ impl Kv for KvService {
         &self,
         request: Request<proto::ChangeRequest>,
     ) -> Result<Response<proto::ChangeReply>, Status> {
+        check_cluster(&self.handle, &request)?;
         if !is_operator(&request) {
             return Err(Status::permission_denied(ONLY_OPERATORS));
         }
@@ -161,6 +168,7 @@ impl Kv for KvService {
         &self,
         request: Request<proto::PlacementRequest>,
     ) -> Result<Response<proto::PlacementReply>, Status> {
+        check_cluster(&self.handle, &request)?;
         if !is_operator(&request) {
             return Err(Status::permission_denied(ONLY_OPERATORS));
         }
@@ -173,6 +181,10 @@ impl Kv for KvService {
         &self,
         request: Request<proto::InfoRequest>,
     ) -> Result<Response<proto::InfoReply>, Status> {
+        // A node that has not joined yet has an empty map, and its status helps to find out why.
+        if self.handle.cluster_id().is_some() {
+            check_cluster(&self.handle, &request)?;
+        }
         let digest = request.get_ref().digest;
         if digest && !is_operator(&request) {
             return Err(Status::permission_denied(
@@ -198,8 +210,9 @@ impl Kv for KvService {
 
     async fn kill(
         &self,
-        _request: Request<proto::KillRequest>,
+        request: Request<proto::KillRequest>,
     ) -> Result<Response<proto::KillReply>, Status> {
+        check_cluster(&self.handle, &request)?;
         if !self.allow_kill {
             return Err(Status::permission_denied(
                 "this node may not be killed by clients; it was started without --allow-kill",

@@ -107,6 +107,7 @@ pub(crate) fn one_shard(addresses: &[&str], writer: Option<u64>, epoch: u64) -> 
         fencing: Fencing::Epoch,
     };
     ClusterMap {
+        id: None,
         down: [].into(),
         nodes,
         shards: BTreeMap::from([(ShardId(0), view)]),

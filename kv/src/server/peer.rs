@@ -4,10 +4,10 @@
 use futures::stream::{self, BoxStream, Stream};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::Shutdown;
+use super::{Shutdown, check_cluster, named_cluster};
 use crate::admission::Caller;
-use crate::credentials::{CLUSTER_HEADER, cluster_name};
 use crate::environment::MessageHandler;
+use crate::error::OtherCluster;
 use crate::handle::{NodeHandle, OfferedSnapshot};
 use crate::message::SnapshotChunk;
 use crate::store::{PART_BYTES, snapshot};
@@ -27,23 +27,16 @@ impl PeerService {
     }
 
     /// Refuses a node of another cluster. Its epochs and offsets refer to other logs, and nodes may
-    /// reuse an address.
-    fn check_cluster<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        let (Some(own), Some(other)) =
-            (self.handle.cluster_id(), request.metadata().get(CLUSTER_HEADER))
-        else {
-            return Ok(()); // One of the nodes has not joined a cluster yet.
-        };
-        let own = cluster_name(own);
-        if other.as_bytes() == own.as_bytes() {
-            return Ok(());
+    /// reuse an address. Returns `false` until this node has joined a cluster; a stream outlasts that.
+    fn is_own_cluster(&self, named: Option<u64>) -> Result<bool, Status> {
+        match OtherCluster::check(self.handle.cluster_id(), named) {
+            Ok(()) => Ok(true),
+            Err(OtherCluster { node: None, .. }) => Ok(false),
+            Err(mismatch) => {
+                tracing::warn!("refused a peer: {mismatch}");
+                Err(mismatch.into())
+            }
         }
-        let other = other.to_str().unwrap_or("?");
-        let why = format!(
-            "this node belongs to cluster {own}, but the caller belongs to cluster {other}"
-        );
-        tracing::warn!("refused a peer: {why}");
-        Err(Status::failed_precondition(why))
     }
 
     /// Delivers a message, if it is for this node.
@@ -97,13 +90,15 @@ impl Peer for PeerService {
         &self,
         request: Request<proto::FetchSnapshotRequest>,
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
-        self.check_cluster(&request)?;
+        check_cluster(&self.handle, &request)?;
         let offered = tokio::select! {
             biased;
             () = self.stop.clone().wait() => None,
             offered = self.handle.snapshot() => offered,
         };
-        let offered = offered.ok_or_else(|| Status::unavailable("the node is stopping"))?;
+        let offered = offered.ok_or_else(|| {
+            Status::unavailable("the node is stopping, or its disk has no space for a snapshot")
+        })?;
         Ok(Response::new(Box::pin(parts(offered))))
     }
 
@@ -111,7 +106,8 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<proto::Envelope>>,
     ) -> Result<Response<proto::DeliverReply>, Status> {
-        self.check_cluster(&request)?;
+        let cluster = named_cluster(&request)?;
+        self.is_own_cluster(cluster)?;
         let caller = caller(&request);
         let mut envelopes = request.into_inner();
         let mut stop = std::pin::pin!(self.stop.clone().wait());
@@ -122,7 +118,8 @@ impl Peer for PeerService {
                 envelope = envelopes.message() => envelope?,
             };
             match envelope {
-                Some(envelope) => self.open(caller, envelope)?,
+                Some(envelope) if self.is_own_cluster(cluster)? => self.open(caller, envelope)?,
+                Some(_) => {}
                 None => return Ok(Response::new(proto::DeliverReply {})),
             }
         }

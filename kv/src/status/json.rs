@@ -16,7 +16,7 @@ impl ClusterMap {
             json!({
                 "shard": shard.0,
                 "epoch": view.epoch.0,
-                "writer": view.writer.map(|writer| writer.0),
+                "writer": self.writer(view).map(|writer| writer.0),
                 "voters": voters.collect::<Vec<_>>(),
                 "joining": joining.collect::<Vec<_>>(),
                 "write_quorum": view.write_quorum,

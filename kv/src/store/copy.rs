@@ -1,6 +1,7 @@
 //! Copies of the rows of some slots, for a migration to another shard (R25).
 
 use bytes::{Bytes, BytesMut};
+use kv_core::limits::ROWS_BYTES_MAX;
 use kv_core::{Entry, Operation, ShardId, SlotRange, slot_of};
 
 use super::{Store, StoreError, StoredValue, rows};
@@ -44,7 +45,14 @@ impl Store {
                 for (row, found) in found {
                     let Some(found) = found else { continue };
                     let shard = found.shard.or(Some(shard));
+                    let bytes_before = copied.len();
                     rows::encode_copied(&row, &StoredValue { shard, ..found }, &mut copied);
+                    if copied.len() > ROWS_BYTES_MAX {
+                        // No log accepts such an entry. The row fits into the next part by itself.
+                        copied.truncate(bytes_before);
+                        return Ok(CopiedRows { rows: copied.freeze(), last, is_last: false });
+                    }
+
                     last = row;
                     if copied.len() >= self.config.part_bytes {
                         return Ok(CopiedRows { rows: copied.freeze(), last, is_last: false });

@@ -12,6 +12,9 @@ pub enum StoreError {
     Engine(#[from] EngineError),
     #[error(transparent)]
     Io(#[from] FsError),
+    /// A copy of the store would use up the reserve. Its files are removed, and a node continues.
+    #[error("the disk of {dir} has no space for another copy of the data; free some space first")]
+    NoSpace { dir: String },
     /// The batch does not follow the last applied entry.
     #[error("a batch starts at offset {starts}, but the store has applied up to {applied}")]
     Gap { starts: Offset, applied: Offset },

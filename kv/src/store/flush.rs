@@ -22,7 +22,7 @@ use crate::engine::{Change, Engine};
 
 /// Size in bytes of the stale rows that one checkpoint removes, apart from those of slots that have
 /// new rows.
-const STALE_BYTES: usize = 2 * 1024 * 1024;
+pub(super) const STALE_BYTES: usize = 2 * 1024 * 1024;
 
 /// A running checkpoint.
 pub struct Flush {
@@ -30,9 +30,17 @@ pub struct Flush {
     pub(super) changes: Arc<MemTable>,
     pub(super) position: Position,
     pub(super) tombstones_max: u64,
+    pub(super) stale_bytes: usize,
 }
 
 impl Flush {
+    /// Removes fewer stale rows if the disk has only this many bytes for that. An engine writes
+    /// their removal before it frees their space.
+    pub(crate) fn within(self, room_bytes: u64) -> Self {
+        let fitting = usize::try_from(room_bytes / super::ENGINE_FACTOR).unwrap_or(usize::MAX);
+        Self { stale_bytes: fitting.clamp(1, STALE_BYTES), ..self }
+    }
+
     /// Writes the checkpoint. Blocks until the engine's disk is done.
     ///
     /// # Errors
@@ -94,11 +102,11 @@ impl Flush {
             let (mut from, end) = rows::with_prefix(slot, &[]);
             let is_rewritten = self.changes.range(from.clone()..end.clone()).next().is_some();
             loop {
-                if bytes >= STALE_BYTES && !is_rewritten {
+                if bytes >= self.stale_bytes && !is_rewritten {
                     left.push(SlotRange::of(slot));
                     break;
                 }
-                let stored = self.engine.scan(&from..&end, SCAN_BYTES)?;
+                let stored = self.engine.scan(&from..&end, SCAN_BYTES.min(self.stale_bytes))?;
                 let Some((last, _)) = stored.last() else {
                     break;
                 };

@@ -253,8 +253,17 @@ pub async fn migrate(
     let old = from.engine(file_system, config)?;
     let to = from.next(kind);
     let new = to.begin(file_system, config)?;
-    let pairs = loading::copy(old.as_ref(), new.as_ref())?;
+    let reserve = super::StoreConfig::default().reserve(file_system.disk_space());
+    let copied = loading::copy(
+        old.as_ref(),
+        loading::Loading::new(new.as_ref(), file_system.as_ref(), reserve),
+    );
     drop((old, new));
+    if let Err(StoreError::NoSpace { .. }) = copied {
+        discard(file_system, to)?;
+    }
+    let pairs = copied?;
+
     make_current(file_system, to).await?;
     discard_others(file_system, to)?;
     Ok(Some(Migration { from, to, pairs }))

@@ -22,6 +22,7 @@ pub(super) struct MemTable {
     cleared: Vec<SlotRange>,
     log_bytes: u64,
     memory_bytes: u64,
+    row_count: u64,
 }
 
 impl MemTable {
@@ -58,7 +59,14 @@ impl MemTable {
         let key_bytes = row.len();
         if let Some(before) = self.slots.entry(rows::slot(&row)).or_default().insert(row, found) {
             self.memory_bytes -= ROW_OVERHEAD_BYTES + key_bytes as u64 + value_bytes(&before);
+        } else {
+            self.row_count += 1;
         }
+    }
+
+    /// Number of different rows that were set, including those of slots that were cleared since.
+    pub(super) fn row_count(&self) -> u64 {
+        self.row_count
     }
 
     /// Size in bytes of the log that was applied to it.

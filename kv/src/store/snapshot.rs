@@ -19,10 +19,10 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use kv_core::{Epoch, Offset, Version};
 
-use super::StoreError;
-use super::generation::Generation;
+use super::generation::{self, Generation};
 use super::loading::Loading;
 use super::rows::{self, Position};
+use super::{Reserve, StoreError};
 use crate::engine::{self, Change, Engine, changes};
 use crate::fs::{Context as _, File, FileSystem};
 
@@ -57,11 +57,13 @@ pub fn chunk(file: &dyn File, position: u64, bytes_max: usize) -> io::Result<Byt
 /// No thread may write to the engine meanwhile.
 ///
 /// # Errors
-/// Fails if the file system or the engine fails, or if the stored data is damaged.
+/// Fails if the file system or the engine fails, the stored data is damaged, or the file would use
+/// up the reserve.
 pub fn write(
     engine: &dyn Engine,
     file_system: &dyn FileSystem,
     name_of: impl Fn(Version) -> String,
+    reserve: Reserve,
 ) -> Result<Snapshot, StoreError> {
     let doing = "write a snapshot";
     let at = rows::position(engine)?.names.end();
@@ -79,7 +81,12 @@ pub fn write(
     for found in rows::scan(engine, rows::ALL) {
         let found = found?;
         pairs += found.len() as u64;
-        out.put(&encode_frame(&found))?;
+        let frame = encode_frame(&found);
+        if let Err(error) = reserve.check(file_system, frame.len() as u64) {
+            file_system.remove(&name).context(doing)?;
+            return Err(error);
+        }
+        out.put(&frame)?;
     }
     out.put(&encode_frame(&[]))?;
     out.put(&pairs.to_le_bytes())?;
@@ -184,6 +191,13 @@ impl Reader {
         Ok(Some(pairs))
     }
 
+    fn read_into(&mut self, mut changes: Loading<'_>) -> Result<u64, StoreError> {
+        while let Some(pairs) = self.next_frame()? {
+            changes.add(pairs)?;
+        }
+        changes.finish()
+    }
+
     fn finish(&mut self) -> Result<(), StoreError> {
         let pairs = self.take(8)?.get_u64_le();
         let expected = self.crc.clone().finalize();
@@ -216,12 +230,14 @@ impl Reader {
 /// the function returns.
 ///
 /// # Errors
-/// Fails if the snapshot is damaged, or if the file system or the engine fails.
+/// Fails if the snapshot is damaged, the file system or the engine fails, or the engine would use
+/// up the reserve.
 pub fn load(
     file_system: &Arc<dyn FileSystem>,
     snapshot: &Snapshot,
     into: Generation,
     config: engine::EngineConfig,
+    reserve: Reserve,
 ) -> Result<Position, StoreError> {
     let file = file_system.open(&snapshot.name);
     let mut reader = Reader::open(file.context("read a snapshot")?, &snapshot.name)?;
@@ -229,11 +245,14 @@ pub fn load(
         return Err(reader.damaged());
     }
     let engine = into.begin(file_system, config)?;
-    let mut changes = Loading::new(engine.as_ref());
-    while let Some(pairs) = reader.next_frame()? {
-        changes.add(pairs)?;
+    let loaded = reader.read_into(Loading::new(engine.as_ref(), file_system.as_ref(), reserve));
+    if let Err(error @ StoreError::NoSpace { .. }) = loaded {
+        drop(engine);
+        generation::discard(file_system, into)?;
+        return Err(error);
     }
-    changes.finish()?;
+    loaded?;
+
     let position = rows::position(engine.as_ref())?;
     if position.names.end() == snapshot.at { Ok(position) } else { Err(reader.damaged()) }
 }

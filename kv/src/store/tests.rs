@@ -325,7 +325,7 @@ async fn snapshotted(kind: EngineKind) -> (Dir, Store, snapshot::Snapshot) {
     apply(&mut store, entries.collect(), 77);
     checkpoint(&mut store);
     let name = |at: Version| format!("snapshot-{}", at.offset.0);
-    let written = snapshot::write(store.engine().as_ref(), dir.files.as_ref(), name);
+    let written = snapshot::write(store.engine().as_ref(), dir.files.as_ref(), name, Reserve(0));
     (dir, store, written.unwrap())
 }
 
@@ -342,7 +342,8 @@ async fn a_snapshot_is_the_store_at_its_last_checkpoint_whatever_engine_takes_it
             }
             let generation = store.generation().next(into);
             let config = engine::EngineConfig::default();
-            let loaded = snapshot::load(&dir.files, &snapshot, generation, config).unwrap();
+            let loaded =
+                snapshot::load(&dir.files, &snapshot, generation, config, Reserve(0)).unwrap();
             assert_eq!(loaded, *store.durable());
             drop(store);
             make_current_generation(&dir.files, generation).await.unwrap();
@@ -365,7 +366,7 @@ async fn store_continues_after_installing_a_snapshot() {
     to.write_at(0, &bytes).unwrap();
     let generation = store.generation().next(EngineKind::Redb);
     let config = engine::EngineConfig::default();
-    snapshot::load(&behind.files, &snapshot, generation, config).unwrap();
+    snapshot::load(&behind.files, &snapshot, generation, config, Reserve(0)).unwrap();
     store.switch(&behind.files, generation).await.unwrap();
     assert_eq!(store.applied().version.offset, Offset(200));
     assert_eq!(found(&store, "stale"), None);
@@ -386,7 +387,7 @@ async fn a_snapshot_that_lacks_or_changed_anything_is_refused() {
     file.read_at(0, &mut whole).unwrap();
     let generation = store.generation().next(EngineKind::Memory);
     let config = engine::EngineConfig::default();
-    let load = || snapshot::load(&dir.files, &snapshot, generation, config);
+    let load = || snapshot::load(&dir.files, &snapshot, generation, config, Reserve(0));
     for byte in (0..whole.len()).step_by(37) {
         let mut bytes = whole.clone();
         bytes[byte] ^= 1 << (byte % 8);

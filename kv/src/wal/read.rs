@@ -36,8 +36,13 @@ impl Picked {
 
 /// Counted size of an entry in bytes.
 pub(super) fn entry_bytes(entry: &Entry) -> usize {
+    operation_bytes(&entry.operation)
+}
+
+/// Counted size in bytes of an entry with this operation.
+pub(crate) fn operation_bytes(operation: &Operation) -> usize {
     ENTRY_OVERHEAD_BYTES
-        + match &entry.operation {
+        + match operation {
             Operation::EpochStart => 0,
             Operation::Set { key, value } => key.len() + value.len(),
             Operation::Delete { key } => key.len(),

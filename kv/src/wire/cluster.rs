@@ -26,6 +26,7 @@ pub fn info_to_proto(info: &Info) -> proto::InfoReply {
     let shards = info.cluster.shards.iter();
     proto::InfoReply {
         cluster: Some(proto::ClusterMap {
+            id: info.cluster.id,
             nodes: nodes.collect(),
             down: info.cluster.down.iter().map(|node| node.0).collect(),
             shards: shards.map(|(id, view)| shard_to_proto(*id, view)).collect(),
@@ -45,6 +46,7 @@ pub fn info_from_proto(reply: proto::InfoReply) -> Result<Info, WireError> {
     let shards = cluster.shards.into_iter();
     Ok(Info {
         cluster: ClusterMap {
+            id: cluster.id,
             nodes: nodes.map(|node| (NodeId(node.id), node.address)).collect(),
             shards: shards.map(shard_from_proto).collect::<Result<_, _>>()?,
             down: cluster.down.into_iter().map(NodeId).collect(),

@@ -63,6 +63,7 @@ pub(super) fn message_to_proto(message: &PeerMessage) -> proto::PeerMessage {
         PeerMessage::CopyReply { epoch, reply } => {
             (*epoch, ProtoBody::CopyReply(copy::reply_to_proto(reply)))
         }
+        PeerMessage::LowSpace { epoch } => (*epoch, ProtoBody::LowSpace(proto::LowSpace {})),
         PeerMessage::Probe { epoch, sent } => {
             (*epoch, ProtoBody::Probe(proto::Probe { sent: micros(*sent) }))
         }
@@ -169,6 +170,7 @@ pub(super) fn message_from_proto(message: proto::PeerMessage) -> Result<PeerMess
                 chunk: chunk_from_proto(body)?,
             });
         }
+        ProtoBody::LowSpace(_) => return Ok(PeerMessage::LowSpace { epoch: message_epoch }),
         ProtoBody::Probe(body) => {
             let sent = Duration::from_micros(body.sent);
             return Ok(PeerMessage::Probe { epoch: message_epoch, sent });

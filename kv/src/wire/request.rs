@@ -117,6 +117,7 @@ pub fn write_if_to_proto(
     let mut encoded = proto::Condition::default();
     match condition {
         Condition::Absent => encoded.absent = true,
+        Condition::Unwritten => encoded.unwritten = true,
         Condition::Exists => encoded.exists = true,
         Condition::Version(etag) => encoded.version = Some(etag.to_string()),
         Condition::OtherVersion(etag) => encoded.other_version = Some(etag.to_string()),
@@ -136,7 +137,7 @@ pub fn write_if_to_proto(
 pub fn write_if_from_proto(
     request: proto::WriteIfRequest,
 ) -> Result<(Request, Option<Duration>), WireError> {
-    let proto::Condition { absent, exists, version, other_version, value } =
+    let proto::Condition { absent, exists, version, other_version, value, unwritten } =
         request.condition.unwrap_or_default();
     value.as_deref().map_or(Ok(()), check_value)?;
     let stated = [
@@ -145,6 +146,7 @@ pub fn write_if_from_proto(
         version.map(|text| text.parse()).transpose()?.map(Condition::Version),
         other_version.map(|text| text.parse()).transpose()?.map(Condition::OtherVersion),
         value.map(Condition::Value),
+        unwritten.then_some(Condition::Unwritten),
     ];
     let count = stated.iter().flatten().count();
     let condition = stated.into_iter().flatten().next().filter(|_| count == 1);

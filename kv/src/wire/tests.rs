@@ -312,6 +312,7 @@ fn any_info() -> impl Strategy<Value = Info> {
     )
         .prop_map(|(nodes, shards, nodes_needed, status)| Info {
             cluster: ClusterMap {
+                id: Some(7),
                 down: nodes.keys().copied().skip(1).collect(),
                 nodes,
                 shards,

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures::executor::block_on;
 use kv::engine::{self, EngineKind};
 use kv::fs::FileSystem;
-use kv::store::{Batch, Store, StoreConfig, snapshot};
+use kv::store::{Batch, Reserve, Store, StoreConfig, snapshot};
 use kv::wal;
 use kv_core::{Entry, Epoch, LogEpochs, Offset, Operation, Version};
 use rand::rngs::StdRng;
@@ -145,7 +145,8 @@ impl Incarnation {
         let position = ahead.begin_checkpoint(names(end)).unwrap().run().unwrap();
         ahead.end_checkpoint(position);
         let name = |_| "snapshot-7.part".to_owned();
-        let written = snapshot::write(ahead.engine().as_ref(), other.as_ref(), name).unwrap();
+        let written =
+            snapshot::write(ahead.engine().as_ref(), other.as_ref(), name, Reserve(0)).unwrap();
         let mut bytes = vec![0; written.bytes as usize];
         let source = other.open(&written.name).unwrap();
         source.read_at(0, &mut bytes).unwrap();
@@ -156,7 +157,7 @@ impl Incarnation {
         self.note(before);
         let generation = self.store.generation().next(kind);
         let options = engine::EngineConfig::default();
-        snapshot::load(&self.files, &written, generation, options).unwrap();
+        snapshot::load(&self.files, &written, generation, options, Reserve(0)).unwrap();
         self.store.switch(&self.files, generation).await.unwrap();
         self.note(end);
         self.log.restart(names(end));

@@ -44,14 +44,13 @@ pub(super) fn timing(steps: &[DirectedStep], lease_reads: bool) -> Timing {
         if steps.iter().any(|step| is_it(&step.what)) { AWAITED_TIMER } else { UNUSED_TIMER }
     };
     Timing {
-        session_timeout: SESSION,
         lease_reads,
         commit_timeout: asked(|what| matches!(what, StepKind::Rollback(_))),
         quorum_timeout: asked(|what| matches!(what, StepKind::Release(_))),
         seal_interval: asked(|what| matches!(what, StepKind::StopWaiting(_))),
         election_timeout: UNUSED_TIMER,
         election_backoff: asked(|what| matches!(what, StepKind::Retry(_))),
-        ..Timing::default()
+        ..Timing::for_session_timeout(SESSION)
     }
 }
 

@@ -53,7 +53,12 @@ impl SimCluster {
                 (|now| now.writes_refused, "a write finds no space".to_owned())
             }
             DiskFault::LowSpace => {
-                // Below half of the reserve, a follower accepts no entries either.
+                // Taking the space of a write that is under way is the fault `full`.
+                while !disk.is_idle() {
+                    sleep(POLL_INTERVAL).await;
+                }
+
+                // Below half of the reserve, a follower accepts no values either.
                 let free = rng.random_range(RESERVE_BYTES * 3 / 8..RESERVE_BYTES * 5 / 8);
                 let free = Settings::of(&self.scenario).free_bytes.unwrap_or(free);
                 disk.set_reported_space(Some(free));

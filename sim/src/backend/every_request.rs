@@ -142,8 +142,12 @@ impl KeyState {
     }
 
     fn draw_condition(&self, rng: &mut StdRng) -> Condition {
-        let mut conditions =
-            vec![Condition::Absent, Condition::Exists, Condition::Value(draw_value(rng))];
+        let mut conditions = vec![
+            Condition::Absent,
+            Condition::Unwritten,
+            Condition::Exists,
+            Condition::Value(draw_value(rng)),
+        ];
         if let (Some(&last), Some(&any)) = (self.etags.last(), self.etags.choose(rng)) {
             let of_other_cluster = Etag { cluster: !last.cluster, ..last };
             let etag = *[last, last, any, of_other_cluster].choose(rng).expect("there are some");
@@ -188,6 +192,7 @@ impl KeyState {
         let (etag, value) = self.present.clone().unzip();
         match condition {
             Condition::Absent => value.is_none(),
+            Condition::Unwritten => self.written.is_none(),
             Condition::Exists => value.is_some(),
             Condition::Version(expected) => etag == Some(*expected),
             Condition::OtherVersion(other) => etag != Some(*other),

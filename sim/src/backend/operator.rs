@@ -15,7 +15,7 @@ use splitbrain::seed::stream;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::{SimCluster, new_client};
+use super::SimCluster;
 use crate::system::action::{
     self, LOST_DISKS, LOST_MACHINE, LOST_RECORDS, SESSION_LOSS, SLOW_COORDINATION,
 };
@@ -126,8 +126,7 @@ impl SimCluster {
         &self,
         work: impl FnOnce(Client) -> F,
     ) -> T {
-        let (work, (sender, result)) =
-            (work(new_client(&self.addresses, 0, false)), oneshot::channel());
+        let (work, (sender, result)) = (work(self.new_client(0, false)), oneshot::channel());
         // The receiver is gone only if the run is over.
         let work = Box::pin(async move { drop(sender.send(work.await)) });
         let session = u64::from(self.scenario.workload.clients);

@@ -41,6 +41,7 @@ impl Mount {
 
     /// Waits for the duration of a sync.
     async fn wait(&self) -> io::Result<()> {
+        let _in_use = self.state()?.in_use.clone();
         let latency = self.state()?.draw_latency();
         if latency > Duration::ZERO {
             tokio::time::sleep(latency).await;
@@ -126,6 +127,7 @@ impl FileSystem for Mount {
     }
 
     async fn spend_job_time(&self) {
+        let _in_use = self.state().map(|state| state.in_use.clone());
         let time = self.state().map(|mut state| state.draw_job_time());
         tokio::time::sleep(time.unwrap_or_default()).await;
     }

@@ -112,7 +112,7 @@ pub(super) fn draw(mut drawn: Scenario, random: &Random, seed: u64) -> Scenario 
     }
 
     let settings = Settings::of(&drawn);
-    let timing = Timing { session_timeout: settings.session_timeout, ..Timing::default() };
+    let timing = Timing::for_session_timeout(settings.session_timeout);
     let mut draw = Draw {
         near_share: if rng.random_bool(0.5) { 0.75 } else { 0.0 },
         timing,

@@ -34,7 +34,7 @@ fn start(seed: u64, recorder: &Arc<Recorder>) -> (Cluster, Client) {
         nodes: 6,
         clients: 1,
         cluster,
-        timing: Timing::default(),
+        timing: Timing::for_session_timeout(Duration::from_secs(4)),
         storage: Storage::default(),
         holds_messages: false,
         grpc_links: false,

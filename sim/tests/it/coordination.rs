@@ -152,7 +152,7 @@ async fn keep_lease(session: Arc<dyn Session>, kept_from: mpsc::UnboundedSender<
     let mut before = None;
     loop {
         let sent_at = Instant::now();
-        if registry::renew_lease(session.as_ref(), NodeId(1), None).await.is_ok() {
+        if registry::renew_lease(session.as_ref(), NodeId(1), None, None).await.is_ok() {
             let proven = before.replace(sent_at);
             if proven.is_some_and(|before| kept_from.send([before, sent_at]).is_err()) {
                 return;

@@ -186,11 +186,10 @@ impl Agent {
             advertise: format!("10.0.1.{id}:1"),
             cluster: cluster.unwrap(),
             timing: Timing {
-                session_timeout: TIMEOUT,
                 clock_drift_ppm_max: DRIFT_PPM as u32,
                 // No agent goes on without the lock here.
                 election_timeout: TIMEOUT * 100,
-                ..Timing::default()
+                ..Timing::for_session_timeout(TIMEOUT)
             },
             wal: kv::wal::WalConfig::default(),
             log_retain_bytes: kv::config::LOG_RETAIN_BYTES,

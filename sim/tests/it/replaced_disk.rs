@@ -38,7 +38,7 @@ async fn replace_disk(operations: u64) -> bool {
         nodes: 3,
         clients: 1,
         cluster: ClusterConfig::new(1, 3, 2, None, Fencing::Epoch).expect("valid"),
-        timing: Timing::default(),
+        timing: Timing::for_session_timeout(Duration::from_secs(4)),
         storage: Storage::default(),
         holds_messages: false,
         grpc_links: false,

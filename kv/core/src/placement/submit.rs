@@ -122,6 +122,15 @@ impl Cluster {
                 self.members(Some(shard), Some(node), Some(with), None)?
             }
             Command::AddReplica { shard, node, quorum } => {
+                // With several shards, the operator hardly means the one that has the node already.
+                let has_it = |record: &&ShardRecord| record.voters.contains(&node);
+                if let Some(record) = self.shards.values().find(has_it)
+                    && shard.is_none()
+                    && self.shards.len() > 1
+                {
+                    return Err(self.already_placed(node, record.shard));
+                }
+
                 let home = self.nodes.get(&node).and_then(|node| node.home);
                 let home = home.filter(|home| self.shards.contains_key(home));
                 self.members(shard.or(home), None, Some(node), quorum)?
@@ -245,9 +254,28 @@ impl Cluster {
         Ok(Change::Members(shard, Membership { voters, write_quorum }))
     }
 
+    /// The refusal to add a node that a shard has already.
+    fn already_placed(&self, node: NodeId, shard: ShardId) -> Refused {
+        let has_formed_it = |request: &Request| {
+            let forms_it =
+                |change: &Change| matches!(change, Change::AddShard(new, _) if *new == shard);
+            request.is_automatic && request.changes.iter().any(forms_it)
+        };
+        Refused(if self.desired.requests.iter().any(has_formed_it) {
+            format!(
+                "{node} is a replica of shard {shard}, which automatic placement has formed of idle \
+                 nodes; to use it elsewhere, run `kv admin set-placement on-request` and \
+                 `kv admin remove-shard {}`, then start it with a new directory",
+                shard.0
+            )
+        } else {
+            format!("{node} is a replica of shard {shard}; remove it there first")
+        })
+    }
+
     fn check_joining(&self, shard: ShardId, id: NodeId) -> Result<(), Refused> {
         if let Some(other) = self.shard_with(id) {
-            refuse!("{id} is a replica of shard {other}; remove it there first");
+            return Err(self.already_placed(id, other));
         }
         if self.desired.drained.contains(&id) {
             refuse!("{id} is drained; run `kv admin undrain {}` first", id.0);

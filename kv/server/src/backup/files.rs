@@ -3,7 +3,7 @@
 //! | File | Content |
 //! |---|---|
 //! | `keys` | blocks: length (u32), CRC-32 (u32), rows; a row is a key and a value, each after its length (u32) |
-//! | `manifest.json` | the number of keys, the size and the CRC-32 of `keys`, and a CRC-32 of itself |
+//! | `manifest.json` | the cluster's id, the number of keys, the size and the CRC-32 of `keys`, and a CRC-32 of itself |
 //!
 //! Integers are little-endian. Rows are ordered by slot and key. The manifest gets its name when
 //! everything else is durable, so a directory with one has a complete backup.
@@ -30,6 +30,9 @@ const FORMAT: u32 = 1;
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
     format: u32,
+    /// Id of the cluster, in hexadecimal. Backups of version 0.2 have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
     /// Start of the backup, in seconds since 1970.
     pub began: u64,
     /// End of the backup, in seconds since 1970.
@@ -134,7 +137,8 @@ impl Writer {
     }
 
     /// Makes the backup durable and complete.
-    pub(super) fn finish(self) -> Result<Manifest, BackupError> {
+    pub(super) fn finish(mut self, cluster: Option<String>) -> Result<Manifest, BackupError> {
+        self.manifest.cluster = cluster;
         let Self { dir, keys, manifest, crc, mut unfinished } = self;
         let mut manifest = Manifest { ended: now(), keys_crc32: crc.finalize(), ..manifest };
         manifest.crc32 = manifest.checksum();
@@ -276,7 +280,7 @@ mod tests {
         let mut writer = Writer::create(dir.path()).unwrap();
         rows.chunks(2).for_each(|block| writer.add(block).unwrap());
         assert!(matches!(read(dir.path()), Err(BackupError::Incomplete(_))));
-        writer.finish().unwrap();
+        writer.finish(None).unwrap();
         assert_eq!(read(dir.path()).unwrap(), rows);
         for name in [KEYS, MANIFEST] {
             let path = dir.path().join(name);

@@ -55,7 +55,7 @@ Example:
 A key belongs to slot crc32(key) % 1024. The end of a range is exclusive.")]
     Move {
         /// Slot ranges to move, such as `0..256`.
-        #[arg(value_name = "FIRST..END", value_parser = slots, required = true)]
+        #[arg(value_name = "FIRST..END", value_parser = arguments::slots, required = true)]
         slots: Vec<SlotRange>,
         /// Move the slots to this shard.
         #[arg(long, value_name = "SHARD", value_parser = shard_id)]
@@ -212,14 +212,6 @@ struct Options {
 struct Cluster {
     #[command(flatten)]
     target: Target,
-}
-
-fn slots(text: &str) -> Result<SlotRange, &'static str> {
-    let parse = || {
-        let (start, end) = text.split_once("..")?;
-        SlotRange::new(start.parse().ok()?, end.parse().ok()?)
-    };
-    parse().ok_or("expected START..END with START < END <= 1024, such as 0..256")
 }
 
 /// Parses a shard ID, with or without the prefix `s`.

@@ -9,11 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use kv::client::{Client, ClientConfig, ReplicaChoice};
-use kv::credentials::Credentials;
+use kv::credentials::{Credentials, MALFORMED_CLUSTER, parse_cluster};
 use kv::error::ClientError;
 use kv::units::HumanDuration;
 use kv::wire::{WireError, check_key, check_value};
-use kv_core::NodeId;
+use kv_core::{NodeId, SlotRange};
 use kv_server::net::is_address;
 use kv_server::security::{ClientFiles, client_access};
 use serde::{Deserialize, Serialize};
@@ -38,6 +38,9 @@ pub(super) struct Target {
     /// 127.0.0.1:7001 to 7009].
     #[arg(long = "node", value_name = "HOST:PORT", value_parser = address)]
     nodes: Vec<String>,
+    /// Use only the cluster with this id, which `kv info` shows [default: that of the nodes].
+    #[arg(long = "cluster", value_name = "ID", value_parser = cluster_id)]
+    cluster_id: Option<u64>,
     /// Time out after this long, such as `5s` or `300ms`.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "5s")]
     pub(super) timeout: Duration,
@@ -114,6 +117,7 @@ impl Target {
             timeout: self.timeout,
             seed: seed(),
             access: access.clone(),
+            cluster: self.cluster_id,
             ..ClientConfig::default()
         }
     }
@@ -142,6 +146,19 @@ impl From<Level> for kv_core::Level {
             Level::Replica => Self::Replica,
         }
     }
+}
+
+fn cluster_id(text: &str) -> Result<u64, &'static str> {
+    parse_cluster(text.as_bytes()).ok_or(MALFORMED_CLUSTER)
+}
+
+/// Parses a half-open range of slots.
+pub(super) fn slots(text: &str) -> Result<SlotRange, &'static str> {
+    let parse = || {
+        let (start, end) = text.split_once("..")?;
+        SlotRange::new(start.parse().ok()?, end.parse().ok()?)
+    };
+    parse().ok_or("expected START..END with START < END <= 1024, such as 0..256")
 }
 
 /// Parses a key: 1 to 4096 bytes.

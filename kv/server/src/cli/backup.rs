@@ -7,10 +7,12 @@ use clap::{Args, Subcommand};
 use indicatif::{ProgressBar, ProgressStyle};
 use kv::client::{Client, ClientConfig};
 use kv::units::ByteSize;
-use kv_server::backup::{self, Manifest};
+use kv_core::SlotRange;
+use kv_core::placement::slot_list;
+use kv_server::backup::{self, Fill, Filled, Manifest};
 use serde_json::json;
 
-use super::arguments::{RetryFlags, Target};
+use super::arguments::{self, RetryFlags, Target};
 use super::{Exit, print, shutdown_requested};
 
 /// Number of positions of the progress bar.
@@ -23,6 +25,7 @@ Examples:
   kv backup create /backups/monday
   kv backup verify /backups/monday
   kv backup restore /backups/monday --node 127.0.0.1:7101
+  kv backup restore /backups/monday --slots 512..1024
 
 A backup contains each key as it was at some moment during the backup. It is not a consistent
 snapshot across keys.")]
@@ -43,8 +46,17 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Restore a backup into a new cluster; safe to run again after an interruption.
-    Restore(Transfer),
+    /// Restore a backup into a new cluster, or into slots of a live one; safe to run again.
+    Restore {
+        #[command(flatten)]
+        transfer: Transfer,
+        /// Fill only these slots of a live cluster, and keep every key that it has written or deleted.
+        #[arg(long, value_name = "START..END[,...]", value_delimiter = ',', value_parser = arguments::slots)]
+        slots: Vec<SlotRange>,
+        /// Fill the slots even if the backup is of another cluster, or names none.
+        #[arg(long, requires = "slots")]
+        from_other_cluster: bool,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -78,8 +90,18 @@ impl Backup {
                     let manifest = backup::create(client, dir, retry.retry_for, &progress).await?;
                     report("saved", dir, &manifest, target.json)
                 }
-                Command::Restore(it @ Transfer { dir, retry, target }) => {
-                    let client = &mut it.connect().await?;
+                Command::Restore { transfer, slots, from_other_cluster } if !slots.is_empty() => {
+                    let Transfer { dir, retry, target } = transfer;
+                    let fill =
+                        Fill { slots: slots.clone(), allows_other_cluster: *from_other_cluster };
+                    let client = &transfer.connect().await?;
+                    let filled =
+                        backup::fill(client, dir, &fill, retry.retry_for, &progress).await?;
+                    report_filled(filled, slots, target.json)
+                }
+                Command::Restore { transfer, .. } => {
+                    let Transfer { dir, retry, target } = transfer;
+                    let client = &mut transfer.connect().await?;
                     let manifest = backup::restore(client, dir, retry.retry_for, &progress).await?;
                     report("restored", dir, &manifest, target.json)
                 }
@@ -109,13 +131,30 @@ impl Transfer {
 fn report(done: &str, dir: &Path, manifest: &Manifest, json: bool) -> String {
     let Manifest { keys, bytes, began, ended, .. } = *manifest;
     if json {
-        let line = json!({ "outcome": "ok", "keys": keys, "bytes": bytes, "began": began, "ended": ended });
+        let line = json!({ "outcome": "ok", "keys": keys, "bytes": bytes, "began": began, "ended": ended, "cluster": manifest.cluster });
         return line.to_string();
     }
     let at = time::UtcDateTime::from_unix_timestamp(began.cast_signed());
     let at = at.map_or(String::new(), |at| {
         format!(", taken {} {:02}:{:02} UTC", at.date(), at.hour(), at.minute())
     });
-    let keys = if keys == 1 { "1 key".to_owned() } else { format!("{keys} keys") };
-    format!("ok: {done} {keys} ({}, {}{at})", dir.display(), ByteSize(bytes))
+    let keys = count_of(keys);
+    let cluster = manifest.cluster.as_ref().map_or(String::new(), |id| format!(", cluster {id}"));
+    format!("ok: {done} {keys} ({}, {}{at}{cluster})", dir.display(), ByteSize(bytes))
+}
+
+fn report_filled(Filled { written, kept }: Filled, slots: &[SlotRange], json: bool) -> String {
+    if json {
+        return json!({ "outcome": "ok", "keys": written, "kept": kept }).to_string();
+    }
+    format!(
+        "ok: restored {} in slots {}; kept {} that the cluster had written or deleted",
+        count_of(written),
+        slot_list(slots),
+        count_of(kept)
+    )
+}
+
+fn count_of(keys: u64) -> String {
+    if keys == 1 { "1 key".to_owned() } else { format!("{keys} keys") }
 }

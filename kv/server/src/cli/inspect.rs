@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use kv::client::{Client, ReplicaChoice};
-use kv::credentials::Credentials;
+use kv::credentials::{Credentials, cluster_name};
 use kv::error::{ClientError, Outcome};
 use kv::status::{ClusterMap, ImportProgress, ShardView, Status};
 use kv::units::ByteSize;
@@ -134,12 +134,16 @@ pub(super) async fn fetch_statuses(
 ) -> Vec<NodeReport> {
     let timeout = timeout.min(Duration::from_secs(2)); // One dead node must not delay the result.
     let asked = map.nodes.iter().map(async |(id, address)| {
-        let info = Client::info(address, timeout, digest, access).await;
+        // Another node, even of another cluster, may have taken the address.
+        let info = Client::info(address, timeout, digest, access).await.ok().filter(|info| {
+            let is_of_cluster = info.cluster.id.zip(map.id).is_none_or(|(found, own)| found == own);
+            is_of_cluster && info.status.as_ref().is_none_or(|status| status.node == *id)
+        });
         NodeReport {
             id: *id,
             address: address.clone(),
-            answers: info.is_ok(),
-            status: info.ok().and_then(|info| info.status),
+            answers: info.is_some(),
+            status: info.and_then(|info| info.status),
         }
     });
     futures::future::join_all(asked).await
@@ -148,12 +152,14 @@ pub(super) async fn fetch_statuses(
 /// Describes the map and its nodes.
 pub(super) fn describe(map: &ClusterMap, nodes: &[NodeReport], json: bool) -> String {
     let status = |id: &NodeId| nodes.iter().find(|node| node.id == *id)?.status.as_ref();
-    let (lags, outages) = (lags(nodes), map.outages_by(status));
+    let (lags, outages) = (lags(map, nodes), map.outages_by(status));
     let health = |node: &NodeReport| health(map, node, &outages);
     if json {
         let nodes = nodes.iter().map(|node| node_json(map, &lags, node, health(node)));
         let nodes: Vec<Value> = nodes.collect();
-        return json!({ "nodes": nodes, "shards": map.shards_as_json(), "outages": outages })
+        let cluster = map.id.map(cluster_name);
+        let shards = map.shards_as_json();
+        return json!({ "cluster": cluster, "nodes": nodes, "shards": shards, "outages": outages })
             .to_string();
     }
     let rows = nodes.iter().map(|node| node_row(map, &lags, node, health(node)));
@@ -161,6 +167,7 @@ pub(super) fn describe(map: &ClusterMap, nodes: &[NodeReport], json: bool) -> St
     let headings =
         ["NODE", "ADDRESS", "SHARD", "ROLE", "HEALTH", "PROMISED", "LOG END", "COMMITTED", "LAG"];
     let mut parts = vec![output::table(&headings, &rows), shard_table(map)];
+    parts.extend(map.id.map(|id| format!("cluster {}", cluster_name(id))));
     parts.extend(migrations(map, nodes));
     parts.extend((!outages.is_empty()).then(|| outages.join("\n")));
     parts.extend(missing_disks(map, nodes));
@@ -250,7 +257,7 @@ pub(super) fn shard_table(map: &ClusterMap) -> String {
             vec![
                 id.to_string(),
                 view.epoch.to_string(),
-                view.writer.map_or("none".to_owned(), |w| w.to_string()),
+                map.writer(view).map_or("none".to_owned(), |writer| writer.to_string()),
                 if view.joining.is_empty() {
                     join(view.voters.iter())
                 } else {
@@ -271,7 +278,7 @@ fn role(map: &ClusterMap, node: &NodeReport) -> &'static str {
     let joins = |view: &ShardView| view.joining.contains(&node.id);
     match &node.status {
         _ if !node.answers => "not answering",
-        Some(status) if status.writer_of.is_some() => "writer",
+        Some(status) if status.is_writer(map) => "writer",
         Some(Status { shard: None, .. }) => "idle",
         Some(_) if member => "replica",
         Some(_) if map.shards.values().any(joins) => "joining",
@@ -292,9 +299,9 @@ fn health(map: &ClusterMap, node: &NodeReport, outages: &[String]) -> &'static s
 }
 
 /// Number of entries that each replica's disk lacks, as reported by its writer.
-fn lags(nodes: &[NodeReport]) -> BTreeMap<NodeId, u64> {
+fn lags(map: &ClusterMap, nodes: &[NodeReport]) -> BTreeMap<NodeId, u64> {
     let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
-    let writers = statuses.filter(|status| status.writer_of.is_some());
+    let writers = statuses.filter(|status| status.is_writer(map));
     let of_each = writers.flat_map(|status| {
         status.gauges.followers.iter().map(|each| (each.node, status.lag(each)))
     });

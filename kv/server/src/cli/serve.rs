@@ -98,7 +98,7 @@ pub(super) struct Serve {
     #[arg(long)]
     allow_open_zookeeper: bool,
     /// Set the ZooKeeper session timeout, which is about the time to detect a dead writer [default:
-    /// 4s].
+    /// 1s].
     #[arg(long, value_name = "TIME", value_parser = arguments::duration)]
     session_timeout: Option<Duration>,
     /// Create the cluster with this many shards [default: 1].

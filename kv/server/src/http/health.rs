@@ -31,7 +31,10 @@ impl OutageCache {
         let mut last = self.0.lock().await;
         if last.as_ref().is_none_or(|(at, _)| at.elapsed() > CACHE_TTL) {
             let map = state.node.cluster();
-            let statuses = state.session(STATUS_TIMEOUT).statuses(&map).await;
+            let statuses = match state.session(STATUS_TIMEOUT).await {
+                Ok(client) => client.statuses(&map).await,
+                Err(_) => std::collections::BTreeMap::new(),
+            };
             let outage = map.outages_by(|node| statuses.get(node)).into_iter().next();
             *last = Some((Instant::now(), outage));
         }
@@ -115,7 +118,8 @@ fn cluster(map: &ClusterMap) -> Value {
         .iter()
         .map(|(node, address)| json!({ "node": node.0, "address": address }))
         .collect();
-    json!({ "nodes": nodes, "shards": map.shards_as_json(), "outages": map.outages() })
+    let id = map.id.map(kv::credentials::cluster_name);
+    json!({ "id": id, "nodes": nodes, "shards": map.shards_as_json(), "outages": map.outages() })
 }
 
 fn status(status: &Status) -> Value {

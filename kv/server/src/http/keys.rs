@@ -121,7 +121,10 @@ impl HttpState {
             return (Outcome::Ok(reply), permit);
         }
         // A read has no effect, so after any refusal another node may answer it.
-        let mut client = self.session(deadline);
+        let mut client = match self.session(deadline).await {
+            Ok(client) => client,
+            Err(error) => return (Outcome::Fail(error), None),
+        };
         if let Some((shard, version)) = session {
             client.resume(shard, version);
         }
@@ -146,7 +149,7 @@ impl HttpState {
         if !outcome.may_retry() {
             return client_outcome(outcome);
         }
-        self.session(deadline).perform(request).await
+        self.forward(request, deadline).await
     }
 }
 

@@ -35,8 +35,13 @@ pub(super) async fn page(
     let parameters = Parameters::of(&request, &names)?;
     let (mut scan, deadline) = (scan_of(&parameters)?, parameters.deadline()?);
     scan.check(state.node.cluster_id())?;
-    let (mut client, began, mut joined) =
-        (state.session(deadline), Instant::now(), Page::default());
+    let began = Instant::now();
+    let mut client = match state.session(deadline).await {
+        Ok(client) => client,
+        Err(error) => return Ok(failed(&error)),
+    };
+
+    let mut joined = Page::default();
     for pages in 0..JOINED_PAGES_MAX {
         client.set_timeout(deadline.saturating_sub(began.elapsed()));
         let page = match client.scan(&scan).await {

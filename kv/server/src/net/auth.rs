@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _};
 use kv::admission::{AdmissionResult, Caller, ReplyPermit};
+use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
@@ -87,7 +88,8 @@ pub struct AuthService<S> {
     service: S,
     admission: Arc<Admission>,
     allowed: AllowedCallers,
-    /// Maximum time from the head of a request to the head of its reply.
+    /// Maximum time from the head of a request to the head of its reply, or to its end if the service
+    /// is open to anyone.
     timeout: Option<Duration>,
     denied_peers: Arc<LogLimit>,
 }
@@ -160,6 +162,7 @@ where
         let request = http::Request::from_parts(parts, Body::new(body));
         let reply = self.service.call(request);
         let admission = Arc::clone(&self.admission);
+        let deadline = (self.allowed == AllowedCallers::Anyone).then(|| Instant::now() + timeout);
         async move {
             let reply = tokio::time::timeout(timeout, reply).await;
             match reply {
@@ -169,8 +172,8 @@ where
                         admission.requests.count(AdmissionResult::TooLarge);
                     }
                     // A stream such as `Health/Watch` is in flight until its reply ends.
-                    Ok(count_reply(reply, &admission, info.as_ref(), |it| {
-                        Body::new(it.holding(open))
+                    Ok(count_reply(reply, &admission, info.as_ref(), |body| {
+                        Body::new(body.holding(open).until(deadline))
                     }))
                 }
                 Ok(Err(never)) => match never {},

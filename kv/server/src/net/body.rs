@@ -13,8 +13,9 @@ use kv::admission::{
     AdmissionResult, ByteShare, ReplyPermit, RequestLimiter, SMALL_BYTES, StopSignal,
 };
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::Sleep;
+use tokio::time::{Instant, Sleep};
 use tonic::Status;
+use tonic::codegen::http::HeaderMap;
 
 /// Maximum time from the first byte of a message to its last one.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -181,6 +182,9 @@ pub(crate) struct ReplyBody<B> {
     share: Option<Arc<ByteShare>>,
     /// Counts the request until this body ends.
     _request: Option<OwnedSemaphorePermit>,
+    /// Ends a stream of gRPC that is still open.
+    deadline: Option<Pin<Box<Sleep>>>,
+    has_timed_out: bool,
 }
 
 /// Bytes that the connection has not sent yet.
@@ -203,12 +207,38 @@ impl<B> ReplyBody<B> {
         connection: Arc<StopSignal>,
     ) -> Self {
         let (limiter, rest) = (limiter.clone(), Bytes::new());
-        Self { body, permit, limiter, connection, rest, share: None, _request: None }
+        Self {
+            body,
+            permit,
+            limiter,
+            connection,
+            rest,
+            share: None,
+            _request: None,
+            deadline: None,
+            has_timed_out: false,
+        }
     }
 
     /// Keeps the permit of a request as long as this body exists.
     pub(crate) fn holding(self, request: Option<OwnedSemaphorePermit>) -> Self {
         Self { _request: request, ..self }
+    }
+
+    /// Ends a stream of gRPC with `DEADLINE_EXCEEDED` at this time.
+    pub(crate) fn until(self, deadline: Option<Instant>) -> Self {
+        Self { deadline: deadline.map(|at| Box::pin(tokio::time::sleep_until(at))), ..self }
+    }
+
+    /// The last frame of a stream whose time is over.
+    fn time_out(&mut self) -> Frame<Bytes> {
+        self.has_timed_out = true;
+        self.limiter.count(AdmissionResult::Timeout);
+
+        let mut trailers = HeaderMap::new();
+        let status = Status::deadline_exceeded("the stream has reached its time limit; call again");
+        status.add_header(&mut trailers).expect("the message is a valid header");
+        Frame::trailers(trailers)
     }
 
     /// The next piece of the last frame.
@@ -236,6 +266,14 @@ impl<B: Body<Data = Bytes> + Unpin> Body for ReplyBody<B> {
         if let Some(piece) = this.piece() {
             return Poll::Ready(Some(Ok(piece)));
         }
+        if this.has_timed_out {
+            return Poll::Ready(None);
+        }
+        if this.deadline.as_mut().is_some_and(|deadline| deadline.as_mut().poll(context).is_ready())
+        {
+            return Poll::Ready(Some(Ok(this.time_out())));
+        }
+
         let frame = ready!(Pin::new(&mut this.body).poll_frame(context));
         let Some(Ok(frame)) = frame else {
             return Poll::Ready(frame);

@@ -85,6 +85,26 @@ async fn unauthenticated_health_streams_count_while_open() {
     node.still_serves();
 }
 
+/// Regression: the time limit of a health check ended at its first reply.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn health_stream_of_a_stranger_ends_at_its_time_limit() {
+    let node = guarded("256MiB");
+    let endpoint = Endpoint::from_shared(format!("http://{}", node.address)).unwrap();
+    let mut health = HealthClient::new(endpoint.connect().await.unwrap());
+    let mut stream = health.watch(HealthCheckRequest::default()).await.unwrap().into_inner();
+
+    let end = async {
+        loop {
+            match stream.message().await {
+                Ok(Some(_)) => {}
+                end => break end,
+            }
+        }
+    };
+    let end = tokio::time::timeout(Duration::from_secs(30), end).await.unwrap();
+    assert_eq!(end.unwrap_err().code(), tonic::Code::DeadlineExceeded);
+}
+
 /// Regression: 60 unfinished writes took 250 MB with a request budget of 2 MiB.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unfinished_writes_take_no_more_than_their_budget() {

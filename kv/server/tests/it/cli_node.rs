@@ -186,6 +186,7 @@ async fn undecided(address: &str) -> kv::server::Server {
         fencing: Fencing::Epoch,
     };
     let map = ClusterMap {
+        id: None,
         down: [].into(),
         nodes: [(NodeId(1), address.to_owned())].into(),
         shards: [(ShardId(0), view)].into(),

@@ -1,5 +1,5 @@
-//! A node whose disk accepts no more writes stops with one clear error, and loses no acknowledged
-//! write.
+//! A node whose disk is full refuses writes. If a write fails all the same, it stops with one clear
+//! error. It loses no acknowledged write.
 //!
 //! The disks are real: a small file system, or one that is mounted read-only, in a separate
 //! namespace. A limit on the size of files needs no namespace.
@@ -78,7 +78,9 @@ fn full_disk_refuses_values_and_lets_the_node_restart_read_and_delete() {
         serve.push("--allow-kill".to_owned());
         let mut node = Served::run(&mut in_namespace(script, &disk, &serve)).wait();
         let keys = fill(dir.path(), &address);
-        let refused = run(&address, &["set", "more", &"v".repeat(2000)]);
+        let largest = dir.path().join("largest");
+        std::fs::write(&largest, "v".repeat(kv_core::limits::VALUE_BYTES_MAX)).unwrap();
+        let refused = run(&address, &["set", "more", "--file", largest.to_str().unwrap()]);
         let line = refusal(refused.status.code(), &String::from_utf8_lossy(&refused.stderr));
         assert!(line.contains("disk is full"), "{engine}: {line}");
         holds(&address, keys);
@@ -108,19 +110,20 @@ fn full_disk_refuses_values_and_lets_the_node_restart_read_and_delete() {
 /// The disk is full of other programs' data.
 #[test]
 #[ignore = "needs user namespaces"]
-fn full_disk_stops_the_node_until_space_is_freed() {
+fn full_disk_refuses_all_writes_until_space_is_freed() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let disk = dir.path().join("disk");
         std::fs::create_dir(&disk).unwrap();
         let script = r#"mount -t tmpfs -o size=16m tmpfs "$0" || exit 9; "$@" &
             until [ -e "$0/../full" ]; do sleep 0.1; done
-            cat /dev/zero > "$0/filler" 2> /dev/null; echo "full"; wait $!; echo "ended with $?"
-            rm "$0/filler"; exec "$@""#;
+            cat /dev/zero > "$0/filler" 2> /dev/null; echo "full"
+            while [ -e "$0/../full" ]; do sleep 0.1; done
+            rm "$0/filler"; echo "freed"; wait"#;
         let address = free_address();
         let serve = serve(&disk.join("data"), &address, engine);
         let node = Served::run(&mut in_namespace(script, &disk, &serve)).wait();
-        let keys = 10;
+        let keys = 3; // Too few for a checkpoint, which could still run when the disk fills up.
         let file = dir.path().join("value");
         std::fs::write(&file, "v".repeat(VALUE_BYTES)).unwrap();
         for key in 0..keys {
@@ -130,17 +133,17 @@ fn full_disk_stops_the_node_until_space_is_freed() {
         }
         std::fs::write(dir.path().join("full"), "").unwrap();
         assert_eq!(node.says(), "full", "{engine}");
-        let started = Instant::now();
-        while run(&address, &["delete", "none"]).status.success() {
-            assert!(started.elapsed() < Duration::from_secs(60), "{engine}");
-        }
-        assert_eq!(node.says(), "ended with 1", "{engine}");
-        let node = node.wait();
+
+        let refused = run(&address, &["delete", "none"]);
+        let line = refusal(refused.status.code(), &String::from_utf8_lossy(&refused.stderr));
+        assert!(line.contains("disk is full"), "{engine}: {line}");
+        holds(&address, keys);
+
+        std::fs::remove_file(dir.path().join("full")).unwrap();
+        assert_eq!(node.says(), "freed", "{engine}");
+        assert!(run(&address, &["delete", "none"]).status.success(), "{engine}");
         holds(&address, keys);
         let said = node.kill_and_read();
-        let errors: Vec<_> = said.lines().filter(|line| line.starts_with("error: ")).collect();
-        assert_eq!(errors.len(), 1, "{engine}: {said}");
-        assert!(errors[0].contains("No space left on device"), "{engine}: {said}");
         assert!(!said.contains("panicked"), "{engine}: {said}");
     }
 }

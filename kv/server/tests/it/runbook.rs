@@ -3,6 +3,8 @@
 //! Method: `kv serve` runs in separate processes over a real ZooKeeper, and the tests run `kv` as
 //! an operator does. Most of them repeat a defect that testers found from outside.
 
+mod limits;
+
 use std::collections::BTreeMap;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -52,11 +54,15 @@ impl Site {
         command
     }
 
+    fn serve_command(&self, node: usize, flags: &str) -> Command {
+        let address = &self.addresses[node - 1];
+        let zookeeper = self.zookeeper();
+        let engine = if flags.contains("--engine") { "" } else { "--engine memory" };
+        self.kv(&format!("serve --data n{node} --node-id {node} --listen {address} {zookeeper} --session-timeout 2s {engine} {flags}"))
+    }
+
     fn serve(&self, node: usize, flags: &str) -> Served {
-        let (address, zookeeper) = (&self.addresses[node - 1], self.zookeeper());
-        Served::run(&mut self.kv(&format!(
-            "serve --data n{node} --node-id {node} --listen {address} {zookeeper} --session-timeout 2s --engine memory {flags}"
-        )))
+        Served::run(&mut self.serve_command(node, flags))
     }
 
     fn start(&mut self, nodes: &[usize]) {

@@ -176,7 +176,7 @@ async fn partitioned_session_expires_after_its_lease() {
     let registered = registry::register(cut_off.as_ref(), NodeId(1), "a:1", &[], None).await;
     assert_eq!(registered, Ok(Registered::Yes));
     let lease_end = Instant::now() + lease_duration(cut_off.timeout(), 0);
-    registry::renew_lease(cut_off.as_ref(), NodeId(1), None).await.unwrap();
+    registry::renew_lease(cut_off.as_ref(), NodeId(1), None, None).await.unwrap();
 
     proxy.cut();
     let asked_at = Instant::now();

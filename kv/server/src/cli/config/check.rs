@@ -73,6 +73,7 @@ impl ConfigFile {
         let data =
             data.context("node.data is not set; set it to the data directory (--data DIR)")?;
         self.check_storage()?;
+        let timing = self.checked_timing()?;
         self.check_security()?;
         self.check_limits()?;
         let storage = &self.storage;
@@ -81,7 +82,7 @@ impl ConfigFile {
             listen: self.node.listen.clone(),
             advertise,
             cluster,
-            timing: self.checked_timing()?,
+            timing,
             wal: WalConfig {
                 segment_bytes: storage.wal_segment.0,
                 preallocate_bytes: storage.wal_preallocate.0,
@@ -206,22 +207,29 @@ impl ConfigFile {
         Ok(())
     }
 
-    fn checked_timing(&self) -> anyhow::Result<Timing> {
-        let written = &self.timing;
+    /// Checks the timeouts, and derives those that are not set from the session timeout.
+    fn checked_timing(&mut self) -> anyhow::Result<Timing> {
         let session_timeout = self.coordination.session_timeout;
-        for (key, duration) in [
-            ("timing.heartbeat_interval", written.heartbeat_interval),
-            ("timing.commit_timeout", written.commit_timeout),
-            ("timing.quorum_timeout", written.quorum_timeout),
-            ("timing.election_timeout", written.election_timeout),
-            ("timing.seal_interval", written.seal_interval),
-            ("timing.election_backoff", written.election_backoff),
-            ("timing.freeze_timeout", written.freeze_timeout),
-            ("coordination.session_timeout", session_timeout),
+        check_range("coordination.session_timeout", session_timeout, TIME_MIN, TIME_MAX)?;
+
+        let written = &mut self.timing;
+        let mut timing = Timing::for_session_timeout(session_timeout.0);
+        for (key, stated, value) in [
+            ("heartbeat_interval", &mut written.heartbeat_interval, &mut timing.heartbeat_interval),
+            ("commit_timeout", &mut written.commit_timeout, &mut timing.commit_timeout),
+            ("quorum_timeout", &mut written.quorum_timeout, &mut timing.quorum_timeout),
+            ("election_timeout", &mut written.election_timeout, &mut timing.election_timeout),
+            ("seal_interval", &mut written.seal_interval, &mut timing.seal_interval),
+            ("election_backoff", &mut written.election_backoff, &mut timing.election_backoff),
+            ("freeze_timeout", &mut written.freeze_timeout, &mut timing.freeze_timeout),
         ] {
-            check_range(key, duration, TIME_MIN, TIME_MAX)?;
+            let duration = *stated.get_or_insert(HumanDuration(*value));
+            check_range(&format!("timing.{key}"), duration, TIME_MIN, TIME_MAX)?;
+            *value = duration.0;
         }
-        let (quorum, heartbeat) = (written.quorum_timeout, written.heartbeat_interval);
+
+        let quorum = HumanDuration(timing.quorum_timeout);
+        let heartbeat = HumanDuration(timing.heartbeat_interval);
         if quorum <= heartbeat {
             bail!(
                 "timing.quorum_timeout is {quorum}; allowed: more than timing.heartbeat_interval, which is {heartbeat}"
@@ -229,18 +237,6 @@ impl ConfigFile {
         }
         let drift = written.clock_drift_ppm;
         check_range("timing.clock_drift_ppm", drift, 0, DRIFT_PPM_MAX)?;
-        Ok(Timing {
-            session_timeout: session_timeout.0,
-            clock_drift_ppm_max: drift,
-            lease_reads: written.lease_reads,
-            heartbeat_interval: written.heartbeat_interval.0,
-            commit_timeout: written.commit_timeout.0,
-            quorum_timeout: written.quorum_timeout.0,
-            election_timeout: written.election_timeout.0,
-            seal_interval: written.seal_interval.0,
-            election_backoff: written.election_backoff.0,
-            freeze_timeout: written.freeze_timeout.0,
-            ..Timing::default()
-        })
+        Ok(Timing { clock_drift_ppm_max: drift, lease_reads: written.lease_reads, ..timing })
     }
 }

@@ -136,13 +136,13 @@ fn engine_named<'de, D: Deserializer<'de>>(deserializer: D) -> Result<EngineKind
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(in crate::cli) struct TimingSection {
-    pub(in crate::cli) heartbeat_interval: HumanDuration,
-    pub(in crate::cli) commit_timeout: HumanDuration,
-    pub(in crate::cli) quorum_timeout: HumanDuration,
-    pub(in crate::cli) election_timeout: HumanDuration,
-    pub(in crate::cli) seal_interval: HumanDuration,
-    pub(in crate::cli) election_backoff: HumanDuration,
-    pub(in crate::cli) freeze_timeout: HumanDuration,
+    pub(in crate::cli) heartbeat_interval: Option<HumanDuration>,
+    pub(in crate::cli) commit_timeout: Option<HumanDuration>,
+    pub(in crate::cli) quorum_timeout: Option<HumanDuration>,
+    pub(in crate::cli) election_timeout: Option<HumanDuration>,
+    pub(in crate::cli) seal_interval: Option<HumanDuration>,
+    pub(in crate::cli) election_backoff: Option<HumanDuration>,
+    pub(in crate::cli) freeze_timeout: Option<HumanDuration>,
     pub(in crate::cli) clock_drift_ppm: u32,
     pub(in crate::cli) lease_reads: bool,
 }
@@ -151,13 +151,13 @@ impl Default for TimingSection {
     fn default() -> Self {
         let timing = Timing::default();
         Self {
-            heartbeat_interval: HumanDuration(timing.heartbeat_interval),
-            commit_timeout: HumanDuration(timing.commit_timeout),
-            quorum_timeout: HumanDuration(timing.quorum_timeout),
-            election_timeout: HumanDuration(timing.election_timeout),
-            seal_interval: HumanDuration(timing.seal_interval),
-            election_backoff: HumanDuration(timing.election_backoff),
-            freeze_timeout: HumanDuration(timing.freeze_timeout),
+            heartbeat_interval: None,
+            commit_timeout: None,
+            quorum_timeout: None,
+            election_timeout: None,
+            seal_interval: None,
+            election_backoff: None,
+            freeze_timeout: None,
             clock_drift_ppm: timing.clock_drift_ppm_max,
             lease_reads: timing.lease_reads,
         }
