@@ -17,6 +17,8 @@ jobs:
       fail-fast: false
       matrix:
         include:
+          - name: all tests
+            task: xtask test --nightly
           - name: all planted bugs
             task: xtask score
           - name: all labs
@@ -35,8 +37,11 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ strategy.job-index }}
+      - name: Install the servers and tools
+        if: contains(matrix.task, '--nightly')
+        run: sudo .ci/install
       - name: Allow sandboxes
-        if: contains(matrix.task, '--grader')
+        if: contains(matrix.task, '--grader') || contains(matrix.task, '--nightly')
         run: |
           sudo apt-get update && sudo apt-get install -y bubblewrap
           sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0

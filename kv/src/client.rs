@@ -76,8 +76,8 @@ pub struct ClientConfig {
     pub seed: u64,
     /// Client credentials. Default: none, and no TLS.
     pub access: Credentials,
-    /// Id of the cluster. Default: that of the nodes that answer first. The client never uses another
-    /// cluster, even if one takes over an address.
+    /// Id of the cluster. Default: that of the nodes that answer first. The client never uses
+    /// another cluster, even if one takes over an address.
     pub cluster: Option<u64>,
 }
 
@@ -190,8 +190,8 @@ impl Client {
         }
     }
 
-    /// Sets [`ClientConfig::cluster`] for this client and all its sessions, for a caller that learns
-    /// the id late.
+    /// Sets [`ClientConfig::cluster`] for this client and all its sessions, for a caller that
+    /// learns the id late.
     ///
     /// # Errors
     /// If the client already belongs to another cluster.
@@ -366,7 +366,13 @@ impl Client {
                     ClientError::Refused(Refusal::NotWriter(writer)) => {
                         self.follow(slot, writer, retry)
                     }
-                    ClientError::Unreachable { .. } => retry.unreachable(Vec::new()),
+                    ClientError::Unreachable { .. } => {
+                        // Without time for a new map, every later operation would wait there, too.
+                        if !retry.has_time() {
+                            self.silent = Some(address);
+                        }
+                        retry.unreachable(Vec::new())
+                    }
                     error => error,
                 });
             }
@@ -536,8 +542,8 @@ impl Client {
         Ok(map)
     }
 
-    /// Checks that the given nodes agree on the cluster, if the client has none yet. Otherwise chance
-    /// would decide where its requests go.
+    /// Checks that the given nodes agree on the cluster, if the client has none yet. Otherwise
+    /// chance would decide where its requests go.
     async fn check_seeds(&self, retry: &mut RetryState) -> Result<(), ClientError> {
         if self.pool.caller.cluster().is_some() || self.seeds.len() < 2 {
             return Ok(());

@@ -154,7 +154,8 @@ impl NodeHandle {
         *self.cluster_id.borrow()
     }
 
-    /// Waits until the node has joined a cluster, and returns its id. `None` if the node stops first.
+    /// Waits until the node has joined a cluster, and returns its id. `None` if the node stops
+    /// first.
     pub async fn joined(&self) -> Option<u64> {
         *self.cluster_id.clone().wait_for(Option::is_some).await.ok()?
     }

@@ -131,8 +131,8 @@ pub struct ImportProgress {
 }
 
 impl Status {
-    /// Whether the node is a writer. A node that is cut off may not know that its role has ended; only
-    /// without fencing can it still act in it.
+    /// Whether the node is a writer. A node that is cut off may not know that its role has ended;
+    /// only without fencing can it still act in it.
     #[must_use]
     pub fn is_writer(&self, map: &ClusterMap) -> bool {
         self.writer_of.zip(self.view(map)).is_some_and(|(epoch, view)| {

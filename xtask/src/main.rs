@@ -22,6 +22,7 @@ use anyhow::{Context, bail};
 use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::steps::{captured, cargo, in_parallel, root, simulated, step, timed, with_low_priority};
+use crate::test::Size;
 
 #[derive(Parser)]
 #[command(about = "Development tasks of Splitbrain.")]
@@ -38,9 +39,14 @@ enum Task {
         /// labs.
         #[arg(long)]
         all: bool,
+        /// Run the long size and its repetitions: more seeds, scenarios and solutions.
+        #[arg(long, conflicts_with = "all")]
+        nightly: bool,
     },
     /// Run what CI runs: format, lints, API documentation and the long size of the tests.
     Ci,
+    /// Run what takes hours: all tests, all planted bugs, all labs, and a soak.
+    Nightly,
     /// Check file headers, file sizes, line widths and links.
     Tidy,
     /// List the planted bugs, or run the simulator or the model with one of them.
@@ -115,11 +121,14 @@ fn main() -> ExitCode {
 fn run(task: Task) -> anyhow::Result<ExitCode> {
     refuse_rustflags(std::env::var_os("RUSTFLAGS").as_deref())?;
     match task {
-        Task::Test { all } => return Ok(test::run(all)),
+        Task::Test { nightly: true, .. } => return Ok(test::run(Size::Nightly)),
+        Task::Test { all: true, .. } => return Ok(test::run(Size::Long)),
+        Task::Test { .. } => return Ok(test::run(Size::Short)),
+        Task::Nightly => nightly(),
         Task::Ci => {
             step("format", cargo(&["fmt", "--all", "--check"]))?;
             lint()?;
-            return Ok(test::run(true));
+            return Ok(test::run(Size::Long));
         }
         Task::Tidy => tidy::check(&root()),
         Task::Bug { name: None, .. } => list_bugs(),
@@ -134,6 +143,18 @@ fn run(task: Task) -> anyhow::Result<ExitCode> {
         Task::Bench(Bench::Failover { options }) => bench_failover(&options),
     }?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The cargo commands of a night. `.github/workflows/nightly.yml` has a job for each.
+const NIGHTLY: [&str; 5] =
+    ["xtask test --nightly", "xtask score", "lab check", "lab check --grader", "sim soak --for 1h"];
+
+/// Runs the commands of a night. A failure does not stop the others.
+fn nightly() -> anyhow::Result<()> {
+    let mut failed = NIGHTLY.to_vec();
+    failed.retain(|task| step(task, cargo(&Vec::from_iter(task.split(' ')))).is_err());
+    anyhow::ensure!(failed.is_empty(), "these commands failed: cargo {}", failed.join(", cargo "));
+    Ok(())
 }
 
 fn list_bugs() -> anyhow::Result<()> {

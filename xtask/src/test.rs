@@ -1,13 +1,13 @@
-//! The test command, in two sizes.
+//! The test command, in three sizes.
 //!
 //! Two builds run side by side. The normal one has the tests with real clocks, processes and
 //! servers, which often wait. The simulated one is optimized, and uses the processors meanwhile. In
-//! the short size it is that of `cargo sim`, in the long one a copy with planted bugs
+//! the short size it is that of `cargo sim`, in the others a copy with planted bugs
 //! (`planted.rs`).
 //!
-//! A test that `cargo test` ignores gives its reason: `#[ignore = "long"]` runs in the long size
-//! only, and `#[ignore = "needs TOOL"]` where the machine has that tool (`test/tools.rs`). A test
-//! may be both: `"long, needs ZooKeeper"`.
+//! A test that `cargo test` ignores gives its reason: `#[ignore = "long"]` runs from the long size
+//! on, `#[ignore = "nightly"]` only in the nightly size, and `#[ignore = "needs TOOL"]` where the
+//! machine has that tool (`test/tools.rs`). A test may be both: `"long, needs ZooKeeper"`.
 
 mod pages;
 mod tally;
@@ -28,11 +28,25 @@ use crate::{lab, score, tidy};
 /// Packages whose integration tests run in the simulated build only.
 const SIMULATED_ONLY: [&str; 2] = ["model", "sim"];
 
+/// How many tests run. Each size includes the smaller ones.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Size {
+    Short,
+    /// A test of every feature.
+    Long,
+    /// Also repetitions: more seeds, more scenarios, more solutions of the course.
+    Nightly,
+}
+
 /// Runs the tests, and prints their numbers in the last line. A failure does not stop the others.
-pub(crate) fn run(is_long: bool) -> ExitCode {
-    let run = Run { is_long, tally: Mutex::default() };
+pub(crate) fn run(size: Size) -> ExitCode {
+    let run = Run { size, tally: Mutex::default() };
     run.step("tidy", || tidy::check(&root()));
-    let ended = if is_long { run.long() } else { in_parallel(|| run.normal(), || run.simulated()) };
+    let ended = if size >= Size::Long {
+        run.long()
+    } else {
+        in_parallel(|| run.normal(), || run.simulated())
+    };
     let mut tally = run.tally();
     if let Err(error) = ended {
         tally.failed.push("build".to_owned());
@@ -47,7 +61,7 @@ pub(crate) fn run(is_long: bool) -> ExitCode {
 
 /// One run of the test command.
 struct Run {
-    is_long: bool,
+    size: Size,
     tally: Mutex<Tally>,
 }
 
@@ -83,12 +97,12 @@ impl Run {
     }
 
     fn normal(&self) -> anyhow::Result<()> {
-        let with_rocksdb = self.is_long && self.has("RocksDB", "tests of the engine")?;
+        let with_rocksdb = self.size >= Size::Long && self.has("RocksDB", "tests of the engine")?;
         let test = |arguments: &[&str]| {
             let mut command = cargo(&[&["test", "--workspace"], arguments].concat());
             if with_rocksdb {
                 enable_rocksdb(&mut command);
-            } else if !self.is_long {
+            } else if self.size == Size::Short {
                 // The allocator takes two minutes to build.
                 command.args(["--no-default-features"]);
                 command
@@ -101,7 +115,7 @@ impl Run {
                 self.test(&program, false);
             }
         }
-        if self.is_long {
+        if self.size >= Size::Long {
             self.step("examples in the documentation", || {
                 captured(&mut test(&["--doc"])).map(drop)
             });
@@ -208,14 +222,18 @@ impl Run {
 
     /// Whether an ignored test belongs to this run. `result` has its reasons.
     fn wants(&self, package: &str, test: &str, result: &str) -> anyhow::Result<bool> {
-        let needs = |tool| self.has(tool, &format!("{package}::{test}"));
-        match result.split(", ").collect::<Vec<_>>()[1..] {
-            ["long"] => Ok(self.is_long),
-            ["long", _] if !self.is_long => Ok(false),
-            ["long", reason] | [reason] if let Some(tool) = reason.strip_prefix("needs ") => {
-                needs(tool)
+        let reasons: Vec<&str> = result.split(", ").skip(1).collect();
+        let (size, rest) = match &reasons[..] {
+            ["long", rest @ ..] => (Size::Long, rest),
+            ["nightly", rest @ ..] => (Size::Nightly, rest),
+            rest => (Size::Short, rest),
+        };
+        match rest {
+            [] if size > Size::Short => Ok(self.size >= size),
+            [reason] if let Some(tool) = reason.strip_prefix("needs ") => {
+                Ok(self.size >= size && self.has(tool, &format!("{package}::{test}"))?)
             }
-            _ => bail!("{test} is {result}; the reason must be `long`, `needs TOOL`, or both"),
+            _ => bail!("{test} is {result}; give `long` or `nightly`, `needs TOOL`, or both"),
         }
     }
 

@@ -264,7 +264,7 @@ async fn write_all(
         while let Some((key, value)) = next()? {
             let _in_flight = bytes.acquire_many(value.len() as u32).await;
             progress("writing", share(slot_of(&key)));
-            if put(&mut session, key, value, condition, retry_for).await? {
+            if put(&mut session, key, value, condition.clone(), retry_for).await? {
                 filled.written += 1;
             } else {
                 filled.kept += 1;
@@ -286,13 +286,18 @@ async fn put(
     client: &mut Client,
     key: Bytes,
     value: Bytes,
-    condition: &Condition,
+    mut condition: Condition,
     retry_for: Duration,
 ) -> Result<bool, BackupError> {
     let began = Instant::now();
     loop {
         let why = match client.set_if(key.clone(), value.clone(), condition.clone()).await {
             Outcome::Ok(_) => return Ok(true),
+            // An earlier run may have written it. It gets a new version like all others.
+            Outcome::Fail(ClientError::Mismatch(_)) if condition == Condition::Absent => {
+                condition = Condition::Value(value.clone());
+                continue;
+            }
             Outcome::Fail(ClientError::Mismatch(_)) => return Ok(false),
             Outcome::Fail(error) if !is_transient(&error) => {
                 return Err(BackupError::Cluster(error.to_string()));

@@ -110,7 +110,8 @@ impl Driver {
                 continue;
             }
             if !has_space {
-                // Without requests, the source neither freezes the slots nor keeps its log for them.
+                // Without requests, the source neither freezes the slots nor keeps its log for
+                // them.
                 import.next_at = now + self.config.timing.heartbeat_interval;
                 import.is_caught_up = false;
                 continue;

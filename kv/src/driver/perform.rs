@@ -110,8 +110,8 @@ impl Driver {
             if self.is_responsive(to) {
                 self.offer_snapshot(to, epoch);
             } else {
-                // A snapshot, and the log after it, would wait on the disk for a member that may never
-                // return. A heartbeat shows when it is back.
+                // A snapshot, and the log after it, would wait on the disk for a member that may
+                // never return. A heartbeat shows when it is back.
                 let body = Body::Prepare { prev, entries: Vec::new(), committed };
                 self.transport.send(to, Message { epoch, body }.into());
             }

@@ -80,8 +80,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Holds a write for the next batch, if the disk has space for it. A node that is not the writer
-    /// needs none to redirect it.
+    /// Holds a write for the next batch, if the disk has space for it. A node that is not the
+    /// writer needs none to redirect it.
     fn hold(&mut self, request: RequestId, write: Operation) {
         if self.replica.role_of().is_none() || self.claim_space(&write) {
             self.held.push((request, write));
@@ -172,7 +172,8 @@ impl Driver {
         self.shard.is_some_and(|shard| !self.cluster.borrow().shards.contains_key(&shard))
     }
 
-    /// R43: whether this node is responsible for a slot and still gets its writes, as far as it knows.
+    /// R43: whether this node is responsible for a slot and still gets its writes, as far as it
+    /// knows.
     fn keeps_up_to_date(&self, slot: Slot) -> bool {
         let is_responsible = self.replica.observed().is_some_and(|seen| {
             seen.record.voters.contains(&self.config.id) && seen.record.since(slot).is_some()

@@ -144,8 +144,8 @@ impl Driver {
         self.snapshots.lacking_room = self.check_space().room(Purpose::Value);
     }
 
-    /// Whether the last snapshot did not fit. An attempt fills the disk for a moment, so the next one
-    /// waits for much more space, or for the transfer timeout.
+    /// Whether the last snapshot did not fit. An attempt fills the disk for a moment, so the next
+    /// one waits for much more space, or for the transfer timeout.
     fn are_snapshots_postponed(&mut self) -> bool {
         if self.check_space().room(Purpose::Value) / 2 > self.snapshots.lacking_room {
             self.snapshots.lacked_space_at = None;
@@ -157,8 +157,8 @@ impl Driver {
 
     /// Offers a snapshot to a follower that lacks entries which the log no longer has.
     pub(super) fn offer_snapshot(&mut self, to: NodeId, epoch: Epoch) {
-        // The log after a snapshot is kept while the snapshot is in use. A follower that cannot take
-        // it would make the log grow without end.
+        // The log after a snapshot is kept while the snapshot is in use. A follower that cannot
+        // take it would make the log grow without end.
         let can_take_it = !self.is_low_on_space(to);
         match &mut self.snapshots.offered {
             Some(offered) if offered.snapshot.at.offset.next() >= self.log.first() => {
@@ -259,7 +259,8 @@ impl Driver {
         bytes: u64,
     ) -> Result<(), NodeError> {
         if self.snapshots.is_loading {
-            // A request for nothing shows the writer that the log after the snapshot is still needed.
+            // A request for nothing shows the writer that the log after the snapshot is still
+            // needed.
             self.transport.send(from, PeerMessage::SnapshotRequest { epoch, at, position: bytes });
             return Ok(());
         }

@@ -72,7 +72,8 @@ impl<'a> Reports<'a> {
                 (bytes, self.members_with(*to, |report| report.room_bytes <= bytes))
             }
             Change::Members(shard, _) => {
-                // A new member has a snapshot, and the engine that it makes of it, at the same time.
+                // A new member has a snapshot, and the engine that it makes of it, at the same
+                // time.
                 let record = shards.get(shard)?;
                 let bytes = 2 * self.bytes_of(record, &record.ranges());
                 (

@@ -4,6 +4,7 @@
 use futures::stream::{self, BoxStream, Stream};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::shutdown::stopping;
 use super::{Shutdown, check_cluster, named_cluster};
 use crate::admission::Caller;
 use crate::environment::MessageHandler;
@@ -27,16 +28,18 @@ impl PeerService {
     }
 
     /// Refuses a node of another cluster. Its epochs and offsets refer to other logs, and nodes may
-    /// reuse an address. Returns `false` until this node has joined a cluster; a stream outlasts that.
-    fn is_own_cluster(&self, named: Option<u64>) -> Result<bool, Status> {
-        match OtherCluster::check(self.handle.cluster_id(), named) {
-            Ok(()) => Ok(true),
-            Err(OtherCluster { node: None, .. }) => Ok(false),
-            Err(mismatch) => {
-                tracing::warn!("refused a peer: {mismatch}");
-                Err(mismatch.into())
-            }
+    /// reuse an address. A node that is starting decides when it has joined its cluster.
+    async fn check_cluster(&self, named: Option<u64>) -> Result<(), Status> {
+        if named.is_none() {
+            return Ok(());
         }
+        let own = tokio::select! {
+            biased;
+            () = self.stop.clone().wait() => return Err(stopping()),
+            own = self.handle.joined() => own,
+        };
+        let checked = OtherCluster::check(own, named);
+        Ok(checked.inspect_err(|mismatch| tracing::warn!("refused a peer: {mismatch}"))?)
     }
 
     /// Delivers a message, if it is for this node.
@@ -107,7 +110,7 @@ impl Peer for PeerService {
         request: Request<Streaming<proto::Envelope>>,
     ) -> Result<Response<proto::DeliverReply>, Status> {
         let cluster = named_cluster(&request)?;
-        self.is_own_cluster(cluster)?;
+        self.check_cluster(cluster).await?;
         let caller = caller(&request);
         let mut envelopes = request.into_inner();
         let mut stop = std::pin::pin!(self.stop.clone().wait());
@@ -118,8 +121,7 @@ impl Peer for PeerService {
                 envelope = envelopes.message() => envelope?,
             };
             match envelope {
-                Some(envelope) if self.is_own_cluster(cluster)? => self.open(caller, envelope)?,
-                Some(_) => {}
+                Some(envelope) => self.open(caller, envelope)?,
                 None => return Ok(Response::new(proto::DeliverReply {})),
             }
         }

@@ -49,9 +49,19 @@ fn replace(site: &Site, file: &str, find: &str, by: &str) {
 
 #[test]
 #[ignore = "long, needs virtual time"]
-fn solutions_have_all_points() {
+fn some_solutions_have_all_points() {
+    assert_all_points(&[1, 2, 6]);
+}
+
+#[test]
+#[ignore = "nightly, needs virtual time"]
+fn the_other_solutions_have_all_points() {
+    assert_all_points(&[3, 4, 5]);
+}
+
+fn assert_all_points(stages: &[u8]) {
     let site = solved();
-    for stage in 1..=6 {
+    for stage in stages {
         site.line(&format!("project score {stage}")).assert(0, &["100/100"]);
     }
 }
@@ -68,11 +78,22 @@ struct Wrong {
 
 #[test]
 #[ignore = "long, needs virtual time"]
-fn typical_mistakes_lose_points() {
+fn typical_mistakes_in_the_first_stages_lose_points() {
+    assert_mistakes_lose_points(&[1, 2, 3]);
+}
+
+#[test]
+#[ignore = "nightly, needs virtual time"]
+fn typical_mistakes_in_the_last_stages_lose_points() {
+    assert_mistakes_lose_points(&[4, 5, 6]);
+}
+
+fn assert_mistakes_lose_points(stages: &[u8]) {
     let all: BTreeMap<String, Wrong> =
         toml::from_str(include_str!("../project/wrong.toml")).unwrap();
     assert!((1..=6).all(|stage| all.values().filter(|it| it.stage == stage).count() >= 2));
-    for Wrong { stage, file, find, replace: by, part, shows } in all.into_values() {
+    let chosen = all.into_values().filter(|wrong| stages.contains(&wrong.stage));
+    for Wrong { stage, file, find, replace: by, part, shows } in chosen {
         let site = solved();
         replace(&site, &file, &find, &by);
         let ended = site.line(&format!("project score {stage} --part {part} --shrink-for 0s"));

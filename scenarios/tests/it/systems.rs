@@ -62,14 +62,29 @@ fn our_store_counts_and_scans_through_failovers_and_moves() {
 #[test]
 #[ignore = "long, needs Docker"]
 fn our_store_keeps_its_promises_in_containers() {
+    run_in_containers(&["leader-isolated", "leader-paused"]);
+}
+
+#[test]
+#[ignore = "nightly, needs Docker"]
+fn our_store_keeps_its_promises_in_containers_in_longer_scenarios() {
+    run_in_containers(&["writer-isolated", "pause-past-lease", "writer-cut-from-coordination"]);
+}
+
+fn run_in_containers(scenarios: &[&str]) {
     let program = std::path::Path::new(env!("CARGO_BIN_EXE_splitbrain"));
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
     let script = format!("{root}/docker/offline-images.sh");
+
+    // Two tests must not build the same images at once.
+    static IMAGES: Mutex<()> = Mutex::new(());
+    let _images = IMAGES.lock().unwrap_or_else(PoisonError::into_inner);
     let images = Command::new(script).arg("--binary").arg(program.with_file_name("kv")).output();
     assert!(images.as_ref().unwrap().status.success(), "{images:?}");
-    let (_alone, dir) = (alone(), tempfile::tempdir().unwrap());
+    let _alone = alone();
+    let dir = tempfile::tempdir().unwrap();
     let mut run = Command::new(program);
-    run.args(["run", "writer-isolated", "pause-past-lease", "writer-cut-from-coordination"]);
+    run.arg("run").args(scenarios);
     // One cluster at a time: containers have a control group of their own, so the work that runs
     // beside the tests takes half of the processors, in spite of its low priority.
     run.args(["--system", "kv", "--backend", "docker", "--jobs", "1", "--rate-factor", "3"]);

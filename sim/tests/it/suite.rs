@@ -14,14 +14,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::Guarantee;
+use checker::limits::LINK_GRACE_NS;
 use sim::backend::SimBackend;
-use sim::system::store;
+use sim::system::{Settings, store};
 use splitbrain::backend::Backend;
 use splitbrain::check::Check;
 use splitbrain::result::{Failure, RunResult};
 use splitbrain::runner::run_seed;
 use splitbrain::scenario::suite::Suite;
-use splitbrain::scenario::{Expected, FaultKind, SEEDS_TO_SHOW_VIOLATION, Scenario};
+use splitbrain::scenario::{End, Expected, FaultKind, SEEDS_TO_SHOW_VIOLATION, Scenario, Start};
 
 /// The scenarios of the suite.
 pub(crate) fn all() -> Vec<Scenario> {
@@ -75,12 +76,41 @@ fn every_scenario_is_as_expected_under_both_protocols() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "nightly"]
 fn fenced_protocol_holds_in_more_seeds() {
     // Regression: with `--fencing`, the default was 100 seeds instead of the 3 of the help text.
     let batches = suite_is_as_expected(&["--fencing", "epoch"]);
     assert!(batches.iter().all(|batch| batch["seeds"] == 3));
     suite_is_as_expected(&["--seeds", "4..12", "--fencing", "epoch"]);
+}
+
+#[test]
+#[ignore = "long"]
+fn random_scenarios_hold() {
+    suite_is_as_expected(&["run", "random", "--seeds", "1..100", "--fencing", "epoch"]);
+}
+
+/// Regression: `rolling-restart` allowed a wait of 3.5 s, and its faults ended after 3 s.
+#[test]
+fn a_fault_outlasts_each_bound_that_a_scenario_tightens() {
+    for scenario in all().iter().filter(|scenario| !scenario.faults.is_empty()) {
+        let workload = &scenario.workload;
+        let bound = workload.availability_timeout;
+        if bound
+            >= Settings::of(scenario).session_timeout + workload.deadline + Duration::from_secs(2)
+        {
+            continue;
+        }
+
+        let mut lengths = scenario.faults.iter().map(|fault| match (&fault.start, fault.end) {
+            (_, End::For(length)) => length,
+            (Start::At(start), End::Until(end)) => end - *start,
+            (Start::At(start), End::WithTheWorkload) => workload.duration - *start,
+            _ => Duration::ZERO,
+        });
+        let grace = Duration::from_nanos(2 * LINK_GRACE_NS);
+        assert!(lengths.any(|length| length > bound + grace), "{}", scenario.address);
+    }
 }
 
 /// Checks that each violation that a scenario expects occurs within the budget of seeds, and that
@@ -146,9 +176,20 @@ pub(crate) fn violating_seed(name_or_file: &str, guarantee: Guarantee) -> String
 #[test]
 #[ignore = "long"]
 fn two_processes_write_the_same_bytes() {
+    assert_same_bytes(&all().into_iter().rev().step_by(8).collect::<Vec<_>>());
+}
+
+#[test]
+#[ignore = "nightly"]
+fn two_processes_write_the_same_bytes_in_every_scenario() {
+    assert_same_bytes(&all());
+}
+
+fn assert_same_bytes(scenarios: &[Scenario]) {
     let run = |jobs: &str| {
         let directory = tempfile::tempdir().unwrap();
         let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
+        sim.arg("run").args(scenarios.iter().map(|scenario| &scenario.address));
         sim.args(["--matrix", "--seeds", "3..3", "--keep-all", "--jobs", jobs]);
         sim.args(["--out", "runs"]).current_dir(&directory); // The pages name the path.
         let output = sim.output().unwrap();
@@ -156,7 +197,7 @@ fn two_processes_write_the_same_bytes() {
     };
     let ((text, files), (text_again, files_again)) = (run("1"), run("3"));
     assert_eq!(text, text_again);
-    let batches: usize = all().into_iter().map(|it| it.variants().len()).sum();
+    let batches: usize = scenarios.iter().map(|scenario| scenario.variants().len()).sum();
     let runs = files.keys().filter(|name| name.ends_with("verdict.json"));
     assert_eq!(runs.count(), batches, "each run is kept");
     assert!(files.keys().eq(files_again.keys()));

@@ -256,21 +256,18 @@ impl Cluster {
 
     /// The refusal to add a node that a shard has already.
     fn already_placed(&self, node: NodeId, shard: ShardId) -> Refused {
-        let has_formed_it = |request: &Request| {
-            let forms_it =
-                |change: &Change| matches!(change, Change::AddShard(new, _) if *new == shard);
-            request.is_automatic && request.changes.iter().any(forms_it)
-        };
-        Refused(if self.desired.requests.iter().any(has_formed_it) {
-            format!(
-                "{node} is a replica of shard {shard}, which automatic placement has formed of idle \
-                 nodes; to use it elsewhere, run `kv admin set-placement on-request` and \
-                 `kv admin remove-shard {}`, then start it with a new directory",
+        let mut why = format!("{node} is a replica of shard {shard}; remove it there first");
+        let has_added_shards =
+            |request: &Request| request.is_automatic && request.command == Command::AddShards;
+        if self.desired.requests.iter().any(has_added_shards) {
+            why += &format!(
+                ". If automatic placement has formed that shard of your new nodes, run \
+                 `kv admin set-placement on-request` and `kv admin remove-shard {}`, and start them \
+                 with new directories",
                 shard.0
-            )
-        } else {
-            format!("{node} is a replica of shard {shard}; remove it there first")
-        })
+            );
+        }
+        Refused(why)
     }
 
     fn check_joining(&self, shard: ShardId, id: NodeId) -> Result<(), Refused> {

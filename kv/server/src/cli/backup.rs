@@ -50,7 +50,8 @@ enum Command {
     Restore {
         #[command(flatten)]
         transfer: Transfer,
-        /// Fill only these slots of a live cluster, and keep every key that it has written or deleted.
+        /// Fill only these slots of a live cluster, and keep every key that it has written or
+        /// deleted.
         #[arg(long, value_name = "START..END[,...]", value_delimiter = ',', value_parser = arguments::slots)]
         slots: Vec<SlotRange>,
         /// Fill the slots even if the backup is of another cluster, or names none.

@@ -88,8 +88,8 @@ pub struct AuthService<S> {
     service: S,
     admission: Arc<Admission>,
     allowed: AllowedCallers,
-    /// Maximum time from the head of a request to the head of its reply, or to its end if the service
-    /// is open to anyone.
+    /// Maximum time from the head of a request to the head of its reply, or to its end if the
+    /// service is open to anyone.
     timeout: Option<Duration>,
     denied_peers: Arc<LogLimit>,
 }

@@ -107,7 +107,7 @@ fn full_disk_refuses_values_and_lets_the_node_restart_read_and_delete() {
     }
 }
 
-/// The disk is full of other programs' data.
+/// Other programs' data leaves only 64 KiB of the disk.
 #[test]
 #[ignore = "needs user namespaces"]
 fn full_disk_refuses_all_writes_until_space_is_freed() {
@@ -117,7 +117,7 @@ fn full_disk_refuses_all_writes_until_space_is_freed() {
         std::fs::create_dir(&disk).unwrap();
         let script = r#"mount -t tmpfs -o size=16m tmpfs "$0" || exit 9; "$@" &
             until [ -e "$0/../full" ]; do sleep 0.1; done
-            cat /dev/zero > "$0/filler" 2> /dev/null; echo "full"
+            head -c $(($(df --output=avail "$0" | tail -1) - 64))K /dev/zero > "$0/filler"; echo "full"
             while [ -e "$0/../full" ]; do sleep 0.1; done
             rm "$0/filler"; echo "freed"; wait"#;
         let address = free_address();

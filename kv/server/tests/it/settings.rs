@@ -56,15 +56,15 @@ fn example_config_lists_every_setting_and_default() {
         let data = node.remove("data").unwrap();
         assert!(data.as_str().unwrap().ends_with("data"), "{data}");
     }
-    // The timeouts are tuned now and then, so the file has only examples of them.
-    example["timing"] = defaults["timing"].clone();
     assert_eq!(example, defaults);
-    // A key without a default appears as a comment.
+    // A key without a fixed default appears as a comment.
     let lines = std::fs::read_to_string(self::example()).unwrap();
     for (section, keys) in &defaults {
         let keys = keys.as_table().unwrap().keys();
         for key in keys {
-            let there = lines.lines().any(|line| line.starts_with(&format!("{key} = ")));
+            let there = lines
+                .lines()
+                .any(|line| line.trim_start_matches("# ").starts_with(&format!("{key} = ")));
             assert!(there, "{section}.{key} is not in the example");
         }
     }
@@ -179,8 +179,8 @@ fn config_errors_name_key_value_and_allowed_range() {
             &["timing.seal_interval is 2h", "1ms to 1h"],
         ),
         (
-            &format!("{data}[timing]\nquorum_timeout = \"100ms\""),
-            &["timing.quorum_timeout is 100ms", "more than timing.heartbeat_interval, which is "],
+            &format!("{data}[timing]\nquorum_timeout = \"50ms\""),
+            &["timing.quorum_timeout is 50ms", "more than timing.heartbeat_interval, which is "],
         ),
         (
             &format!("{data}[coordination]\nsession_timeout = \"0us\""),

@@ -30,14 +30,14 @@ fn find(scenario: &str, changes: &[(&str, &str)], seeds: &str) {
 }
 
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn vote_that_is_not_stored_is_found() {
     let scenario = include_str!("../../../../examples/nodes/restarting-voter.toml");
     find(scenario, &[("\"vote\": vote})", "\"vote\": None})")], "1..12");
 }
 
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn commit_of_an_older_term_is_found() {
     let scenario = include_str!("../../../../examples/nodes/figure-8.toml");
     find(
