@@ -97,6 +97,8 @@ pub struct Status {
     /// Whether the node's disk may have lost data that it had synced. The node then takes no part
     /// in elections.
     pub is_repairing: bool,
+    /// Whether the node is a replica whose disk has no space for its writer's data.
+    pub falls_behind: bool,
     /// Progress of the migrations whose data the node copies.
     pub imports: Vec<ImportProgress>,
     /// Slots that the record assigns to this shard, but that the committed log does not allow it to

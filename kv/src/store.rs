@@ -122,7 +122,7 @@ impl Default for StoreConfig {
 /// Size in bytes of the applied rows in memory at which a checkpoint is also due.
 const MEMTABLE_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
-/// Size in bytes of the smallest page of an engine that is a tree.
+/// Size in bytes of a page of redb.
 const TREE_PAGE_BYTES: u64 = 4096;
 
 /// Maximum size in bytes of one scan of the engine.
@@ -318,7 +318,9 @@ impl Store {
         let tables = self.frozen.iter().chain([&self.active]);
         let rows: u64 = tables.map(|table| table.row_count()).sum();
         let copied_pages = match self.generation.kind {
-            EngineKind::Redb | EngineKind::Sled => engine_bytes.min(rows * TREE_PAGE_BYTES),
+            EngineKind::Redb => engine_bytes.min(rows * TREE_PAGE_BYTES),
+            // Its pages have 16 rows of any size, so even a few deletes may copy everything.
+            EngineKind::Sled => engine_bytes,
             EngineKind::Memory | EngineKind::Rocksdb => 0,
         };
         ENGINE_FACTOR * self.unwritten_bytes() + copied_pages

@@ -44,6 +44,8 @@ struct Import {
     appended: Offset,
     /// Number of requests without a reply.
     unanswered: usize,
+    /// Whether it waits for disk space, so that its rate says nothing.
+    lacks_space: bool,
     bytes: u64,
 }
 
@@ -59,6 +61,7 @@ impl Import {
             next_at: now,
             appended: Offset::ZERO,
             unanswered: 0,
+            lacks_space: false,
             bytes: 0,
         }
     }
@@ -109,6 +112,7 @@ impl Driver {
             if now < import.next_at || committed < import.appended {
                 continue;
             }
+            import.lacks_space = !has_space;
             if !has_space {
                 // Without requests, the source neither freezes the slots nor keeps its log for
                 // them.
@@ -213,7 +217,12 @@ impl Driver {
                 elapsed_ms: import.begun.elapsed().as_millis() as u64,
             }
         };
-        self.imports.running.iter().map(progress).collect()
+        self.imports
+            .running
+            .iter()
+            .filter(|(_, import)| !import.lacks_space)
+            .map(progress)
+            .collect()
     }
 }
 

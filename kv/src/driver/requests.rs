@@ -316,6 +316,7 @@ impl Driver {
             digest: None,
             gauges: self.gauges(),
             is_repairing: self.replica.is_repairing(),
+            falls_behind: self.falls_behind(),
             imports: self.import_progress(),
             unserved: self.replica.observed().map_or_else(Vec::new, |seen| {
                 let is_served = |slot| self.replica.slot_state(slot).admits_read();

@@ -161,7 +161,9 @@ impl Driver {
 
     /// Whether this member is a replica that has no space for what its writer sends.
     pub(super) fn falls_behind(&self) -> bool {
-        self.shortages.falls_behind && self.replica.role_of().is_none()
+        self.shortages.falls_behind
+            && self.replica.role_of().is_none()
+            && self.replica.observed().is_some_and(|seen| seen.record.has_member(self.config.id))
     }
 
     /// Tells the writer that this member is low on space, about once for each heartbeat.

@@ -42,6 +42,9 @@ const TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("data
 /// Maximum size of a file that is compacted when it is opened on a full disk.
 const COMPACT_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
 
+/// Free space in bytes that a compaction leaves, for the start of the node.
+const COMPACT_FREE_MIN: u64 = 512 * 1024;
+
 type Snapshot = ReadOnlyTable<&'static [u8], &'static [u8]>;
 
 pub(super) struct RedbEngine {
@@ -67,18 +70,15 @@ impl RedbEngine {
         if is_new {
             file.set_len(0).context("truncate an incomplete engine file")?;
         }
+        let mut builder = Database::builder();
+        builder.set_cache_size(usize::try_from(config.cache_bytes).unwrap_or(usize::MAX));
+        if !is_new && is_worth_compacting(file_system.as_ref(), file.as_ref()) {
+            compact(&builder, file_system, &file, name)?;
+        }
+
         let blocks = attempt(name, || open_blocks(&file, is_new))?;
         let failure = blocks.failure();
-        let is_compacted = !is_new && is_worth_compacting(file_system.as_ref(), file.as_ref());
-        let database = attempt(name, || {
-            let mut builder = Database::builder();
-            builder.set_cache_size(usize::try_from(config.cache_bytes).unwrap_or(usize::MAX));
-            let mut database = builder.create_with_backend(blocks)?;
-            if is_compacted {
-                database.compact()?;
-            }
-            Ok(database)
-        })?;
+        let database = attempt(name, || Ok(builder.create_with_backend(blocks)?))?;
         // Before the rename: a file with the final name always has the table.
         let snapshot = attempt(name, || first_snapshot(&database))?;
         if is_new {
@@ -131,9 +131,16 @@ impl RedbEngine {
         transaction.set_quick_repair(true);
         let mut table = transaction.open_table(TABLE)?;
         for Change { key, value } in changes {
-            match value {
-                Some(value) => drop(table.insert(&key[..], &value[..])?),
-                None => drop(table.remove(&key[..])?),
+            let Some(value) = value else {
+                table.remove(&key[..])?;
+                continue;
+            };
+            let replaced = table.insert(&key[..], &value[..])?.map_or(0, |old| old.value().len());
+            if replaced > 2 * value.len() {
+                // Only a removal merges pages. Without it, each tombstone would keep the space of
+                // its value.
+                table.remove(&key[..])?;
+                table.insert(&key[..], &value[..])?;
             }
         }
         drop(table);
@@ -153,6 +160,27 @@ impl RedbEngine {
 fn is_worth_compacting(file_system: &dyn FileSystem, file: &dyn File) -> bool {
     let is_full = file_system.disk_space().is_some_and(DiskSpace::is_low);
     is_full && file.len().is_ok_and(|bytes| bytes <= COMPACT_BYTES_MAX)
+}
+
+/// Shrinks the file, unless the disk lacks the space that this takes meanwhile. Stopping early is
+/// like a crash, from which redb recovers.
+fn compact(
+    builder: &redb::Builder,
+    file_system: &Arc<dyn FileSystem>,
+    file: &Arc<dyn File>,
+    name: &str,
+) -> Result<(), EngineError> {
+    let file_system = Arc::clone(file_system);
+    let has_space =
+        move || file_system.disk_space().is_none_or(|disk| disk.free > COMPACT_FREE_MIN);
+    let compacted = attempt(name, || {
+        let blocks = open_blocks(file, false)?.writing_while(has_space.clone());
+        Ok(builder.create_with_backend(blocks)?.compact()?)
+    });
+    match compacted {
+        Err(error) if has_space() => Err(error),
+        _ => Ok(()),
+    }
 }
 
 fn open_blocks(file: &Arc<dyn File>, is_new: bool) -> Result<Blocks, redb::Error> {
@@ -297,5 +325,25 @@ mod tests {
         assert!(after < before / 2, "{before} to {after} bytes");
         let value = engine.get(&99_u32.to_be_bytes()).unwrap().unwrap();
         assert_eq!(value.len(), 500_000);
+    }
+
+    /// Regressions: tombstones kept the pages of their values, and a compaction that did not fit
+    /// kept the node from starting.
+    #[test]
+    fn file_shrinks_after_its_values_have_shrunk_if_there_is_space() {
+        let memory = MemoryFileSystem::default();
+        let files: Arc<dyn FileSystem> = Arc::new(memory.clone());
+        let open = || RedbEngine::open(EngineConfig::default(), &files, "data").unwrap();
+        for bytes in [1000, 20] {
+            let changes = (0..5000).map(|number| change(number, Some(vec![7; bytes].into())));
+            open().write(changes.collect()).unwrap();
+        }
+
+        memory.set_disk_space(DiskSpace { free: COMPACT_FREE_MIN, total: 1 << 30 });
+        assert!(open().get(&99_u32.to_be_bytes()).unwrap().is_some());
+
+        memory.set_disk_space(DiskSpace { free: 1 << 20, total: 1 << 30 });
+        let bytes = open().bytes_on_disk().unwrap();
+        assert!(bytes < 5000 * 1000 / 2, "{bytes} bytes");
     }
 }

@@ -51,7 +51,13 @@ impl<'a> Reports<'a> {
             {
                 self.members_with(*to, |report| report.room_bytes == 0)
             }
-            Change::Members(shard, _) => self.members_with(*shard, |report| report.blocks_catch_up),
+            Change::Members(shard, members) => {
+                let mut full = self.members_with(*shard, |report| report.blocks_catch_up);
+                full.retain(|node| {
+                    members.voters.contains(node) || self.writer(*shard) == Some(*node)
+                });
+                full
+            }
             _ => BTreeSet::new(),
         }
     }
@@ -71,16 +77,18 @@ impl<'a> Reports<'a> {
                 let bytes = sources.map(|source| self.bytes_of(source, slots)).sum();
                 (bytes, self.members_with(*to, |report| report.room_bytes <= bytes))
             }
-            Change::Members(shard, _) => {
-                // A new member has a snapshot, and the engine that it makes of it, at the same
-                // time.
-                let record = shards.get(shard)?;
-                let bytes = 2 * self.bytes_of(record, &record.ranges());
-                (
-                    bytes,
-                    &self.members_with(*shard, |report| report.room_bytes <= bytes)
-                        - &record.voters,
-                )
+            Change::Members(shard, members) => {
+                let record =
+                    shards.get(shard).filter(|record| !members.voters.is_subset(&record.voters))?;
+                let bytes = self.bytes_of(record, &record.ranges());
+
+                // The writer makes a snapshot. A new member has it beside the engine that it makes
+                // of it.
+                let joining = &self.members_with(*shard, |report| report.room_bytes <= 2 * bytes)
+                    - &record.voters;
+                let mut writer = self.members_with(*shard, |report| report.room_bytes <= bytes);
+                writer.retain(|node| self.writer(*shard) == Some(*node));
+                if joining.is_empty() { (bytes, writer) } else { (2 * bytes, joining) }
             }
             Change::AddShard(..) | Change::RemoveShard(_) => return None,
         };
@@ -101,6 +109,10 @@ impl<'a> Reports<'a> {
         let owned = shard.ranges();
         let chosen = SlotRange::count(&SlotRange::common(slots, &owned));
         bytes.saturating_mul(chosen.into()) / u64::from(SlotRange::count(&owned).max(1))
+    }
+
+    fn writer(&self, shard: ShardId) -> Option<NodeId> {
+        Some(self.cluster.shards.get(&shard)?.writer?.node)
     }
 
     fn members_with(&self, shard: ShardId, holds: impl Fn(&Report) -> bool) -> BTreeSet<NodeId> {

@@ -140,6 +140,7 @@ fn status(node: u64) -> Status {
         digest: Some(7),
         gauges: NodeStats::default(),
         is_repairing: false,
+        falls_behind: false,
         unserved: Vec::new(),
         imports: Vec::new(),
     }

@@ -87,7 +87,9 @@ impl Status {
         let (shard, view, node) = (self.shard?, self.view(map)?, self.node);
         let is_committed = |first| first <= self.committed;
         let has_started = self.runs.iter().any(|it| it.0 >= view.epoch && is_committed(it.1));
-        let (name, why) = if self.is_repairing {
+        let (name, why) = if self.falls_behind {
+            ("disk full", format!("{node} has no disk space for the data of its writer"))
+        } else if self.is_repairing {
             ("repairing", format!("{node} may have lost data, and copies it from the writer"))
         } else if let Some(outage) = map.outage(shard, view) {
             return Some(outage);

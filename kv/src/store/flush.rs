@@ -1,7 +1,8 @@
 //! The write of one checkpoint: rows, tombstones and the position, in one batch.
 //!
 //! The number of tombstones is limited. Which ones are kept depends only on the log. A tombstone is
-//! removed together with its row, unless the row was written again since.
+//! removed together with its row, unless the row was written again since. Tombstones that came from
+//! another shard count as the oldest, because their offsets mean nothing here.
 //!
 //! The rows of a slot that has moved away are *stale*. Removing all of them in one batch could
 //! block the log's disk for seconds, so each checkpoint removes some, and the position lists the
@@ -50,7 +51,7 @@ impl Flush {
         let rows: Vec<_> = self.changes.rows().collect();
         let mut tombstones = BTreeMap::new();
         for (row, found) in rows.iter().filter(|(_, found)| found.value.is_none()) {
-            let key = tombstone_key(found.version.offset, row);
+            let key = tombstone_key(age(found), row);
             tombstones.insert(key, Some(Bytes::new()));
             position.tombstones += 1;
         }
@@ -115,8 +116,10 @@ impl Flush {
                     bytes += row.len() + value.len();
                     let found = rows::decode_row(&row, value)?;
                     if found.value.is_none() {
-                        let key = tombstone_key(found.version.offset, &row);
-                        tombstones.entry(key).or_insert(None);
+                        // Version 0.2 has indexed all tombstones by their offsets.
+                        for offset in [age(&found), found.version.offset] {
+                            tombstones.entry(tombstone_key(offset, &row)).or_insert(None);
+                        }
                         position.tombstones = position.tombstones.saturating_sub(1);
                     }
                     changes.push(Change { key: row, value: None });
@@ -127,23 +130,26 @@ impl Flush {
         Ok(())
     }
 
-    /// The oldest `count` tombstones: first those in the engine that are not removed yet, then the
-    /// new ones.
+    /// The oldest `count` tombstones that are not removed yet, in the engine or new.
     fn oldest(
         &self,
         tombstones: &BTreeMap<Bytes, Option<Bytes>>,
         count: u64,
     ) -> Result<Vec<Bytes>, StoreError> {
         let count = usize::try_from(count).unwrap_or(usize::MAX);
-        let known = tombstones.iter();
-        let gone = known.clone().rfind(|(_, value)| value.is_none());
-        let from = gone.map_or(Bytes::from_static(TOMBSTONES), |(key, _)| rows::after(key));
-        let stored = self.engine.scan(&from..TOMBSTONES_END, SCAN_BYTES)?;
-        let mut oldest: Vec<Bytes> = stored.into_iter().map(|(key, _)| key).take(count).collect();
-        if oldest.is_empty() {
-            let new = known.filter(|(_, value)| value.is_some());
-            oldest.extend(new.map(|(key, _)| key.clone()).take(count));
+        let mut oldest = Vec::new();
+        for stored in rows::scan(self.engine.as_ref(), TOMBSTONES..TOMBSTONES_END) {
+            let keys = stored?.into_iter().map(|(key, _)| key);
+            oldest.extend(keys.filter(|key| !tombstones.contains_key(key)));
+            if oldest.len() >= count {
+                break;
+            }
         }
+
+        let new = tombstones.iter().filter(|(_, value)| value.is_some());
+        oldest.extend(new.map(|(key, _)| key.clone()).take(count));
+        oldest.sort_unstable();
+        oldest.truncate(count);
         Ok(oldest)
     }
 
@@ -153,6 +159,13 @@ impl Flush {
             None if self.changes.hides(row) || is_in(&self.position.stale, row) => None,
             None => rows::read(self.engine.as_ref(), row)?,
         };
-        Ok(found.is_some_and(|found| found.value.is_none() && found.version.offset == offset))
+        Ok(found.is_some_and(|found| {
+            found.value.is_none() && [age(&found), found.version.offset].contains(&offset)
+        }))
     }
+}
+
+/// The place of a tombstone in the index, which has the oldest first.
+fn age(tombstone: &super::StoredValue) -> Offset {
+    if tombstone.shard.is_some() { Offset::ZERO } else { tombstone.version.offset }
 }

@@ -166,6 +166,7 @@ fn status_to_proto(status: &Status) -> proto::Status {
         runs: runs.collect(),
         digest: status.digest,
         repairing: status.is_repairing,
+        falls_behind: status.falls_behind,
         unserved: status.unserved.iter().map(|range| range_to_proto(*range, Epoch(0))).collect(),
         gauges: Some(gauges_to_proto(&status.gauges)),
         imports: status
@@ -203,6 +204,7 @@ fn status_from_proto(status: proto::Status) -> Result<Status, WireError> {
         digest: status.digest,
         gauges: gauges_from_proto(status.gauges.unwrap_or_default())?,
         is_repairing: status.repairing,
+        falls_behind: status.falls_behind,
         unserved: status.unserved.iter().map(slot_range).collect::<Result<_, _>>()?,
         imports: status
             .imports

@@ -291,6 +291,7 @@ fn any_status() -> impl Strategy<Value = Status> {
                     digest,
                     gauges,
                     is_repairing,
+                    falls_behind: false,
                     unserved: SlotRange::new(3, 9).into_iter().collect(),
                     imports: vec![ImportProgress {
                         migration: MigrationId(node),

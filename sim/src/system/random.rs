@@ -107,6 +107,10 @@ pub(super) fn draw(mut drawn: Scenario, random: &Random, seed: u64) -> Scenario 
 
     let mut kinds = KINDS.to_vec();
     kinds.retain(|_| rng.random_bool(0.4));
+    if theme == Theme::OldDisks {
+        kinds.retain(|kind| !WITHOUT_LEASE_WRITES.contains(kind));
+        kinds.push(FaultKind::Disk);
+    }
     if kinds.is_empty() {
         kinds.push(*KINDS.choose(&mut rng).expect("there are kinds"));
     }
@@ -123,7 +127,7 @@ pub(super) fn draw(mut drawn: Scenario, random: &Random, seed: u64) -> Scenario 
         n: drawn.members(),
         nodes: drawn.cluster.nodes,
         replacements_left: settings.config.write_quorum - 1,
-        copies_disks: !WITHOUT_LEASE_WRITES.iter().any(|kind| kinds.contains(kind)),
+        copies_disks: theme == Theme::OldDisks,
         calm_until_ms: None,
         has_operator: theme.has_operator(),
         rng: &mut rng,

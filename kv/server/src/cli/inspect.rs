@@ -190,7 +190,10 @@ fn migrations(map: &ClusterMap, nodes: &[NodeReport]) -> Option<String> {
             let (id, count) = (migration.id, SlotRange::count(&migration.slots));
             let (source, target) = (migration.source, migration.target);
             let progress = imports.iter().find(|import| import.migration == id);
-            let progress = progress.map_or_else(String::new, |import| progress_of(import, count));
+            let progress = progress
+                .map_or(", waiting; see `kv admin status`".to_owned(), |import| {
+                    progress_of(import, count)
+                });
             format!("migration {id}: {count} slots from {source} to {target}{progress}")
         })
         .collect();

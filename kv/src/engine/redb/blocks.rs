@@ -36,6 +36,8 @@ pub(super) struct Blocks {
     file: Arc<dyn File>,
     failure: Arc<OnceLock<String>>,
     sums: Mutex<Sums>,
+    /// Asked before each write.
+    has_space: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// The checksums of all blocks: about a thousandth of the file's size.
@@ -100,7 +102,20 @@ impl Blocks {
                 *sum = bytes.try_into().map(u32::from_le_bytes).unwrap_or_default();
             }
         }
-        Ok(Self { file, failure: Arc::default(), sums: Mutex::new(sums) })
+        Ok(Self {
+            file,
+            failure: Arc::default(),
+            sums: Mutex::new(sums),
+            has_space: Box::new(|| true),
+        })
+    }
+
+    /// Makes writes fail as on a full disk once `has_space` returns false.
+    pub(super) fn writing_while(
+        self,
+        has_space: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Self {
+        Self { has_space: Box::new(has_space), ..self }
     }
 
     /// Locks the checksums, even if the lock is poisoned: no code panics while it holds the lock.
@@ -234,6 +249,10 @@ impl StorageBackend for Blocks {
         let is_whole = offset.is_multiple_of(BLOCK_BYTES) && end.is_multiple_of(BLOCK_BYTES);
         assert!(is_whole || end <= BLOCK_BYTES, "redb writes whole pages");
         self.attempt(|| {
+            if !(self.has_space)() {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+
             for part in parts(offset..end) {
                 let bytes = &data[(part.start - offset) as usize..(part.end - offset) as usize];
                 self.file.write_at(physical(part.start), bytes)?;

@@ -165,3 +165,23 @@ async fn dropped_rows_are_removed_in_parts_and_never_return() {
         assert_eq!(store.engine().scan(rows::ROWS..rows::ROWS_END, usize::MAX).unwrap().len(), 1);
     }
 }
+
+/// Regression: the high offsets of moved tombstones made the target forget its newest deletes.
+#[tokio::test]
+async fn moved_tombstones_are_forgotten_before_those_of_the_target() {
+    let dir = dir(EngineKind::Memory);
+    let mut target = open(&dir, EngineKind::Memory).await;
+    target.config.tombstones_max = 4;
+    apply(&mut target, vec![delete(1, 1, "a")], 0); // In slot 579.
+    checkpoint(&mut target);
+
+    let deletes: Vec<Entry> = (1000..1040).map(|offset| delete(1, offset, &key(offset))).collect();
+    let rows = copied_entries(&deletes, &[SlotRange::new(0, 512).unwrap()], SOURCE);
+    import(&mut target, change(0, 512, SlotChange::Begin { at: Offset(1040) }, rows));
+    checkpoint(&mut target);
+
+    assert!(target.get(b"a").unwrap().is_some());
+    let moved =
+        (1000..1040).filter(|number| target.get(key(*number).as_bytes()).unwrap().is_some());
+    assert_eq!(moved.count(), 3);
+}

@@ -33,7 +33,6 @@ impl Draw<'_> {
     /// Draws about half of `count` faults. Returns them, and the number of other faults that may be
     /// added.
     pub(super) fn operations(&mut self, count: usize) -> (Vec<ScheduledFault>, usize) {
-        self.copies_disks = false;
         let changes_quorum = self.rng.random_bool(0.4);
         let mut faults = Vec::new();
         let mut at = 0;

@@ -22,6 +22,8 @@ const THEME_MS_MIN: u64 = 12_000;
 pub(super) enum Theme {
     /// Nothing: all faults are independent.
     None,
+    /// Disks are put back from old copies, so no fault may block lease writes.
+    OldDisks,
     /// A clone of a machine replaces its original.
     Takeover,
     /// An operator's commands overlap, and disks or records are lost (`operator.rs`).
@@ -47,8 +49,9 @@ pub(super) enum Step {
 
 impl Theme {
     /// The themes with their relative frequencies.
-    const WEIGHTS: [(Self, u32); 11] = [
-        (Self::None, 24),
+    const WEIGHTS: [(Self, u32); 12] = [
+        (Self::None, 20),
+        (Self::OldDisks, 4),
         (Self::Takeover, 6),
         (Self::Operations, 24),
         (Self::Limits, 10),
@@ -85,7 +88,7 @@ impl Theme {
             Self::None | Self::Operations => true,
             Self::Limits | Self::SecondFault(Step::Move) => n <= 3, // These have two shards.
             Self::LostMinority | Self::SecondFault(Step::Election) => 1 < q && q < n,
-            Self::Takeover | Self::SecondFault(_) => 1 < q,
+            Self::OldDisks | Self::Takeover | Self::SecondFault(_) => 1 < q,
         }
     }
 
@@ -97,9 +100,8 @@ impl Theme {
 impl Draw<'_> {
     /// Draws the faults of a theme. Returns them, and how many of `count` others may be added.
     pub(super) fn faults_of(&mut self, theme: Theme, count: usize) -> (Vec<ScheduledFault>, usize) {
-        self.copies_disks &= theme == Theme::None;
         let faults = match theme {
-            Theme::None => Vec::new(),
+            Theme::None | Theme::OldDisks => Vec::new(),
             Theme::Takeover => self.takeover(),
             Theme::Operations => return self.operations(count),
             Theme::Limits => self.limits(),
