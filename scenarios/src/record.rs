@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::cluster::{Cluster, Completion, Invocation};
 use crate::messages::Message;
-use crate::scenario::{Counted, Scenario, Start, Target, Trigger};
+use crate::scenario::{Counted, Function, Scenario, Start, Target, Trigger};
 use crate::units::nanoseconds;
 use crate::workload::Keys;
 
@@ -142,7 +142,9 @@ impl RunRecorder {
         if invocation.function.has_result() && completion.kind == EventKind::Ok {
             event.value = completion.value;
         }
-        if let Some(key) = &invocation.key {
+        // The prefix of a scan may equal a key, but its slot is not that of the key.
+        if let Some(key) = invocation.key.as_ref().filter(|_| invocation.function != Function::Scan)
+        {
             let state = &mut *self.state();
             state.shards.extend(completion.shard.map(|shard| (key.clone(), shard)));
             if !state.slots.contains_key(key) {

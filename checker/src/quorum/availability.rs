@@ -144,13 +144,14 @@ impl<'a, 'e> Writes<'a, 'e> {
         };
         let owner = |write: &Operation| {
             let slot = write.slot()?;
-            let at = write.invocation.time;
-            let mut shards = records.configured();
-            let owner = shards.find(|shard| {
-                let newest = records.configurations(*shard).iter().filter(|it| it.event.time <= at);
-                newest.max_by_key(|it| it.epoch).is_some_and(|it| it.owns(slot))
+            // The source of a move may never report the record in which it gave the slot up.
+            let claims = records.configured().filter_map(|shard| {
+                let since =
+                    owned_since(records.configurations(shard), slot, write.invocation.time)?;
+                Some((since, shard))
             });
-            Some((write.invoked, owner?))
+            let (_, shard) = claims.max()?;
+            Some((write.invoked, shard))
         };
         let unnamed =
             history.operations().iter().filter(|write| write.is_write() && write.shard().is_none());
@@ -278,6 +279,16 @@ impl<'a, 'e> Writes<'a, 'e> {
         let events = since.into_iter().chain([bound.event]);
         self.history.violation(why, events, first.into_iter().chain(last))
     }
+}
+
+/// The time since which a shard owns a slot, if its newest record at a time says that it does.
+fn owned_since(records: &[Configuration<'_>], slot: u32, at: u64) -> Option<u64> {
+    let known = || records.iter().filter(|record| record.event.time <= at);
+    known().max_by_key(|record| record.epoch).filter(|newest| newest.owns(slot))?;
+
+    let lacked_in = known().filter(|record| !record.owns(slot)).map(|record| record.epoch).max();
+    let owning = known().filter(|record| record.owns(slot) && Some(record.epoch) >= lacked_in);
+    owning.map(|record| record.event.time).min()
 }
 
 /// Sorts spans, and joins those that touch.

@@ -79,7 +79,7 @@ impl Options {
             run.arg("run").arg(&scenario).args(["--system", &format!("{system}:{variant}")]);
             output(run.args(settings).args(["--seed", "1", "--keep-all", "--out"]).arg(&runs))?;
 
-            let times = outages(&runs.join(format!("{name}/{system}-{variant}/1")))?;
+            let times = outages(&runs.join(format!("local/{name}/{system}-{variant}/1")))?;
             let [shortest, median, longest] =
                 [0, times.len() / 2, times.len() - 1].map(|index| times[index].as_secs_f64());
             println!("{name:<10} {system:<6} {shortest:>7.2} s {median:>7.2} s {longest:>7.2} s");
