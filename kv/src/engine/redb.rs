@@ -16,7 +16,8 @@
 //! panic of redb becomes an error.
 //!
 //! **Space.** The file does not shrink when keys are deleted: later values use the space. If the
-//! disk is nearly full, opening the file compacts it.
+//! disk is nearly full, opening the file compacts it. redb writes the header of such a commit
+//! together with its pages, so [`blocks`] holds it back until they are durable.
 //!
 //! Readers share one snapshot, which is taken after each commit, so a read begins no transaction of
 //! its own.
@@ -24,6 +25,7 @@
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
@@ -70,15 +72,13 @@ impl RedbEngine {
         if is_new {
             file.set_len(0).context("truncate an incomplete engine file")?;
         }
-        let mut builder = Database::builder();
-        builder.set_cache_size(usize::try_from(config.cache_bytes).unwrap_or(usize::MAX));
         if !is_new && is_worth_compacting(file_system.as_ref(), file.as_ref()) {
-            compact(&builder, file_system, &file, name)?;
+            compact(config, file_system, &file, name)?;
         }
 
         let blocks = attempt(name, || open_blocks(&file, is_new))?;
         let failure = blocks.failure();
-        let database = attempt(name, || Ok(builder.create_with_backend(blocks)?))?;
+        let database = attempt(name, || open_database(config, blocks))?;
         // Before the rename: a file with the final name always has the table.
         let snapshot = attempt(name, || first_snapshot(&database))?;
         if is_new {
@@ -165,22 +165,42 @@ fn is_worth_compacting(file_system: &dyn FileSystem, file: &dyn File) -> bool {
 /// Shrinks the file, unless the disk lacks the space that this takes meanwhile. Stopping early is
 /// like a crash, from which redb recovers.
 fn compact(
-    builder: &redb::Builder,
+    config: EngineConfig,
     file_system: &Arc<dyn FileSystem>,
     file: &Arc<dyn File>,
     name: &str,
 ) -> Result<(), EngineError> {
     let file_system = Arc::clone(file_system);
-    let has_space =
-        move || file_system.disk_space().is_none_or(|disk| disk.free > COMPACT_FREE_MIN);
+    let gave_up = Arc::new(AtomicBool::new(false));
+    let give_up = Arc::clone(&gave_up);
+    let has_space = move |bytes| {
+        let fits =
+            file_system.disk_space().is_none_or(|disk| disk.free >= COMPACT_FREE_MIN + bytes);
+        give_up.fetch_or(!fits, Ordering::Relaxed);
+        fits
+    };
     let compacted = attempt(name, || {
-        let blocks = open_blocks(file, false)?.writing_while(has_space.clone());
-        Ok(builder.create_with_backend(blocks)?.compact()?)
+        let blocks = open_blocks(file, false)?.compacting(has_space);
+        Ok(open_database(config, blocks)?.compact()?)
     });
     match compacted {
-        Err(error) if has_space() => Err(error),
+        Err(error) if !gave_up.load(Ordering::Relaxed) => Err(error),
         _ => Ok(()),
     }
+}
+
+/// Opens the database. A compaction of version 0.2 may have left a header without its pages; redb
+/// then returns to the commit before, which has the same data. It never does so for a commit of
+/// [`RedbEngine::commit`].
+fn open_database(config: EngineConfig, blocks: Blocks) -> Result<Database, redb::Error> {
+    let on_trial = blocks.on_trial();
+    let mut builder = Database::builder();
+    builder.set_cache_size(usize::try_from(config.cache_bytes).unwrap_or(usize::MAX));
+    // The first step of a repair tests the last commit.
+    builder.set_repair_callback(move |repair| {
+        on_trial.store(repair.progress() <= 0.0, Ordering::Relaxed);
+    });
+    Ok(builder.create_with_backend(blocks)?)
 }
 
 fn open_blocks(file: &Arc<dyn File>, is_new: bool) -> Result<Blocks, redb::Error> {
@@ -345,5 +365,34 @@ mod tests {
         memory.set_disk_space(DiskSpace { free: 1 << 20, total: 1 << 30 });
         let bytes = open().bytes_on_disk().unwrap();
         assert!(bytes < 5000 * 1000 / 2, "{bytes} bytes");
+    }
+
+    /// Regression: a file could not be opened if a compaction had written a header without its
+    /// pages.
+    #[test]
+    fn a_commit_without_its_pages_is_undone() {
+        let files: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::default());
+        let config = EngineConfig::default();
+        let value = Bytes::from_static(b"kept");
+        let engine = RedbEngine::open(config, &files, "data").unwrap();
+        engine.write(vec![change(1, Some(value.clone()))]).unwrap();
+        drop(engine);
+
+        let file = files.open("data").unwrap();
+        let database = open_database(config, open_blocks(&file, false).unwrap()).unwrap();
+        let mut sums = [0; 4096];
+        file.read_at(0, &mut sums).unwrap();
+        // A commit with one sync, like that of a compaction.
+        let transaction = database.begin_write().unwrap();
+        transaction.open_table(TABLE).unwrap().insert(&b"torn"[..], &b""[..]).unwrap();
+        transaction.commit().unwrap();
+        let mut bytes = vec![0; file.len().unwrap() as usize];
+        file.read_at(0, &mut bytes).unwrap();
+        bytes[..sums.len()].copy_from_slice(&sums);
+        files.open("torn").unwrap().write_at(0, &bytes).unwrap();
+
+        let engine = RedbEngine::open(config, &files, "torn").unwrap();
+        assert_eq!(engine.get(&1_u32.to_be_bytes()).unwrap(), Some(value));
+        assert_eq!(engine.get(b"torn").unwrap(), None);
     }
 }

@@ -9,7 +9,8 @@
 //! A block of *sums* has a checksum for each of the 1024 data blocks behind it: a `u32`, which is
 //! zero for a block that was never written and is all zeros. redb writes a page to free space, and
 //! reads it only once its commit is durable. The sums are synced together with the pages, so a torn
-//! page is never read.
+//! page is never read. That needs a sync between the pages and the header of a commit, which redb
+//! omits in a compaction; [`Blocks::compacting`] adds it.
 //!
 //! Block 0 is the exception. It holds redb's header, which redb writes in place and checks itself.
 //! The header has two slots and a byte that selects the current one. That byte is the only one
@@ -20,6 +21,7 @@
 use std::fmt;
 use std::io;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use redb::StorageBackend;
@@ -36,8 +38,23 @@ pub(super) struct Blocks {
     file: Arc<dyn File>,
     failure: Arc<OnceLock<String>>,
     sums: Mutex<Sums>,
-    /// Asked before each write.
-    has_space: Box<dyn Fn() -> bool + Send + Sync>,
+    /// See [`Blocks::on_trial`].
+    is_on_trial: Arc<AtomicBool>,
+    compaction: Option<Compaction>,
+}
+
+/// The state of a file that is being compacted.
+struct Compaction {
+    /// Whether the disk has space for this many bytes. Asked before each write.
+    has_space: Box<dyn Fn(u64) -> bool + Send + Sync>,
+    /// The header that the next sync writes. redb does not read it before that.
+    header: Mutex<Option<Vec<u8>>>,
+}
+
+impl Compaction {
+    fn header(&self) -> MutexGuard<'_, Option<Vec<u8>>> {
+        self.header.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// The checksums of all blocks: about a thousandth of the file's size.
@@ -106,16 +123,26 @@ impl Blocks {
             file,
             failure: Arc::default(),
             sums: Mutex::new(sums),
-            has_space: Box::new(|| true),
+            is_on_trial: Arc::default(),
+            compaction: None,
         })
     }
 
-    /// Makes writes fail as on a full disk once `has_space` returns false.
-    pub(super) fn writing_while(
+    /// Prepares the file for a compaction. A header is written only when all pages and their sums
+    /// are durable, and a write fails as on a full disk if `has_space` refuses its size in bytes.
+    pub(super) fn compacting(
         self,
-        has_space: impl Fn() -> bool + Send + Sync + 'static,
+        has_space: impl Fn(u64) -> bool + Send + Sync + 'static,
     ) -> Self {
-        Self { has_space: Box::new(has_space), ..self }
+        let compaction = Compaction { has_space: Box::new(has_space), header: Mutex::default() };
+        Self { compaction: Some(compaction), ..self }
+    }
+
+    /// A switch for the time in which redb tests whether its last commit is complete. While it is
+    /// on, a page with a wrong checksum reads as zeros, which redb rejects. An error would keep
+    /// redb from returning to the commit before.
+    pub(super) fn on_trial(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.is_on_trial)
     }
 
     /// Locks the checksums, even if the lock is poisoned: no code panics while it holds the lock.
@@ -223,7 +250,12 @@ impl StorageBackend for Blocks {
                 if count < buffer.len() {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
-                self.check(part.start, buffer)?;
+                let checked = self.check(part.start, buffer);
+                if checked.is_err() && self.is_on_trial.load(Ordering::Relaxed) {
+                    out.fill(0);
+                    break;
+                }
+                checked?;
             }
             Ok(())
         })
@@ -240,6 +272,10 @@ impl StorageBackend for Blocks {
     fn sync_data(&self) -> io::Result<()> {
         self.attempt(|| {
             self.sums().write(self.file.as_ref())?;
+            if let Some(header) = self.compaction.as_ref().and_then(|it| it.header().take()) {
+                self.file.sync_now()?;
+                self.file.write_at(physical(0), &header)?;
+            }
             self.file.sync_now()
         })
     }
@@ -249,8 +285,14 @@ impl StorageBackend for Blocks {
         let is_whole = offset.is_multiple_of(BLOCK_BYTES) && end.is_multiple_of(BLOCK_BYTES);
         assert!(is_whole || end <= BLOCK_BYTES, "redb writes whole pages");
         self.attempt(|| {
-            if !(self.has_space)() {
-                return Err(io::ErrorKind::StorageFull.into());
+            if let Some(compaction) = &self.compaction {
+                if !(compaction.has_space)(data.len() as u64) {
+                    return Err(io::ErrorKind::StorageFull.into());
+                }
+                if offset == 0 && end <= BLOCK_BYTES {
+                    *compaction.header() = Some(data.to_vec());
+                    return Ok(());
+                }
             }
 
             for part in parts(offset..end) {
@@ -324,6 +366,22 @@ mod tests {
             blocks.read(BLOCK_BYTES, &mut read).unwrap();
             assert!(read.iter().all(|byte| *byte == 0));
         }
+    }
+
+    #[test]
+    fn a_compaction_writes_its_header_only_at_the_sync() {
+        let file = file();
+        let blocks = Blocks::open(Arc::clone(&file)).unwrap().compacting(|_| true);
+        let stored = || {
+            let mut header = [0; 320];
+            file.read_at(physical(0), &mut header).unwrap();
+            header
+        };
+        blocks.write(0, &[7; 320]).unwrap();
+        blocks.write(BLOCK_BYTES, &[8; BLOCK_BYTES as usize]).unwrap();
+        assert_eq!(stored(), [0; 320]);
+        blocks.sync_data().unwrap();
+        assert_eq!(stored(), [7; 320]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use kv::fs::{File, FileSystem};
+use kv::fs::{DiskSpace, File, FileSystem};
 
 /// Kind of an operation that changes the disk or the page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,8 @@ pub(crate) enum Step {
     Sync,
 }
 
-/// Hook that runs before each operation. If it returns an error, the operation fails.
+/// Hook that runs before each operation. If it returns an error, the operation fails. With
+/// [`io::ErrorKind::WriteZero`], a write stores the first half of its bytes before that.
 pub(crate) type FsHook = Arc<dyn Fn(Step) -> io::Result<()> + Send + Sync>;
 
 /// A file system with a hook.
@@ -72,6 +73,10 @@ impl FileSystem for HookedFileSystem {
         self.inner.sync_names_now()
     }
 
+    fn disk_space(&self) -> Option<DiskSpace> {
+        self.inner.disk_space()
+    }
+
     fn lock(&self) -> io::Result<Box<dyn Send + Sync>> {
         self.inner.lock()
     }
@@ -105,7 +110,11 @@ impl File for HookedFile {
     }
 
     fn write_at(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
-        (self.hook)(Step::Write)?;
+        let allowed = (self.hook)(Step::Write);
+        if allowed.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WriteZero) {
+            self.inner.write_at(position, &bytes[..bytes.len() / 2])?;
+        }
+        allowed?;
         self.inner.write_at(position, bytes)
     }
 
