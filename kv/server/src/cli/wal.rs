@@ -27,7 +27,7 @@ pub(super) struct Wal {
 enum Command {
     /// Print every record with its file and byte offset
     Dump(Dir),
-    /// Check every record and report whether a node can start from the log
+    /// Check every record of the log; the engine is not checked
     Verify(Dir),
 }
 
