@@ -6,6 +6,7 @@ use crate::{
     error::Invalid,
     history::History,
     limits::Limits,
+    registry,
     verdict::{Evidence, Verdict},
 };
 
@@ -44,6 +45,12 @@ use crate::{
 pub trait Check {
     /// Name of the guarantee that is checked.
     fn name(&self) -> &str;
+
+    /// Explains the check to a user. By default this is the text of the [`registry`], or only the
+    /// name if the registry does not know it.
+    fn explanation(&self) -> String {
+        registry::explain(self.name()).unwrap_or_else(|| self.name().to_owned())
+    }
 
     /// Performs the check. Implement this, but call [`Self::check`] or [`Self::check_within`].
     ///

@@ -119,13 +119,19 @@ impl Guarantee {
             },
             Self::NoLostWrite => Explanation {
                 summary: "After healing, every acknowledged write is still there.",
-                definition: "The final log of a shard contains the committed entry of every ok \
-                             write. Without logs, the final read decides: the write that it \
-                             returns, or the delete that explains a missing key, must not have \
-                             completed before another ok write began.",
+                definition: "The last final read at each node has every acknowledged element \
+                             of a set, append to a list, and message of a log. A counter has \
+                             a possible sum. A register has no value that an acknowledged \
+                             write replaced: the write that it returns, or the delete that \
+                             explains a missing key, did not complete before another ok write \
+                             began. In transactions, a register is not empty, and has no \
+                             value that an acknowledged transaction read and then replaced. \
+                             If the nodes record their logs, the final log of a shard also \
+                             contains the committed entry of every ok write.",
                 source: "Jepsen's set and register tests (jepsen.io): an acknowledged write that no final read returns is \
                     lost.",
-                needs: "Node events final_log and committed, and versions in the history; or a final read of each key.",
+                needs: "A final read of all data at each node; or node events final_log and \
+                        committed, and versions in the history.",
                 evidence: "The write, and the final log or the final read that lacks it.",
             },
             Self::NoPhantom => Explanation {

@@ -77,7 +77,7 @@ pub(crate) fn check_valid(
             Guarantee::WritesFollowReads => write_order::writes_follow_reads(history, &versions),
             Guarantee::QuorumDurability => durability::check(history, &versions, &records),
             Guarantee::NoQuorumNoAck => connectivity::check(history, &records),
-            Guarantee::NoLostWrite => lost_write::check(history, &versions, &records),
+            Guarantee::NoLostWrite => lost_write::check(history, &versions, &records, events),
             Guarantee::NoPhantom => phantom::check(history),
             Guarantee::OneLog => one_log::check(history, &records),
             Guarantee::Convergence => convergence::check(history, &records),

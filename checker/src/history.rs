@@ -21,7 +21,7 @@ pub(crate) use self::{
     operation::{Access, Details, KeyId, Mark, NEVER, Position, Session, ValueId, invalid},
 };
 pub use self::{
-    event::{Event, EventKind, Level, Version},
+    event::{Event, EventKind, KEY_DOES_NOT_EXIST, Level, PRECONDITION_FAILED, Refusal, Version},
     operation::Operation,
     reading::{FailedCas, Keys, NilRead, Reading},
     recorder::{Call, Recorder},
@@ -230,6 +230,11 @@ impl History {
         self.source.functions.contains(f)
     }
 
+    /// Whether the history marks any read as final.
+    pub fn has_final_reads(&self) -> bool {
+        self.operations.iter().rev().any(Operation::is_final)
+    }
+
     /// Reason why no check can show anything, if no operation ended as `ok` or `fail`.
     pub(crate) fn emptiness(&self) -> Option<&'static str> {
         if self.operations.is_empty() {
@@ -291,6 +296,8 @@ impl History {
             version_shard: None,
             token: details.token,
             error: None,
+            refusal: None,
+            is_final: details.is_final,
         };
         let completion = operation.completion.map(|mark| Event {
             index: mark.index,
@@ -304,6 +311,7 @@ impl History {
             version_shard: details.version_shard,
             token: details.reply_token,
             error: details.error,
+            refusal: details.refusal,
             ..invocation.clone()
         });
         (invocation, completion)

@@ -13,6 +13,7 @@ use crate::{
     check::Anomaly,
     history::{History, Operation},
     map::Map,
+    registry,
 };
 
 /// The first example of each kind of anomaly, and the number of all.
@@ -41,6 +42,7 @@ impl<'h> Tally<'h> {
         unit: &str,
     ) -> Vec<Anomaly> {
         let anomaly = |&(name, forbidden): &(&str, bool)| {
+            debug_assert!(registry::explain(name).is_some(), "the registry explains {name}");
             let (count, mut why, operations) = self.0.swap_remove(name)?;
             if count > 1 {
                 why += &format!(" ({count} such {unit} in all)");

@@ -44,6 +44,8 @@
 //! | check transactions | [`ListAppend`], [`RwRegister`] |
 //! | check a set, a counter or a bank | [`Set`], [`Counter`], [`Bank`] |
 //! | check a Maelstrom workload | [`maelstrom::Promise`] |
+//! | check that the final reads have all acknowledged data | [`outcome::no_lost_write`] |
+//! | look up a check or an anomaly by its name | [`registry`] |
 //! | check a guarantee of your own | [`Check`] |
 //! | check session and quorum guarantees, optionally with node events | [`check_all`] |
 //! | do what `splitbrain check` and `splitbrain report` do | [`Analysis`], [`report`] |
@@ -68,8 +70,10 @@ pub mod maelstrom;
 mod map;
 pub mod messages;
 pub mod node_events;
+pub mod outcome;
 pub mod phantom;
 pub mod quorum;
+pub mod registry;
 pub mod report;
 pub mod sessions;
 pub mod text;
@@ -85,7 +89,7 @@ pub use self::{
     explain::Explanation,
     guarantee::Guarantee,
     guarantees::{check_all, longest_gap},
-    history::{Event, EventKind, History, Level, Operation, Reading, Recorder, Version},
+    history::{Event, EventKind, History, Level, Operation, Reading, Recorder, Refusal, Version},
     invariants::{Bank, Counter, Set},
     limits::Limits,
     linearizable::{Effect, Kv, Linearizable, Model, Mutex, Registers},

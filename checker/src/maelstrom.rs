@@ -4,8 +4,8 @@
 //! guarantees cover what Maelstrom's check misses. Transactions are checked in
 //! [`crate::transactions`], and the linearizability of `lin-kv` by [`crate::Registers`].
 //!
-//! Each completion names the node that received the request. The operations `final-read` and
-//! `final-poll` run after all faults have healed and the nodes have had time to converge.
+//! Each completion names the node that received the request. The final reads and polls run after
+//! all faults have healed and the nodes have had time to converge.
 
 mod counter;
 mod kafka;
@@ -13,22 +13,18 @@ mod replies;
 mod set;
 
 pub use self::set::stable_latencies;
+pub use crate::history::{KEY_DOES_NOT_EXIST, PRECONDITION_FAILED};
 use crate::{
     check::{Check, Checked},
     error::Invalid,
     history::{History, Operation},
     limits::Limits,
+    outcome, registry,
     text::seconds,
 };
 
 /// Name of a read that runs after the nodes have had time to converge.
 pub const FINAL_READ: &str = "final-read";
-
-/// Prefix of the `error` of an operation that failed with Maelstrom's code 20.
-pub const KEY_DOES_NOT_EXIST: &str = "key-does-not-exist";
-
-/// Prefix of the `error` of an operation that failed with Maelstrom's code 22.
-pub const PRECONDITION_FAILED: &str = "precondition-failed";
 
 /// A guarantee of a Maelstrom workload.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -57,11 +53,13 @@ pub enum Promise {
     CommittedOffsets,
     /// Of transactions, strict.
     ReadsOwnWrites,
+    /// Of the same, strict.
+    KeepsWrites,
 }
 
 impl Promise {
     /// All guarantees.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Echo,
         Self::UniqueIds,
         Self::NoLostElement,
@@ -74,6 +72,7 @@ impl Promise {
         Self::ConsistentLog,
         Self::CommittedOffsets,
         Self::ReadsOwnWrites,
+        Self::KeepsWrites,
     ];
 
     /// Name in files and verdicts.
@@ -89,6 +88,7 @@ impl Promise {
             Self::TruthfulErrors => "truthful_errors",
             Self::AnswersAgain => "answers_again",
             Self::ReadsOwnWrites => "reads_own_writes",
+            Self::KeepsWrites => "keeps_writes",
             Self::ConsistentLog => "consistent_log",
             Self::CommittedOffsets => "committed_offsets",
         }
@@ -96,34 +96,7 @@ impl Promise {
 
     /// The guarantee in one sentence.
     pub fn summary(self) -> &'static str {
-        match self {
-            Self::Echo => "Every reply has the payload of its request.",
-            Self::UniqueIds => "No id is returned twice.",
-            Self::NoLostElement => "The last read has every value that was acknowledged or read.",
-            Self::AllNodesConverge => {
-                "In the end, every node has every value that was acknowledged or read."
-            }
-            Self::NoInventedElement => "A read returns only values that a client sent, each once.",
-            Self::FinalCount => {
-                "In the end, every node has the sum of the acknowledged adds and of any of those \
-                 with an unknown outcome."
-            }
-            Self::PossibleCounts => {
-                "A read may be stale, but stays within the range that the adds so far allow."
-            }
-            Self::TruthfulErrors => {
-                "\"No such key\" and \"precondition failed\" are true at some moment of their request."
-            }
-            Self::AnswersAgain => "After all faults have healed, every node serves reads again.",
-            Self::ReadsOwnWrites => "A transaction reads its own writes, at every isolation level.",
-            Self::ConsistentLog => {
-                "Each acknowledged message has one offset of its own, and polls return all in order."
-            }
-            Self::CommittedOffsets => {
-                "A listed offset is not beyond all commits, nor before those that the node has \
-                 acknowledged."
-            }
-        }
+        registry::find(self.name()).map_or("", |entry| entry.summary)
     }
 
     /// Whether this check goes beyond Maelstrom's.
@@ -156,6 +129,7 @@ impl Check for Promise {
             Self::TruthfulErrors => replies::truthful_errors(history, limits)?,
             Self::AnswersAgain => replies::answers_again(history),
             Self::ReadsOwnWrites => replies::reads_own_writes(history),
+            Self::KeepsWrites => outcome::keeps_writes(history)?,
             Self::ConsistentLog => return kafka::consistent_log(history),
             Self::CommittedOffsets => kafka::committed_offsets(history)?,
         };

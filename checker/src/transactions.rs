@@ -21,7 +21,7 @@ mod explanation;
 mod graph;
 mod list_append;
 mod rw_register;
-mod transaction;
+pub(crate) mod transaction;
 
 use clap::ValueEnum;
 

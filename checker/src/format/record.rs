@@ -3,7 +3,8 @@
 use crate::{
     error::{Invalid, Problem},
     history::{
-        Builder, ClientEvent, Details, EventKind, Level, Mark, Name, Nemesis, Version, invalid,
+        Builder, ClientEvent, Details, EventKind, Level, Mark, Name, Nemesis, Refusal, Version,
+        invalid,
     },
     value::Value,
 };
@@ -136,6 +137,11 @@ fn details(
             "token" => ("token", VERSION, set(&mut it.token, version(value))),
             "level" => ("level", LEVEL, set(&mut it.level, level(value))),
             "error" => ("error", "", set(&mut it.error, Some(value.name()))),
+            "refusal" => ("refusal", "mismatch or absent", set(&mut it.refusal, refusal(value))),
+            "final" => {
+                it.is_final = *value == Value::Bool(true);
+                ("final", "true or false", matches!(value, Value::Bool(_)))
+            }
             // Jepsen names its nodes.
             "node" if set(&mut it.node, value.as_u64()) => ("node", NUMBER, true),
             _ => continue,
@@ -157,6 +163,14 @@ fn set<T>(field: &mut Option<T>, value: Option<T>) -> bool {
 fn version(value: &Value) -> Option<Version> {
     let (epoch, offset) = value.as_pair()?;
     Some(Version { epoch: epoch.as_u64()?, offset: offset.as_u64()? })
+}
+
+fn refusal(value: &Value) -> Option<Refusal> {
+    match value.as_str()? {
+        "mismatch" => Some(Refusal::Mismatch),
+        "absent" => Some(Refusal::Absent),
+        _ => None,
+    }
 }
 
 fn level(value: &Value) -> Option<Level> {

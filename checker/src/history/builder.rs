@@ -3,7 +3,8 @@
 use std::{borrow::Cow, sync::Arc};
 
 use super::{
-    Access, Details, Event, EventKind, KeyId, Mark, NEVER, Nemesis, Operation, Position, ValueId,
+    Access, Details, Event, EventKind, KeyId, Mark, NEVER, Nemesis, Operation, Position, Refusal,
+    ValueId,
 };
 use crate::{
     error::Problem,
@@ -87,6 +88,8 @@ impl<'a> ClientEvent<'a> {
             token: event.token,
             reply_token: None,
             error: event.error.clone(),
+            refusal: event.refusal,
+            is_final: event.is_final,
         };
         Self {
             process: event.process,
@@ -202,6 +205,7 @@ impl Builder {
         let mut details = event.details;
         if let Some(details) = &mut details {
             (details.version, details.version_shard, details.error) = (None, None, None);
+            details.refusal = None;
         }
         self.operations.push(Operation {
             process: event.process,
@@ -256,6 +260,8 @@ impl Builder {
                 level: reply.level.or(known.level),
                 token: known.token,
                 reply_token: reply.token,
+                refusal: reply.refusal.or_else(|| Refusal::of_error(reply.error.as_ref()?)),
+                is_final: reply.is_final || known.is_final,
                 ..*reply
             };
         }

@@ -69,6 +69,33 @@ pub enum Level {
     Replica,
 }
 
+/// Reason why a node refused a compare-and-set. Unlike other failures, it is a claim about the key.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Refusal {
+    /// The comparison failed: the key does not have the expected value.
+    Mismatch,
+    /// The key does not exist.
+    Absent,
+}
+
+/// Prefix of the `error` of an operation that failed with Maelstrom's code 20.
+pub const KEY_DOES_NOT_EXIST: &str = "key-does-not-exist";
+
+/// Prefix of the `error` of an operation that failed with Maelstrom's code 22.
+pub const PRECONDITION_FAILED: &str = "precondition-failed";
+
+impl Refusal {
+    /// The refusal in a history without the field `refusal`, whose errors have Maelstrom's names.
+    pub(super) fn of_error(error: &str) -> Option<Self> {
+        if error.starts_with(KEY_DOES_NOT_EXIST) {
+            Some(Self::Absent)
+        } else {
+            error.starts_with(PRECONDITION_FAILED).then_some(Self::Mismatch)
+        }
+    }
+}
+
 /// One event of a history, as one line of JSON.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Event {
@@ -118,6 +145,13 @@ pub struct Event {
     /// Reason for the outcome `fail` or `info`, as text for users.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// On the `fail` of a compare-and-set: what the node found.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<Refusal>,
+    /// Whether this is one of the reads that run after all faults have healed. The functions
+    /// `final-read` and `final-poll` are final without it.
+    #[serde(rename = "final", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_final: bool,
 }
 
 impl Event {
@@ -140,6 +174,8 @@ impl Event {
             version_shard: None,
             token: None,
             error: None,
+            refusal: None,
+            is_final: false,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use super::event::{EventKind, Level, Version};
+use super::event::{EventKind, Level, Refusal, Version};
 use crate::{
     error::{Invalid, Problem},
     value::Value,
@@ -100,6 +100,8 @@ pub(crate) struct Details {
     pub(crate) token: Option<Version>,
     pub(crate) reply_token: Option<Version>,
     pub(crate) error: Option<String>,
+    pub(crate) refusal: Option<Refusal>,
+    pub(crate) is_final: bool,
 }
 
 /// An operation: an invocation and its completion.
@@ -167,6 +169,17 @@ impl Operation {
         matches!(self.access, Access::Write | Access::Delete | Access::Cas)
     }
 
+    /// Whether the operation is one of the reads that run after all faults have healed.
+    pub fn is_final(&self) -> bool {
+        self.details.as_ref().is_some_and(|details| details.is_final)
+            || matches!(self.f(), "final-read" | "final-poll")
+    }
+
+    /// What the node found, if it refused the operation for that reason.
+    pub fn refusal(&self) -> Option<Refusal> {
+        self.details.as_ref()?.refusal.filter(|_| self.is_failed())
+    }
+
     /// Whether this operation completed, as `ok` or `fail`, before `other` was invoked.
     pub fn precedes(&self, other: &Self) -> bool {
         self.completed < other.invoked
@@ -188,6 +201,14 @@ impl Operation {
         invalid(self.completion.unwrap_or(self.invocation), "value", &self.output, expected)
     }
 
+    /// The result of a read of a set. Null is the empty set.
+    pub(crate) fn elements(&self) -> Result<&[Value], Invalid> {
+        match &self.output {
+            Value::Null => Ok(&[]),
+            output => output.as_list().ok_or_else(|| self.invalid_output("a list of elements")),
+        }
+    }
+
     pub(crate) fn session(&self) -> Session {
         let named = self.details.as_ref().and_then(|details| details.session);
         named.map_or(Session::Process(self.process), Session::Named)
@@ -197,8 +218,8 @@ impl Operation {
         self.details.as_ref()?.slot
     }
 
-    /// The node that replied.
-    pub(crate) fn node(&self) -> Option<u64> {
+    /// The node that replied, or else the one that the client was attached to.
+    pub fn node(&self) -> Option<u64> {
         self.details.as_ref()?.node
     }
 

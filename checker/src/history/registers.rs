@@ -10,7 +10,10 @@
 
 use std::{borrow::Cow, cell::LazyCell};
 
-use super::{Access, EventKind, History, KeyId, NEVER, NilRead, Operation, ValueId, Version};
+use super::{
+    Access, EventKind, FailedCas, History, KeyId, NEVER, NilRead, Operation, Refusal, ValueId,
+    Version,
+};
 use crate::{
     error::Invalid,
     map::{Map, Set},
@@ -238,6 +241,30 @@ impl History {
             }
         }
         self.with_operations(operations)
+    }
+
+    /// The same registers, where each refusal is a claim: an operation that found no key is a read
+    /// of nothing, and a compare-and-set with a mismatch has found another value. Other failures
+    /// are left out.
+    pub(crate) fn with_refusals_as_claims(&self) -> Self {
+        let claim = |operation: &Operation| match (operation.access, operation.refusal()) {
+            (Access::Read | Access::Cas, Some(Refusal::Absent)) => Some(Operation {
+                outcome: EventKind::Ok,
+                access: Access::Read,
+                input: Value::Null,
+                output: Value::Null,
+                ..operation.clone()
+            }),
+            (Access::Cas, Some(Refusal::Mismatch)) => {
+                Some(Operation { output: Value::Null, ..operation.clone() })
+            }
+            (Access::Cas, None) if operation.has_observed() => Some(operation.clone()),
+            _ => (!operation.is_failed()).then(|| operation.clone()),
+        };
+
+        let mut history = self.with_operations(self.operations.iter().filter_map(claim).collect());
+        history.intern_values();
+        history.with_failed_cas(FailedCas::Mismatch)
     }
 
     /// The `ok` writes and deletes.

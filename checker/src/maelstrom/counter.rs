@@ -1,16 +1,15 @@
 //! `g-counter` and `pn-counter`: a counter that every node has in the end. Earlier reads may be
 //! stale, so [`crate::Counter`] does not fit.
 
-use super::{FINAL_READ, is_read, node, time};
+use super::{is_read, node, time};
 use crate::{
     error::Invalid,
-    history::{EventKind, History, Operation},
+    history::{History, Operation},
+    map::Map,
+    outcome::sums,
     text::counted,
     verdict::Verdict,
 };
-
-/// Maximum number of separate ranges of possible sums. The small amounts of the workloads make few.
-const RANGES_MAX: usize = 1000;
 
 /// Operations with their amounts or results.
 type Numbered<'h> = Vec<(&'h Operation, i128)>;
@@ -30,32 +29,20 @@ fn parse(history: &History) -> Result<(Numbered<'_>, Numbered<'_>), Invalid> {
     Ok((adds, reads))
 }
 
-/// All sums of `base` and some of the amounts, as sorted ranges with both ends.
-fn sums(base: i128, amounts: &[i128]) -> Option<Vec<(i128, i128)>> {
-    let mut ranges = vec![(base, base)];
-    for amount in amounts {
-        ranges.extend(ranges.clone().into_iter().map(|(low, high)| (low + amount, high + amount)));
-        ranges.sort_unstable();
-        ranges.dedup_by(|next, last| {
-            let touches = next.0 <= last.1 + 1;
-            last.1 = if touches { last.1.max(next.1) } else { last.1 };
-            touches
-        });
-        if ranges.len() > RANGES_MAX {
-            return None;
-        }
-    }
-    Some(ranges)
-}
-
 pub(super) fn final_count(history: &History) -> Result<Verdict, Invalid> {
-    let (adds, mut reads) = parse(history)?;
-    reads.retain(|(read, _)| read.f() == FINAL_READ);
+    let (adds, reads) = parse(history)?;
+    let finals = reads.into_iter().filter(|(read, _)| read.is_final());
+    let lasts: Map<_, _> = finals.map(|(read, count)| (read.node(), (read, count))).collect();
+    let reads: Numbered<'_> = lasts.into_values().collect();
     if reads.is_empty() {
         return Ok(Verdict::unknown("no node replied to its final read"));
     }
-    let amounts = |outcome| adds.iter().filter(move |it| it.0.outcome() == outcome).map(|it| it.1);
-    let (sum, open) = (amounts(EventKind::Ok).sum(), Vec::from_iter(amounts(EventKind::Info)));
+
+    // An add that ran during the final reads need not be in all of them.
+    let is_certain = |add: &Operation| reads.iter().all(|(read, _)| add.precedes(read));
+    let (certain, open): (Numbered<'_>, _) = adds.iter().partition(|(add, _)| is_certain(add));
+    let sum = certain.iter().map(|(_, amount)| amount).sum();
+    let open: Vec<i128> = open.iter().map(|(_, amount)| *amount).collect();
     let Some(ranges) = sums(sum, &open) else {
         return Ok(Verdict::unknown("the adds with an unknown outcome allow too many sums"));
     };

@@ -202,8 +202,7 @@ pub(super) fn consistent_log(history: &History) -> Result<Checked, Invalid> {
                 }
                 all_polls.push(poll);
             }
-            for (key, from) in offsets(it.input()).filter(|_| it.f() != "poll").unwrap_or_default()
-            {
+            for (key, from) in offsets(it.input()).filter(|_| it.is_final()).unwrap_or_default() {
                 logs.entry(key).or_default().final_polls.insert(from, it);
             }
         }

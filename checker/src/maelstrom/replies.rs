@@ -1,13 +1,15 @@
 //! Guarantees about individual replies: echoes, ids, errors and transactions.
 
-use super::{FINAL_READ, KEY_DOES_NOT_EXIST, PRECONDITION_FAILED, in_all, node, time};
+use std::cell::LazyCell;
+
+use super::{in_all, node, time};
 use crate::{
     check::Check as _,
     error::Invalid,
-    history::{Access, EventKind, FailedCas, History, Operation, ValueId},
+    history::{History, Refusal},
     limits::Limits,
     linearizable::Registers,
-    map::Map,
+    map::{Map, Set},
     text::seconds,
     value::Value,
     verdict::Verdict,
@@ -47,40 +49,21 @@ pub(super) fn unique_ids(history: &History) -> Verdict {
 /// has found another value.
 pub(super) fn truthful_errors(history: &History, limits: &Limits) -> Result<Verdict, Invalid> {
     let without_errors = Registers.check_within(history, limits)?.verdict;
-    if !without_errors.holds() {
+    let has_refusals = history.operations().iter().any(|operation| operation.refusal().is_some());
+    if !without_errors.holds() || !has_refusals {
         return Ok(without_errors);
     }
-    let observed = |operation: &Operation| match operation.access {
-        _ if !operation.is_failed() => Some(operation.clone()),
-        Access::Read | Access::Cas if says(operation, KEY_DOES_NOT_EXIST) => Some(Operation {
-            outcome: EventKind::Ok,
-            access: Access::Read,
-            input: Value::Null,
-            output: Value::Null,
-            value: ValueId::INITIAL,
-            expected: ValueId::INITIAL,
-            ..operation.clone()
-        }),
-        Access::Cas if says(operation, PRECONDITION_FAILED) => Some(operation.clone()),
-        _ => None,
-    };
-    let operations = history.operations().iter().filter_map(observed).collect();
-    let history = history.with_operations(operations).with_failed_cas(FailedCas::Mismatch);
-    Ok(Registers.check_within(&history, limits)?.verdict)
-}
 
-/// Whether an operation has ended with the error of this name.
-fn says(operation: &Operation, name: &str) -> bool {
-    let error = operation.details.as_ref().and_then(|it| it.error.as_ref());
-    error.is_some_and(|error| error.starts_with(name))
+    Ok(Registers.check_within(&history.with_refusals_as_claims(), limits)?.verdict)
 }
 
 /// A client repeats a final read until it is answered, or gives up.
 pub(super) fn answers_again(history: &History) -> Verdict {
     let reads =
-        || history.operations().iter().filter(|it| it.f() == FINAL_READ && it.completion.is_some());
+        || history.operations().iter().filter(|it| it.is_final() && it.completion.is_some());
     let lasts: Map<_, _> = reads().map(|it| (it.node(), it)).collect();
-    let Some(last) = lasts.values().find(|it| !it.is_ok() && !says(it, KEY_DOES_NOT_EXIST)) else {
+    let Some(last) = lasts.values().find(|it| !it.is_ok() && it.refusal() != Some(Refusal::Absent))
+    else {
         return Verdict::Holds;
     };
     let first = reads().find(|it| it.node() == last.node() && it.key == last.key).unwrap_or(last);
@@ -93,8 +76,9 @@ pub(super) fn answers_again(history: &History) -> Verdict {
 }
 
 /// The weak levels let a read see a later write of another transaction. So a read of a register
-/// only must not be empty, or older than the transaction's own last write.
+/// only must not be empty, older than the transaction's own last write, or written by nobody.
 pub(super) fn reads_own_writes(history: &History) -> Verdict {
+    let all_writes = LazyCell::new(|| writes(history));
     for operation in history.operations() {
         let mut written: Vec<(&Value, &Value)> = Vec::new();
         for step in operation.output().and_then(Value::as_list).unwrap_or_default() {
@@ -105,9 +89,11 @@ pub(super) fn reads_own_writes(history: &History) -> Verdict {
             }
             let mut own = written.iter().filter(|it| it.0 == key).map(|it| it.1);
             let Some(last) = own.next_back() else { continue };
-            let is_missed = value
-                .as_list()
-                .map_or(value.is_null() || own.any(|it| it == value), |all| !all.contains(last));
+            let is_missed = match value.as_list() {
+                _ if value == last => false,
+                Some(elements) => !elements.contains(last),
+                None => own.any(|earlier| earlier == value) || !all_writes.contains(&(key, value)),
+            };
             if is_missed {
                 let (last, key, value) = (last.brief(), key.brief(), value.brief());
                 let why =
@@ -119,4 +105,14 @@ pub(super) fn reads_own_writes(history: &History) -> Verdict {
         }
     }
     Verdict::Holds
+}
+
+/// Each key and value that any transaction has tried to write.
+fn writes(history: &History) -> Set<(&Value, &Value)> {
+    let inputs = history.operations().iter().filter_map(|operation| operation.input().as_list());
+    let writes = inputs.flatten().filter_map(|step| match step.as_list()? {
+        [f, key, value] if f.as_str() != Some("r") && !value.is_null() => Some((key, value)),
+        _ => None,
+    });
+    writes.collect()
 }

@@ -3,7 +3,7 @@
 //! An element is *known* once it is acknowledged, or a read has returned it. The rules for lost
 //! elements and for latencies are those of Jepsen's `set-full`.
 
-use super::{FINAL_READ, is_read, node, time};
+use super::{is_read, node, time};
 use crate::{
     error::Invalid,
     history::{History, NEVER, Operation},
@@ -109,7 +109,7 @@ impl<'h> Elements<'h> {
 pub(super) fn no_lost_element(history: &History) -> Result<Verdict, Invalid> {
     let elements = Elements::of(history)?;
     Ok(match elements.reads.last() {
-        Some(last) if last.0.f() == FINAL_READ => {
+        Some(last) if last.0.is_final() => {
             elements.lacking(history, *last).unwrap_or(Verdict::Holds)
         }
         _ => Verdict::unknown("no node replied to its final read"),
@@ -119,7 +119,7 @@ pub(super) fn no_lost_element(history: &History) -> Result<Verdict, Invalid> {
 pub(super) fn all_nodes_converge(history: &History) -> Result<Verdict, Invalid> {
     let elements = Elements::of(history)?;
     let mut lasts = Map::default();
-    for read in history.operations().iter().filter(|it| it.f() == FINAL_READ) {
+    for read in history.operations().iter().filter(|it| it.is_final()) {
         lasts.insert(read.node(), read);
     }
     let verdict = |read: &&Operation| match read.output().and_then(Value::as_list) {

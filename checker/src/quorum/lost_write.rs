@@ -10,24 +10,24 @@
 //! be distinguished from its predecessors, and the verdict is `unknown` unless another write proves
 //! the loss.
 //!
-//! **Without.** For each written key, the final read is the last `ok` read to begin (of level
-//! lease, quorum or none: a local or replica read may merely be stale). Let W be the writes that
-//! may have written its result (for a missing key: the deletes, and the initial state). An `ok`
-//! write `w` that ended before the read began is lost if every one of W is `ok` and had ended
-//! before `w` began. An `ok` write may have ended only after that read began. It is known to be
-//! kept if the read returns it, or a value that may have come after it. Otherwise the verdict is
-//! `unknown`, as it is for a key without a final read.
+//! **With the final reads.** The last final read of each key at each node is checked as in
+//! [`crate::outcome`]. A key needs such a read if no final log covers its writes. If the history
+//! marks no read as final, the last `ok` read to begin takes that place (of level lease, quorum or
+//! none: a local or replica read may merely be stale).
 //!
 //! **After a move.** The log of a shard still has the writes of a key that has moved to another
-//! shard. So the final read decides there, too. If it has a version, every `ok` write with a higher
-//! one is lost: a later owner has all writes of the earlier ones, and its versions are higher.
+//! shard. So that key needs a final read, too. If the read has a version, every `ok` write with a
+//! higher one is lost: a later owner has all writes of the earlier ones, and its versions are
+//! higher.
 
 use super::{
     Claim,
     records::{FinalLog, NodeEventIndex},
 };
 use crate::{
-    history::{EventKind, History, KeyId, Operation, ValueId, Version},
+    history::{History, KeyId, Version},
+    node_events::NodeEvent,
+    outcome::registers,
     verdict::Verdict,
     versions::VersionIndex,
 };
@@ -37,13 +37,17 @@ pub(crate) fn check(
     history: &History,
     versions: &VersionIndex<'_>,
     records: &NodeEventIndex<'_>,
+    events: &[NodeEvent],
 ) -> Verdict {
     if !records.final_logs.is_empty()
         && let Some(violated) = versions.duplicate_versions()
     {
         return violated;
     }
-    Verdict::of_all(history.key_ids().map(|key| {
+
+    let has_final_reads = history.has_final_reads();
+    let mut losses = registers::losses(history);
+    let by_logs = Verdict::of_all(history.key_ids().map(|key| {
         let writes = history.on_key(key);
         let writes = writes.filter(|operation| operation.is_write() && operation.is_ok());
         let mut needs_read = false;
@@ -54,9 +58,17 @@ pub(crate) fn check(
             claim?.check_kept(log?)
         }));
         needs_read |= has_moved(history, key);
-        let by_read = needs_read.then(|| check_by_final_read(history, key));
-        Verdict::of_all([by_log].into_iter().chain(by_read))
-    }))
+
+        let mut reads = registers::final_reads(history, key);
+        if needs_read && !has_final_reads {
+            reads.extend(history.on_key(key).rfind(|operation| operation.is_strong_read()));
+        }
+        if needs_read || !reads.is_empty() {
+            registers::check_key(history, key, &reads, &mut losses);
+        }
+        by_log
+    }));
+    Verdict::of_all([by_logs, losses.verdict(events)])
 }
 
 impl Claim<'_, '_> {
@@ -118,63 +130,4 @@ fn has_moved(history: &History, key: KeyId) -> bool {
     let mut shards = history.on_key(key).filter_map(|operation| operation.shard());
     let first = shards.next();
     shards.any(|shard| Some(shard) != first)
-}
-
-/// Checks a key by the result of its last read.
-fn check_by_final_read(history: &History, key: KeyId) -> Verdict {
-    let name = history.key_name(key);
-    let Some(last) = history.on_key(key).rfind(|operation| operation.is_strong_read()) else {
-        return Verdict::unknown(format!(
-            "the final value of {name} is unknown: there is neither a final log nor a final read"
-        ));
-    };
-    let shows_it = |write: &&Operation| {
-        write.is_write()
-            && write.outcome != EventKind::Fail
-            && write.value == last.value
-            && write.invoked < last.completed
-            && write.invoked != last.invoked
-    };
-    let newer = |write: &&Operation| {
-        write.is_write()
-            && write.is_ok()
-            && write.precedes(last)
-            && write.version() > last.version()
-    };
-    if last.version().is_some()
-        && let Some(write) = history.on_key(key).find(newer)
-    {
-        let why = format!(
-            "the write {} was acknowledged, but the final read shows {}, which has an older \
-             version",
-            history.text(write),
-            history.text(last)
-        );
-        return history.violation(why, [], [write, last]);
-    }
-    let shown: Vec<&Operation> = history.on_key(key).filter(shows_it).collect();
-    if shown.is_empty() && last.value != ValueId::INITIAL {
-        let value = last.value_text();
-        return Verdict::unknown(format!(
-            "the final read of {name} shows {value}, which no write explains"
-        ));
-    }
-    let writes = history.on_key(key);
-    let overwriting = writes.filter(|write| {
-        write.is_write() && write.is_ok() && shown.iter().all(|shown| shown.precedes(write))
-    });
-    Verdict::of_all(overwriting.map(|write| {
-        if !write.precedes(last) {
-            return Verdict::unknown(format!(
-                "the final value of {name} is unknown: a write ended after its last read began, and there is no final log"
-            ));
-        }
-        let why = format!(
-            "the write {} was acknowledged, but the final read shows {}, and no later write \
-             explains it",
-            history.text(write),
-            history.text(last)
-        );
-        history.violation(why, [], shown.last().copied().into_iter().chain([write, last]))
-    }))
 }

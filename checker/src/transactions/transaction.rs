@@ -8,27 +8,27 @@ use crate::{
 };
 
 /// A transaction, as the index of its operation in the history.
-pub(super) type TransactionId = u32;
+pub(crate) type TransactionId = u32;
 
 /// What a key holds.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Datatype {
+pub(crate) enum Datatype {
     List,
     Register,
 }
 
 /// A read or a write of one key.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Step<'h> {
-    pub(super) is_write: bool,
+pub(crate) struct Step<'h> {
+    pub(crate) is_write: bool,
     /// Index in the table of keys.
-    pub(super) key: u32,
-    pub(super) value: &'h Value,
+    pub(crate) key: u32,
+    pub(crate) value: &'h Value,
 }
 
 impl<'h> Step<'h> {
     /// The writes that a read has seen: the elements of a list, or the value of a register.
-    pub(super) fn seen(&self, datatype: Datatype) -> &'h [Value] {
+    pub(crate) fn seen(&self, datatype: Datatype) -> &'h [Value] {
         match (self.value, datatype) {
             (Value::Null, _) => &[],
             (_, Datatype::List) => self.value.as_list().unwrap_or_default(),
@@ -38,10 +38,10 @@ impl<'h> Step<'h> {
 }
 
 /// The keys of all steps. Transactions on different independent keys share none.
-pub(super) type Keys<'h> = Set<(KeyId, &'h Value)>;
+pub(crate) type Keys<'h> = Set<(KeyId, &'h Value)>;
 
 /// The steps of each transaction. One that is not `ok` has only its writes.
-pub(super) fn parse<'h>(
+pub(crate) fn parse<'h>(
     history: &'h History,
     datatype: Datatype,
 ) -> Result<(Vec<Vec<Step<'h>>>, Keys<'h>), Invalid> {

@@ -6,6 +6,8 @@ mod brute_force;
 mod garbage;
 mod known;
 mod maelstrom;
+mod outcome;
+mod registry;
 mod report;
 mod simulation;
 mod transactions;

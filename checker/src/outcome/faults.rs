@@ -1,0 +1,110 @@
+//! Describes a period of a run by the faults around it.
+
+use serde_json::{Map, Value};
+
+use crate::{
+    node_events::{NodeEvent, NodeEventKind},
+    text::{listed, seconds, shortened},
+};
+
+/// Maximum time between a period and a fault that it is said to come before, in nanoseconds.
+const BEFORE_MAX: u64 = 1_000_000_000;
+
+/// Precision of the times in a sentence, in nanoseconds.
+const TENTH: u64 = 100_000_000;
+
+/// Maximum number of characters of the kind of a fault.
+const KIND_MAX: usize = 40;
+
+/// One fault, from its injection until its last event.
+struct Episode {
+    number: Option<u64>,
+    /// What a sentence calls it, without an article: "kill of n1".
+    name: String,
+    from: u64,
+    to: u64,
+}
+
+/// Describes the period from `first` to `last`, in nanoseconds: "during the partition". Returns
+/// `None` if the history has no times.
+pub(super) fn period(first: u64, last: u64, events: &[NodeEvent]) -> Option<String> {
+    if last == 0 || last < first {
+        return None;
+    }
+    let episodes = episodes(events);
+    let name = |episode: &Episode| {
+        if episodes.iter().filter(|other| other.name == episode.name).count() > 1 {
+            format!("the {} that began at {}", episode.name, tenths(episode.from))
+        } else {
+            format!("the {}", episode.name)
+        }
+    };
+
+    if let Some(around) = episodes.iter().rfind(|fault| fault.from <= first && last <= fault.to) {
+        return Some(format!("during {}", name(around)));
+    }
+
+    let next = episodes.iter().find(|fault| last <= fault.from);
+    if let Some(next) = next.filter(|next| next.from - last <= BEFORE_MAX) {
+        let length = (next.from - first).max(1).saturating_add(TENTH - 1);
+        return Some(format!("in the {} before {}", tenths(length), name(next)));
+    }
+
+    let times = if first == last {
+        format!("at {}", seconds(first))
+    } else {
+        format!("between {} and {}", tenths(first), tenths(last.saturating_add(TENTH - 1)))
+    };
+    let mut overlapping = episodes.iter().filter(|fault| fault.from <= last && first <= fault.to);
+    Some(match (overlapping.next(), overlapping.next()) {
+        (Some(only), None) => format!("{times}, around {}", name(only)),
+        _ => times,
+    })
+}
+
+/// Formats nanoseconds as seconds with one decimal, rounded down.
+fn tenths(nanoseconds: u64) -> String {
+    let tenths = nanoseconds / TENTH;
+    format!("{}.{} s", tenths / 10, tenths % 10)
+}
+
+fn episodes(events: &[NodeEvent]) -> Vec<Episode> {
+    let mut episodes: Vec<Episode> = Vec::new();
+    for event in events {
+        let NodeEventKind::Other { kind, fields } = &event.kind else { continue };
+        if kind != "fault" {
+            continue;
+        }
+
+        let number = fields.get("fault").and_then(Value::as_u64);
+        let phase = fields.get("phase").and_then(Value::as_str);
+        if matches!(phase, Some("begin") | None) {
+            episodes.push(Episode { number, name: name(fields), from: event.time, to: event.time });
+        } else if let Some(begun) = episodes.iter_mut().rfind(|fault| fault.number == number) {
+            begun.to = event.time;
+        }
+    }
+    episodes
+}
+
+fn name(fields: &Map<String, Value>) -> String {
+    let Some(kind) = fields.get("kind").and_then(Value::as_str) else { return "fault".to_owned() };
+    let kind = shortened(&kind.replace('_', " "), KIND_MAX);
+    match &*kind {
+        "partition" => kind,
+        "network" | "disk" | "clock" => format!("{kind} fault"),
+        "kill" | "restart" | "stop" | "pause" | "power loss" => match targets(fields) {
+            Some(nodes) => format!("{kind} of {nodes}"),
+            None => kind,
+        },
+        _ => format!("fault \"{kind}\""),
+    }
+}
+
+/// The nodes that a fault has hit, if it names exactly one role.
+fn targets(fields: &Map<String, Value>) -> Option<String> {
+    let roles = fields.get("roles")?.as_object().filter(|roles| roles.len() == 1)?;
+    let nodes = roles.values().next()?.as_array().filter(|nodes| !nodes.is_empty())?;
+    let names = nodes.iter().map(|node| Some(format!("n{}", node.as_u64()?)));
+    names.collect::<Option<Vec<_>>>().map(listed)
+}
