@@ -14,6 +14,7 @@ use crate::{
     linearizable::{Kv, Linearizable, Mutex, Registers},
     maelstrom::{FINAL_READ, Promise},
     node_events::NodeEvent,
+    outcome::{self, Data},
     text::counted,
     transactions::{Consistency, ListAppend, RwRegister},
     value::Value,
@@ -191,6 +192,16 @@ fn analyse(
         | ModelName::PnCounter
         | ModelName::Kafka => None,
     };
+
+    if let Some(data) = model.data(history)
+        && options.guarantees.is_empty()
+        && history.has_final_field()
+    {
+        let verdict = outcome::no_lost_write(data, history, events.unwrap_or_default());
+        let checked = verdict.map_err(invalid)?.into();
+        analysis.verdicts.push(Named { guarantee: Guarantee::NoLostWrite.to_string(), checked });
+    }
+
     for check in check.into_iter().chain(promises) {
         options.limits.progress.set(format!("checking {}", check.name()));
         let checked = check.check_within(history, &options.limits).map_err(invalid)?;
@@ -212,7 +223,7 @@ fn check_guarantees(
     {
         return Err(ignored.clone());
     }
-    let guarantees = match events {
+    let mut guarantees = match events {
         _ if !options.guarantees.is_empty() => options.guarantees.clone(),
         // The nodes of many systems record nothing. Then there are only faults and final reads.
         Some(events)
@@ -226,6 +237,11 @@ fn check_guarantees(
         Some(_) => Guarantee::ALL.to_vec(),
         None => shown_by(history),
     };
+    if options.guarantees.is_empty() && history.has_final_field() {
+        guarantees.retain(|guarantee| *guarantee != Guarantee::NoLostWrite);
+        guarantees.insert(0, Guarantee::NoLostWrite);
+    }
+
     let verdicts = check_valid(history, events.unwrap_or_default(), &guarantees, &options.limits);
     let named = verdicts
         .into_iter()
@@ -357,6 +373,18 @@ impl ModelName {
         }
     }
 
+    /// The kind of data whose loss final reads can show.
+    fn data(self, history: &History) -> Option<Data> {
+        match self {
+            Self::Set | Self::Broadcast => Some(Data::Set),
+            Self::Counter | Self::PnCounter => Some(Data::Counter),
+            Self::ListAppend => Some(Data::Lists),
+            Self::RwRegister => Some(Data::TxnRegisters),
+            Self::Kafka => Some(Data::Logs),
+            _ => self.is_of_registers(history).then_some(Data::Registers),
+        }
+    }
+
     /// Whether the history is one of registers. Without appends, a key-value store is.
     pub(crate) fn is_of_registers(self, history: &History) -> bool {
         match self {
@@ -402,7 +430,7 @@ impl ModelName {
             "echo" => Self::Echo,
             "generate" => Self::UniqueIds,
             "broadcast" => Self::Broadcast,
-            "send" | "poll" | "list_committed_offsets" if has("final-poll") => Self::Kafka,
+            "send" | "poll" | "list_committed_offsets" if history.has_final_reads() => Self::Kafka,
             "add" => match result {
                 Some(Value::List(_)) if has(FINAL_READ) => Self::Broadcast,
                 Some(_) if has(FINAL_READ) => Self::PnCounter,

@@ -120,10 +120,11 @@ impl From<Verdict> for Checked {
     }
 }
 
-/// The promise holds unless an anomaly is forbidden. The worst anomaly comes first.
+/// The promise holds unless an anomaly is forbidden. Forbidden anomalies come first, and among
+/// them the smallest cycle. Otherwise they keep their order.
 impl From<Vec<Anomaly>> for Checked {
     fn from(mut anomalies: Vec<Anomaly>) -> Self {
-        anomalies.sort_by_key(|anomaly| !anomaly.forbidden);
+        anomalies.sort_by_key(|anomaly| (!anomaly.forbidden, anomaly.evidence.cycle.len()));
         let first = anomalies.first().filter(|anomaly| anomaly.forbidden);
         let verdict = first.map_or(Verdict::Holds, |it| Verdict::Violated(it.evidence.clone()));
         Self { anomalies, ..verdict.into() }

@@ -235,6 +235,13 @@ impl History {
         self.operations.iter().rev().any(Operation::is_final)
     }
 
+    /// Whether any operation has the field `final`. A history that only has the function
+    /// `final-read` may have read a sample of its data.
+    pub(crate) fn has_final_field(&self) -> bool {
+        let details = self.operations.iter().filter_map(|operation| operation.details.as_ref());
+        details.rev().any(|details| details.is_final)
+    }
+
     /// Reason why no check can show anything, if no operation ended as `ok` or `fail`.
     pub(crate) fn emptiness(&self) -> Option<&'static str> {
         if self.operations.is_empty() {

@@ -6,7 +6,7 @@
 
 mod bank;
 mod counter;
-mod set;
+pub(crate) mod set;
 
 pub use self::{bank::Bank, counter::Counter, set::Set};
 use crate::{

@@ -8,6 +8,7 @@ use crate::{
     limits::Limits,
     map::Map,
     value::Value,
+    verdict::Verdict,
 };
 
 /// Checks a counter with the operations `add` and `read`. It starts at 0.
@@ -34,7 +35,7 @@ impl Check for Counter {
             "reads",
         ));
         if !history.operations().iter().any(|it| it.f() == "read" && it.is_ok()) {
-            checked.notes.push("no read returned, so nothing could contradict the adds".to_owned());
+            checked.verdict = Verdict::unknown("no read shows the sum of the adds");
         }
         Ok(checked)
     }

@@ -1,14 +1,15 @@
 //! A set to which clients add elements, after Jepsen's `set` and `set-full`.
 
+pub(crate) mod index;
+
+use self::index::{Flaw, Index, WrongRead};
 use super::Tally;
 use crate::{
     check::{Check, Checked},
     error::Invalid,
-    history::{History, KeyId, NEVER, Operation},
+    history::{History, KeyId},
     limits::Limits,
-    map::Map,
     text::counted,
-    value::Value,
     verdict::Verdict,
 };
 
@@ -24,29 +25,6 @@ pub struct Set {
     /// Whether stale elements violate the promise. They are legal in a set that is eventually
     /// consistent, and so by default, as in Jepsen.
     pub forbids_stale: bool,
-}
-
-/// What the history shows of an element.
-#[derive(Default)]
-struct Element<'h> {
-    /// The first `add` that did not fail, or else the first one.
-    add: Option<&'h Operation>,
-    /// The operation that first showed that the element is in the set.
-    known: Option<&'h Operation>,
-    /// Number of the last read that returned it, counted from 1 by invocation.
-    last_present: usize,
-    /// Number of the last read before that which did not.
-    last_absent: usize,
-    is_unexpected: bool,
-    is_duplicated: bool,
-}
-
-impl<'h> Element<'h> {
-    fn show(&mut self, operation: &'h Operation) {
-        if operation.completed < self.known.map_or(NEVER, |known| known.completed) {
-            self.known = Some(operation);
-        }
-    }
 }
 
 /// Numbers of the known elements that a later read has checked, and of the others.
@@ -96,50 +74,23 @@ fn check_key<'h>(
     tally: &mut Tally<'h>,
     coverage: &mut Coverage,
 ) -> Result<(), Invalid> {
-    let mut elements: Map<&Value, Element<'h>> = Map::default();
-    let mut reads = Vec::new();
-    for operation in history.on_key(key) {
-        match operation.f() {
-            "add" => {
-                let element = elements.entry(operation.input()).or_default();
-                if element.add.is_none_or(|add| add.is_failed() && !operation.is_failed()) {
-                    element.add = Some(operation);
-                }
-                if operation.is_ok() {
-                    element.show(operation);
-                }
-            }
-            "read" => reads.extend(operation.is_ok().then_some(operation)),
-            _ => return Err(operation.unknown_function("add or read")),
-        }
-    }
+    let Index { elements, reads, wrong } = Index::new(history.on_key(key))?;
+    let reads: Vec<_> = reads.into_iter().map(|(read, _)| read).collect();
     let on = history.on(key);
-    for (number, &read) in (1..).zip(&reads) {
-        let result = if read.output.is_null() { Some(&[][..]) } else { read.output.as_list() };
-        for value in result.ok_or_else(|| read.invalid_output("a list of elements"))? {
-            let element = elements.entry(value).or_default();
-            let returned = || format!("a read{on} returned {}", value.brief());
-            if element.last_present == number && !element.is_duplicated {
-                element.is_duplicated = true;
-                tally.add("duplicated", || (format!("{} more than once", returned()), vec![read]));
-            }
-            let reason = match element.add {
-                None => Some("which no client added"),
-                Some(add) if add.is_failed() => Some("but every add of it failed"),
-                Some(add) => (add.invoked > read.completed).then_some("but its add began later"),
-            };
-            if let Some(reason) = reason.filter(|_| !element.is_unexpected) {
-                element.is_unexpected = true;
-                let proof = || element.add.into_iter().chain([read]).collect();
-                tally.add("unexpected", || (format!("{}, {reason}", returned()), proof()));
-            }
-            if element.last_present + 1 < number {
-                element.last_absent = number - 1;
-            }
-            element.last_present = number;
-            element.show(read);
-        }
+
+    for WrongRead { read, value, add, flaw } in wrong {
+        let (name, reason, add) = match flaw {
+            Flaw::Duplicated => ("duplicated", " more than once", None),
+            Flaw::NeverAdded => ("unexpected", ", which no client added", add),
+            Flaw::AddFailed => ("unexpected", ", but every add of it failed", add),
+            Flaw::AddedLater => ("unexpected", ", but its add began later", add),
+        };
+        tally.add(name, || {
+            let why = format!("a read{on} returned {}{reason}", value.brief());
+            (why, add.into_iter().chain([read]).collect())
+        });
     }
+
     for (value, element) in elements.iter().filter(|(_, element)| !element.is_unexpected) {
         let Some(known) = element.known else { continue };
         let how = if known.f() == "add" { "added" } else { "read" };

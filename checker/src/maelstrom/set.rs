@@ -6,70 +6,14 @@
 use super::{is_read, node, time};
 use crate::{
     error::Invalid,
-    history::{History, NEVER, Operation},
+    history::{History, Operation},
+    invariants::set::index::{Element, Flaw, Index, WrongRead},
     map::{Map, Set},
     value::Value,
     verdict::Verdict,
 };
 
-/// What the history shows of an element that a client has sent.
-struct Element<'h> {
-    add: &'h Operation,
-    /// The operation that first showed that the element is in the set.
-    known: Option<&'h Operation>,
-    /// Number of the last read that returned it, counted from 1 by invocation.
-    last_present: usize,
-    /// Number of the last read before that which did not.
-    last_absent: usize,
-}
-
-struct Elements<'h> {
-    all: Map<&'h Value, Element<'h>>,
-    /// The `ok` reads with their results.
-    reads: Vec<(&'h Operation, &'h [Value])>,
-    /// The first read with a wrong element, and what is wrong with it.
-    invented: Option<(&'h Operation, &'h Value, &'static str)>,
-}
-
-impl<'h> Elements<'h> {
-    fn of(history: &'h History) -> Result<Self, Invalid> {
-        let (mut all, mut reads, mut invented) = (Map::default(), Vec::new(), None);
-        for operation in history.operations() {
-            if !is_read(operation) {
-                let known = operation.is_ok().then_some(operation);
-                let element = Element { add: operation, known, last_present: 0, last_absent: 0 };
-                all.entry(operation.input()).or_insert(element);
-            } else if let Some(output) = operation.output() {
-                let list = output.as_list().ok_or_else(|| operation.invalid_output("a list"))?;
-                reads.push((operation, list));
-            }
-        }
-        for (number, &(read, values)) in (1..).zip(&reads) {
-            for value in values {
-                let Some(it) = all.get_mut(value) else {
-                    invented.get_or_insert((read, value, ", which no client sent"));
-                    continue;
-                };
-                let flaw = [
-                    (it.last_present == number, " twice in one read"),
-                    (it.add.is_failed(), ", although the request that sent it failed"),
-                    (read.precedes(it.add), ", before any client had sent it"),
-                ];
-                if let Some((_, flaw)) = flaw.into_iter().find(|(is_so, _)| *is_so) {
-                    invented.get_or_insert((read, value, flaw));
-                }
-                if it.last_present + 1 < number {
-                    it.last_absent = number - 1;
-                }
-                it.last_present = number;
-                if read.completed < it.known.map_or(NEVER, |known| known.completed) {
-                    it.known = Some(read);
-                }
-            }
-        }
-        Ok(Self { all, reads, invented })
-    }
-
+impl Index<'_> {
     /// The violation, if a read lacks elements that were known before it began.
     fn lacking(
         &self,
@@ -77,13 +21,16 @@ impl<'h> Elements<'h> {
         (read, values): (&Operation, &[Value]),
     ) -> Option<Verdict> {
         let values: Set<&Value> = values.iter().collect();
-        let mut missing = self.all.iter().filter(|(value, it)| {
-            it.known.is_some_and(|known| known.precedes(read)) && !values.contains(**value)
+        let mut missing = self.elements.iter().filter(|(value, element)| {
+            element.add.is_some()
+                && element.known.is_some_and(|known| known.precedes(read))
+                && !values.contains(**value)
         });
         let (value, element) = missing.next()?;
         let mut earlier = self.reads.iter().filter(|(it, _)| it.node() == read.node());
         let had = earlier.rfind(|(it, values)| it.precedes(read) && values.contains(value));
-        let known = element.known.filter(|_| !element.add.is_ok()).unwrap_or(element.add);
+        let add = element.add?;
+        let known = element.known.filter(|_| !add.is_ok()).unwrap_or(add);
         let how = if is_read(known) { "returned" } else { "acknowledged" };
         let (reader, value) = (node(read), value.brief());
         let what = match had {
@@ -101,13 +48,13 @@ impl<'h> Elements<'h> {
             more => format!(" (it lacks {more} more)"),
         };
         let why = format!("{what}, which {} {how} at {}{more}", node(known), time(known));
-        let proof = [element.add, known, read].into_iter().chain(had.map(|it| it.0));
+        let proof = [add, known, read].into_iter().chain(had.map(|it| it.0));
         Some(Verdict::Violated(history.evidence(why, proof)))
     }
 }
 
 pub(super) fn no_lost_element(history: &History) -> Result<Verdict, Invalid> {
-    let elements = Elements::of(history)?;
+    let elements = Index::new(history.operations().iter())?;
     Ok(match elements.reads.last() {
         Some(last) if last.0.is_final() => {
             elements.lacking(history, *last).unwrap_or(Verdict::Holds)
@@ -117,7 +64,7 @@ pub(super) fn no_lost_element(history: &History) -> Result<Verdict, Invalid> {
 }
 
 pub(super) fn all_nodes_converge(history: &History) -> Result<Verdict, Invalid> {
-    let elements = Elements::of(history)?;
+    let elements = Index::new(history.operations().iter())?;
     let mut lasts = Map::default();
     for read in history.operations().iter().filter(|it| it.is_final()) {
         lasts.insert(read.node(), read);
@@ -131,10 +78,17 @@ pub(super) fn all_nodes_converge(history: &History) -> Result<Verdict, Invalid> 
 }
 
 pub(super) fn no_invented_element(history: &History) -> Result<Verdict, Invalid> {
-    let Elements { all, invented, .. } = Elements::of(history)?;
-    let Some((read, value, flaw)) = invented else { return Ok(Verdict::Holds) };
+    let wrong = Index::new(history.operations().iter())?.wrong.into_iter().next();
+    let Some(WrongRead { read, value, add, flaw }) = wrong else { return Ok(Verdict::Holds) };
+
+    let flaw = match flaw {
+        Flaw::Duplicated => " twice in one read",
+        Flaw::NeverAdded => ", which no client sent",
+        Flaw::AddFailed => ", although the request that sent it failed",
+        Flaw::AddedLater => ", before any client had sent it",
+    };
     let why = format!("at {}, {} returned {}{flaw}", time(read), node(read), value.brief());
-    let proof = all.get(value).map(|it| it.add).into_iter().chain([read]);
+    let proof = add.into_iter().chain([read]);
     Ok(Verdict::Violated(history.evidence(why, proof)))
 }
 
@@ -145,12 +99,14 @@ pub(super) fn no_invented_element(history: &History) -> Result<Verdict, Invalid>
 /// # Errors
 /// If a read returned something other than a list.
 pub fn stable_latencies(history: &History) -> Result<Vec<u64>, Invalid> {
-    let Elements { all, reads, .. } = Elements::of(history)?;
+    let Index { elements, reads, .. } = Index::new(history.operations().iter())?;
     let latency = |it: &Element<'_>| {
         let absent = it.last_absent.checked_sub(1).map_or(0, |it| reads[it].0.invocation.time);
         Some(absent.saturating_sub(it.known?.completion?.time))
     };
-    let stable = all.values().filter(|it| it.last_present == reads.len());
+    let stable = elements
+        .values()
+        .filter(|element| element.add.is_some() && element.last_present == reads.len());
     let mut latencies: Vec<u64> = stable.filter_map(latency).collect();
     latencies.sort_unstable();
     Ok(latencies)

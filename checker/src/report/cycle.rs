@@ -4,9 +4,10 @@
 use super::{
     diagram::{CHARACTER, Diagram},
     drawing::{Anchor, Colour, Drawing},
+    findings::Finding,
     run::Run,
 };
-use crate::{text::shortened, verdict::Evidence};
+use crate::text::shortened;
 
 const LEFT: f64 = 36.0;
 const TOP: f64 = 8.0;
@@ -17,12 +18,14 @@ const ROW: f64 = 78.0;
 const LINE_MAX: usize = 150;
 
 /// Draws the cycle of the evidence, if it has one.
-pub(super) fn diagram(run: &Run, evidence: &Evidence) -> Option<Diagram> {
+pub(super) fn diagram(run: &Run, finding: &Finding) -> Option<Diagram> {
+    let evidence = &finding.evidence;
     let operations: Vec<_> =
         evidence.positions().filter_map(|it| run.history.invoked_at(it)).collect();
     let rows = evidence.cycle.iter().map(|dependency| {
         let (_, operation) = operations.get(dependency.from)?;
-        let what = format!("{}: {}", operation.session(), run.history.describe(operation));
+        let node = operation.node().map(|node| format!(" at n{node}")).unwrap_or_default();
+        let what = format!("{}{node}: {}", operation.session(), run.history.describe(operation));
         let why = format!("{}: {}", dependency.kind, dependency.why);
         Some((dependency, shortened(&what, LINE_MAX), shortened(&why, LINE_MAX)))
     });
@@ -37,7 +40,8 @@ pub(super) fn diagram(run: &Run, evidence: &Evidence) -> Option<Diagram> {
         drawing.frame((LEFT, top), (width, BOX_HEIGHT));
         drawing.name((x, top + 20.0), &format!("T{}", dependency.from + 1));
         drawing.text((x + 24.0, top + 19.5), Anchor::Start, Colour::Text, what);
-        let colour = if dependency.kind == "rw" { Colour::Violated } else { Colour::Text };
+        let is_marked = finding.is_violation && dependency.kind == "rw";
+        let colour = if is_marked { Colour::Violated } else { Colour::Text };
         drawing.text((x + 24.0, bottom + 28.0), Anchor::Start, colour, why);
         if row + 1 < rows.len() {
             drawing.route(&[(x, bottom), (x, next)], colour);

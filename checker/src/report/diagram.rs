@@ -79,7 +79,7 @@ pub(super) struct Diagram {
 
 /// Draws the messages around a violation. Returns `None` if the run has none there.
 pub(super) fn diagram(run: &Run, lanes: &[NodeLane], finding: &Finding) -> Option<Diagram> {
-    if run.is_of_programs() {
+    if run.has_unknown_protocol {
         let arrows = Some(programs::arrows(run, finding)).filter(|it| !it.is_empty())?;
         return Some(Layout::new(run, arrows).draw(lanes, 0));
     }
@@ -275,7 +275,7 @@ impl<'r> Layout<'r> {
         let mut y = TOP;
         for (time, index, is_end) in ends {
             let gap = time - axis.last().map_or(time, |(last, _)| *last);
-            if gap > (length / 20).max(if run.is_of_programs() { GAP_MIN_NS } else { 0 }) {
+            if gap > (length / 20).max(if run.has_unknown_protocol { GAP_MIN_NS } else { 0 }) {
                 gaps.push((y + ROW, gap));
                 y += GAP;
             }
@@ -297,7 +297,7 @@ impl<'r> Layout<'r> {
 
     /// Messages in JSON need more room.
     fn column_width(&self) -> f64 {
-        if self.run.is_of_programs() {
+        if self.run.has_unknown_protocol {
             (1100.0 / self.columns.len() as f64).clamp(COLUMN, 2.0 * COLUMN)
         } else {
             COLUMN
@@ -318,7 +318,7 @@ impl<'r> Layout<'r> {
     }
 
     fn width(&self) -> f64 {
-        let room_for_notes = if self.run.is_of_programs() { 1.5 * COLUMN } else { 0.0 };
+        let room_for_notes = if self.run.has_unknown_protocol { 1.5 * COLUMN } else { 0.0 };
         self.columns.last().map_or(LEFT, |it| self.x(it)) + COLUMN / 2.0 + room_for_notes
     }
 

@@ -20,7 +20,6 @@ pub(super) struct Finding {
     #[serde(skip)]
     pub(super) guarantee: String,
     /// Whether it violates the guarantee. Otherwise it is an anomaly that the guarantee allows.
-    #[serde(skip)]
     pub(super) is_violation: bool,
     /// Whether the sentence begins with the name of an anomaly.
     #[serde(skip)]
@@ -91,7 +90,9 @@ pub(super) fn findings(run: &Run, lanes: &[NodeLane], faults: &[Fault]) -> Vec<F
         };
         let others = named.checked.other_anomalies().iter().map(|it| (it.forbidden, &it.evidence));
         for (is_violation, evidence) in first.into_iter().chain(others) {
-            let sentence = stale_read(run, evidence).or_else(|| lost_write(run, evidence));
+            let is_loss = named.guarantee == "no_lost_write";
+            let sentence = if is_loss { None } else { stale_read(run, evidence) };
+            let sentence = sentence.or_else(|| lost_write(run, evidence));
             let (shard, steps) = steps(run, lanes, faults, evidence);
             findings.push(Finding {
                 guarantee: named.guarantee.clone(),
@@ -104,7 +105,7 @@ pub(super) fn findings(run: &Run, lanes: &[NodeLane], faults: &[Fault]) -> Vec<F
             });
         }
     }
-    findings.sort_by_key(|finding| rank(&finding.guarantee));
+    findings.sort_by_key(|finding| (!finding.is_violation, rank(&finding.guarantee)));
     findings
 }
 
@@ -236,14 +237,14 @@ fn steps(
         }
     }
     let is_between = |(_, span): &(u64, WriterSpan)| {
-        (Some(span.shard) == shard || run.is_of_programs())
+        (Some(span.shard) == shard || run.has_unknown_protocol)
             && since < span.from
             && span.from <= last
     };
     let mut elections: Vec<_> = writers(lanes).filter(is_between).collect();
     elections.sort_by_key(|(_, span)| span.from);
     for (node, span) in elections.into_iter().take(ELECTIONS_MAX) {
-        let text = if run.is_of_programs() {
+        let text = if run.has_unknown_protocol {
             "reports that it leads".to_owned()
         } else {
             format!("becomes the writer of shard {} in epoch {}", span.shard, span.epoch)
@@ -257,11 +258,12 @@ fn steps(
 fn operation_step(run: &Run, lanes: &[NodeLane], index: u32, operation: &Recorded) -> Step {
     let last = operation.last();
     let mut text = past(run, index);
-    if let (Some(node), EventKind::Ok) = (last.node, operation.outcome()) {
-        text += &if operation.access == Access::Read || operation.invoke.f.ends_with("poll") {
-            format!(" from n{node}")
-        } else {
-            format!(", acknowledged by n{node}")
+    if let Some(node) = last.node {
+        let is_read = operation.access == Access::Read || last.is_final || last.f.ends_with("poll");
+        text += &match operation.outcome() {
+            EventKind::Ok if is_read => format!(" from n{node}"),
+            EventKind::Ok => format!(", acknowledged by n{node}"),
+            _ => format!(", at n{node}"),
         };
     }
     Step {

@@ -76,7 +76,7 @@ pub(super) fn lanes(run: &Run) -> Vec<NodeLane> {
     }
     for (node, lane) in &mut lanes {
         lane.node = *node;
-        lane.is_program = run.is_of_programs();
+        lane.is_program = run.has_unknown_protocol;
     }
     lanes.into_values().collect()
 }

@@ -16,13 +16,14 @@ use super::{
     faults::faults,
     findings::{Finding, findings, replaced_writers},
     nodes::{LINE_MAX, NodeLane, lanes},
-    run::{Order, Run},
+    run::{Counts, Order, Run},
 };
 use crate::{
-    Guarantee, Verdict,
+    Verdict,
     history::{Access, EventKind},
     maelstrom::Promise,
     messages::Printed,
+    registry,
     text::{counted, printable, quoted, shortened},
 };
 
@@ -136,13 +137,14 @@ fn summary(run: &Run) -> String {
         let inferred = if analysis.model_inferred { ", inferred from the operations" } else { "" };
         parts.push(format!("model {}{inferred}", analysis.model));
     }
-    parts.push(format!(
-        "{}: {} ok, {} failed, {} with an unknown outcome",
-        counted(run.operations.len(), "operation"),
-        count(EventKind::Ok),
-        count(EventKind::Fail),
-        count(EventKind::Info),
-    ));
+
+    let Counts { ok, fail, info } = run.about.counts.unwrap_or_else(|| Counts {
+        ok: count(EventKind::Ok),
+        fail: count(EventKind::Fail),
+        info: count(EventKind::Info),
+    });
+    let all = counted(ok.saturating_add(fail).saturating_add(info), "operation");
+    parts.push(format!("{all}: {ok} ok, {fail} failed, {info} with an unknown outcome"));
     parts.join(" · ")
 }
 
@@ -152,6 +154,7 @@ fn headline(run: &Run) -> String {
     };
     let checked = run.verdicts().len();
     match (run.verdicts(), count(Verdict::is_violated), count(Verdict::is_unknown)) {
+        (_, 0, _) if run.about.inconclusive => "The run is inconclusive".to_owned(),
         ([only], ..) => {
             format!("{}: {}", only.guarantee.replace('_', " "), only.checked.verdict.word())
         }
@@ -175,16 +178,16 @@ fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
             @for note in &checked.notes { p.muted { "Note: " (note) } }
         }
         @for (number, finding) in findings.iter().enumerate() {
-            details.finding name="finding" data-finding=(number) open[number == 0] {
+            details.finding.allowed[!finding.is_violation] name="finding" data-finding=(number) open[number == 0] {
                 summary {
                     @let (heading, sentence) = finding.heading();
                     @if finding.is_violation { (name(heading)) } @else { b { (heading) " (allowed)" } }
                     ": " span { (breakable(sentence)) }
                 }
-                @if let Some(summary) = meaning(&finding.guarantee) {
+                @if let Some(summary) = meaning(&finding.guarantee).filter(|_| finding.is_violation) {
                     p.muted { "Violated guarantee: " (summary) }
                 }
-                @if let Some(Diagram { drawing, size }) = cycle::diagram(run, &finding.evidence) {
+                @if let Some(Diagram { drawing, size }) = cycle::diagram(run, finding) {
                     figure.cycle { (drawing.embedded(size, CYCLE)) }
                 }
                 ol.steps {
@@ -230,13 +233,12 @@ fn breakable(text: &str) -> Markup {
     html! { @for part in text.split_inclusive(',') { (part) @if part.len() < 24 && part.ends_with(',') { wbr; } } }
 }
 
-/// What a guarantee of registers, or of a workload of Maelstrom, promises.
+/// What a check promises.
 fn meaning(guarantee: &str) -> Option<String> {
-    let Some(promise) = Promise::ALL.into_iter().find(|it| it.name() == guarantee) else {
-        return Some(guarantee.parse::<Guarantee>().ok()?.explanation().summary.to_owned());
-    };
-    let strict = if promise.is_strict() { " Maelstrom does not check this." } else { "" };
-    Some(format!("{}{strict}", promise.summary()))
+    let is_strict = |promise: &Promise| promise.name() == guarantee && promise.is_strict();
+    let strict =
+        if Promise::ALL.iter().any(is_strict) { " Maelstrom does not check this." } else { "" };
+    Some(format!("{}{strict}", registry::find(guarantee)?.summary))
 }
 
 fn name(guarantee: &str) -> Markup {
@@ -259,7 +261,11 @@ fn timeline(run: &Run, has_faults: bool) -> Markup {
         ("unknown", "unknown outcome", true),
         ("fault", "fault", has_events || has_faults),
         ("down", "node down or paused", has_events),
-        ("event", if run.is_of_programs() { "line on stderr" } else { "node event" }, has_events),
+        (
+            "event",
+            if run.has_unknown_protocol { "line on stderr" } else { "node event" },
+            has_events,
+        ),
     ];
     let legend = legend.into_iter().filter(|(.., is_used)| *is_used);
     html! {
@@ -332,7 +338,7 @@ fn messages(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Markup {
                 }
                 p.muted {
                     "Time runs downward and is not to scale; a dotted line marks a gap. "
-                    @if run.is_of_programs() { "A dot is a line on stderr. A thick line is a leader" }
+                    @if run.has_unknown_protocol { "A dot is a line on stderr. A thick line is a leader" }
                     @else { "A thick line is a writer, in the colour of its epoch" }
                     "; a dashed one is "
                     "a node that is down or paused. A message that ends in a cross was lost."
@@ -369,7 +375,7 @@ fn printed(run: &Run, findings: &[Finding]) -> Markup {
 pub fn diagram_svg(run: &Run) -> Option<String> {
     let (lanes, faults) = (lanes(run), faults(run));
     let findings = findings(run, &lanes, &faults);
-    let cycle = findings.iter().find_map(|finding| cycle::diagram(run, &finding.evidence));
+    let cycle = findings.iter().find_map(|finding| cycle::diagram(run, finding));
     if let Some(Diagram { drawing, size }) = cycle {
         return Some(drawing.file(size, CYCLE));
     }

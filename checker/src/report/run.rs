@@ -7,11 +7,12 @@ use serde::{Deserialize, de::DeserializeOwned};
 use super::{clock::Clock, shortened};
 use crate::{
     analysis::{Analysis, ModelName, Named, Options},
+    check::Checked,
     error::Error,
     history::{Access, Event, EventKind, History, Position, Reading},
     linearizable::{Kv, Linearizable, Mutex, Registers},
     messages::{Message, Printed},
-    node_events::{self, NodeEvent},
+    node_events::{self, NodeEvent, Transition},
     text::quoted,
     value::Value,
     verdict::Verdict,
@@ -32,6 +33,8 @@ pub struct Run {
     /// What the nodes have printed, in the order of the times.
     pub(super) printed: Vec<Printed>,
     pub(super) about: About,
+    /// Whether this is a run of a system that records no shards, so that its protocol is unknown.
+    pub(super) has_unknown_protocol: bool,
     /// The scenario file.
     pub(super) scenario: Option<String>,
     /// The flags with which the history was checked, each after a space.
@@ -72,9 +75,20 @@ pub(super) struct About {
     pub(super) failures: Vec<String>,
     pub(super) replay: Option<String>,
     pub(super) shrink: Option<String>,
-    /// Lines of statistics. Only a run of nodes over stdin and stdout has them.
+    /// The runner's counts of the operations, if they differ from those of the history.
+    pub(super) counts: Option<Counts>,
+    /// Lines of statistics.
     pub(super) statistics: Vec<String>,
     guarantees: Vec<RunnerVerdict>,
+}
+
+/// Numbers of operations by outcome.
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Counts {
+    pub(super) ok: usize,
+    pub(super) fail: usize,
+    pub(super) info: usize,
 }
 
 /// A verdict of the runner.
@@ -108,13 +122,18 @@ impl Run {
             Self::parse(&*read(path)?, &path.display().to_string(), events, reading, options)?;
         let verdict = fs::read(path.with_file_name("verdict.json")).unwrap_or_default();
         run.about = serde_json::from_slice(&verdict).unwrap_or_default();
-        if let Some(analysis) = run.analysis.as_mut().filter(|_| !run.about.statistics.is_empty()) {
-            let is_checked =
-                |name: &str| run.about.guarantees.iter().any(|it| it.guarantee == name);
-            analysis.verdicts.retain(|it| !run.about.inconclusive || is_checked(&it.guarantee));
-            std::mem::take(&mut run.about.guarantees)
-                .into_iter()
-                .for_each(|it| it.add_to(analysis));
+        let is_shard_record =
+            |event: &NodeEvent| matches!(event.kind.node_event(), Some(Transition::ShardRecord(_)));
+        run.has_unknown_protocol =
+            run.about.scenario.is_some() && !run.events.iter().any(is_shard_record);
+
+        // Another history in the directory of a run has not got the verdicts of that run.
+        let told = std::mem::take(&mut run.about.guarantees);
+        if let Some(analysis) = &mut run.analysis
+            && !told.is_empty()
+            && path.file_stem().is_some_and(|stem| stem == "history")
+        {
+            adopt(analysis, told, options);
         }
         if let Some(analysis) = run.analysis.as_mut().filter(|_| run.about.inconclusive) {
             for named in analysis.verdicts.iter_mut().filter(|it| it.checked.verdict.holds()) {
@@ -173,6 +192,7 @@ impl Run {
             messages: None,
             printed: Vec::new(),
             about: About::default(),
+            has_unknown_protocol: false,
             scenario: None,
             flags: String::new(),
             errors: errors.iter().map(Error::to_string).collect(),
@@ -193,11 +213,6 @@ impl Run {
 
     pub(super) fn verdicts(&self) -> &[Named] {
         self.analysis.as_ref().map_or(&[], |analysis| &analysis.verdicts)
-    }
-
-    /// Whether the nodes spoke over stdin and stdout.
-    pub(super) fn is_of_programs(&self) -> bool {
-        !self.about.statistics.is_empty()
     }
 
     /// The lines of stderr that are nearest to some times, in their order.
@@ -249,29 +264,26 @@ impl Run {
     }
 }
 
-impl RunnerVerdict {
-    /// Adds what the history alone does not show: the verdict on a limit, or the cause of a
-    /// violation.
-    fn add_to(self, analysis: &mut Analysis) {
-        let Self { guarantee, verdict } = self;
-        let known = analysis.verdicts.iter_mut().find(|it| it.guarantee == guarantee);
-        match (known.map(|it| &mut it.checked.verdict), verdict) {
-            (None, verdict) if is_of_runner(&guarantee) => {
-                analysis.verdicts.push(Named { guarantee, checked: verdict.into() })
+/// Replaces the verdicts with those of the runner, so that the page agrees with the terminal. The
+/// analysis adds its anomalies and notes, and the checks that only `options` ask for.
+fn adopt(analysis: &mut Analysis, told: Vec<RunnerVerdict>, options: &Options) {
+    let mut own = std::mem::take(&mut analysis.verdicts);
+    for RunnerVerdict { guarantee, verdict } in told {
+        let same = own.iter().position(|named| named.guarantee == guarantee);
+        let checked = match same.map(|index| own.remove(index).checked) {
+            Some(checked) if checked.verdict.word() == verdict.word() => {
+                Checked { verdict, ..checked }
             }
-            (Some(Verdict::Violated(found)), Verdict::Violated(told))
-                if told.why.starts_with(&found.why) =>
-            {
-                found.why = told.why
-            }
-            _ => {}
-        }
+            _ => verdict.into(),
+        };
+        analysis.verdicts.push(Named { guarantee, checked });
     }
-}
 
-/// Whether only the runner checks a guarantee.
-fn is_of_runner(guarantee: &str) -> bool {
-    ["progress", "reads_own_writes"].contains(&guarantee) || guarantee.ends_with("_limit")
+    let is_asked_for = |named: &Named| {
+        options.consistency.is_some_and(|level| level.name() == named.guarantee)
+            || options.guarantees.iter().any(|guarantee| guarantee.name() == named.guarantee)
+    };
+    analysis.verdicts.extend(own.into_iter().filter(is_asked_for));
 }
 
 impl Recorded {

@@ -3,7 +3,10 @@
 use serde_json::{Value as Json, json};
 use splitbrain_checker::maelstrom::Promise;
 use splitbrain_checker::outcome::{Data, no_lost_write, one_leader_per_term};
-use splitbrain_checker::{Check as _, Guarantee, History, Limits, NodeEvent, Reading, check_all};
+use splitbrain_checker::{
+    Analysis, Check as _, Counter, Guarantee, History, Limits, NodeEvent, Options, Reading,
+    check_all,
+};
 
 /// One operation after the other, a second apart: node, function, value, and the result or the
 /// outcome `fail`, `info`, `mismatch` or `absent`. A function that ends in `!` is final.
@@ -240,6 +243,28 @@ fn refusal_of_a_cas_is_true() {
         (json!([write, delete, cas(1, "absent"), cas(1, "mismatch")]), "holds"),
     ];
     assert_promise(Promise::TruthfulErrors, &cases);
+}
+
+#[test]
+fn analysis_reports_a_loss_first() {
+    let append = txn(1, &json!([["append", 0, 1]]));
+    let histories = [
+        json!([[1, "write", 1, null], [2, "read!", null, null]]),
+        json!([[1, "add", 1, null], [2, "read!", null, []]]),
+        json!([[1, "add", 1, null], [2, "read!", null, 0]]),
+        json!([append, final_txn(2, &json!(null))]),
+    ];
+    for operations in histories {
+        let analysis = Analysis::new(&history(&operations), None, &Options::default()).unwrap();
+        let first = &analysis.verdicts[0];
+        assert_eq!(first.guarantee, "no_lost_write");
+        assert!(first.checked.verdict.is_violated(), "{operations}");
+    }
+}
+
+#[test]
+fn counter_without_a_read_is_unknown() {
+    assert!(Counter.check(&history(&json!([[1, "add", 1, null]]))).unwrap().is_unknown());
 }
 
 #[test]

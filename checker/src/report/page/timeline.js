@@ -200,7 +200,7 @@ function drawMarks(context, width) {
   const taken = [];
   (marked.finding?.steps ?? []).forEach((step, number) => {
     const { operation, node, is_evidence: isEvidence } = step;
-    const colour = isEvidence ? colours.violated : colours.muted;
+    const colour = isEvidence && marked.finding.is_violation ? colours.violated : colours.muted;
     const lane = run.nodes.findIndex((known) => known.node === node);
     const fault = run.faults.find(({ from, to }) => from === step.to || to === step.to);
     let y = AXIS_HEIGHT + ((fault?.row ?? 0) + 0.5) * FAULT_HEIGHT;
