@@ -10,8 +10,8 @@ fn main() -> std::process::ExitCode {
     use std::net::{Ipv4Addr, TcpListener, TcpStream};
     use std::time::Instant;
 
-    use splitbrain::backend::real::namespaces;
-    use splitbrain::backend::real::router::Router;
+    use hosts::real::namespaces;
+    use hosts::real::router::Router;
 
     const TRIPS: usize = 20_000;
 

@@ -31,13 +31,13 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use serde_json::json;
 
 pub use self::run::write_pages;
-use crate::backend::Backend;
-use crate::error::Error;
-use crate::runner::{Batch, RunnerConfig};
-use crate::scenario::Rules;
-use crate::scenario::suite::{self, Suite};
-use crate::summary::Outcome;
-use crate::system::{SHIPPED, System};
+use testbed::error::Error;
+use testbed::output::summary::Outcome;
+use testbed::run::backend::Backend;
+use testbed::run::runner::{Batch, RunnerConfig};
+use testbed::spec::scenario::Rules;
+use testbed::spec::scenario::suite::{self, Suite};
+use testbed::spec::system::{SHIPPED, System};
 
 /// A backend in virtual time, with the one system that it runs.
 pub trait Simulator: Sync {
@@ -265,7 +265,7 @@ fn list(host: Host, suite: Option<Suite>, json: bool) -> Result<ExitCode, Error>
         print("\nSystems, and their variants:\n");
         for (name, _) in SHIPPED {
             let system = System::find(name)?;
-            let variants = crate::problem::listed(system.variants().iter().map(|it| &it.name));
+            let variants = testbed::problem::listed(system.variants().iter().map(|it| &it.name));
             print(&format!("{name:<30} {variants}\n"));
         }
     }

@@ -15,8 +15,8 @@ use include_dir::{Dir, include_dir};
 use serde::Deserialize;
 
 pub(crate) use self::score::{Scored, Scorer};
-use crate::error::Error;
-use crate::system::{Program, System};
+use testbed::error::Error;
+use testbed::spec::system::{Program, System};
 
 static STAGES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../docs/project");
 static STARTERS: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/starters");

@@ -32,17 +32,17 @@ use kv_testbed::ending::{Placement, Statuses};
 use kv_testbed::session::Session;
 use rand::Rng as _;
 use rand::rngs::StdRng;
-use splitbrain::backend::Backend;
-use splitbrain::cluster::{Client, Cluster as _, Endpoint, Roles, Shard, Work, wait_for_stop};
-use splitbrain::messages::{Message, Party};
-use splitbrain::result::{Failure, RunResult};
-use splitbrain::run::Run;
-use splitbrain::run_dir::replay_command;
-use splitbrain::scenario::{
+use testbed::cluster::messages::{Message, Party};
+use testbed::cluster::{Client, Cluster as _, Endpoint, Roles, Shard, Work, wait_for_stop};
+use testbed::output::run_dir::replay_command;
+use testbed::run::Run;
+use testbed::run::backend::Backend;
+use testbed::run::result::{Failure, RunResult};
+use testbed::seed::stream;
+use testbed::spec::scenario::{
     Action, DiskFault, Expected, Fault, FaultKind, LinkConditions, Scenario, Target,
 };
-use splitbrain::seed::stream;
-use splitbrain::units::HumanDuration;
+use testbed::units::HumanDuration;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -251,7 +251,7 @@ struct SimCluster {
 }
 
 #[async_trait]
-impl splitbrain::cluster::Cluster for SimCluster {
+impl testbed::cluster::Cluster for SimCluster {
     fn now(&self) -> Duration {
         self.start.elapsed()
     }

@@ -9,17 +9,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use checker::{Guarantee, Verdict};
-use splitbrain::backend::Backend;
-use splitbrain::check::Check;
 use splitbrain::cli::{Simulator, print, write_pages};
-use splitbrain::error::Error;
-use splitbrain::matrix::Matrix;
-use splitbrain::result::SeedReport;
-use splitbrain::runner::{Batch, RunnerConfig, run_all, run_seed};
-use splitbrain::scenario::{Rules, Scenario};
-use splitbrain::summary::{BatchSummary, Outcome, Summary, Tally};
-use splitbrain::system::System;
 use splitbrain::{run_dir, timeline};
+use testbed::error::Error;
+use testbed::output::matrix::Matrix;
+use testbed::output::summary::{BatchSummary, Outcome, Summary, Tally};
+use testbed::run::backend::Backend;
+use testbed::run::result::SeedReport;
+use testbed::run::runner::{Batch, RunnerConfig, run_all, run_seed};
+use testbed::spec::check::Check;
+use testbed::spec::scenario::{Rules, Scenario};
+use testbed::spec::system::System;
 
 use crate::backend::SimBackend;
 use crate::system::{StoreRules, store, system};

@@ -13,13 +13,13 @@ use kv::config::{ClusterConfig, ConfigError};
 use kv::engine::EngineKind;
 use kv_core::{Fencing, QuorumError};
 use kv_testbed::data::DataShape;
-use splitbrain::problem::{Located, Problem};
-use splitbrain::scenario::{
+use testbed::problem::{Located, Problem};
+use testbed::spec::scenario::{
     BitFlipTarget, DiskFault, Fault, FaultKind, Random, Rules, Scenario, ScheduledFault, Subject,
     Target,
 };
-use splitbrain::system::{SHIPPED, System, text};
-use splitbrain::units::{ByteSize, HumanDuration};
+use testbed::spec::system::{SHIPPED, System, text};
+use testbed::units::{ByteSize, HumanDuration};
 
 /// Name of the coordination service as a target.
 pub const COORDINATION: &str = "coordination";

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::bail;
 use bytes::Bytes;
-use splitbrain::servers::Servers;
+use hosts::servers::Servers;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::NODES;

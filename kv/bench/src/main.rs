@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use hdrhistogram::Histogram;
-use splitbrain::servers::Servers;
+use hosts::servers::Servers;
 
 use etcd::Etcd;
 use load::{Load, Operation};

@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use hosts::servers::Servers;
 use redis::aio::MultiplexedConnection;
-use splitbrain::servers::Servers;
 
 use crate::load::{Operation, Store};
 

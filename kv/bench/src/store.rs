@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hosts::servers::Servers;
 use kv::client::{Client, ClientConfig};
 use kv_core::{Condition, Level};
-use splitbrain::servers::Servers;
 
 use crate::NODES;
 use crate::load::{Operation, Store};

@@ -31,7 +31,7 @@ pub(super) use self::flags::Command;
 use self::flags::{Format, Input, flag};
 use super::junit::{Case, Junit};
 use super::print;
-use crate::summary::Outcome;
+use testbed::output::summary::Outcome;
 
 const EXIT_USAGE: u8 = 2;
 

@@ -11,8 +11,8 @@ use checker::text::printable;
 use clap::Args;
 use maud::{PreEscaped, html};
 
-use crate::error::Error;
-use crate::summary::Outcome;
+use testbed::error::Error;
+use testbed::output::summary::Outcome;
 
 const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::backend::stdio::{Log, Stdio};
-use crate::error::Error;
-use crate::system::{Program, System};
+use hosts::stdio::{Log, Stdio};
+use testbed::error::Error;
+use testbed::spec::system::{Program, System};
 
 /// Flags for nodes that communicate over stdin and stdout.
 #[derive(Clone, Debug, Args)]

@@ -8,12 +8,12 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::{print, runs_dir};
-use crate::backend::stdio::Stdio;
-use crate::error::Error;
-use crate::problem::listed;
 use crate::project::{self, Language, Manifest, STAGES_DIR, Scored, Scorer, Stage};
-use crate::run_dir::write_file;
-use crate::scenario::Subject;
+use hosts::stdio::Stdio;
+use testbed::error::Error;
+use testbed::output::run_dir::write_file;
+use testbed::problem::listed;
+use testbed::spec::scenario::Subject;
 
 #[derive(Subcommand)]
 pub(super) enum Command {

@@ -8,13 +8,13 @@ use clap::Args;
 
 use super::selection::Selection;
 use super::{Host, print, program, runs_dir};
-use crate::error::Error;
-use crate::repeat;
-use crate::run_dir::{self, Reproduction};
-use crate::runner::{check_not_aborted, fit, run_seed};
-use crate::scenario::Expected;
-use crate::timeline::{self, Around};
-use crate::units::ByteSize;
+use testbed::error::Error;
+use testbed::output::run_dir::{self, Reproduction};
+use testbed::output::timeline::{self, Around};
+use testbed::run::repeat;
+use testbed::run::runner::{check_not_aborted, fit, run_seed};
+use testbed::spec::scenario::Expected;
+use testbed::units::ByteSize;
 
 /// Flags of `replay`.
 #[derive(Debug, Args)]
@@ -44,7 +44,7 @@ pub(super) struct ReplayFlags {
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct MemoryLimit {
     /// Refuse a scenario if one run would need more memory than this
-    #[arg(long = "memory-limit", value_name = "SIZE", default_value_t = crate::runner::MEMORY_LIMIT)]
+    #[arg(long = "memory-limit", value_name = "SIZE", default_value_t = testbed::run::runner::MEMORY_LIMIT)]
     pub(super) bytes: ByteSize,
 }
 

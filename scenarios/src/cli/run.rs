@@ -13,14 +13,14 @@ use super::replay::MemoryLimit;
 use super::seeds::Seeds;
 use super::selection::{Selected, Selection};
 use super::{Host, default_suite, exit_code, print, runs_dir};
-use crate::backend::Backend;
-use crate::error::Error;
-use crate::matrix::{Matrix, Row};
-use crate::run_dir::{self, Reproduction};
-use crate::runner::{Batch, RunnerConfig, fit, run_all};
-use crate::scenario::suite::Suite;
-use crate::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError};
-use crate::summary::{Outcome, Summary};
+use testbed::error::Error;
+use testbed::output::matrix::{Matrix, Row};
+use testbed::output::run_dir::{self, Reproduction};
+use testbed::output::summary::{Outcome, Summary};
+use testbed::run::backend::Backend;
+use testbed::run::runner::{Batch, RunnerConfig, fit, run_all};
+use testbed::spec::scenario::suite::Suite;
+use testbed::spec::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError};
 
 /// Number of runs of each scenario if the whole suite runs in a simulator.
 const SUITE_RUNS: u64 = 3;
@@ -112,7 +112,7 @@ fn rate_factor(text: &str) -> Result<f64, String> {
 pub(super) fn real_backend(
     flag: Option<&str>,
     systems: &[Selected],
-) -> Result<crate::backend::real::RealBackend, Error> {
+) -> Result<hosts::real::RealBackend, Error> {
     let has_processes = systems.iter().any(|it| !it.subject.system.base().process.is_empty());
     let name = flag.unwrap_or(if has_processes { "local" } else { "docker" });
     clap::ValueEnum::from_str(name, false).map_err(|_| {
@@ -148,7 +148,7 @@ fn backend(
 pub(super) fn enter(_backend: &dyn Backend) -> Result<Option<ExitCode>, Error> {
     #[cfg(all(not(madsim), target_os = "linux"))]
     if _backend.name() == "local" {
-        return crate::backend::real::namespaces::enter().map_err(Error::Backend);
+        return hosts::real::namespaces::enter().map_err(Error::Backend);
     }
     Ok(None)
 }
@@ -333,7 +333,7 @@ fn run_on(
     let _locks = real
         .map(|it| run_dir::lock(&root.join(dir), &it.scenario))
         .collect::<Result<Vec<_>, _>>()?;
-    let cores = crate::runner::cores();
+    let cores = testbed::run::runner::cores();
     let config = RunnerConfig {
         jobs: flags.run.jobs.map_or(if backend.is_real() { 1 } else { cores }, usize::from),
         keep_all: flags.run.keep_all

@@ -7,11 +7,11 @@ use clap::Args;
 use super::Host;
 #[cfg(not(madsim))]
 use super::program::ProgramFlags;
-use crate::backend::Backend;
-use crate::error::Error;
-use crate::problem::listed;
-use crate::scenario::{Scenario, Subject, WorkloadKind};
-use crate::system::{SHIPPED, System};
+use testbed::error::Error;
+use testbed::problem::listed;
+use testbed::run::backend::Backend;
+use testbed::spec::scenario::{Scenario, Subject, WorkloadKind};
+use testbed::spec::system::{SHIPPED, System};
 
 /// Changes to a system and its scenarios.
 #[derive(Clone, Debug, Args)]
@@ -155,7 +155,7 @@ impl Selection {
 impl Selected {
     /// The variants under which a scenario runs. A simulator runs a shipped one under all.
     pub(super) fn variants_of(&self, scenario: &Scenario) -> Vec<&'static str> {
-        let is_shipped = crate::scenario::suite::find(&scenario.address).is_some();
+        let is_shipped = testbed::spec::scenario::suite::find(&scenario.address).is_some();
         match (is_shipped, self.subject.rules.program()) {
             _ if !self.variants.is_empty() => self.variants.clone(),
             (true, Some(_)) => scenario.variants(),

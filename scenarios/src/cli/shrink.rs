@@ -11,13 +11,13 @@ use indicatif::{ProgressBar, ProgressStyle};
 use super::replay::MemoryLimit;
 use super::selection::Selection;
 use super::{Host, print, runs_dir};
-use crate::backend::Backend;
-use crate::check::Check;
-use crate::error::Error;
-use crate::run_dir::write_file;
-use crate::runner::{check_not_aborted, fit, run_seed};
-use crate::scenario::{SEEDS_TO_SHOW_VIOLATION, Scenario};
-use crate::shrink::{Options, Symptom, shrink};
+use testbed::error::Error;
+use testbed::output::run_dir::write_file;
+use testbed::run::backend::Backend;
+use testbed::run::runner::{check_not_aborted, fit, run_seed};
+use testbed::search::shrink::{Options, Symptom, shrink};
+use testbed::spec::check::Check;
+use testbed::spec::scenario::{SEEDS_TO_SHOW_VIOLATION, Scenario};
 
 /// Flags of `shrink`.
 #[derive(Debug, Args)]

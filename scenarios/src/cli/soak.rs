@@ -16,11 +16,11 @@ use serde_json::json;
 use super::replay::MemoryLimit;
 use super::selection::Selection;
 use super::{Host, default_suite, print, runs_dir, stop};
-use crate::error::Error;
-use crate::runner::fit;
+use testbed::error::Error;
+use testbed::run::runner::fit;
 
-use crate::soak::{self, Keep, Plan, Tally};
-use crate::units::HumanDuration;
+use testbed::search::soak::{self, Keep, Plan, Tally};
+use testbed::units::HumanDuration;
 
 /// Flags of `soak`.
 #[derive(Debug, Args)]
@@ -121,10 +121,10 @@ pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
     }
     // Far from the small seeds that are usually tried, and short enough to type.
     let start = flags.start.unwrap_or_else(|| fresh() >> 24);
-    let cores = crate::runner::cores();
+    let cores = testbed::run::runner::cores();
     let program = selected.subject.system.program.as_ref();
     let program =
-        program.map(|it| crate::repeat::hash((std::fs::read(&it.path).ok(), &it.arguments)));
+        program.map(|it| testbed::run::repeat::hash((std::fs::read(&it.path).ok(), &it.arguments)));
     let plan = Plan {
         scenarios,
         start,

@@ -12,11 +12,11 @@ use super::program::ProgramFlags;
 use super::run::{self, RunFlags};
 use super::selection::Selection;
 use super::{runs_dir, soak};
-use crate::error::Error;
-use crate::repeat::hash;
-use crate::run_dir::write_file;
-use crate::scenario::{Periodic, Recurring, ScenarioError, Subject, WorkloadKind};
-use crate::units::HumanDuration;
+use testbed::error::Error;
+use testbed::output::run_dir::write_file;
+use testbed::run::repeat::hash;
+use testbed::spec::scenario::{Periodic, Recurring, ScenarioError, Subject, WorkloadKind};
+use testbed::units::HumanDuration;
 
 /// Number of nodes without `--node-count`. They are then named from `n1` on.
 const NODES: u16 = 5;

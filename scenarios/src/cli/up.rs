@@ -19,12 +19,12 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use super::print;
 use super::run::{enter, real_backend};
 use super::selection::Selection;
-use crate::backend::Backend as _;
-use crate::backend::real::Docker;
-use crate::backend::real::layout::Layout;
-use crate::backend::real::sandbox::{Found, Sandbox, unusable};
-use crate::error::Error;
-use crate::problem::listed;
+use hosts::real::Docker;
+use hosts::real::layout::Layout;
+use hosts::real::sandbox::{Found, Sandbox, unusable};
+use testbed::error::Error;
+use testbed::problem::listed;
+use testbed::run::backend::Backend as _;
 
 /// Line that the keeper prints when the cluster is ready.
 const READY: &str = "ready";
@@ -118,13 +118,14 @@ pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
     let backend = real_backend(flags.backend.as_deref(), &systems)?;
     let mut scenario = systems[0].find_one(&flags.scenario)?;
     (scenario.faults, scenario.random) = (Vec::new(), None);
-    let scenario = crate::runner::fit(&backend, scenario, crate::runner::MEMORY_LIMIT)?;
+    let scenario =
+        testbed::run::runner::fit(&backend, scenario, testbed::run::runner::MEMORY_LIMIT)?;
     if let Some(code) = enter(&backend)? {
         return Ok(code);
     }
     let is_up = |layout: &Layout| {
         #[cfg(target_os = "linux")]
-        let process = crate::backend::real::namespaces::outer_id();
+        let process = hosts::real::namespaces::outer_id();
         #[cfg(not(target_os = "linux"))]
         let process = std::process::id();
         let (sandbox, has_namespace) = (layout.sandbox(), backend.name() == "local");
@@ -175,7 +176,7 @@ pub(super) fn exec(flags: &ExecFlags) -> Result<ExitCode, Error> {
     };
     #[cfg(target_os = "linux")]
     if _keeper.has_namespace {
-        let joined = crate::backend::real::namespaces::join(_keeper.process);
+        let joined = hosts::real::namespaces::join(_keeper.process);
         joined.map_err(|error| {
             Error::Backend(format!("cannot enter the network of the cluster: {error}"))
         })?;

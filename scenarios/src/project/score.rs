@@ -10,15 +10,15 @@ use checker::maelstrom::Promise;
 use serde::Serialize;
 
 use super::{Part, STAGES_DIR, Stage};
-use crate::backend::stdio::Stdio;
-use crate::check::Check;
-use crate::error::Error;
-use crate::result::SeedReport;
-use crate::run_dir::{self, Reproduction};
-use crate::runner::{Batch, MEMORY_LIMIT, RunnerConfig, cores, fit, run_all};
-use crate::scenario::{FaultKind, Scenario, Subject, WorkloadKind};
-use crate::shrink::{Options, Symptom, shrink};
-use crate::summary::{Outcome, Summary};
+use hosts::stdio::Stdio;
+use testbed::error::Error;
+use testbed::output::run_dir::{self, Reproduction};
+use testbed::output::summary::{Outcome, Summary};
+use testbed::run::result::SeedReport;
+use testbed::run::runner::{Batch, MEMORY_LIMIT, RunnerConfig, cores, fit, run_all};
+use testbed::search::shrink::{Options, Symptom, shrink};
+use testbed::spec::check::Check;
+use testbed::spec::scenario::{FaultKind, Scenario, Subject, WorkloadKind};
 
 /// Limits of a scenario that a student writes.
 const BREAK_NODES: u16 = 3;

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use splitbrain::backend::Backend as _;
-use splitbrain::backend::real::RealBackend::{Docker, Local, Plain};
-use splitbrain::runner::{MEMORY_LIMIT, fit};
-use splitbrain::scenario::FaultKind;
-use splitbrain::scenario::suite::Suite;
-use splitbrain::system::SHIPPED;
+use hosts::real::RealBackend::{Docker, Local, Plain};
+use testbed::run::backend::Backend as _;
+use testbed::run::runner::{MEMORY_LIMIT, fit};
+use testbed::spec::scenario::FaultKind;
+use testbed::spec::scenario::suite::Suite;
+use testbed::spec::system::SHIPPED;
 
 use crate::subject;
 

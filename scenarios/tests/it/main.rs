@@ -13,8 +13,8 @@ mod project;
 mod runner;
 mod systems;
 
-use splitbrain::scenario::Subject;
-use splitbrain::system::System;
+use testbed::spec::scenario::Subject;
+use testbed::spec::system::System;
 
 /// A shipped system.
 fn subject(name: &str) -> Subject {

@@ -16,14 +16,14 @@ use std::sync::Arc;
 use checker::{EventKind, Guarantee, NodeEvent, NodeEventKind};
 use fake::{FakeBackend, Flaw};
 
-use splitbrain::check::Check;
-use splitbrain::result::SeedReport;
-use splitbrain::result::{Failure, RunResult};
-use splitbrain::run_dir::Reproduction;
-use splitbrain::runner::{Batch, MEMORY_LIMIT, RunnerConfig, fit, run_all, run_seed};
-use splitbrain::scenario::{Scenario, Subject};
-use splitbrain::summary::{Outcome, Summary};
-use splitbrain::system::{SHIPPED, System};
+use testbed::output::run_dir::Reproduction;
+use testbed::output::summary::{Outcome, Summary};
+use testbed::run::result::SeedReport;
+use testbed::run::result::{Failure, RunResult};
+use testbed::run::runner::{Batch, MEMORY_LIMIT, RunnerConfig, fit, run_all, run_seed};
+use testbed::spec::check::Check;
+use testbed::spec::scenario::{Scenario, Subject};
+use testbed::spec::system::{SHIPPED, System};
 
 use crate::subject;
 

@@ -10,8 +10,8 @@ use kv::request::Request;
 use kv_core::{Epoch, Level};
 use kv_testbed::data::DataShape;
 use kv_testbed::session::{Answer, Operation, Session};
-use splitbrain::cluster::{Client, Completion, Invocation};
-use splitbrain::scenario::Function;
+use testbed::cluster::{Client, Completion, Invocation};
+use testbed::spec::scenario::Function;
 
 /// The client of a session.
 pub(super) struct StoreClient(pub(super) Session);

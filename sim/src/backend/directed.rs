@@ -3,10 +3,10 @@
 use checker::limits::LINK_GRACE_NS;
 use checker::{Level, NodeEventKind};
 use serde_json::json;
-use splitbrain::cluster::Cluster as _;
-use splitbrain::result::Failure;
-use splitbrain::run::Run;
-use splitbrain::scenario::Function;
+use testbed::cluster::Cluster as _;
+use testbed::run::Run;
+use testbed::run::result::Failure;
+use testbed::spec::scenario::Function;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 

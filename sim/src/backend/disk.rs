@@ -10,8 +10,8 @@ use kv::coordination::registry::disk_path;
 use kv_core::NodeId;
 use rand::Rng as _;
 use rand::rngs::StdRng;
-use splitbrain::scenario::{BitFlipTarget, DiskFault};
-use splitbrain::units::HumanDuration;
+use testbed::spec::scenario::{BitFlipTarget, DiskFault};
+use testbed::units::HumanDuration;
 use tokio::time::sleep;
 
 use super::SimCluster;

@@ -3,9 +3,9 @@
 use async_trait::async_trait;
 use kv_core::Fencing;
 use kv_testbed::ending::{Placement, SILENCE};
-use splitbrain::record::RunRecorder;
-use splitbrain::result::Failure;
-use splitbrain::run::Ending;
+use testbed::cluster::record::RunRecorder;
+use testbed::run::Ending;
+use testbed::run::result::Failure;
 use tokio::time::sleep;
 
 use super::operator::{SimOperator, note};

@@ -17,8 +17,8 @@ use kv_testbed::data::PRIVATE_PREFIX;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use splitbrain::result::Failure;
-use splitbrain::seed::stream;
+use testbed::run::result::Failure;
+use testbed::seed::stream;
 use tokio::time::{Instant, sleep};
 
 use super::SimCluster;

@@ -7,11 +7,11 @@ use async_trait::async_trait;
 use kv::client::Client;
 use kv_core::placement::Overview;
 use kv_testbed::operator::{Operator, RETRY_AFTER};
-use splitbrain::cluster::{Cluster as _, Endpoint};
-use splitbrain::nemesis::{Actions, FaultResult, Nemesis};
-use splitbrain::record::RunRecorder;
-use splitbrain::scenario::{Action, End, Fault};
-use splitbrain::seed::stream;
+use testbed::cluster::record::RunRecorder;
+use testbed::cluster::{Cluster as _, Endpoint};
+use testbed::nemesis::{Actions, FaultResult, Nemesis};
+use testbed::seed::stream;
+use testbed::spec::scenario::{Action, End, Fault};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 

@@ -11,11 +11,11 @@ use kv_core::{NodeId, ShardId};
 use kv_testbed::operator::{self, Operator, one_line};
 use rand::Rng as _;
 use rand::rngs::StdRng;
-use splitbrain::cluster::{Cluster as _, Endpoint};
-use splitbrain::nemesis::{FaultResult, Nemesis};
-use splitbrain::record::RunRecorder;
-use splitbrain::scenario::{Action, DiskFault, Fault};
-use splitbrain::seed::stream;
+use testbed::cluster::record::RunRecorder;
+use testbed::cluster::{Cluster as _, Endpoint};
+use testbed::nemesis::{FaultResult, Nemesis};
+use testbed::seed::stream;
+use testbed::spec::scenario::{Action, DiskFault, Fault};
 use tokio::time::{Instant, sleep};
 
 use super::SimCluster;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use splitbrain::result::Failure;
+use testbed::run::result::Failure;
 use tokio::time::sleep;
 
 use super::SimCluster;

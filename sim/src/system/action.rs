@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use kv_testbed::order::{AdminAction, Order, Resharding};
 use serde::Deserialize;
-use splitbrain::problem::Problem;
-use splitbrain::scenario::{Action, Fault, Group, Scenario, ScheduledFault};
-use splitbrain::system::text;
-use splitbrain::units::HumanDuration;
+use testbed::problem::Problem;
+use testbed::spec::scenario::{Action, Fault, Group, Scenario, ScheduledFault};
+use testbed::spec::system::text;
+use testbed::units::HumanDuration;
 
 /// Expires the session with the coordination service at once.
 pub const SESSION_LOSS: &str = "session_loss";
@@ -55,7 +55,7 @@ fn new(name: &str, target: Option<Group>, argument: Option<toml::Value>) -> Faul
 /// If the argument does not deserialize as `A`.
 pub fn argument<'a, A: Deserialize<'a>, T>(action: &Action<T>) -> Result<A, Problem> {
     let argument = action.argument.clone().expect("the action takes an argument");
-    argument.try_into().map_err(|error| splitbrain::problem::of_toml(error).1)
+    argument.try_into().map_err(|error| testbed::problem::of_toml(error).1)
 }
 
 /// Parses an action as an admin command. `node` is its target, if it takes one.

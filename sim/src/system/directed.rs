@@ -28,7 +28,7 @@ use std::fmt;
 use checker::Level;
 use kv_core::NodeId;
 
-use splitbrain::scenario::level_name;
+use testbed::spec::scenario::level_name;
 
 pub(super) use self::file::read;
 pub use self::file::steps;

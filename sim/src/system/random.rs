@@ -27,12 +27,12 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
-use splitbrain::scenario::{
+use testbed::seed::stream;
+use testbed::spec::scenario::{
     Count, Counted, DiskFault, End, Fault, FaultKind, Group, LinkConditions, Random, Scenario,
     ScheduledFault, Start, Target, Trigger,
 };
-use splitbrain::seed::stream;
-use splitbrain::units::HumanDuration;
+use testbed::units::HumanDuration;
 
 use self::themes::Theme;
 use super::action::{self, LOST_DISKS, SESSION_LOSS, SLOW_COORDINATION};

@@ -11,10 +11,10 @@ use std::sync::Arc;
 use checker::Guarantee;
 use sim::backend::SimBackend;
 use sim::system::store;
-use splitbrain::check::Check;
-use splitbrain::result::SeedReport;
-use splitbrain::runner::run_seed;
-use splitbrain::scenario::Scenario;
+use testbed::run::result::SeedReport;
+use testbed::run::runner::run_seed;
+use testbed::spec::check::Check;
+use testbed::spec::scenario::Scenario;
 
 fn replay(scenario: Scenario) -> SeedReport {
     let seed = scenario.seed.unwrap_or(1);

@@ -14,11 +14,11 @@ use checker::{Guarantee, NodeEventKind};
 use serde_json::json;
 use sim::backend::SimBackend;
 use sim::system::store;
-use splitbrain::check::Check;
-use splitbrain::result::SeedReport;
-use splitbrain::result::{Failure, RunResult};
-use splitbrain::runner::run_seed;
-use splitbrain::scenario::Scenario;
+use testbed::run::result::SeedReport;
+use testbed::run::result::{Failure, RunResult};
+use testbed::run::runner::run_seed;
+use testbed::spec::check::Check;
+use testbed::spec::scenario::Scenario;
 
 fn run(scenario: &Arc<Scenario>, seed: u64) -> (SeedReport, RunResult) {
     run_seed(&SimBackend, scenario, seed)

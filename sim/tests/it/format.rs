@@ -6,7 +6,7 @@ use std::time::Duration;
 use kv::engine::EngineKind;
 use sim::system::directed::steps;
 use sim::system::{Settings, store};
-use splitbrain::scenario::{DiskFault, End, Fault, Start};
+use testbed::spec::scenario::{DiskFault, End, Fault, Start};
 
 fn refusal(text: &str) -> String {
     let error = store().parse("bad", "bad.toml", text).expect_err(text);

@@ -7,7 +7,7 @@ use checker::NodeEventKind;
 use checker::node_events::{ShardEvent, Transition};
 use sim::backend::SimBackend;
 use sim::system::store;
-use splitbrain::runner::run_seed;
+use testbed::run::runner::run_seed;
 
 #[test]
 fn members_are_replaced_under_faults_and_every_guarantee_holds() {

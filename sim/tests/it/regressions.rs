@@ -10,9 +10,9 @@ use std::sync::Arc;
 use checker::Guarantee;
 use sim::backend::SimBackend;
 use sim::system::store;
-use splitbrain::check::Check;
-use splitbrain::runner::run_seed;
-use splitbrain::scenario::Scenario;
+use testbed::run::runner::run_seed;
+use testbed::spec::check::Check;
+use testbed::spec::scenario::Scenario;
 
 fn load(file: &str) -> Arc<Scenario> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/files").join(file);

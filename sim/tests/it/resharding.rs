@@ -7,7 +7,7 @@ use checker::node_events::{ShardEvent, Transition};
 use kv_core::migration::SlotChange;
 use sim::backend::SimBackend;
 use sim::system::store;
-use splitbrain::runner::run_seed;
+use testbed::run::runner::run_seed;
 
 #[test]
 fn slots_move_under_faults_and_every_guarantee_holds() {

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use sim::system::store;
-use splitbrain::soak::Finding;
+use testbed::search::soak::Finding;
 
 fn sim(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));

@@ -7,8 +7,8 @@ use checker::NodeEventKind;
 use checker::node_events::{ShardEvent, Transition};
 use sim::backend::SimBackend;
 use sim::system::store;
-use splitbrain::runner::run_seed;
-use splitbrain::scenario::Fault;
+use testbed::run::runner::run_seed;
+use testbed::spec::scenario::Fault;
 
 /// Runs a scenario with each sync delay from 0.5 s to 5 s. Every guarantee must hold. Returns the
 /// number of writers of each run.

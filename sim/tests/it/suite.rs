@@ -17,12 +17,12 @@ use checker::Guarantee;
 use checker::limits::LINK_GRACE_NS;
 use sim::backend::SimBackend;
 use sim::system::{Settings, store};
-use splitbrain::backend::Backend;
-use splitbrain::check::Check;
-use splitbrain::result::{Failure, RunResult};
-use splitbrain::runner::run_seed;
-use splitbrain::scenario::suite::Suite;
-use splitbrain::scenario::{End, Expected, FaultKind, SEEDS_TO_SHOW_VIOLATION, Scenario, Start};
+use testbed::run::backend::Backend;
+use testbed::run::result::{Failure, RunResult};
+use testbed::run::runner::run_seed;
+use testbed::spec::check::Check;
+use testbed::spec::scenario::suite::Suite;
+use testbed::spec::scenario::{End, Expected, FaultKind, SEEDS_TO_SHOW_VIOLATION, Scenario, Start};
 
 /// The scenarios of the suite.
 pub(crate) fn all() -> Vec<Scenario> {

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use clap::Parser;
+use hosts::servers::Servers;
 use serde_json::Value;
-use splitbrain::servers::Servers;
 
 /// Time from one fault to the next. It is no multiple of a heartbeat, so the faults hit all phases.
 const PERIOD_MS: u64 = 8_037;

@@ -13,14 +13,16 @@ use checker::node_events::{Configuration, ShardEvent, Transition};
 use checker::{EventKind, NodeEvent, NodeEventKind, Value, Version};
 use rand::Rng as _;
 use rand::rngs::StdRng;
-use splitbrain::backend::Backend;
-use splitbrain::cluster::{self, Client, Cluster, Completion, Endpoint, Invocation, Roles};
-use splitbrain::nemesis::{Actions, FaultResult, Nemesis};
-use splitbrain::record::RunRecorder;
-use splitbrain::result::{Failure, RunResult};
-use splitbrain::run::{Ending, Run};
-use splitbrain::scenario::{Action, DiskFault, End, Fault, FaultKind, Function, Scenario, Target};
-use splitbrain::seed::stream;
+use testbed::cluster::record::RunRecorder;
+use testbed::cluster::{self, Client, Cluster, Completion, Endpoint, Invocation, Roles};
+use testbed::nemesis::{Actions, FaultResult, Nemesis};
+use testbed::run::backend::Backend;
+use testbed::run::result::{Failure, RunResult};
+use testbed::run::{Ending, Run};
+use testbed::seed::stream;
+use testbed::spec::scenario::{
+    Action, DiskFault, End, Fault, FaultKind, Function, Scenario, Target,
+};
 
 use tokio::time::{Instant, sleep};
 

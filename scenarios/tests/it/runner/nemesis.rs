@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use checker::NodeEventKind;
-use splitbrain::result::{Failure, RunResult};
-use splitbrain::runner::run_seed;
+use testbed::run::result::{Failure, RunResult};
+use testbed::run::runner::run_seed;
 
 use super::fake::{FakeBackend, Flaw};
 use super::run;

@@ -11,14 +11,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use checker::Guarantee;
-use splitbrain::error::Error;
-use splitbrain::result::Failure;
-use splitbrain::runner::run_seed;
-use splitbrain::scenario::{End, Scenario, Start};
-use splitbrain::shrink::{Options, Progress, Shrunk, Symptom, shrink};
-use splitbrain::soak::{self, Finding, Keep, Plan, Tally};
+use testbed::error::Error;
+use testbed::run::result::Failure;
+use testbed::run::runner::run_seed;
+use testbed::search::shrink::{Options, Progress, Shrunk, Symptom, shrink};
+use testbed::search::soak::{self, Finding, Keep, Plan, Tally};
+use testbed::spec::scenario::{End, Scenario, Start};
 
-use splitbrain::units::HumanDuration;
+use testbed::units::HumanDuration;
 
 use super::fake::{FakeBackend, Flaw};
 use super::scenario;

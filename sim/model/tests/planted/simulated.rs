@@ -13,8 +13,8 @@ use model::ghost::Property;
 use model::scenario_export;
 use sim::backend::SimBackend;
 use sim::system::store;
-use splitbrain::result::{Failure, SeedReport};
-use splitbrain::runner::run_seed;
+use testbed::run::result::{Failure, SeedReport};
+use testbed::run::runner::run_seed;
 
 use crate::catalogue::{self, Bug, with};
 

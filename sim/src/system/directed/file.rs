@@ -2,8 +2,8 @@
 
 use kv_core::NodeId;
 use serde::Deserialize;
-use splitbrain::problem::{Located, Problem, Span, of_toml, out_of_range};
-use splitbrain::scenario::{Scenario, WorkloadKind, level};
+use testbed::problem::{Located, Problem, Span, of_toml, out_of_range};
+use testbed::spec::scenario::{Scenario, WorkloadKind, level};
 use toml::Spanned;
 
 use super::{DirectedStep, MessageKind, MessageMatcher, Numbers, StepKind};

@@ -4,7 +4,7 @@
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use splitbrain::scenario::{Levels, Mix, Scenario, Workload};
+use testbed::spec::scenario::{Levels, Mix, Scenario, Workload};
 
 use super::set;
 use super::themes::{Step, Theme};

@@ -10,8 +10,8 @@ use kv_core::{SLOT_COUNT, SlotRange};
 use kv_testbed::order::{AdminAction, Resharding};
 use rand::Rng as _;
 
-use splitbrain::scenario::{End, Fault, Group, ScheduledFault, Start, Target};
-use splitbrain::units::HumanDuration;
+use testbed::spec::scenario::{End, Fault, Group, ScheduledFault, Start, Target};
+use testbed::units::HumanDuration;
 
 use super::{Draw, NEAR_MS, SECOND_MS};
 use crate::system::action::{self, LOST_DISKS, LOST_RECORDS};

@@ -7,7 +7,7 @@ use kv_testbed::order::{AdminAction, Resharding};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
-use splitbrain::scenario::{DiskFault, End, Fault, Group, ScheduledFault, Start, Target};
+use testbed::spec::scenario::{DiskFault, End, Fault, Group, ScheduledFault, Start, Target};
 
 use super::operator::{admin, reshard};
 use super::{Draw, LASTS_MS_MAX, SECOND_MS, millis, when};

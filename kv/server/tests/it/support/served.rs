@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use splitbrain::servers::{Process, Signal};
+use hosts::servers::{Process, Signal};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

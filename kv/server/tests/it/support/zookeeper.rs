@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use splitbrain::servers::{Servers, Signal};
+use hosts::servers::{Servers, Signal};
 
 /// Short, so that short session timeouts are granted: the minimum is two ticks.
 pub(crate) const TICK: Duration = Duration::from_millis(100);

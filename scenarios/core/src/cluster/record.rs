@@ -1,0 +1,294 @@
+//! Recorder of a run: the history of the clients and the events of the nodes, in one order.
+//!
+//! All sessions and the nemesis share one recorder. It also counts completed operations and notices
+//! events of the cluster, since faults wait for these.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use checker::{Event, EventKind, NodeEvent, NodeEventKind};
+use serde_json::Value;
+
+use crate::cluster::messages::Message;
+use crate::cluster::{Cluster, Completion, Invocation};
+use crate::spec::scenario::{Counted, Function, Scenario, Start, Target, Trigger};
+use crate::units::nanoseconds;
+use crate::workload::Keys;
+
+/// Recorder of one run.
+pub struct RunRecorder {
+    cluster: Arc<dyn Cluster>,
+    /// Start of the workload. All recorded times are relative to there.
+    origin: Duration,
+    state: Mutex<State>,
+    keys: Mutex<Keys>,
+}
+
+#[derive(Default)]
+struct State {
+    history: Vec<Event>,
+    events: Vec<NodeEvent>,
+    /// The triggers that faults wait for.
+    watches: Vec<Watch>,
+    /// The shard that last replied for each key, and the slot of each key.
+    shards: BTreeMap<String, u32>,
+    slots: BTreeMap<String, u32>,
+    next_value: i64,
+    counts: Counts,
+    /// First broken invariant of a client.
+    violation: Option<String>,
+}
+
+/// Numbers of operations that were `ok`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Reads.
+    pub reads: u64,
+    /// Sets and deletes.
+    pub writes: u64,
+}
+
+impl Counts {
+    /// Reads and writes.
+    #[must_use]
+    pub fn operations(self) -> u64 {
+        self.reads + self.writes
+    }
+
+    /// Number of operations of the given kind.
+    #[must_use]
+    pub fn of(self, what: Counted) -> u64 {
+        match what {
+            Counted::Writes => self.writes,
+            Counted::Reads => self.reads,
+            Counted::Operations => self.operations(),
+        }
+    }
+}
+
+/// Logical client of an operation: a session and its current process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientId {
+    /// The session.
+    pub session: u64,
+    /// Process. The session gets a new one after every operation with an indeterminate outcome.
+    pub process: u64,
+}
+
+impl RunRecorder {
+    /// Creates the recorder of a workload that begins now.
+    #[must_use]
+    pub fn begin(cluster: Arc<dyn Cluster>, scenario: &Scenario) -> Arc<Self> {
+        let triggers = scenario.faults.iter().filter_map(|fault| match fault.start {
+            Start::When(trigger) => Some(Watch { trigger, first: None, is_seen: false }),
+            _ => None,
+        });
+        let state = State { watches: triggers.collect(), ..State::default() };
+        let record = Self {
+            origin: cluster.now(),
+            cluster,
+            state: Mutex::new(state),
+            keys: Mutex::new(Keys::new(scenario)),
+        };
+        record.collect();
+        // Earlier events trigger nothing.
+        record.state().watches.iter_mut().for_each(|watch| watch.is_seen = false);
+        Arc::new(record)
+    }
+
+    /// Time since the workload began.
+    #[must_use]
+    pub fn now(&self) -> Duration {
+        self.cluster.now().saturating_sub(self.origin)
+    }
+
+    /// Returns a value that no operation has written yet.
+    pub fn next_value(&self) -> i64 {
+        let mut state = self.state();
+        state.next_value += 1;
+        state.next_value
+    }
+
+    /// The numbered keys that all sessions share.
+    pub(crate) fn keys(&self) -> MutexGuard<'_, Keys> {
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The number of values so far. They are 1 to this number.
+    #[must_use]
+    pub fn last_value(&self) -> i64 {
+        self.state().next_value
+    }
+
+    /// The shard that last replied for a key.
+    #[must_use]
+    pub fn shard_of(&self, key: &str) -> Option<u32> {
+        self.state().shards.get(key).copied()
+    }
+
+    /// Records the invocation of an operation.
+    pub fn invoke(&self, client_id: ClientId, invocation: &Invocation) {
+        let mut event = self.event(client_id, EventKind::Invoke, invocation);
+
+        event.token = invocation.token;
+
+        self.push(event);
+    }
+
+    /// Records the completion of an operation.
+    pub fn complete(&self, client_id: ClientId, invocation: &Invocation, completion: Completion) {
+        let mut event = self.event(client_id, completion.kind, invocation);
+        if invocation.function.has_result() && completion.kind == EventKind::Ok {
+            event.value = completion.value;
+        }
+        // The prefix of a scan may equal a key, but its slot is not that of the key.
+        if let Some(key) = invocation.key.as_ref().filter(|_| invocation.function != Function::Scan)
+        {
+            let state = &mut *self.state();
+            state.shards.extend(completion.shard.map(|shard| (key.clone(), shard)));
+            if !state.slots.contains_key(key) {
+                state.slots.extend(completion.slot.map(|slot| (key.clone(), slot)));
+            }
+        }
+        event.version = completion.version;
+        event.version_shard = completion.version_shard;
+        event.token = completion.token;
+        event.shard = completion.shard;
+        event.node = completion.node;
+        event.error = completion.error;
+        if let Some(what) = completion.violation {
+            let (seconds, session) = (self.now().as_secs_f64(), client_id.session);
+            let what = format!("at {seconds:.3} s, client {session} {what}");
+            self.state().violation.get_or_insert(what);
+        }
+        self.push(event);
+        if completion.kind == EventKind::Ok {
+            let counts = &mut self.state().counts;
+            *(if invocation.is_read() { &mut counts.reads } else { &mut counts.writes }) += 1;
+        }
+    }
+
+    fn event(&self, client_id: ClientId, kind: EventKind, invocation: &Invocation) -> Event {
+        let mut event = Event::new(
+            client_id.process,
+            kind,
+            invocation.function.name(),
+            "",
+            invocation.value.clone(),
+        );
+        event.key.clone_from(&invocation.key);
+        event.session = Some(client_id.session);
+        event.level = invocation.level;
+        event.time = nanoseconds(self.now());
+        event
+    }
+
+    fn push(&self, mut event: Event) {
+        let mut state = self.state();
+        event.index = Some(self.cluster.stamp());
+        state.history.push(event);
+    }
+
+    /// Records an event that no node reports, such as a fault or the final log.
+    pub fn note(&self, node: Option<u64>, kind: NodeEventKind) {
+        let time = nanoseconds(self.now());
+        let index = self.cluster.stamp();
+        self.collect(); // Earlier events of the nodes come first.
+        self.state().events.push(NodeEvent {
+            index,
+            time,
+            node,
+            incarnation: 0,
+            sequence: 0,
+            kind,
+        });
+    }
+
+    /// Adds the new events of the nodes.
+    fn collect(&self) {
+        let mut state = self.state();
+        let origin = nanoseconds(self.origin);
+        for mut event in self.cluster.drain() {
+            event.time = event.time.saturating_sub(origin);
+            state.watches.iter_mut().for_each(|watch| watch.see(&event.kind));
+            state.events.push(event);
+        }
+    }
+
+    /// Whether the event has happened since the workload began. For a role: whether a node has it
+    /// now.
+    pub async fn has_seen(&self, trigger: Trigger) -> bool {
+        if let Some(role) = &trigger.rule.role {
+            let role = Target::Role(role, trigger.shard);
+            return self.cluster.roles(&[role]).await.named.contains_key(&role);
+        }
+        self.collect();
+        self.state().watches.iter().any(|watch| watch.trigger == trigger && watch.is_seen)
+    }
+
+    /// The numbers of `ok` operations so far.
+    #[must_use]
+    pub fn counts(&self) -> Counts {
+        self.state().counts
+    }
+
+    /// Takes the whole record: the history and the nodes' events, both in the order of their
+    /// indexes.
+    #[must_use]
+    pub fn finish(&self) -> (Vec<Event>, Vec<NodeEvent>) {
+        self.collect();
+        let mut state = self.state();
+        let mut events = std::mem::take(&mut state.events);
+        events.sort_by_key(|event| event.index);
+        let mut history = std::mem::take(&mut state.history);
+        for event in history.iter_mut().filter(|event| event.kind == EventKind::Invoke) {
+            event.slot = event.key.as_ref().and_then(|key| state.slots.get(key)).copied();
+        }
+        (history, events)
+    }
+
+    /// Takes the first broken invariant of a client, if there is one.
+    #[must_use]
+    pub fn violation(&self) -> Option<String> {
+        self.state().violation.take()
+    }
+
+    /// Makes the times of messages relative to the start of the workload, like all other times.
+    #[must_use]
+    pub fn align(&self, messages: Vec<Message>) -> Vec<Message> {
+        let origin = nanoseconds(self.origin);
+        messages.into_iter().filter_map(|message| message.since(origin)).collect()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A trigger, and what the events so far mean for it.
+struct Watch {
+    trigger: Trigger,
+    /// The fields that `changed` names, of the first event.
+    first: Option<Vec<Value>>,
+    is_seen: bool,
+}
+
+impl Watch {
+    fn see(&mut self, event: &NodeEventKind) {
+        let Trigger { rule, shard, .. } = self.trigger;
+        if self.is_seen || rule.event.as_ref().is_none_or(|kind| !event.has_name(kind)) {
+            return;
+        }
+        let event = serde_json::to_value(event).expect("an event is JSON");
+        let has = |(field, wanted): (&String, &Value)| {
+            event[field] == *wanted
+                || wanted.as_str().is_some_and(|it| event[field].get(it).is_some())
+        };
+        if shard.is_some_and(|shard| event["shard"] != shard) || !rule.with.iter().all(has) {
+            return;
+        }
+        let fields: Vec<Value> = rule.changed.iter().map(|field| event[field].clone()).collect();
+        self.is_seen = fields.is_empty() || *self.first.get_or_insert(fields.clone()) != fields;
+    }
+}

@@ -1,0 +1,170 @@
+//! Errors of the program. Each message is one line that says what failed, why, and what to do.
+
+use std::io;
+use std::path::PathBuf;
+
+use crate::spec::scenario::{FaultKind, ScenarioError};
+use crate::spec::system::SystemError;
+use crate::units::ByteSize;
+
+/// Error that prevents a run, or that prevents writing its results.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A scenario is unknown or invalid.
+    #[error(transparent)]
+    Scenario(#[from] ScenarioError),
+    /// A system is unknown or invalid.
+    #[error(transparent)]
+    System(#[from] SystemError),
+    /// The flags do not fit together, or not this program. The text says what to do.
+    #[error("{0}")]
+    Usage(String),
+    /// A replay needs a seed.
+    #[error("no seed given; choose a run with --seed N: `{program} replay {address} --seed 1`")]
+    WhichSeed {
+        /// This program.
+        program: &'static str,
+        /// The scenario.
+        address: String,
+    },
+    /// The run to shrink does not violate the guarantee.
+    #[error(
+        "nothing to shrink: {address} does not violate {guarantee} with seed {seed} under {variant}; \
+         find a seed that does with `{program} run {address} --{variant}`"
+    )]
+    NothingToShrink {
+        /// The scenario.
+        address: String,
+        /// The seed.
+        seed: u64,
+        /// The variant, with the name of its flag.
+        variant: String,
+        /// This program.
+        program: &'static str,
+        /// Guarantee that the run should violate.
+        guarantee: String,
+    },
+    /// The history of a run, from which its page is made, cannot be read.
+    #[error("cannot write the page of a run: {error}")]
+    NoPage {
+        /// The error.
+        error: checker::Error,
+    },
+    /// The run does not contain the focus that `--around` names.
+    #[error(
+        "there is nothing around \"{around}\" in this run; name `verdict` (if something is violated), a key such as k0, \
+         a time such as 12.5s, or the index of an event"
+    )]
+    NothingThere {
+        /// Value of `--around`.
+        around: String,
+    },
+    /// The directory does not belong to a soak, or was written by another version.
+    #[error(transparent)]
+    Soak(#[from] SoakDirError),
+    /// Signal handlers for Ctrl-C and SIGTERM cannot be installed.
+    #[error("cannot handle Ctrl-C and SIGTERM: {0}; run it where signal handlers are allowed")]
+    NoSignals(#[source] io::Error),
+    /// The backend does not support a fault of the scenario.
+    #[error("the backend \"{backend}\" does not support the fault {kind} of {scenario}: {reason}")]
+    Refused {
+        /// Backend.
+        backend: &'static str,
+        /// The fault.
+        kind: FaultKind,
+        /// The scenario.
+        scenario: String,
+        /// Reason, and what to do.
+        reason: String,
+    },
+    /// The variant lacks an action.
+    #[error("{system} cannot do {action}, which {scenario} needs; run it with {flag}")]
+    NeedsVariant {
+        /// System and variant.
+        system: String,
+        /// The action.
+        action: &'static str,
+        /// The scenario.
+        scenario: String,
+        /// The flag that selects a variant with the action.
+        flag: String,
+    },
+    /// A run would need too much memory.
+    #[error(
+        "a run of {scenario} needs about {needed} of memory, and the limit is {limit}; use fewer clients or nodes, \
+         a lower rate or a shorter duration, or raise --memory-limit"
+    )]
+    TooLarge {
+        /// The scenario.
+        scenario: String,
+        /// The estimate.
+        needed: ByteSize,
+        /// The limit.
+        limit: ByteSize,
+    },
+    /// The backend cannot run the scenario's cluster.
+    #[error("the backend \"{backend}\" cannot run the cluster of {scenario}: {reason}")]
+    RefusedCluster {
+        /// Backend.
+        backend: &'static str,
+        /// The scenario.
+        scenario: String,
+        /// Reason, and what to do.
+        reason: String,
+    },
+    /// This machine cannot start a cluster.
+    #[error("{0}")]
+    Backend(String),
+    /// A program cannot run in virtual time, for this reason.
+    #[error("{0}; only `run` and `test` work without it, with --real-time")]
+    NeedsRealTime(String),
+    /// Ctrl-C or SIGTERM interrupted the program.
+    #[error("interrupted: all started processes were stopped")]
+    Interrupted,
+    /// A result cannot be written.
+    #[error("cannot write {}: {source}; use --out to name a writable directory with free space", path.display())]
+    Unwritable {
+        /// File or directory.
+        path: PathBuf,
+        /// Error of the operating system.
+        source: io::Error,
+    },
+}
+
+/// Reason why the directory of a soak cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum SoakDirError {
+    /// It is not the directory of a soak.
+    #[error("{} is not a soak directory: it has no version.json; name a directory that `soak \
+             --out` wrote", dir.display())]
+    NoVersion {
+        /// The directory.
+        dir: PathBuf,
+    },
+    /// Another version of the program wrote it.
+    #[error("{} was written by version {found}, and this is version {known}; use the program that \
+             wrote it, or another directory", dir.display())]
+    OtherVersion {
+        /// The directory.
+        dir: PathBuf,
+        /// Version that wrote it.
+        found: String,
+        /// Version of this program.
+        known: String,
+    },
+    /// A file in it is damaged.
+    #[error("{}: {why}; remove the damaged file and try again", file.display())]
+    Damaged {
+        /// The file.
+        file: PathBuf,
+        /// Reason.
+        why: String,
+    },
+    /// The output directory of a merge exists already.
+    #[error("{} already exists, and the merged findings would mix with its contents; name a new \
+             directory with --out", dir.display())]
+    Taken {
+        /// The directory.
+        dir: PathBuf,
+    },
+}

@@ -1,0 +1,38 @@
+//! The core of the test bed: it injects the faults of a scenario while clients run a workload, and
+//! checks the recorded history. It knows no system, and not where programs run: a
+//! [`Backend`](run::backend::Backend) supplies that. It compiles for the simulator, too.
+//!
+//! ```
+//! use testbed::spec::scenario::Subject;
+//! use testbed::spec::system::System;
+//!
+//! let etcd = Subject::new(System::find("etcd")?.leak());
+//! let scenario = etcd.find("leader-isolated")?.under("serializable");
+//! assert_eq!(scenario.faults[0].fault.to_string(), "leader is cut off from the other nodes");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! Each module uses only those above it:
+//!
+//! | module | content |
+//! |---|---|
+//! | [`problem`], [`seed`], [`units`] | errors in files; random streams; durations and sizes |
+//! | [`workload`] | what clients do, and what is checked about it |
+//! | [`spec`] | the formats of system files and scenarios |
+//! | [`cluster`] | a running system, as the runner sees it, and the record of a run |
+//! | [`nemesis`] | when faults begin and end |
+//! | [`run`] | one run, from the first operation to its verdicts |
+//! | [`output`] | summaries, timelines, pages, and the directory of a run |
+//! | [`search`] | which runs come next: batches, soaks and shrinking |
+
+pub mod cluster;
+pub mod error;
+pub mod nemesis;
+pub mod output;
+pub mod problem;
+pub mod run;
+pub mod search;
+pub mod seed;
+pub mod spec;
+pub mod units;
+pub mod workload;

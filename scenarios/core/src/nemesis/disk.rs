@@ -1,0 +1,222 @@
+//! Disk faults. They take effect only when the node uses its disk.
+//!
+//! ```text
+//!   start        the fault is armed          it fails          the fault's time passes         end
+//! ────┼──────────────────┼──────────────────────┼─────────────────────────────────────────────┼──
+//!                        "begin"                "hit", at each node; the node is down          healed
+//! ```
+//!
+//! A disk fault that never hits counts as never fired. After a failed sync, or a write that found
+//! no space, the node may stop by itself. With `stops_on_error` in the system file it must: the
+//! nemesis does not stop it. Otherwise the node may keep serving, so the history records it as
+//! having a slow disk, not as down. The node is not started again before the end of the fault. If a
+//! disk is already full when another fault fills it, its node stays down until both are over.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use checker::NodeEventKind;
+use futures::future::join_all;
+use serde_json::json;
+use tokio::time::{sleep, timeout};
+
+use super::{ActiveFaults, FaultResult, Nemesis, POLL_INTERVAL};
+use crate::cluster::Endpoint;
+use crate::seed::stream;
+use crate::spec::scenario::{BitFlipTarget, DiskFault, End, Fault};
+
+/// Time within which a node must stop after its disk has failed.
+const STOPS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Disk of a node, with its fault.
+#[derive(Clone, Copy, Debug)]
+struct Disk {
+    /// Index of the scheduled fault.
+    index: usize,
+    node: u64,
+    fault: DiskFault,
+}
+
+impl Disk {
+    fn process(self) -> Endpoint {
+        Endpoint::Node(self.node)
+    }
+
+    fn fault(self) -> Fault<Endpoint> {
+        Fault::Disk { node: self.process(), fault: self.fault }
+    }
+}
+
+impl ActiveFaults {
+    /// Whether a node is down because an active fault has filled its disk.
+    fn has_full_disk(&self, node: Endpoint) -> bool {
+        let full = Fault::Disk { node, fault: DiskFault::Full };
+        let mut filled = self.faults.iter().filter(|(_, fault)| *fault == full);
+        filled.any(|(index, _)| self.down(node).any(|other| other == *index))
+    }
+}
+
+impl Nemesis {
+    /// Breaks the disks of some nodes, waits until all have failed, and repairs them.
+    pub(super) async fn break_disks(
+        &self,
+        index: usize,
+        fault: DiskFault,
+        nodes: Vec<u64>,
+    ) -> FaultResult {
+        let scheduled = &self.scenario.faults[index];
+        let disks = nodes.into_iter().map(|node| Disk { index, node, fault });
+        let disks: Vec<Disk> = disks.collect();
+        let start_timeout = self.start_timeout(index);
+        let timeout = match scheduled.end {
+            End::Until(_) => start_timeout.min(self.time_until(scheduled.end)),
+            End::For(_) | End::WithTheWorkload => start_timeout,
+        };
+        let results = join_all(disks.iter().map(|disk| self.break_disk(*disk, timeout))).await;
+        let mut unexpected = results.iter().find(|result| **result != FaultResult::Fired).cloned();
+        if unexpected == Some(FaultResult::Never) && self.may_miss(scheduled) {
+            unexpected = None;
+        }
+        let disks = disks.into_iter().zip(results);
+        let failed = disks.filter(|(_, result)| *result != FaultResult::Never);
+        let failed: Vec<_> = failed.collect();
+        if !failed.is_empty() {
+            sleep(self.time_until(scheduled.end)).await;
+        }
+        for (disk, _) in failed {
+            unexpected = unexpected.or(self.restart_after_failure(disk).await);
+        }
+        unexpected.unwrap_or(FaultResult::Fired)
+    }
+
+    /// Waits until the disk has failed, and ensures that the node is down then.
+    async fn break_disk(&self, disk: Disk, wait_max: Duration) -> FaultResult {
+        let Disk { index, node, fault } = disk;
+        let down = Fault::Kill(disk.process());
+        let mut active = self.active.lock().await;
+        active.faults.push((index, disk.fault()));
+        if fault == DiskFault::Full && active.has_full_disk(disk.process()) {
+            active.faults.push((index, down));
+            let what = "the disk is full already, and the node is down";
+            self.note_disk("hit", disk, what);
+            return FaultResult::Fired;
+        }
+        drop(active);
+        let rng = stream(self.seed, "disk", index as u64 * 1000 + node);
+        let failed = timeout(wait_max, self.cluster.break_disk(node, fault, rng)).await;
+        let Ok(what) = failed else {
+            // At once: the next operation would still fail.
+            self.repair(disk, &mut *self.active.lock().await).await;
+            return FaultResult::Never;
+        };
+        self.note_disk("hit", disk, &what);
+        let mut result = FaultResult::Fired;
+        match fault {
+            DiskFault::LostWrites | DiskFault::LowSpace => {} // The node keeps running.
+            DiskFault::FailedFsync | DiskFault::Full => {
+                self.active.lock().await.faults.push((index, down));
+                if self.scenario.description().disk.stops_on_error
+                    && timeout(STOPS_TIMEOUT, self.stops(node)).await.is_err()
+                {
+                    result = FaultResult::NodeKeptRunning(node);
+                }
+            }
+            _ => self.inject(index, down).await, // If the power is off, this is a power loss.
+        }
+        self.note_links().await;
+        result
+    }
+
+    /// Records an event of one disk.
+    fn note_disk(&self, phase: &str, disk: Disk, what: &str) {
+        let fields = [
+            ("phase", json!(phase)),
+            ("fault", json!(disk.index + 1)),
+            ("kind", json!("disk")),
+            ("what", json!(what)),
+            ("roles", json!({})),
+            ("target", json!(disk.node)),
+        ];
+        self.record.note(None, NodeEventKind::other("fault", fields));
+    }
+
+    /// Waits until a node has stopped. Returns `true` if it stopped by itself, and `false` if
+    /// another fault killed it.
+    async fn stops(&self, node: u64) -> bool {
+        loop {
+            if self.cluster.exited().await.contains_key(&node) {
+                return true;
+            }
+            let active = self.active.lock().await;
+            if active.killed.contains(&Endpoint::Node(node)) {
+                return false;
+            }
+            drop(active);
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Repairs a disk, unless another active fault needs it broken in the same way.
+    async fn repair(&self, disk: Disk, active: &mut ActiveFaults) {
+        let fault = disk.fault();
+        active.remove(disk.index, &fault);
+        if active.faults.iter().all(|(_, other)| *other != fault) {
+            self.cluster.heal(&fault).await;
+        }
+    }
+
+    /// Repairs a disk that has failed, and starts its node again. Returns a result if the node does
+    /// not react as it must.
+    async fn restart_after_failure(&self, disk: Disk) -> Option<FaultResult> {
+        let Disk { index, node, fault } = disk;
+        let process = disk.process();
+        let mut active = self.active.lock().await;
+        if fault == DiskFault::LostWrites {
+            self.cluster.inject(&Fault::PowerLoss(process)).await;
+            self.repair(disk, &mut active).await;
+            if !active.is_down(process) {
+                self.start(process, &mut active).await;
+            }
+            return None;
+        }
+        self.repair(disk, &mut active).await;
+        if fault == DiskFault::LowSpace {
+            return None;
+        }
+        let is_damaged =
+            matches!(fault, DiskFault::BitFlip(BitFlipTarget::Sealed | BitFlipTarget::Engine));
+        if is_damaged {
+            active.damaged.insert(node);
+        }
+        let down = Fault::Kill(process);
+        if active.down(process).any(|other| other != index) {
+            active.remove(index, &down);
+            return None; // Another fault keeps it down.
+        }
+        // This also ends the incarnation that stopped by itself.
+        self.cluster.inject(&down).await;
+        self.start(process, &mut active).await;
+        if !is_damaged {
+            active.remove(index, &down);
+            return None;
+        }
+        drop(active);
+        let stopped = timeout(STOPS_TIMEOUT, self.stops(node)).await;
+        if stopped == Ok(true) {
+            // The node refuses to start, and stays down.
+            let why = self.cluster.exited().await.remove(&node);
+            self.note_disk("refusal", disk, &why.unwrap_or_default());
+            return None;
+        }
+        self.active.lock().await.remove(index, &down);
+        // A bit in the engine's files may be unused. Every bit of a sealed log segment is needed.
+        // If another fault has killed the process first, nothing is known.
+        let kept_running = stopped.is_err() && fault == DiskFault::BitFlip(BitFlipTarget::Sealed);
+        kept_running.then_some(FaultResult::NodeKeptRunning(node))
+    }
+
+    /// Nodes that may refuse to start, because a bit of their data has flipped.
+    pub async fn damaged(&self) -> BTreeSet<u64> {
+        self.active.lock().await.damaged.clone()
+    }
+}

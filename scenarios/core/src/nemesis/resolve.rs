@@ -1,0 +1,199 @@
+//! Resolution of a fault to single endpoints and links, once its targets are known.
+
+use std::collections::BTreeSet;
+
+use super::targets::ResolvedTargets;
+use crate::cluster::Endpoint;
+use crate::spec::scenario::{Fault, Group};
+
+/// One direction of a link.
+type Link = (Endpoint, Endpoint);
+
+/// Resolves a fault to faults of single endpoints. A partition becomes one-way cuts of single
+/// links.
+pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Vec<Fault<Endpoint>> {
+    let endpoints = |group: &Group| targets.endpoints(group);
+    let links = match fault {
+        Fault::Isolate { group, from } => {
+            let inside = endpoints(group);
+            both_ways(&inside, &others(from.as_ref(), targets, &inside))
+        }
+        Fault::Split(groups) => split(&groups.iter().map(endpoints).collect::<Vec<_>>()),
+        Fault::OneWay { from, to } => {
+            let (from, named) = (endpoints(from), to.as_ref().map(endpoints));
+            match named.filter(|to| to.is_subset(&from)) {
+                // From `all` to one of them.
+                Some(to) => one_way(&from.difference(&to).copied().collect(), &to),
+                None => one_way(&from, &others(to.as_ref(), targets, &from)),
+            }
+        }
+        Fault::Bridge(group) => bridge(&endpoints(group), targets),
+        Fault::Ring(group) => ring(&endpoints(group), targets),
+        Fault::Network { conditions, from, to } => {
+            let all = || targets.nodes.iter().copied().collect();
+            let nodes = |group: &Option<Group>| group.as_ref().map_or_else(all, endpoints);
+            let network = one_way(&nodes(from), &nodes(to)).into_iter().map(|(from, to)| {
+                Fault::Network { conditions: *conditions, from: Some(from), to: Some(to) }
+            });
+            return network.collect();
+        }
+        _ if fault.targets().is_empty() => {
+            return vec![fault.clone().map(|_| unreachable!("it has no target"))];
+        }
+        Fault::Suspend(group) => {
+            let suspend = endpoints(group)
+                .into_iter()
+                .flat_map(|node| [Fault::Pause(node), Fault::Suspend(node)]);
+            return suspend.collect();
+        }
+        _ => {
+            let endpoints = fault.targets().iter().flat_map(endpoints).collect::<Vec<_>>();
+            let single = endpoints.into_iter().map(|one| fault.clone().map(|_| one));
+            return single.collect();
+        }
+    };
+    let cuts = links.into_iter().map(|(from, to)| Fault::OneWay { from, to: Some(to) });
+    cuts.collect()
+}
+
+/// Endpoints of the named group without those in `but`. If no group is named: every node and
+/// service, but not the clients. As in Jepsen, a partition separates the nodes of the
+/// system, and clients reach every node. A scenario that cuts off clients names `clients`.
+fn others(
+    named: Option<&Group>,
+    targets: &ResolvedTargets,
+    but: &BTreeSet<Endpoint>,
+) -> BTreeSet<Endpoint> {
+    let endpoints: BTreeSet<Endpoint> = match named {
+        Some(group) => targets.endpoints(group),
+        None => targets.nodes.iter().chain(&targets.services).copied().collect(),
+    };
+    endpoints.difference(but).copied().collect()
+}
+
+fn one_way(from: &BTreeSet<Endpoint>, to: &BTreeSet<Endpoint>) -> Vec<Link> {
+    let links = from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to)));
+    links.filter(|(from, to)| from != to).collect()
+}
+
+fn both_ways(a: &BTreeSet<Endpoint>, b: &BTreeSet<Endpoint>) -> Vec<Link> {
+    let mut links = one_way(a, b);
+    links.extend(one_way(b, a));
+    links
+}
+
+fn split(groups: &[BTreeSet<Endpoint>]) -> Vec<Link> {
+    let mut links = Vec::new();
+    for (index, group) in groups.iter().enumerate() {
+        for other in &groups[index + 1..] {
+            links.extend(both_ways(group, other));
+        }
+    }
+    links
+}
+
+/// Splits the members outside of the bridge into two sides, shard by shard. Returns the links
+/// between the sides.
+fn bridge(bridge: &BTreeSet<Endpoint>, targets: &ResolvedTargets) -> Vec<Link> {
+    let mut sides = [BTreeSet::new(), BTreeSet::new()];
+    for members in targets.members.values() {
+        let others = members.iter().filter(|member| !bridge.contains(*member));
+        for (index, member) in others.enumerate() {
+            sides[index % 2].insert(*member);
+        }
+    }
+    split(&sides)
+}
+
+/// Arranges the nodes in a ring. Returns the links between nodes that are not neighbours.
+fn ring(nodes: &BTreeSet<Endpoint>, targets: &ResolvedTargets) -> Vec<Link> {
+    let nodes = targets.nodes.iter().filter(|node| nodes.contains(*node));
+    let ring: Vec<Endpoint> = nodes.copied().collect();
+    let mut links = Vec::new();
+    for (index, node) in ring.iter().enumerate() {
+        for (distance, other) in ring[index..].iter().enumerate() {
+            if distance > 1 && distance + 1 < ring.len() {
+                links.extend([(*node, *other), (*other, *node)]);
+            }
+        }
+    }
+    links
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::nemesis::targets::tests::{scenario, targets};
+
+    /// Cuts in a cluster of two shards: n1 to n3 with the writer n1, and n4 to n6 with the writer
+    /// n4.
+    fn cuts(partition: &str) -> Vec<String> {
+        let text = format!("name = \"x\"\n[[fault]]\nat = \"1s\"\npartition = {{ {partition} }}\n");
+        let scenario = scenario(&text);
+        let cut = |fault| match fault {
+            Fault::OneWay { from, to: Some(to) } => format!("{from}>{to}"),
+            other => panic!("{other:?} is no cut"),
+        };
+        let mut cuts: Vec<String> =
+            resolve(&scenario.faults[0].fault, &targets(&scenario)).into_iter().map(cut).collect();
+        cuts.sort_unstable();
+        cuts
+    }
+
+    #[test]
+    fn isolation_cuts_both_ways_from_the_whole_store_or_from_the_named() {
+        assert_eq!(
+            cuts("isolate = \"writer(0)\", from = \"coordination\""),
+            ["coordination>n1", "n1>coordination"]
+        );
+        assert_eq!(
+            cuts("isolate = \"writer(0)\", from = [\"shard(0)\", \"clients\"]"),
+            ["clients>n1", "n1>clients", "n1>n2", "n1>n3", "n2>n1", "n3>n1"]
+        );
+        assert_eq!(cuts("isolate = \"writer(0)\"").len(), 2 * 6);
+        assert_eq!(cuts("isolate = [\"writer(0)\", \"writer(1)\"]").len(), 2 * 2 * 5);
+    }
+
+    #[test]
+    fn a_one_way_cut_leaves_the_other_way() {
+        assert_eq!(
+            cuts("one_way = { from = \"writer(1)\", to = [\"replica(1, 0)\", \"replica(1, 1)\"] }"),
+            ["n4>n5", "n4>n6"]
+        );
+        assert_eq!(cuts("one_way = { from = \"clients\" }").len(), 7);
+    }
+
+    #[test]
+    fn a_split_cuts_the_groups_from_each_other_only() {
+        assert_eq!(
+            cuts("split = [\"writer(0)\", [\"replica(0, 0)\", \"clients\"]]"),
+            ["clients>n1", "n1>clients", "n1>n2", "n2>n1"]
+        );
+        let majority = cuts("split = [\"majority(0)\", \"minority(0)\"]");
+        assert_eq!(majority.len(), 2 * 2, "two and one of three: {majority:?}");
+    }
+
+    #[test]
+    fn a_bridge_is_all_that_joins_the_halves_of_its_shard() {
+        let cuts = cuts("bridge = \"replica(0, 0)\"");
+        assert!(cuts.iter().all(|cut| !cut.contains("n2")), "{cuts:?}");
+        assert!(cuts.contains(&"n1>n3".to_owned()) && cuts.contains(&"n3>n1".to_owned()));
+    }
+
+    #[test]
+    fn in_a_ring_each_reaches_two_others_and_all_are_joined() {
+        let cuts = cuts("ring = \"all\"");
+        assert_eq!(cuts.len(), 6 * 3);
+        let mut reached = BTreeSet::from([1]);
+        let mut last = 1;
+        while let Some(next) = (1..=6)
+            .find(|node| !reached.contains(node) && !cuts.contains(&format!("n{last}>n{node}")))
+        {
+            assert!(!cuts.contains(&format!("n{next}>n{last}")), "both ways");
+            reached.insert(next);
+            last = next;
+        }
+        assert_eq!(reached.len(), 6, "one ring: {cuts:?}");
+        assert!(!cuts.contains(&format!("n{last}>n1")), "it is closed: {cuts:?}");
+    }
+}

@@ -1,0 +1,161 @@
+//! Resolution of a fault's targets to endpoints, at the moment when the fault fires.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
+
+use crate::cluster::{Endpoint, Roles, Shard};
+use crate::seed::stream;
+use crate::spec::scenario::{Fault, Group, Scenario, Target};
+
+/// Endpoints that the targets of one fault stand for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct ResolvedTargets {
+    endpoints: BTreeMap<Target, BTreeSet<Endpoint>>,
+    /// Members of every shard, in an order drawn from the seed.
+    pub(super) members: BTreeMap<u16, Vec<Endpoint>>,
+    /// All nodes, in an order drawn from the seed.
+    pub(super) nodes: Vec<Endpoint>,
+    /// All services.
+    pub(super) services: Vec<Endpoint>,
+}
+
+impl ResolvedTargets {
+    /// Resolves the targets of a fault now. Returns `None` if a role is vacant, such as the writer
+    /// during an election.
+    pub(super) fn find(
+        fault: &Fault,
+        scenario: &Scenario,
+        roles: &Roles,
+        seed: u64,
+        fault_index: usize,
+    ) -> Option<Self> {
+        let mut rng = stream(seed, "roles", fault_index as u64);
+        let mut targets = Self {
+            nodes: scenario.nodes().map(Endpoint::Node).collect(),
+            services: scenario.description().services.names().map(Endpoint::Service).collect(),
+            ..Self::default()
+        };
+        for (shard, Shard { members, .. }) in &roles.shards {
+            // The order is drawn from the seed: the first half and one more are the majority.
+            let mut members: Vec<Endpoint> = members.iter().copied().map(Endpoint::Node).collect();
+            members.shuffle(&mut rng);
+            targets.members.insert(*shard, members);
+        }
+        for target in fault.targets().into_iter().flat_map(|group| group.0) {
+            if !targets.endpoints.contains_key(&target) {
+                let endpoints = targets.resolve(target, roles, &mut rng)?;
+                targets.endpoints.insert(target, endpoints);
+            }
+        }
+        targets.nodes.shuffle(&mut rng);
+        Some(targets)
+    }
+
+    fn resolve(
+        &self,
+        target: Target,
+        roles: &Roles,
+        rng: &mut StdRng,
+    ) -> Option<BTreeSet<Endpoint>> {
+        let node = |id| BTreeSet::from([Endpoint::Node(id)]);
+        let all = |nodes: &[Endpoint]| nodes.iter().copied().collect();
+        let halves = |shard| {
+            let members = self.members.get(&shard)?;
+            Some(members.split_at(members.len() / 2 + 1))
+        };
+        Some(match target.in_full() {
+            Target::Short(_) => unreachable!("it stands for another target"),
+            Target::Writer(shard) => node(roles.shards.get(&shard)?.leader?),
+            Target::Replica(shard, index) => {
+                let Shard { leader, members } = roles.shards.get(&shard)?;
+                let writer = (*leader)?;
+                let mut replicas = members.iter().filter(|member| **member != writer);
+                node(*replicas.nth(usize::from(index))?)
+            }
+            Target::Role(..) => {
+                roles.named.get(&target)?.iter().copied().map(Endpoint::Node).collect()
+            }
+            Target::Shard(shard) => all(self.members.get(&shard)?),
+            Target::Majority(shard) => all(halves(shard)?.0),
+            Target::Minority(shard) => all(halves(shard)?.1),
+            Target::AnyOf(shard) => all(self.members.get(&shard)?.get(..1)?),
+            Target::Any => {
+                [self.nodes[rng.random_range(1..=self.nodes.len() as u64) as usize - 1]].into()
+            }
+            Target::Node(id) => node(u64::from(id)),
+            Target::Idle(count) => {
+                let has_role =
+                    |node: &&Endpoint| self.members.values().flatten().any(|it| it == *node);
+                let mut idle: Vec<Endpoint> =
+                    self.nodes.iter().filter(|node| !has_role(node)).copied().collect();
+                idle.shuffle(rng);
+                idle.get(..usize::from(count))?.iter().copied().collect()
+            }
+            Target::All => all(&self.nodes),
+            Target::Service(name) => [Endpoint::Service(name)].into(),
+            Target::Clients => [Endpoint::Clients].into(),
+        })
+    }
+
+    /// Endpoints of a group.
+    pub(super) fn endpoints(&self, group: &Group) -> BTreeSet<Endpoint> {
+        let of = |target| self.endpoints.get(target).into_iter().flatten().copied();
+        group.0.iter().flat_map(of).collect()
+    }
+
+    /// Every resolved target that includes nodes, with their ids.
+    pub(super) fn roles(&self) -> impl Iterator<Item = (String, Vec<u64>)> {
+        let roles = self.endpoints.iter().map(|(target, endpoints)| {
+            let ids = endpoints.iter().filter_map(|endpoint| endpoint.node());
+            (target.to_string(), ids.collect::<Vec<u64>>())
+        });
+        roles.filter(|(_, ids)| !ids.is_empty())
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::spec::scenario::Subject;
+    use crate::spec::system::System;
+
+    pub(in crate::nemesis) fn scenario(text: &str) -> Scenario {
+        Subject::new(System::find("kv").unwrap().leak()).parse("x", "x.toml", text).unwrap()
+    }
+
+    /// Resolved targets of a scenario's first fault. The writer of n1 to n3 is n1, and the writer
+    /// of n4 to n6 is n4.
+    pub(in crate::nemesis) fn targets(scenario: &Scenario) -> ResolvedTargets {
+        let shard =
+            |first: u64| Shard { leader: Some(first), members: (first..first + 3).collect() };
+        let roles = Roles { shards: [(0, shard(1)), (1, shard(4))].into(), ..Roles::default() };
+        ResolvedTargets::find(&scenario.faults[0].fault, scenario, &roles, 7, 0).unwrap()
+    }
+
+    #[test]
+    fn roles_are_found_in_the_order_of_ids_and_chances_repeat_themselves() {
+        let text = "name = \"x\"\n[[fault]]\nat = \"1s\"\n\
+                    kill = [\"replica(1, 1)\", \"any\", \"any(0)\", \"majority(1)\", \"minority(1)\"]\n";
+        let scenario = scenario(text);
+        let found = targets(&scenario);
+        assert_eq!(found, targets(&scenario));
+        let nodes = |target| found.endpoints(&Group(vec![target]));
+        assert_eq!(nodes(Target::Replica(1, 1)), [Endpoint::Node(6)].into());
+        assert_eq!(nodes(Target::AnyOf(0)).len(), 1);
+        let (majority, minority) = (nodes(Target::Majority(1)), nodes(Target::Minority(1)));
+        assert_eq!((majority.len(), minority.len()), (2, 1));
+        assert!(majority.is_disjoint(&minority));
+    }
+
+    #[test]
+    fn targets_are_not_resolved_while_a_role_is_vacant() {
+        let text = "name = \"x\"\n[[fault]]\nat = \"1s\"\nkill = \"writer(0)\"\n";
+        let scenario = scenario(text);
+        let shards = [(0, Shard { leader: None, members: (1..=3).collect() })].into();
+        let roles = Roles { shards, ..Roles::default() };
+        assert_eq!(ResolvedTargets::find(&scenario.faults[0].fault, &scenario, &roles, 7, 0), None);
+    }
+}

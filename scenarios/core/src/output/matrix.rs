@@ -1,0 +1,254 @@
+//! Matrix of results: one entry for each scenario on each system.
+//!
+//! `matrix.json` has every number, and `index.html` shows them with links to the pages of the runs.
+//! Both files keep the entries of earlier runs. The text form has a column for each guarantee.
+
+mod page;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use checker::Guarantee;
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+use crate::output::run_dir::write_file;
+use crate::output::summary::{BatchSummary, Outcome, Summary, Tally};
+use crate::spec::check::Check;
+
+/// Results of several batches.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Matrix {
+    /// Entries in the order in which they were run.
+    pub rows: Vec<Row>,
+}
+
+/// Results of a scenario on one variant of a system.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Row {
+    /// The scenario.
+    pub scenario: String,
+    /// System and variant, as reports name them.
+    pub system: String,
+    /// The backend.
+    pub backend: String,
+    /// Directory of the runs, from that of the matrix.
+    pub dir: PathBuf,
+    /// Comparison with what was expected. `None` if the scenario was left out.
+    pub outcome: Option<Outcome>,
+    /// Why it was left out, or why its first failed run has failed.
+    pub why: Option<String>,
+    /// Number of seeds that ran.
+    pub seeds: usize,
+    /// Number of seeds whose run failed, regardless of the guarantees.
+    pub failed: usize,
+    /// Seeds whose runs have a page.
+    pub pages: Vec<u64>,
+    /// Cells by guarantee.
+    pub cells: BTreeMap<Check, Cell>,
+}
+
+/// Results for one guarantee.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cell {
+    /// Result that the scenario expects.
+    pub expected: String,
+    /// Number of seeds in which the guarantee holds.
+    pub holds: usize,
+    /// Number of seeds in which it is violated.
+    pub violated: usize,
+    /// Number of seeds in which the verdict is unknown.
+    pub unknown: usize,
+    /// Seed of a run with a page in which the guarantee is violated.
+    pub page: Option<u64>,
+}
+
+/// Column heads, short enough to fit side by side.
+fn head(guarantee: Guarantee) -> &'static str {
+    match guarantee {
+        Guarantee::ReadYourWrites => "read own",
+        Guarantee::ReadYourWritesStable => "..stable",
+        Guarantee::MonotonicReads => "mon.read",
+        Guarantee::MonotonicWrites => "mon.writ",
+        Guarantee::WritesFollowReads => "w.foll.r",
+        Guarantee::QuorumDurability => "durable",
+        Guarantee::NoQuorumNoAck => "no Q ack",
+        Guarantee::NoLostWrite => "no loss",
+        Guarantee::NoPhantom => "phantom",
+        Guarantee::OneLog => "one log",
+        Guarantee::Convergence => "converge",
+        Guarantee::Availability => "availab.",
+        Guarantee::Recovery => "recovery",
+        Guarantee::Linearizable => "linear.",
+    }
+}
+
+/// Widths of scenario names and of cells: 28 + 6 + 14 × 9 is 160.
+const NAME_WIDTH: usize = 28;
+const CELL_WIDTH: usize = 8;
+
+const LEGEND: &str = "holds: in every seed. 3/100: violated in 3 of 100 seeds. \
+                      unknown: never violated, but not shown in every seed.";
+
+impl Matrix {
+    /// Creates the matrix of a summary. `dir` is the directory of its runs, relative to that of the
+    /// matrix.
+    #[must_use]
+    pub fn new(summary: &Summary, backend: &str, dir: &Path) -> Self {
+        let row = |batch: &BatchSummary| Row {
+            scenario: batch.scenario.clone(),
+            system: batch.label.clone(),
+            backend: backend.to_owned(),
+            dir: dir.join(&batch.dir),
+            outcome: Some(batch.outcome),
+            why: batch.failed.first().and_then(|failed| failed.why.first().cloned()),
+            seeds: batch.seeds,
+            failed: batch.failed.len(),
+            pages: batch.pages.clone(),
+            cells: batch.guarantees.iter().map(cell).collect(),
+        };
+        Self { rows: summary.batches.iter().map(row).collect() }
+    }
+
+    /// Returns the guarantees of registers as text.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let width = self.rows.iter().map(|row| row.system.len()).max().unwrap_or(0);
+        let line = |name: &str, system: &str, cells: [String; Guarantee::ALL.len()]| {
+            let cells = cells.map(|cell| format!(" {cell:>CELL_WIDTH$}")).concat();
+            format!("{name:<NAME_WIDTH$} {system:<width$}{cells}\n")
+        };
+        let mut text = line("", "", Guarantee::ALL.map(|it| head(it).to_owned()));
+        for row in &self.rows {
+            let cell = |it: Guarantee| row.cells.get(&it.into()).map_or("-".to_owned(), Cell::text);
+            text += &line(&row.scenario, &row.system, Guarantee::ALL.map(cell));
+        }
+        format!("{text}{LEGEND}\n")
+    }
+
+    /// Writes `matrix.json` and `index.html` to the directory of the runs, and returns the path of
+    /// the latter. Entries of earlier runs are kept. Readers never see a partial file.
+    ///
+    /// # Errors
+    /// If a file cannot be written.
+    pub fn write(&self, out: &Path) -> Result<PathBuf, Error> {
+        let data = out.join("matrix.json");
+        let older = fs::read(&data).unwrap_or_default();
+        let mut all: Self = serde_json::from_slice(&older).unwrap_or_default();
+        for row in &self.rows {
+            let is_same =
+                |known: &&mut Row| known.scenario == row.scenario && known.column() == row.column();
+            match all.rows.iter_mut().find(is_same) {
+                Some(known) if row.outcome.is_some() || known.outcome.is_none() => {
+                    known.clone_from(row)
+                }
+                Some(_) => {}
+                None => all.rows.push(row.clone()),
+            }
+        }
+        let mut text = serde_json::to_string_pretty(&all).expect("a matrix has a text form");
+        text.push('\n');
+        write_file(&data, &text)?;
+        let index = out.join("index.html");
+        write_file(&index, &page::page(&all, out))?;
+        Ok(index)
+    }
+}
+
+impl Row {
+    fn column(&self) -> (&str, &str) {
+        (&self.system, &self.backend)
+    }
+}
+
+fn cell(tally: &Tally) -> (Check, Cell) {
+    let cell = Cell {
+        expected: tally.expected.to_owned(),
+        holds: tally.holds,
+        violated: tally.violated,
+        unknown: tally.unknown,
+        page: tally.page,
+    };
+    (tally.guarantee, cell)
+}
+
+impl Cell {
+    /// Returns the cell as text. Seeds without a verdict are not counted.
+    fn text(&self) -> String {
+        match (self.holds, self.violated, self.unknown) {
+            (0, 0, 0) => "-".to_owned(),
+            (_, 0, 0) => "holds".to_owned(),
+            (_, 0, _) => "unknown".to_owned(),
+            (holds, violated, unknown) => format!("{violated}/{}", holds + violated + unknown),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn matrix(scenario: &str, outcome: Outcome) -> Matrix {
+        let cell = |violated, unknown| Cell {
+            expected: "any".to_owned(),
+            holds: 100 - violated - unknown,
+            violated,
+            unknown,
+            page: (violated > 0).then_some(3),
+        };
+        let mut cells = BTreeMap::from(Guarantee::ALL.map(|it| (Check::from(it), cell(0, 0))));
+        cells.insert(Guarantee::Linearizable.into(), cell(100, 0));
+        cells.insert(Guarantee::OneLog.into(), cell(7, 2));
+        cells.insert(Guarantee::NoPhantom.into(), cell(0, 3));
+        let row = |variant: &str| Row {
+            scenario: scenario.to_owned(),
+            system: variant.to_owned(),
+            dir: Path::new(scenario).join(variant),
+            outcome: Some(outcome),
+            seeds: 100,
+            pages: vec![3],
+            cells: cells.clone(),
+            ..Row::default()
+        };
+        Matrix { rows: vec![row("epoch"), row("none")] }
+    }
+
+    #[test]
+    fn the_text_fits_and_its_columns_are_straight() {
+        let text = matrix("writer-cut-from-coordination", Outcome::AsExpected).text();
+        let lines: Vec<&str> = text.lines().collect();
+        let [head, epoch, none, _legend] = lines[..] else {
+            panic!("{text}");
+        };
+        assert!(head.len() <= 160 && head.len() == epoch.len() && head.len() == none.len());
+        for cell in [" holds", " 100/100", " 7/100 ", " unknown"] {
+            assert!(epoch.contains(cell), "{epoch}");
+        }
+        assert!(text.is_ascii() && !text.contains('?'));
+    }
+
+    #[test]
+    fn the_files_keep_other_scenarios_show_failures_first_and_encode_links() {
+        let out = tempfile::tempdir().expect("a temporary directory");
+        let (out, odd) = (out.path(), "a #1?");
+        matrix(odd, Outcome::AsExpected).write(out).expect("there is room");
+        let page = out.join(odd).join("none/3");
+        fs::create_dir_all(&page).expect("there is room");
+        fs::write(page.join("report.html"), "").expect("there is room");
+        let index = matrix("wrong", Outcome::NotAsExpected).write(out).expect("there is room");
+
+        let text = fs::read_to_string(out.join("matrix.json")).expect("it was written");
+        let read: serde_json::Value = serde_json::from_str(&text).expect("it is JSON");
+        assert_eq!(read["rows"].as_array().map(Vec::len), Some(4));
+        assert_eq!(read["rows"][3]["cells"]["one_log"]["violated"], 7);
+        assert_eq!(read["rows"][3]["system"], "none");
+        let index = fs::read_to_string(index).expect("it was written");
+        let links = index.matches("href=\"a%20%231%3F/none/3/report.html\"").count();
+        assert_eq!(links, 3, "the verdict and two violated guarantees have a page");
+        assert!(!index.contains("href=\"wrong"), "a page that is gone has no link");
+        assert!(index.find(">wrong <").unwrap() < index.find(odd).unwrap());
+        let files = fs::read_dir(out).expect("the directory is there").count();
+        assert_eq!(files, 3, "nothing unfinished stays behind");
+    }
+}

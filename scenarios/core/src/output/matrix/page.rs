@@ -1,0 +1,194 @@
+//! Index of the runs: a summary, and a table of scenarios by systems. Each cell leads to a report.
+
+use std::cmp::Reverse;
+use std::path::Path;
+
+use checker::report::document;
+use checker::text::counted;
+use maud::{Markup, html};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+
+use super::{Cell, Matrix, Row};
+use crate::output::run_dir::PAGE;
+use crate::output::summary::Outcome;
+use crate::spec::check::Check;
+
+/// The bytes of a path that a link encodes.
+const IN_LINK: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
+/// Number of guarantees that a cell shows without a click.
+const SHOWN_MAX: usize = 3;
+
+const SCRIPT: &str = r#""use strict";
+const words = document.getElementById("words"), kind = document.getElementById("kind");
+function filter() {
+  const wanted = words.value.toLowerCase().split(/\s+/);
+  let shown = 0;
+  for (const row of document.querySelectorAll("tbody tr")) {
+    const text = row.textContent.toLowerCase();
+    row.hidden = !(wanted.every(word => text.includes(word)) && row.querySelector(kind.value));
+    shown += !row.hidden;
+  }
+  document.getElementById("nothing").hidden = shown > 0;
+}
+words.addEventListener("input", filter);
+kind.addEventListener("input", filter);
+filter();
+"#;
+
+/// What a cell shows, from the least to the most urgent.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    LeftOut,
+    Holds,
+    Unknown,
+    Violated,
+    Unexpected,
+}
+
+impl Kind {
+    fn of(row: &Row) -> Self {
+        let any = |count: fn(&Cell) -> usize| row.cells.values().any(|it| count(it) > 0);
+        match row.outcome {
+            None => Self::LeftOut,
+            Some(Outcome::Broken | Outcome::NotAsExpected) => Self::Unexpected,
+            Some(_) if any(|it| it.violated) => Self::Violated,
+            Some(_) if any(|it| it.unknown) => Self::Unknown,
+            Some(_) => Self::Holds,
+        }
+    }
+
+    fn class(self) -> &'static str {
+        match self {
+            Self::LeftOut => "muted",
+            Self::Holds => "holds",
+            Self::Unknown => "unknown",
+            Self::Violated => "violated",
+            Self::Unexpected => "unexpected",
+        }
+    }
+}
+
+fn distinct<T: PartialEq>(all: impl Iterator<Item = T>) -> Vec<T> {
+    all.fold(Vec::new(), |mut seen, it| {
+        if !seen.contains(&it) {
+            seen.push(it);
+        }
+        seen
+    })
+}
+
+/// Renders the page. `out` is its directory.
+pub(super) fn page(matrix: &Matrix, out: &Path) -> String {
+    let rows = || matrix.rows.iter();
+    let columns = distinct(rows().map(Row::column));
+    let mut scenarios = distinct(rows().map(|row| &row.scenario));
+    // What was not as expected comes first, then other violations.
+    let urgency = |row: &Row| {
+        (row.outcome.unwrap_or(Outcome::AsExpected), row.cells.values().any(|it| it.violated > 0))
+    };
+    scenarios
+        .sort_by_key(|name| Reverse(rows().filter(|it| it.scenario == **name).map(urgency).max()));
+    let count = |kind| rows().filter(|row| Kind::of(row) == kind).count();
+    let parts = [
+        (Kind::Holds, "all checked guarantees hold"),
+        (Kind::Violated, "violates only what the system does not promise"),
+        (Kind::Unknown, "a guarantee could not be checked"),
+        (Kind::LeftOut, "left out"),
+    ];
+    let body = html! {
+        header {
+            h1 { "Runs" }
+            @match count(Kind::Unexpected) {
+                0 => h2 { "No promise was broken" },
+                1 => h2.failed { "1 result is not as expected" },
+                many => h2.failed { (many) " results are not as expected" },
+            }
+            p {
+                (counted(rows().map(|row| row.seeds).sum(), "run")) " of " (counted(scenarios.len(), "scenario")) "."
+                @for (kind, text) in parts {
+                    @if count(kind) > 0 { " " span.tag.(kind.class()) { (count(kind)) " × " (text) } }
+                }
+            }
+            p {
+                input #words type="search" placeholder="Scenario or guarantee" aria-label="Filter by words";
+                " "
+                select #kind aria-label="Filter by result" {
+                    option value="td" { "All results" }
+                    option value=".unexpected" { "Not as expected" }
+                    option value=".unexpected, .violated" { "Violated or failed" }
+                }
+            }
+        }
+        table.matrix {
+            thead {
+                tr {
+                    th { "scenario" }
+                    @for (system, backend) in &columns { th { (system) " " br; span.muted { (backend) } } }
+                }
+            }
+            tbody {
+                @for scenario in scenarios {
+                    tr {
+                        th scope="row" { (scenario) " " }
+                        @for column in &columns {
+                            @match rows().find(|row| row.scenario == *scenario && row.column() == *column) {
+                                Some(row) => (cell(row, out)),
+                                None => td {},
+                            }
+                        }
+                    }
+                }
+            }
+        }
+        p #nothing .muted hidden { "No scenario matches the filter." }
+    };
+    document("Runs", &body, SCRIPT)
+}
+
+fn cell(row: &Row, out: &Path) -> Markup {
+    let link = |seed: Option<u64>, text: &str| {
+        let page = seed.map(|seed| row.dir.join(seed.to_string()).join(PAGE));
+        match page.filter(|page| out.join(page).exists()) {
+            Some(page) => {
+                html! { a href=(percent_encode(page.as_os_str().as_encoded_bytes(), IN_LINK)) { (text) } }
+            }
+            None => html! { (text) },
+        }
+    };
+    let in_runs = |count| {
+        if row.seeds > 1 { format!(" in {count} of {} runs", row.seeds) } else { String::new() }
+    };
+    let is_missing =
+        |cell: &Cell| cell.expected == "violated" && row.outcome == Some(Outcome::NotAsExpected);
+    let finding = |(check, cell): (&Check, &Cell)| match (cell.violated, cell.unknown) {
+        (0, 0) if cell.holds > 0 && is_missing(cell) => {
+            Some(html! { (check) " was never violated" })
+        }
+        (0, 0) => None,
+        (0, unknown) => Some(html! { (check) " unknown" (in_runs(unknown)) }),
+        (violated, _) => Some(html! { (link(cell.page, check.name())) (in_runs(violated)) }),
+    };
+    // What must hold comes first, and of the rest what clients see.
+    let mut cells: Vec<_> = row.cells.iter().rev().collect();
+    cells.sort_by_key(|(_, cell)| (cell.expected != "holds", cell.violated == 0));
+    let findings: Vec<Markup> = cells.into_iter().filter_map(finding).collect();
+    let (first, more) = findings.split_at(findings.len().min(SHOWN_MAX));
+    let is_violated = row.cells.values().any(|cell| cell.violated > 0);
+    let verdict = match Kind::of(row) {
+        Kind::LeftOut => "left out".to_owned(),
+        _ if row.failed > 0 => format!("failed{}", in_runs(row.failed)),
+        _ if is_violated => "violated".to_owned(),
+        Kind::Unknown => "unknown".to_owned(),
+        _ => "holds".to_owned(),
+    };
+    html! {
+        td.(Kind::of(row).class()) {
+            b { (link(row.pages.first().copied(), &verdict)) }
+            @if let Some(why) = row.why.as_ref().and_then(|why| why.lines().next()) { " " div { (why) } }
+            @for finding in first { " " div { (finding) } }
+            @if !more.is_empty() {
+                " " details { summary { (more.len()) " more" } @for finding in more { " " div { (finding) } } }
+            }
+        }
+    }
+}

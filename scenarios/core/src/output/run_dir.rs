@@ -1,0 +1,337 @@
+//! Directory of a run: `OUT/NAME/SYSTEM-VARIANT/SEED/`. It has everything needed to check the run
+//! again or to repeat it.
+//!
+//! The directory is written under a temporary name and renamed when it is complete, so readers
+//! never see a partial one. It always describes the latest run of its seed: if a later run is not
+//! kept, the directory is removed.
+
+use std::fs;
+use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
+
+use checker::Options;
+use checker::text::quoted;
+use serde::Serialize;
+
+use crate::cluster::messages;
+use crate::error::Error;
+use crate::run::repeat;
+use crate::run::result::RunResult;
+use crate::run::result::SeedReport;
+use crate::spec::check::Check;
+use crate::spec::scenario::Scenario;
+use crate::spec::system::text;
+
+/// Name of the page in the directory of a run.
+pub const PAGE: &str = "report.html";
+
+/// Path of a run's directory.
+#[must_use]
+pub fn path(out: &Path, scenario: &Scenario, seed: u64) -> PathBuf {
+    out.join(of_batch(scenario)).join(seed.to_string())
+}
+
+/// Path of the directory with the runs of all seeds, relative to the output directory.
+#[must_use]
+pub fn of_batch(scenario: &Scenario) -> PathBuf {
+    let name = Path::new(&scenario.id).file_name().unwrap_or("scenario".as_ref());
+    let label = scenario.label().replace(':', "-");
+    Path::new(name).join(if label.trim_matches('.').is_empty() { "system" } else { &label })
+}
+
+/// Reserves the directory of a batch until the file is dropped.
+pub fn lock(out: &Path, scenario: &Scenario) -> Result<fs::File, Error> {
+    let path = out.join(of_batch(scenario));
+    let dir = fs::create_dir_all(&path).and_then(|()| fs::File::open(&path));
+    let dir = dir.map_err(|source| Error::Unwritable { path: path.clone(), source })?;
+    match dir.try_lock() {
+        Err(fs::TryLockError::WouldBlock) => Err(Error::Usage(format!(
+            "another command is writing to {}; wait for it, or name another directory with --out",
+            path.display()
+        ))),
+        _ => Ok(dir), // Some file systems have no locks.
+    }
+}
+
+/// The checker's options for the history of a scenario.
+pub(crate) fn checker_options(scenario: &Scenario) -> Options {
+    let mut options = Options::default();
+    for check in scenario.checks() {
+        match check {
+            Check::Register(guarantee) if !scenario.is_of_programs() => {
+                options.guarantees.push(guarantee)
+            }
+            Check::Isolation(level) => options.consistency = Some(level),
+            _ => {}
+        }
+    }
+    options.model = scenario.workload.kind.model();
+    options
+}
+
+/// The flags of `splitbrain check` that select the same checks.
+fn checker_flags(scenario: &Scenario) -> Vec<String> {
+    let Options { model, consistency, .. } = checker_options(scenario);
+    let level = consistency.map(|level| format!("--consistency={}", level.name()));
+    model.map(|model| format!("--model={model}")).into_iter().chain(level).collect()
+}
+
+/// Writes the directory of a run. An older one is replaced, or renamed to `SEED.N` if its run
+/// cannot be repeated. Returns the path.
+///
+/// # Errors
+/// If a file cannot be written.
+pub fn write(
+    out: &Path,
+    scenario: &Scenario,
+    report: &SeedReport,
+    result: &RunResult,
+    again: &Reproduction,
+) -> Result<PathBuf, Error> {
+    let dir = path(out, scenario, report.seed);
+    let unwritable = |source| Error::Unwritable { path: dir.clone(), source };
+    let parent = dir.parent().unwrap_or(out);
+    fs::create_dir_all(parent).map_err(unwritable)?;
+    let unfinished = parent.join(format!(".{}.{}", report.seed, std::process::id()));
+    let written = fill((out, &unfinished), scenario, report, result, again)
+        .and_then(|()| replace(&unfinished, &dir, again));
+    if let Err(source) = written {
+        let _ = fs::remove_dir_all(&unfinished); // The first error is the one that matters.
+        return Err(unwritable(source));
+    }
+    Ok(dir)
+}
+
+/// Writes the page of a run into its directory, from the files there. Returns its path.
+///
+/// # Errors
+/// If the history cannot be read, or the page cannot be written.
+pub fn write_page(out: &Path, scenario: &Scenario, seed: u64) -> Result<PathBuf, Error> {
+    let dir = path(out, scenario, seed);
+    let page = dir.join(PAGE);
+    let run = checker::report::Run::read(
+        &dir.join("history.jsonl"),
+        None,
+        &Default::default(),
+        &checker_options(scenario),
+    )
+    .map_err(|error| Error::NoPage { error })?
+    .with_flags(&checker_flags(scenario));
+    write_file(&page, &checker::report::page(&run))?;
+    Ok(page)
+}
+
+/// Writes a file, and creates its directory. Readers never see a partial file.
+pub fn write_file(path: &Path, text: &str) -> Result<(), Error> {
+    let unfinished = path.with_extension(format!("{}.unfinished", std::process::id()));
+    let write = || {
+        if let Some(dir) = path.parent() {
+            fs::create_dir_all(dir)?;
+        }
+        fs::write(&unfinished, text)?;
+        fs::rename(&unfinished, path)
+    };
+    write().map_err(|source| {
+        let _ = fs::remove_file(&unfinished); // The first error is the one that matters.
+        Error::Unwritable { path: path.to_owned(), source }
+    })
+}
+
+/// Removes the directory of an earlier run of that seed, because it is outdated.
+///
+/// # Errors
+/// If the directory exists and cannot be removed.
+pub fn remove(out: &Path, scenario: &Scenario, seed: u64) -> Result<(), Error> {
+    let dir = path(out, scenario, seed);
+    match fs::remove_dir_all(&dir) {
+        Err(source) if source.kind() != io::ErrorKind::NotFound => {
+            Err(Error::Unwritable { path: dir, source })
+        }
+        _ => Ok(()),
+    }
+}
+
+fn replace(unfinished: &Path, dir: &Path, again: &Reproduction) -> io::Result<()> {
+    if dir.exists() && *again == Reproduction::Replayed {
+        fs::remove_dir_all(dir)?;
+    } else if dir.exists() {
+        let mut names = (1..u32::MAX).map(|number| dir.with_extension(number.to_string()));
+        fs::rename(dir, names.find(|it| !it.exists()).expect("a number is free"))?;
+    }
+    fs::rename(unfinished, dir)
+}
+
+fn fill(
+    (out, dir): (&Path, &Path),
+    scenario: &Scenario,
+    report: &SeedReport,
+    result: &RunResult,
+    again: &Reproduction,
+) -> io::Result<()> {
+    if dir.exists() {
+        fs::remove_dir_all(dir)?;
+    }
+    fs::create_dir(dir)?;
+    let mut itself = scenario.clone();
+    itself.seed = Some(report.seed);
+    fs::write(dir.join("scenario.toml"), itself.to_toml())?;
+    lines(&dir.join("history.jsonl"), &result.history)?;
+    lines(&dir.join("events.jsonl"), &result.events)?;
+    if scenario.is_of_programs() {
+        lines(&dir.join("messages.jsonl"), &result.messages)?;
+        lines(&dir.join("stderr.jsonl"), &result.printed)?;
+        if let Some(inputs) = &result.inputs {
+            fs::write(
+                dir.join(repeat::FILE),
+                serde_json::to_string_pretty(&inputs.fingerprint())? + "\n",
+            )?;
+        }
+    } else if !result.messages.is_empty() {
+        let heartbeat =
+            scenario.description().events.as_ref().and_then(|it| it.heartbeat.as_deref());
+        lines(&dir.join("messages.jsonl"), &messages::pair(&result.messages, heartbeat))?;
+    }
+    for (name, bytes) in &result.artifacts {
+        let path = dir.join(name);
+        fs::create_dir_all(path.parent().unwrap_or(dir))?;
+        fs::write(path, bytes)?;
+    }
+    let mut verdict =
+        serde_json::to_string_pretty(&VerdictFile::new(scenario, report, &again.of(report, out)))?;
+    verdict.push('\n');
+    fs::write(dir.join("verdict.json"), verdict)
+}
+
+fn lines<T: Serialize>(path: &Path, items: &[T]) -> io::Result<()> {
+    let mut file = BufWriter::new(fs::File::create(path)?);
+    for item in items {
+        serde_json::to_writer(&mut file, item)?;
+        file.write_all(b"\n")?;
+    }
+    file.flush()
+}
+
+/// Content of `verdict.json`.
+#[derive(Serialize)]
+struct VerdictFile<'a> {
+    scenario: &'a str,
+    title: &'a str,
+    system: &'a str,
+    variant: &'static str,
+    /// Whether the failures leave no guarantee shown.
+    inconclusive: bool,
+    seed: u64,
+    ok_reads: u64,
+    ok_writes: u64,
+    failures: Vec<String>,
+    guarantees: Vec<GuaranteeVerdict<'a>>,
+    longest_gap: Option<&'a checker::Gap>,
+    /// For stdio nodes: the human-readable statistics.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    statistics: Vec<String>,
+    replay: String,
+    /// Only if the run can be repeated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shrink: Option<String>,
+}
+
+#[derive(Serialize)]
+struct GuaranteeVerdict<'a> {
+    guarantee: Check,
+    expected: &'static str,
+    #[serde(flatten)]
+    verdict: &'a checker::Verdict,
+}
+
+impl<'a> VerdictFile<'a> {
+    fn new(scenario: &'a Scenario, report: &'a SeedReport, again: &Reproduction) -> Self {
+        let entry = |(guarantee, verdict): &'a (Check, checker::Verdict)| GuaranteeVerdict {
+            guarantee: *guarantee,
+            expected: scenario.expected(*guarantee).word(),
+            verdict,
+        };
+        Self {
+            scenario: &scenario.id,
+            title: &scenario.title,
+            system: &scenario.system().name,
+            variant: scenario.variant,
+            statistics: report.statistics.iter().flat_map(|it| it.lines()).collect(),
+            inconclusive: (*again != Reproduction::Replayed || scenario.is_of_programs())
+                && !report.failures.is_empty(),
+            seed: report.seed,
+            ok_reads: report.ok_reads,
+            ok_writes: report.ok_writes,
+            failures: report.failures.iter().map(ToString::to_string).collect(),
+            guarantees: report.verdicts.iter().map(entry).collect(),
+            longest_gap: report.longest_gap.as_ref(),
+            replay: again.command(scenario, report.seed),
+            shrink: (*again == Reproduction::Replayed)
+                .then(|| command("shrink", scenario, report.seed)),
+        }
+    }
+}
+
+/// Way to reproduce the result of a run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reproduction {
+    /// Repeat the run from its seed.
+    Replayed,
+    /// Check the recorded history again, because the run cannot be repeated. The path is the
+    /// directory of all runs.
+    Checked(PathBuf),
+}
+
+impl Reproduction {
+    /// The way for one run, which may have turned out not to repeat. `out` has all runs.
+    pub fn of(&self, report: &SeedReport, out: &Path) -> Self {
+        if report.divergence.is_some() { Self::Checked(out.to_owned()) } else { self.clone() }
+    }
+
+    /// Returns the command that reproduces the result.
+    #[must_use]
+    pub fn command(&self, scenario: &Scenario, seed: u64) -> String {
+        match self {
+            Self::Replayed => replay_command(scenario, seed),
+            Self::Checked(out) => {
+                let mut history = path(out, scenario, seed).join("history.jsonl");
+                if history.to_string_lossy().starts_with('-') {
+                    history = Path::new(".").join(history);
+                }
+                let words = ["splitbrain check".to_owned(), quoted(&history.to_string_lossy())];
+                [&words[..], &checker_flags(scenario)].concat().join(" ")
+            }
+        }
+    }
+}
+
+/// Returns the command that repeats a run and prints its timeline.
+#[must_use]
+pub fn replay_command(scenario: &Scenario, seed: u64) -> String {
+    command("replay", scenario, seed)
+}
+
+/// Returns the command line that applies a subcommand to one run.
+#[must_use]
+pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
+    let (system, program) = (scenario.system(), scenario.subject.rules.program());
+    let mut words =
+        vec![format!("{} {name}", program.unwrap_or("splitbrain")), quoted(&scenario.address)];
+    if system.program.is_some() {
+        words.push(format!("--bin {} --seed {seed}", quoted(&system.address)));
+    } else {
+        words.extend(program.is_none().then(|| format!("--system {}", quoted(&system.address))));
+        words.push(format!("--seed {seed} --{} {}", system.variant_field(), scenario.variant));
+    }
+    words.extend(scenario.subject.workload.map(|kind| format!("--workload {kind}")));
+    let setting = |(name, value)| format!("--set {}", quoted(&format!("{name}={}", text(value))));
+    words.extend(system.settings.iter().map(setting));
+    if let Some(program) = &system.program {
+        let variable = |(name, value): &_| format!("--env {}", quoted(&format!("{name}={value}")));
+        words.extend(program.environment.iter().map(variable));
+        let runs = program.runs.as_ref().filter(|_| name == "replay");
+        words.extend(runs.map(|dir| format!("--out {}", quoted(&dir.to_string_lossy()))));
+        words.extend(program.arguments.first().map(|_| "--".to_owned()));
+        words.extend(program.arguments.iter().map(|it| quoted(it)));
+    }
+    words.join(" ")
+}

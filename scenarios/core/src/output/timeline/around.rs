@@ -1,0 +1,149 @@
+//! Selection of the events around a focus in a run: the verdict, a key, a time, or a single event.
+//!
+//! The selection has the focus, the operations with its keys shortly before and after it, the role
+//! changes of its shards, every fault, and all events that prove a violation.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::str::FromStr;
+
+use checker::node_events::Transition;
+use checker::{NodeEvent, NodeEventKind};
+
+use crate::run::result::RunResult;
+use crate::units::HumanDuration;
+
+/// Time in nanoseconds before and after the focus in which operations are included.
+const WINDOW_NS: u64 = 2_000_000_000;
+/// Time in nanoseconds before and after the focus in which all events of its shards are included.
+const CLOSE_NS: u64 = 20_000_000;
+
+/// Focus of a timeline.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Around {
+    /// Events that prove the violations.
+    Verdict,
+    /// Event with that index in `history.jsonl` or `events.jsonl`.
+    Index(u64),
+    /// Event that is nearest to that time.
+    Time(HumanDuration),
+    /// All operations with that key.
+    Key(String),
+}
+
+impl FromStr for Around {
+    type Err = Infallible;
+
+    fn from_str(text: &str) -> Result<Self, Infallible> {
+        let index = text.parse().map(Self::Index).ok();
+        let time = || text.parse().map(Self::Time).ok();
+        let other = || match text {
+            "verdict" => Self::Verdict,
+            key => Self::Key(key.to_owned()),
+        };
+        Ok(index.or_else(time).unwrap_or_else(other))
+    }
+}
+
+impl std::fmt::Display for Around {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Verdict => f.write_str("verdict"),
+            Self::Index(index) => write!(f, "{index}"),
+            Self::Time(time) => write!(f, "{time}"),
+            Self::Key(key) => f.write_str(key),
+        }
+    }
+}
+
+/// Returns the indexes of the events to include, or `None` if the run does not contain the focus.
+pub(super) fn cut(
+    around: &Around,
+
+    result: &RunResult,
+    evidence: &BTreeSet<u64>,
+) -> Option<BTreeSet<u64>> {
+    let focus = focus(around, result, evidence);
+    let is_in_focus = |index: Option<u64>| index.is_some_and(|index| focus.contains(&index));
+    let asked = result.history.iter().filter(|event| is_in_focus(event.index));
+    let of_nodes = result.events.iter().filter(|event| is_in_focus(Some(event.index)));
+    let times = asked.clone().map(|event| event.time);
+    let times: BTreeSet<u64> = times.chain(of_nodes.clone().map(|event| event.time)).collect();
+    let (first, last) = (*times.first()?, *times.last()?);
+    let keys: BTreeSet<&String> = asked.filter_map(|event| event.key.as_ref()).collect();
+    let shards = keys.iter().filter_map(|key| result.shard_of(key));
+    let shards: BTreeSet<u32> =
+        shards.chain(of_nodes.filter_map(|event| event.kind.shard())).collect();
+    let window = first.saturating_sub(WINDOW_NS)..=last.saturating_add(WINDOW_NS);
+    let operations = result.history.iter().filter(|event| {
+        let is_ours = event.key.as_ref().is_some_and(|key| keys.contains(key));
+        is_ours && window.contains(&event.time)
+    });
+    let is_close = |time: u64| {
+        let close = time.saturating_sub(CLOSE_NS)..=time.saturating_add(CLOSE_NS);
+        times.range(close).next().is_some()
+    };
+    let turns = result.events.iter().filter(|event| {
+        let shard = event.kind.shard();
+        let is_ours = shard.is_none_or(|shard| shards.is_empty() || shards.contains(&shard));
+        is_ours && (is_turn(event) || is_close(event.time))
+    });
+    let mut kept: BTreeSet<u64> = operations.filter_map(|event| event.index).collect();
+    kept.extend(turns.map(|event| event.index));
+    kept.extend(focus);
+    kept.extend(evidence);
+    Some(kept)
+}
+
+/// Returns the evidence and the events that are nearest to it, at most `events_max` in all.
+pub(super) fn nearest(
+    kept: &BTreeSet<u64>,
+    evidence: &BTreeSet<u64>,
+    events_max: usize,
+) -> BTreeSet<u64> {
+    let distance = |index: &u64| {
+        let before = evidence.range(..=index).next_back();
+        let after = evidence.range(index..).next();
+        let distances = before.into_iter().chain(after);
+        distances.map(|known| known.abs_diff(*index)).min()
+    };
+    let mut by_distance: Vec<u64> = kept.iter().copied().collect();
+    by_distance.sort_by_key(distance);
+    by_distance.into_iter().take(events_max).collect()
+}
+
+fn focus(around: &Around, result: &RunResult, evidence: &BTreeSet<u64>) -> BTreeSet<u64> {
+    let asked = result.history.iter();
+    let placed = asked.clone().filter_map(|event| Some((event.time, event.index?)));
+    let placed = placed.chain(result.events.iter().map(|event| (event.time, event.index)));
+    match around {
+        Around::Verdict => evidence.clone(),
+        Around::Index(index) => {
+            placed.map(|(_, known)| known).filter(|known| known == index).collect()
+        }
+        Around::Time(HumanDuration(time)) => {
+            let time = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+            let nearest = placed.min_by_key(|(at, _)| at.abs_diff(time));
+            nearest.map(|(_, index)| index).into_iter().collect()
+        }
+        Around::Key(key) => asked
+            .filter(|event| event.key.as_ref() == Some(key))
+            .filter_map(|event| event.index)
+            .collect(),
+    }
+}
+
+/// Whether an event is a fault, or changes the roles or the log of a member.
+fn is_turn(event: &NodeEvent) -> bool {
+    match &event.kind {
+        NodeEventKind::Node(recorded) => !matches!(
+            recorded.event,
+            Transition::Synced(_)
+                | Transition::Committed { .. }
+                | Transition::Acknowledged { .. }
+                | Transition::RefusedStale { .. }
+        ),
+        NodeEventKind::FinalLog { .. } | NodeEventKind::Other { .. } => true,
+        _ => false,
+    }
+}

@@ -1,0 +1,122 @@
+//! Errors in one line of a scenario file or a system file. Each names the invalid value and the
+//! allowed ones.
+
+use std::ops::Range;
+
+use serde::Deserialize;
+use toml::Spanned;
+use toml::de::DeTable;
+
+/// Position in the text of a file, in bytes.
+pub type Span = Range<usize>;
+
+/// Result whose error has a position in the text.
+pub type Located<T> = Result<T, (Span, Problem)>;
+
+/// Error in one line of a file.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum Problem {
+    /// Invalid TOML, or a value that the message describes.
+    #[error("{0}")]
+    Invalid(String),
+    /// A number that is out of range.
+    #[error("{field} is {given}; allowed: {allowed}")]
+    Range {
+        /// The field.
+        field: String,
+        /// Value in the file.
+        given: String,
+        /// Allowed values.
+        allowed: String,
+    },
+    /// Several fields, or none, where exactly one is needed.
+    #[error("{what} needs exactly one of {allowed}; it has {given}")]
+    ExactlyOne {
+        /// Element that needs the field.
+        what: &'static str,
+        /// The fields that it has.
+        given: String,
+        /// The fields to choose from.
+        allowed: String,
+    },
+    /// A field that contradicts another one.
+    #[error("{field} {why}")]
+    Contradiction {
+        /// The field.
+        field: String,
+        /// Reason, and how to correct it.
+        why: String,
+    },
+}
+
+impl Problem {
+    /// Creates the error for a value outside the allowed range.
+    pub fn range(field: &str, given: impl ToString, allowed: impl Into<String>) -> Self {
+        Self::Range { field: field.to_owned(), given: given.to_string(), allowed: allowed.into() }
+    }
+
+    /// Creates the error for a field that contradicts another. `why` continues a sentence that
+    /// begins with the field's name.
+    pub fn contradiction(field: &str, why: impl Into<String>) -> Self {
+        Self::Contradiction { field: field.to_owned(), why: why.into() }
+    }
+
+    /// Creates the error for fields of which exactly one must be given. Each entry of `fields` says
+    /// whether that field was given.
+    #[must_use]
+    pub fn exactly_one(what: &'static str, fields: &[(&str, bool)], allowed: &str) -> Self {
+        let given: Vec<&str> = fields.iter().filter(|it| it.1).map(|it| it.0).collect();
+        let given = if given.is_empty() { "none".to_owned() } else { given.join(", ") };
+        Self::ExactlyOne { what, given, allowed: allowed.to_owned() }
+    }
+}
+
+/// The error of a value that is not among the allowed ones.
+pub fn out_of_range<T: std::fmt::Debug>(
+    given: &Spanned<T>,
+    field: &str,
+    allowed: impl Into<String>,
+) -> (Span, Problem) {
+    (given.span(), Problem::range(field, format!("{:?}", given.get_ref()), allowed))
+}
+
+/// Converts a TOML error to one line, in the style of the other errors.
+#[must_use]
+pub fn of_toml(error: toml::de::Error) -> (Span, Problem) {
+    let mut message = error.message().trim().replace('\n', "; ");
+    if message.starts_with("unknown field") || message.starts_with("unknown variant") {
+        message = message.replacen(", expected one of ", "; allowed: ", 1);
+        message = message.replacen(", expected ", "; allowed: ", 1);
+    }
+    (error.span().unwrap_or(0..0), Problem::Invalid(message))
+}
+
+/// Converts a parsed document.
+pub(crate) fn deserialize<'a, T: Deserialize<'a>>(document: Spanned<DeTable<'a>>) -> Located<T> {
+    T::deserialize(toml::de::Deserializer::from(document)).map_err(of_toml)
+}
+
+/// An error in a file, with its location.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+#[error("{file}:{line}: {problem}")]
+pub struct LineError {
+    /// The file.
+    pub file: String,
+    /// Line number, from 1.
+    pub line: usize,
+    /// Problem in that line.
+    pub problem: Problem,
+}
+
+impl LineError {
+    pub(crate) fn new(file: &str, text: &str, (span, problem): (Span, Problem)) -> Self {
+        let line = text.bytes().take(span.start).filter(|byte| *byte == b'\n').count() + 1;
+        Self { file: file.to_owned(), line, problem }
+    }
+}
+
+/// Lists names for a message.
+pub fn listed<T: ToString>(names: impl IntoIterator<Item = T>) -> String {
+    let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
+    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+}

@@ -1,0 +1,43 @@
+//! Backends: where a system runs.
+//!
+//! A [`Backend`] starts a cluster, takes it through the phases of a [`Run`](crate::run::Run), and
+//! removes it. The crate `hosts` has the backends of real programs.
+//! The simulator of our store is a backend in the crate `sim`.
+
+use crate::run::result::RunResult;
+use crate::spec::scenario::{Fault, FaultKind, Scenario};
+
+/// Starts test clusters of one kind.
+pub trait Backend: Send + Sync {
+    /// Name of the backend.
+    fn name(&self) -> &'static str;
+
+    /// Whether the backend runs real processes. Their runs cannot be repeated, and take real time.
+    fn is_real(&self) -> bool {
+        false
+    }
+
+    /// Returns why the backend does not support a kind of fault, or `None` if it does.
+    fn unsupported(&self, kind: FaultKind) -> Option<String>;
+
+    /// Reason why the backend does not support this fault, although it supports the kind.
+    fn unsupported_fault(&self, _fault: &Fault) -> Option<String> {
+        None
+    }
+
+    /// Reason why the backend cannot run the scenario's cluster, or `None` if it can.
+    fn unsupported_cluster(&self, _scenario: &Scenario) -> Option<String> {
+        None
+    }
+
+    /// Bytes of memory that a run needs besides its history.
+    fn memory(&self, _scenario: &Scenario) -> u64 {
+        0
+    }
+
+    /// Starts the scenario's cluster, runs the scenario on it, and removes the cluster.
+    ///
+    /// Each call runs on a new thread, and must create its own runtime. Unless the backend uses
+    /// real time, the same scenario and seed give the same result.
+    fn run(&self, scenario: &Scenario, seed: u64) -> RunResult;
+}

@@ -1,0 +1,105 @@
+//! Result of one run, before and after its history is checked.
+
+mod failure;
+
+use std::collections::BTreeMap;
+
+use checker::{Event, Gap, NodeEvent, Verdict};
+
+use serde::Serialize;
+
+pub use self::failure::Failure;
+use crate::cluster::messages::{Message, Printed};
+use crate::run::repeat::Inputs;
+use crate::run::statistics::Statistics;
+use crate::spec::check::Check;
+
+/// Result of a run, before its history is checked.
+#[derive(Clone, Debug, Default)]
+pub struct RunResult {
+    /// Invocations and completions of the clients.
+    pub history: Vec<Event>,
+    /// Events of the nodes, and the faults.
+    pub events: Vec<NodeEvent>,
+    /// Messages between the nodes; empty if the backend does not record them.
+    pub messages: Vec<Message>,
+    /// For stdio nodes: their lines on stderr.
+    pub printed: Vec<Printed>,
+    /// For stdio nodes: the amount of their messages.
+    pub traffic: Option<Traffic>,
+    /// Of programs in virtual time: what the run depends on.
+    pub inputs: Option<Inputs>,
+    /// Number of reads of the workload that were `ok`.
+    pub ok_reads: u64,
+    /// Number of writes and deletes of the workload that were `ok`.
+    pub ok_writes: u64,
+    /// Reasons why the run shows nothing, or cannot be trusted.
+    pub failures: Vec<Failure>,
+    /// Other artifacts to keep, by file name in the run's directory.
+    pub artifacts: BTreeMap<String, Vec<u8>>,
+}
+
+/// The messages between programs, and between them and the services.
+#[derive(Clone, Copy, Debug)]
+pub struct Traffic {
+    /// Number of those that were sent since the workload began.
+    pub sent: u64,
+    /// Whether all are recorded, each with its whole body.
+    pub is_complete: bool,
+}
+
+impl RunResult {
+    /// The shard that first replied for a key.
+    #[must_use]
+    pub fn shard_of(&self, key: &str) -> Option<u32> {
+        self.history.iter().filter(|it| it.key.as_deref() == Some(key)).find_map(|it| it.shard)
+    }
+
+    /// Result of a run that failed without a history.
+    #[must_use]
+    pub fn failed(failure: Failure) -> Self {
+        Self { failures: vec![failure], ..Self::default() }
+    }
+}
+
+/// Result of one seed.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct SeedReport {
+    /// The seed.
+    pub seed: u64,
+    /// Number of reads of the workload that were `ok`.
+    pub ok_reads: u64,
+    /// Number of writes of the workload that were `ok`.
+    pub ok_writes: u64,
+    /// Reasons why the run shows nothing, or cannot be trusted.
+    pub failures: Vec<Failure>,
+    /// Verdict of every check.
+    pub verdicts: Vec<(Check, Verdict)>,
+    /// Longest time that clients waited for a write while enough members were healthy.
+    pub longest_gap: Option<Gap>,
+    /// For stdio nodes: the statistics.
+    pub statistics: Option<Statistics>,
+    /// For stdio nodes: where a second run of the seed has differed.
+    pub divergence: Option<String>,
+}
+
+impl SeedReport {
+    /// Whether the run is worth keeping: something failed or was violated, or a verdict is unknown.
+    #[must_use]
+    pub fn is_worth_keeping(&self) -> bool {
+        !self.failures.is_empty() || self.verdicts.iter().any(|(_, verdict)| !verdict.holds())
+    }
+
+    /// The verdict of a check, if the run has one.
+    #[must_use]
+    pub fn verdict(&self, check: impl Into<Check>) -> Option<&Verdict> {
+        let check = check.into();
+        self.verdicts.iter().find(|(it, _)| *it == check).map(|(_, verdict)| verdict)
+    }
+
+    /// Number of reads and writes that were `ok`.
+    #[must_use]
+    pub fn ok(&self) -> u64 {
+        self.ok_reads + self.ok_writes
+    }
+}

@@ -1,0 +1,252 @@
+//! Reasons why a run fails regardless of the guarantees: it tested nothing, or something else
+//! broke.
+
+use std::fmt;
+
+use serde::Serialize;
+
+/// Reason why a run fails, regardless of the guarantees.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Failure {
+    /// Ctrl-C or SIGTERM interrupted the program.
+    Interrupted,
+    /// The cluster never became ready.
+    NotReady {
+        /// Missing condition, or the error.
+        why: String,
+    },
+    /// Too few operations were acknowledged.
+    TooFewOk {
+        /// Number of acknowledged operations.
+        ok: u64,
+        /// Minimum that the scenario requires.
+        min_ok: u64,
+    },
+    /// No read was answered.
+    NoOkRead,
+    /// No write was acknowledged.
+    NoOkWrite,
+    /// A fault never fired.
+    NeverFired {
+        /// Number of the fault in the scenario, from 1.
+        fault: usize,
+        /// Description of the fault.
+        what: String,
+    },
+    /// A fault was due, but no node had the role that it targets.
+    NoTarget {
+        /// Number of the fault in the scenario, from 1.
+        fault: usize,
+        /// Description of the fault.
+        what: String,
+        /// What is known about its targets.
+        why: String,
+    },
+    /// A client, a probe or a service does not work.
+    Broken {
+        /// The process, what it did, and the end of its log.
+        what: String,
+    },
+    /// A program has broken the protocol of stdin and stdout, or cannot continue.
+    Misbehaved {
+        /// Short name of what it did.
+        kind: &'static str,
+        /// The node, the time, what it did, and the likely cause.
+        what: String,
+    },
+    /// A program does something that virtual time does not support.
+    NeedsRealTime {
+        /// The node, the time, and what it did.
+        what: String,
+    },
+    /// A fault could not be injected or healed.
+    FaultFailed {
+        /// The fault, and the error.
+        why: String,
+    },
+    /// A step of a directed run was not possible: the run took another course.
+    StepMissed {
+        /// Number of the step, from 1.
+        step: usize,
+        /// Description of the step.
+        what: String,
+        /// Reason.
+        why: String,
+    },
+    /// A shard took no write in time after the last fault.
+    NotRecovered {
+        /// The shard.
+        shard: u64,
+    },
+    /// A key or a slot cannot be read after the last fault.
+    Unreadable {
+        /// The key or the slot.
+        what: String,
+    },
+    /// A command of an operator did not end, reported something false, or left another state than
+    /// the requested one.
+    Operator {
+        /// Description of the difference.
+        what: String,
+    },
+    /// Operations failed during a fault although the documentation promises that they work.
+    BrokenPromise {
+        /// The operations and the fault.
+        what: String,
+    },
+    /// A node stopped by itself.
+    NodeStopped {
+        /// The node.
+        node: u64,
+        /// Reason.
+        why: String,
+    },
+    /// A node kept running after its disk had failed.
+    NodeKeptRunning {
+        /// The node.
+        node: u64,
+        /// Description of the disk fault.
+        what: String,
+    },
+    /// The cluster has not settled after the last fault.
+    Unfinished {
+        /// Description of the unfinished work.
+        what: String,
+    },
+    /// An invariant of the protocol is broken: two events exclude each other.
+    Invariant {
+        /// Description of the two events.
+        what: String,
+    },
+    /// A thread panicked: an invariant of the scenario code or of the store is broken.
+    Panicked {
+        /// Message and source location.
+        message: String,
+    },
+    /// The history contradicts itself.
+    BadHistory {
+        /// Reason.
+        why: String,
+    },
+}
+
+impl Failure {
+    /// Whether the run failed only because it tested nothing. Shrinking such a run is pointless.
+    #[must_use]
+    pub fn is_vacuous(&self) -> bool {
+        match self {
+            Self::TooFewOk { .. }
+            | Self::NoOkRead
+            | Self::NoOkWrite
+            | Self::NeverFired { .. }
+            | Self::NoTarget { .. }
+            | Self::Broken { .. }
+            | Self::NeedsRealTime { .. }
+            | Self::FaultFailed { .. }
+            | Self::StepMissed { .. } => true,
+            Self::Interrupted
+            | Self::NotReady { .. }
+            | Self::Misbehaved { .. }
+            | Self::NotRecovered { .. }
+            | Self::Unreadable { .. }
+            | Self::Operator { .. }
+            | Self::BrokenPromise { .. }
+            | Self::NodeStopped { .. }
+            | Self::NodeKeptRunning { .. }
+            | Self::Unfinished { .. }
+            | Self::Invariant { .. }
+            | Self::Panicked { .. }
+            | Self::BadHistory { .. } => false,
+        }
+    }
+
+    /// Short name of the failure. Two failures with the same name are probably the same bug. The
+    /// name of a panic includes its source location.
+    #[must_use]
+    pub fn name(&self) -> String {
+        let name = match self {
+            Self::Interrupted => "interrupted",
+            Self::NotReady { .. } => "never ready",
+            Self::TooFewOk { .. } => "too few ok",
+            Self::NoOkRead => "no ok read",
+            Self::NoOkWrite => "no ok write",
+            Self::NeverFired { .. } | Self::NoTarget { .. } => "a fault never fired",
+            Self::Broken { .. } => "a process does not work",
+            Self::Misbehaved { kind, .. } => kind,
+            Self::NeedsRealTime { .. } => "needs real time",
+            Self::FaultFailed { .. } => "a fault failed",
+            Self::StepMissed { .. } => "a step was missed",
+            Self::NotRecovered { .. } => "not recovered",
+            Self::Unreadable { .. } => "not readable",
+            Self::Operator { .. } => "a command failed",
+            Self::BrokenPromise { .. } => "not available during a fault",
+            Self::NodeStopped { .. } => "a node stopped",
+            Self::NodeKeptRunning { .. } => "a node kept running after its disk failed",
+            Self::BadHistory { .. } => "bad history",
+            Self::Unfinished { .. } => "not finished",
+            Self::Invariant { .. } => "an invariant is broken",
+            Self::Panicked { message } => {
+                let place = message.rsplit_once(" (").map(|(_, place)| place);
+                let place = place.unwrap_or("somewhere").trim_end_matches(')');
+                return format!("panic at {place}");
+            }
+        };
+        name.to_owned()
+    }
+
+    /// What went wrong, without the label "vacuous" that `Display` adds to some failures.
+    pub fn reason(&self) -> String {
+        match self {
+            Self::Interrupted => "interrupted".to_owned(),
+            Self::NotReady { why } => format!("the cluster never became ready: {why}"),
+            Self::TooFewOk { ok, min_ok } => {
+                format!("{ok} operations were acknowledged, but min_ok requires at least {min_ok}")
+            }
+            Self::NoOkRead => "no read succeeded".to_owned(),
+            Self::NoOkWrite => "no write was acknowledged".to_owned(),
+            Self::NeverFired { fault, what } => format!("fault {fault} never fired ({what})"),
+            Self::NoTarget { fault, what, why } => {
+                format!("fault {fault} never fired ({what}): {why}")
+            }
+            Self::FaultFailed { why } => format!("a fault could not be injected or healed: {why}"),
+            Self::StepMissed { step, what, why } => {
+                format!("step {step} was not possible ({what}): {why}")
+            }
+            Self::NotRecovered { shard } => {
+                format!(
+                    "shard {shard} accepted no write within recovery_timeout after the last fault"
+                )
+            }
+            Self::Unreadable { what } => format!("{what} cannot be read after the last fault"),
+            Self::Operator { what }
+            | Self::BrokenPromise { what }
+            | Self::Broken { what }
+            | Self::Misbehaved { what, .. }
+            | Self::NeedsRealTime { what }
+            | Self::Unfinished { what } => what.clone(),
+            Self::NodeStopped { node, why } => format!("n{node} stopped by itself: {why}"),
+            Self::NodeKeptRunning { node, what } => {
+                format!("n{node} kept running after its disk had failed ({what})")
+            }
+            Self::Invariant { what } => format!("an invariant of the protocol is broken: {what}"),
+            Self::Panicked { message } => format!("panicked: {message}"),
+            Self::BadHistory { why } => format!("the history contradicts itself: {why}"),
+        }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let label = match self {
+            Self::TooFewOk { .. }
+            | Self::NoOkRead
+            | Self::NoOkWrite
+            | Self::NeverFired { .. }
+            | Self::NoTarget { .. }
+            | Self::StepMissed { .. } => "vacuous: ",
+            _ => "",
+        };
+        write!(f, "{label}{}", self.reason())
+    }
+}

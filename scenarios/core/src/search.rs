@@ -1,0 +1,4 @@
+//! Which runs come next: seeds until one fails, and then ever smaller scenarios that fail alike.
+
+pub mod shrink;
+pub mod soak;

@@ -1,0 +1,85 @@
+//! Result of shrinking: a small scenario, as a file that states its origin.
+
+use super::Symptom;
+use crate::output::run_dir::command;
+use crate::spec::scenario::Scenario;
+
+/// Size of a scenario.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Size {
+    /// Number of faults.
+    pub faults: usize,
+    /// Number of operations. For a random workload, the number in its run.
+    pub operations: usize,
+    /// Number of clients.
+    pub clients: u32,
+    /// Number of keys.
+    pub keys: u32,
+    /// Number of nodes, if they are programs.
+    pub nodes: Option<u16>,
+}
+
+/// Small scenario that reproduces a failure.
+#[derive(Clone, Debug)]
+pub struct Shrunk {
+    /// The scenario with its seed. Its expectations match the verdicts of its run.
+    pub scenario: Scenario,
+    /// The seed with which it fails.
+    pub seed: u64,
+    /// Symptom that the run still shows.
+    pub symptom: Symptom,
+    /// Reason for the symptom, in one sentence.
+    pub why: String,
+    /// Size of the original run.
+    pub before: Size,
+    /// Size of the shrunk scenario.
+    pub after: Size,
+    /// Number of runs that shrinking took.
+    pub runs: u64,
+    /// Whether every reduction was tried. False if the caller stopped shrinking early.
+    pub is_finished: bool,
+    pub(super) origin: String,
+}
+
+impl Shrunk {
+    /// Formats the file: its origin, the commands that run it, and the scenario. The commands refer
+    /// to the file as `address`.
+    #[must_use]
+    pub fn file(&self, address: &str) -> String {
+        let (before, after) = (self.before, self.after);
+        let scenario = Scenario { address: address.to_owned(), ..self.scenario.clone() };
+        let [run, replay] = ["run", "replay"].map(|name| command(name, &scenario, self.seed));
+        format!(
+            "# Shrunk from {}: from {before}\n# to {after}. It still {}:\n# {}.\n#\n# {run}\n# {replay}\n{}",
+            self.origin,
+            self.symptom,
+            self.why.replace('\n', " ").trim_end_matches('.'),
+            self.scenario.to_toml()
+        )
+    }
+
+    /// Faults and operations without times and seed. Two failures with the same form probably have
+    /// the same cause.
+    #[must_use]
+    pub fn form(&self) -> String {
+        let mut parts: Vec<String> = Vec::new();
+        for fault in &self.scenario.faults {
+            parts.push(fault.fault.to_string());
+        }
+        for step in &self.scenario.workload.script {
+            parts.push(format!("c{} {}", step.client, step.operation()));
+        }
+        parts.join("; ")
+    }
+}
+
+impl std::fmt::Display for Size {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { faults, operations, clients, keys, nodes } = self;
+        write!(f, "faults {faults}, operations {operations}, clients {clients}, ")?;
+        match nodes {
+            Some(nodes) => write!(f, "nodes {nodes}"),
+            None => write!(f, "keys {keys}"),
+        }
+    }
+}

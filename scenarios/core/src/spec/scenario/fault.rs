@@ -1,0 +1,407 @@
+//! Faults: their type and their text. `fault/file.rs` has their fields in a file.
+//!
+//! A scenario names roles, so its faults have the type `Fault<Group>`. When a fault starts, the
+//! nemesis resolves it to faults of single endpoints, which the backend injects.
+
+pub(super) mod disk;
+pub(super) mod file;
+
+use std::fmt;
+use std::time::Duration;
+
+use self::disk::DiskFault;
+use super::Scenario;
+use super::target::{Group, Target};
+use crate::spec::system::{ActionRule, text};
+use crate::units::HumanDuration;
+
+/// Fault to inject. `T` is its target: roles in a scenario, a single endpoint in a running cluster.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Fault<T = Group> {
+    /// Cuts all links between a group and `from`, in both directions.
+    Isolate {
+        /// Group to isolate.
+        group: T,
+        /// Other side of the cut. Default: every other node and service. Clients
+        /// are cut off only if they are named.
+        from: Option<T>,
+    },
+    /// Cuts several groups from each other. Nodes outside of these groups still reach every node.
+    Split(Vec<T>),
+    /// Cuts links in one direction. All partitions resolve to such cuts between two endpoints.
+    OneWay {
+        /// The senders.
+        from: T,
+        /// The receivers. Default: every other node and service.
+        to: Option<T>,
+    },
+    /// Divides the other members of each shard into two halves. Only the bridge still reaches both.
+    Bridge(T),
+    /// Arranges the nodes of a group in a ring, in an order drawn from the seed. Within the group,
+    /// each node reaches only its two neighbours. So every node may see a majority, and each a
+    /// different one.
+    Ring(T),
+    /// Changes the link conditions between nodes.
+    Network {
+        /// Link conditions to apply.
+        conditions: LinkConditions,
+        /// The senders. Default: all nodes.
+        from: Option<T>,
+        /// The receivers. Default: all nodes.
+        to: Option<T>,
+    },
+    /// Cuts the power. Data that was not synced is lost. Power returns and the node starts again at
+    /// the end.
+    PowerLoss(T),
+    /// Kills the process. Written data stays with the operating system. The process starts again at
+    /// the end.
+    Kill(T),
+    /// Kills the process and starts it again at once.
+    Restart(T),
+    /// Asks the process to stop, as SIGTERM does. The process starts again at the end.
+    Stop(T),
+    /// Pauses the process, as SIGSTOP does, and resumes it at the end.
+    Pause(T),
+    /// Stops the clock, as on a suspended machine whose clock does not count that time. The nemesis
+    /// also pauses the process, with a [`Pause`](Self::Pause) of its own. Both resume at the end.
+    Suspend(T),
+    /// Starts a copy of the machine, with its disk, alongside the original. Both have the same id.
+    /// The copy is killed at the end.
+    Clone(T),
+    /// Moves the clock forward and changes its rate.
+    Clock {
+        /// Nodes whose clocks change.
+        node: T,
+        /// Size of the jump.
+        offset: Duration,
+        /// Change of the rate in parts per million, negative for slower. The rate is normal again
+        /// at the end.
+        drift_ppm: i64,
+    },
+    /// Adds a delay to every sync of the disk.
+    SlowDisk {
+        /// Nodes whose disks are slow.
+        node: T,
+        /// Added delay.
+        delay: Duration,
+    },
+    /// Makes the disk fail at the first opportunity.
+    Disk {
+        /// Nodes whose disks fail.
+        node: T,
+        /// Type of the disk fault.
+        fault: DiskFault,
+    },
+    /// A fault that the system defines.
+    Action(Action<T>),
+}
+
+/// An action of the system, with its value in the scenario.
+#[derive(Clone)]
+pub struct Action<T = Group> {
+    /// Its name in the system file.
+    pub name: &'static str,
+    /// Its definition under the default variant.
+    pub rule: &'static ActionRule,
+    /// The target, if it takes one.
+    pub target: Option<T>,
+    /// The argument, if it takes one.
+    pub argument: Option<toml::Value>,
+}
+
+impl<T> Action<T> {
+    /// Whether a variant has the action.
+    #[must_use]
+    pub fn exists_in(&self, variant: &str) -> bool {
+        self.rule.variants.as_ref().is_none_or(|all| all.iter().any(|it| it.get_ref() == variant))
+    }
+}
+
+impl<T: PartialEq> PartialEq for Action<T> {
+    fn eq(&self, other: &Self) -> bool {
+        (self.name, &self.target, &self.argument) == (other.name, &other.target, &other.argument)
+    }
+}
+
+impl<T: fmt::Debug> fmt::Debug for Action<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple(self.name).field(&self.target).field(&self.argument).finish()
+    }
+}
+
+impl<T: fmt::Display> fmt::Display for Action<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let value = self.target.as_ref().map(T::to_string).or(self.argument.as_ref().map(text));
+        match &self.rule.title {
+            Some(title) => f.write_str(&title.render(|_| value.clone())),
+            None => write!(f, "{}: {}", self.name, value.unwrap_or_default()),
+        }
+    }
+}
+
+/// Link conditions for single messages. Probabilities are from 0 to 1.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct LinkConditions {
+    /// Probability that a message is lost.
+    pub loss: f64,
+    /// Probability that a message arrives twice.
+    pub duplicate: f64,
+    /// Probability that a message is held back, so that later ones overtake it.
+    pub reorder: f64,
+    /// Maximum additional delay, drawn uniformly for each message.
+    pub delay: Duration,
+}
+
+/// Type of a fault, by the name of its field in a file. Backends state the types that they support.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FaultKind {
+    /// Cuts links.
+    Partition,
+    /// Changes link conditions.
+    Network,
+    /// Cuts the power.
+    PowerLoss,
+    /// Kills a process.
+    Kill,
+    /// Kills a process and starts it again.
+    Restart,
+    /// Stops a process gracefully.
+    Stop,
+    /// Pauses a process.
+    Pause,
+    /// Pauses a process and its clock.
+    Suspend,
+    /// Runs a copy of a node.
+    Clone,
+    /// Changes a clock.
+    Clock,
+    /// Delays the syncs of a disk.
+    SlowDisk,
+    /// Makes a disk fail.
+    Disk,
+    /// The system's action of this name.
+    Action(&'static str),
+}
+
+impl FaultKind {
+    /// The types that every system has, in the order in which messages list them.
+    pub const COMMON: [Self; 12] = [
+        Self::Partition,
+        Self::Network,
+        Self::PowerLoss,
+        Self::Kill,
+        Self::Restart,
+        Self::Stop,
+        Self::Pause,
+        Self::Suspend,
+        Self::Clone,
+        Self::Clock,
+        Self::SlowDisk,
+        Self::Disk,
+    ];
+
+    /// Name of the field in a scenario file.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Partition => "partition",
+            Self::Network => "network",
+            Self::PowerLoss => "power_loss",
+            Self::Kill => "kill",
+            Self::Restart => "restart",
+            Self::Stop => "stop",
+            Self::Pause => "pause",
+            Self::Suspend => "suspend",
+            Self::Clone => "clone",
+            Self::Action(name) => name,
+            Self::Clock => "clock",
+
+            Self::SlowDisk => "slow_disk",
+            Self::Disk => "disk",
+        }
+    }
+}
+
+impl fmt::Display for FaultKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl<T> Fault<T> {
+    /// Type of the fault.
+    #[must_use]
+    pub fn kind(&self) -> FaultKind {
+        match self {
+            Self::Isolate { .. }
+            | Self::Split(_)
+            | Self::OneWay { .. }
+            | Self::Bridge(_)
+            | Self::Ring(_) => FaultKind::Partition,
+            Self::Network { .. } => FaultKind::Network,
+            Self::PowerLoss(_) => FaultKind::PowerLoss,
+            Self::Kill(_) => FaultKind::Kill,
+            Self::Restart(_) => FaultKind::Restart,
+            Self::Stop(_) => FaultKind::Stop,
+            Self::Pause(_) => FaultKind::Pause,
+            Self::Suspend(_) => FaultKind::Suspend,
+            Self::Clone(_) => FaultKind::Clone,
+            Self::Action(action) => FaultKind::Action(action.name),
+            Self::Clock { .. } => FaultKind::Clock,
+
+            Self::SlowDisk { .. } => FaultKind::SlowDisk,
+            Self::Disk { .. } => FaultKind::Disk,
+        }
+    }
+
+    /// Name in a system's `tolerates`: that of its type, or such as `disk-full`.
+    #[must_use]
+    pub fn name(&self) -> String {
+        match self {
+            Self::Disk { fault, .. } => format!("disk-{}", fault.name()),
+            _ => self.kind().to_string(),
+        }
+    }
+
+    /// Whether the fault is instantaneous, so that a scenario gives it no end.
+    #[must_use]
+    pub fn is_instantaneous(&self) -> bool {
+        matches!(self, Self::Restart(_)) || matches!(self, Self::Action(it) if !it.rule.has_end())
+    }
+
+    /// Whether the fault is an operator's command.
+    #[must_use]
+    pub fn is_command(&self) -> bool {
+        matches!(self, Self::Action(action) if action.rule.is_command())
+    }
+
+    /// Returns the same fault with other targets.
+    #[must_use]
+    pub fn map<U>(self, mut change: impl FnMut(T) -> U) -> Fault<U> {
+        match self {
+            Self::Isolate { group, from } => {
+                Fault::Isolate { group: change(group), from: from.map(change) }
+            }
+            Self::Split(groups) => Fault::Split(groups.into_iter().map(change).collect()),
+            Self::OneWay { from, to } => Fault::OneWay { from: change(from), to: to.map(change) },
+            Self::Bridge(group) => Fault::Bridge(change(group)),
+            Self::Ring(group) => Fault::Ring(change(group)),
+            Self::Network { conditions, from, to } => {
+                Fault::Network { conditions, from: from.map(&mut change), to: to.map(change) }
+            }
+            Self::PowerLoss(target) => Fault::PowerLoss(change(target)),
+            Self::Kill(target) => Fault::Kill(change(target)),
+            Self::Restart(target) => Fault::Restart(change(target)),
+            Self::Stop(target) => Fault::Stop(change(target)),
+            Self::Pause(target) => Fault::Pause(change(target)),
+            Self::Suspend(target) => Fault::Suspend(change(target)),
+            Self::Clone(target) => Fault::Clone(change(target)),
+            Self::Action(Action { name, rule, target, argument }) => {
+                Fault::Action(Action { name, rule, target: target.map(change), argument })
+            }
+            Self::Clock { node, offset, drift_ppm } => {
+                Fault::Clock { node: change(node), offset, drift_ppm }
+            }
+
+            Self::SlowDisk { node, delay } => Fault::SlowDisk { node: change(node), delay },
+            Self::Disk { node, fault } => Fault::Disk { node: change(node), fault },
+        }
+    }
+}
+
+impl<T: Clone> Fault<T> {
+    /// All targets that the fault names.
+    #[must_use]
+    pub fn targets(&self) -> Vec<T> {
+        let mut targets = Vec::new();
+        let _ = self.clone().map(|target| targets.push(target));
+        targets
+    }
+}
+
+impl Fault {
+    /// Whether the fault kills a service without which the system must work.
+    #[must_use]
+    pub fn kills_optional_service(&self, scenario: &Scenario) -> bool {
+        let is_optional =
+            |name| scenario.description().services.get(name).is_some_and(|it| it.optional);
+        matches!(self, Self::Kill(group) if matches!(group.0[..], [Target::Service(it)] if is_optional(it)))
+    }
+
+    /// Describes the fault, and names the services that a partition affects by default.
+    #[must_use]
+    pub fn describe(&self, scenario: &Scenario) -> String {
+        let services = scenario.description().services.names();
+        let others: Vec<&str> = [OTHERS].into_iter().chain(services).collect();
+        self.to_string().replace(OTHERS, &others.join(" and "))
+    }
+}
+
+/// The other side of a partition, unless it is named.
+const OTHERS: &str = "the other nodes";
+
+impl<T: fmt::Display> fmt::Display for Fault<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let or = |target: &Option<T>, default: &str| match target {
+            Some(target) => target.to_string(),
+            None => default.to_owned(),
+        };
+
+        match self {
+            Self::Isolate { group, from } => {
+                write!(f, "{group} is cut off from {}", or(from, OTHERS))
+            }
+            Self::Split(groups) => {
+                let groups: Vec<String> = groups.iter().map(|group| format!("[{group}]")).collect();
+                write!(f, "the network splits into {}", groups.join(" and "))
+            }
+            Self::OneWay { from, to } => {
+                write!(f, "messages from {from} to {} are lost", or(to, OTHERS))
+            }
+            Self::Bridge(group) => {
+                write!(f, "the network splits into two halves, and only {group} reaches both")
+            }
+            Self::Ring(group) => {
+                write!(f, "{group} form a ring, and each reaches only its two neighbours")
+            }
+            Self::Network { conditions, from, to } => {
+                let (from, to) = (or(from, "all"), or(to, "all"));
+                write!(f, "messages from {from} to {to}: {conditions}")
+            }
+            Self::PowerLoss(target) => write!(f, "{target} loses power"),
+            Self::Kill(target) => write!(f, "{target} is killed"),
+            Self::Restart(target) => write!(f, "{target} is killed and starts again"),
+            Self::Stop(target) => write!(f, "{target} is asked to stop"),
+            Self::Pause(target) => write!(f, "{target} is paused"),
+            Self::Suspend(target) => write!(f, "{target} is suspended, and its clock stops"),
+            Self::Clone(target) => write!(f, "a copy of {target}, with its disk, runs beside it"),
+            Self::Action(action) => action.fmt(f),
+            Self::Clock { node, offset, drift_ppm } => {
+                let offset = HumanDuration(*offset);
+                write!(f, "the clock of {node} jumps by {offset} and drifts by {drift_ppm} ppm")
+            }
+            Self::SlowDisk { node, delay } => {
+                let delay = HumanDuration(*delay);
+                write!(f, "each sync of {node} takes {delay} longer")
+            }
+            Self::Disk { node, fault } => f.write_str(&fault.describe(node)),
+        }
+    }
+}
+
+impl fmt::Display for LinkConditions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut parts = Vec::new();
+        for (name, rate) in
+            [("lost", self.loss), ("duplicated", self.duplicate), ("reordered", self.reorder)]
+        {
+            if rate > 0.0 {
+                parts.push(format!("{}% {name}", (rate * 1e8).round() / 1e6));
+            }
+        }
+        if !self.delay.is_zero() {
+            parts.push(format!("delayed by up to {}", HumanDuration(self.delay)));
+        }
+        f.write_str(&parts.join(", "))
+    }
+}

@@ -1,0 +1,99 @@
+//! The file format: every field with its default and meaning.
+//!
+//! These types only hold the values and their positions in the text. `validate.rs` converts them to
+//! a [`Scenario`](super::Scenario).
+
+use serde::Deserialize;
+use toml::Spanned;
+
+use super::fault::file::FaultFields;
+use super::{Levels, Mix, Periodic, WorkloadKind};
+use crate::run::statistics::Limits;
+use crate::spec::system::Named;
+use crate::units::{ByteSize, HumanDuration};
+
+/// Contents of a scenario file.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct File {
+    /// One-line description.
+    pub(super) name: Spanned<String>,
+    /// Default seed. A file that reproduces one run has it.
+    pub(super) seed: Option<u64>,
+    /// Replaces `fault`: each seed draws its own faults, cluster and workload.
+    pub(super) random: Option<Spanned<Random>>,
+    /// Faults that come and go, drawn from the seed.
+    pub(super) nemesis: Option<Spanned<Periodic>>,
+    /// `nodes`, the variant, and the system's parameters.
+    pub(super) cluster: Option<Spanned<Named<Spanned<toml::Value>>>>,
+    pub(super) workload: Option<Spanned<Workload>>,
+    #[serde(default)]
+    pub(super) fault: Vec<Spanned<FaultFields>>,
+    /// Limits on the statistics of programs.
+    pub(super) limits: Option<Spanned<Limits>>,
+    /// Expected verdicts. `validate/expect.rs` reads the table.
+    #[serde(rename = "expect")]
+    pub(super) _expect: Option<serde::de::IgnoredAny>,
+}
+
+/// `random = {…}`: limits for what each seed draws.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Random {
+    /// Maximum number of faults.
+    pub(super) faults: u32,
+    /// Time without faults at the end of the workload.
+    pub(super) quiet_period: HumanDuration,
+}
+
+/// `[workload]`: operations of the clients.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Workload {
+    /// Default: the first kind that the client can run.
+    pub(super) kind: Option<Spanned<WorkloadKind>>,
+    /// Number of sessions; default 8.
+    pub(super) clients: Option<Spanned<u32>>,
+    /// Number of sessions that only read registers; default 0.
+    pub(super) readers: Option<Spanned<u32>>,
+    /// Number of keys; default 16.
+    pub(super) keys: Option<Spanned<u32>>,
+    /// Operations with their times and clients; default random operations.
+    pub(super) script: Option<Spanned<Vec<Step>>>,
+    /// Minimum size of each value; by default, most have a few bytes.
+    pub(super) value_bytes: Option<Spanned<ByteSize>>,
+    /// Relative frequencies of the operations; default get 50, set 40, and delete 10 and cas 20
+    /// if the client has them.
+    pub(super) mix: Option<Spanned<Mix>>,
+    /// Relative frequencies of the read levels; default as in the system file.
+    pub(super) levels: Option<Spanned<Levels>>,
+    /// Time for which the clients send requests; default 30 s.
+    pub(super) duration: Option<Spanned<HumanDuration>>,
+    /// Time before which the clients leave out their random operations; default 0 s.
+    pub(super) skip: Option<Spanned<HumanDuration>>,
+    /// Maximum rate of each client, which pauses between its operations; default 2.
+    pub(super) ops_per_second: Option<Spanned<f64>>,
+    /// Time for which a client waits for a reply; default 2 s.
+    pub(super) deadline: Option<Spanned<HumanDuration>>,
+    /// Minimum number of acknowledged operations. A run with fewer fails. Default: five eighths of
+    /// what the clients can do, at most 300, and 0 for a script.
+    pub(super) min_ok: Option<Spanned<u64>>,
+    /// Time after the last fault within which a write to each shard must succeed; default 20 s.
+    pub(super) recovery_timeout: Option<Spanned<HumanDuration>>,
+    /// Maximum time that clients may wait for a write while enough members are healthy; default
+    /// the system's failure_detection + deadline + 2 s.
+    pub(super) availability_timeout: Option<Spanned<HumanDuration>>,
+}
+
+/// One operation of a script: `get`, `set` or `delete` of a key.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Step {
+    pub(super) at: Spanned<HumanDuration>,
+    pub(super) client: Spanned<u32>,
+    pub(super) get: Option<Spanned<String>>,
+    pub(super) set: Option<Spanned<String>>,
+    pub(super) delete: Option<Spanned<String>>,
+    /// Read level; default lease.
+    pub(super) level: Option<Spanned<String>>,
+}

@@ -1,0 +1,204 @@
+//! Schedule of a fault: its start and its end.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use super::fault::Fault;
+use crate::problem::{Problem, listed};
+use crate::spec::system::{System, TriggerRule};
+
+/// One `[[fault]]` of a scenario.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ScheduledFault {
+    /// Start condition.
+    pub start: Start,
+    /// Latest start. Until then, the fault waits for its event or for a node in the role that it
+    /// targets. After that it is skipped, and the run is still valid. Without `start_by`, a fault
+    /// that never fires fails the run.
+    pub start_by: Option<Duration>,
+    /// Fault to inject.
+    pub fault: Fault,
+    /// End condition. A fault that is still active when the workload ends is healed then.
+    pub end: End,
+}
+
+/// Start condition of a fault.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Start {
+    /// At this time.
+    At(Duration),
+    /// At the first occurrence of this event since the start of the workload.
+    When(Trigger),
+    /// As soon as the clients have completed this number of operations.
+    After(Count),
+}
+
+/// End condition of a fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// At this time.
+    Until(Duration),
+    /// After this time since the start of the fault.
+    For(Duration),
+    /// At the end of the workload. An instantaneous fault ends at once.
+    WithTheWorkload,
+}
+
+/// Event inside the cluster, as the system defines it: `writer(0) elected`.
+#[derive(Clone, Copy, Debug)]
+pub struct Trigger {
+    /// Its name in the system file, in which `SHARD` stands for the shard.
+    pub name: &'static str,
+    /// Its definition.
+    pub rule: &'static TriggerRule,
+    /// The shard, if the name has one.
+    pub shard: Option<u16>,
+}
+
+/// Word in the name of a trigger that stands for the number of a shard.
+const SHARD: &str = "SHARD";
+
+impl Trigger {
+    /// Finds the trigger of a system that a text names.
+    ///
+    /// # Errors
+    /// If the system has none. The message lists its triggers.
+    pub fn parse(system: &'static System, text: &str) -> Result<Self, Problem> {
+        let triggers = &system.base().triggers;
+        let matching = |(name, rule): (&'static str, _)| {
+            let Some((before, after)) = name.split_once(SHARD) else {
+                return (name == text.trim()).then_some(Self { name, rule, shard: None });
+            };
+            let shard = text.trim().strip_prefix(before)?.strip_suffix(after)?.trim();
+            Some(Self { name, rule, shard: Some(shard.parse().ok()?) })
+        };
+        triggers.entries().find_map(matching).ok_or_else(|| {
+            let allowed = listed(triggers.names().map(|name| format!("\"{name}\"")));
+            Problem::Invalid(format!("unknown trigger \"{text}\"; allowed: {allowed}"))
+        })
+    }
+}
+
+impl PartialEq for Trigger {
+    fn eq(&self, other: &Self) -> bool {
+        (self.name, self.shard) == (other.name, other.shard)
+    }
+}
+
+impl Eq for Trigger {}
+
+impl fmt::Display for Trigger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name.replace(SHARD, &self.shard.unwrap_or_default().to_string()))
+    }
+}
+
+/// Number of completed operations: `100 ok writes`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub struct Count {
+    /// Number of operations.
+    pub count: u64,
+    /// Operations to count.
+    pub what: Counted,
+}
+
+/// Operations that a [`Count`] counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Counted {
+    /// Acknowledged sets and deletes.
+    Writes,
+    /// Completed reads.
+    Reads,
+    /// Both.
+    Operations,
+}
+
+impl Counted {
+    /// All values with their names in a file.
+    pub const ALL: [(Self, &'static str); 3] =
+        [(Self::Writes, "writes"), (Self::Reads, "reads"), (Self::Operations, "operations")];
+}
+
+impl FromStr for Count {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parse = || {
+            let words: Vec<&str> = text.split_whitespace().collect();
+            let [count, "ok", what] = words.as_slice() else {
+                return None;
+            };
+            let (what, _) = Counted::ALL.into_iter().find(|(_, name)| name == what)?;
+            let count = count.parse().ok().filter(|count| *count > 0)?;
+            Some(Self { count, what })
+        };
+        parse().ok_or_else(|| {
+            format!(
+                "unknown count \"{text}\"; allowed: \"N ok writes\", \"N ok reads\", \"N ok operations\", such as \"100 ok writes\""
+            )
+        })
+    }
+}
+
+impl TryFrom<String> for Count {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl fmt::Display for Count {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = Counted::ALL.iter().find(|(what, _)| *what == self.what);
+        let (_, name) = name.expect("everything that is counted has a name");
+        write!(f, "{} ok {name}", self.count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn trigger(text: &str) -> Result<Trigger, Problem> {
+        Trigger::parse(System::find("kv").unwrap().leak(), text)
+    }
+
+    #[test]
+    fn triggers_are_read_as_they_are_written() {
+        for text in [
+            "writer(0) elected",
+            "writer(1) demoted",
+            "writer(0) released",
+            "writer(0) rolled back",
+            "election(1) started",
+            "slots(0) frozen",
+        ] {
+            assert_eq!(trigger(text).unwrap().to_string(), text);
+        }
+        for text in ["100 ok writes", "1 ok reads", "7 ok operations"] {
+            assert_eq!(text.parse::<Count>().unwrap().to_string(), text);
+        }
+    }
+
+    #[test]
+    fn unknown_trigger_is_refused() {
+        for text in [
+            "writer(0)",
+            "writer(0) dies",
+            "writer(0) started",
+            "election(0) elected",
+            "replica(0, 1) elected",
+            "writer(x) elected",
+        ] {
+            assert!(trigger(text).is_err(), "{text}");
+        }
+        for text in ["ok writes", "0 ok writes", "ten ok writes", "100 writes", "100 ok tries"] {
+            assert!(text.parse::<Count>().is_err(), "{text}");
+        }
+    }
+}

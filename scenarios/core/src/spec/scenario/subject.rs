@@ -1,0 +1,158 @@
+//! The subject of a scenario: the system for which it is read, and rules that no file can state.
+
+use std::fmt;
+use std::path::Path;
+use std::time::Duration;
+
+use checker::Event;
+
+use super::{
+    Fault, Random, Scenario, ScenarioError, ScheduledFault, WorkloadKind, random, suite, validate,
+};
+use crate::problem::{Located, Problem};
+use crate::spec::system::System;
+
+/// The system and the workload for which a scenario is parsed.
+#[derive(Clone, Copy)]
+pub struct Subject {
+    /// The system.
+    pub system: &'static System,
+    /// Its further rules.
+    pub rules: &'static dyn Rules,
+    /// A workload that replaces the one of the scenario.
+    pub workload: Option<WorkloadKind>,
+}
+
+/// The part of a system that is written in Rust. The defaults are those of a system file.
+pub trait Rules: Sync {
+    /// The program that has this system built in, for printed commands. These then omit `--system`.
+    fn program(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Checks that the parameters fit together.
+    ///
+    /// # Errors
+    /// The parameter that is to blame, and the problem.
+    fn check_cluster(&self, _scenario: &Scenario) -> Result<(), (&'static str, Problem)> {
+        Ok(())
+    }
+
+    /// Checks a fault against the cluster and the workload of a scenario.
+    ///
+    /// # Errors
+    /// If the fault cannot happen there.
+    fn check_fault(&self, _scenario: &Scenario, _fault: &ScheduledFault) -> Result<(), Problem> {
+        Ok(())
+    }
+
+    /// Names of further top-level sections of a scenario file.
+    fn sections(&self) -> &'static [&'static str] {
+        &[]
+    }
+
+    /// Reads those sections from the text of a file that has some, into [`Scenario::sections`].
+    ///
+    /// # Errors
+    /// The first invalid value.
+    fn read_sections(&self, _text: &str, _scenario: &mut Scenario) -> Located<()> {
+        Ok(())
+    }
+
+    /// Draws the scenario of a seed. `scenario` has no faults yet.
+    fn draw(&self, scenario: Scenario, limits: &Random, seed: u64) -> Scenario {
+        random::draw(scenario, limits, seed)
+    }
+
+    /// Describes the cluster in a sentence, for the head of a timeline.
+    fn describe(&self, scenario: &Scenario) -> String {
+        format!("{} nodes of {}", scenario.cluster.nodes, scenario.system().name)
+    }
+
+    /// Whether a run is valid although this fault has found no opportunity, or no link.
+    fn may_miss(&self, _scenario: &Scenario, _fault: &Fault) -> bool {
+        false
+    }
+
+    /// The bound of `availability` while no election is needed. Real machines have none: a busy one
+    /// causes elections without any fault.
+    fn steady_timeout(&self, _scenario: &Scenario) -> Option<Duration> {
+        None
+    }
+
+    /// Whether operations like this completion must succeed while the fault is the only one.
+    fn is_promised(&self, scenario: &Scenario, fault: &Fault, _completion: &Event) -> bool {
+        fault.kills_optional_service(scenario)
+    }
+}
+
+struct OfFile;
+
+impl Rules for OfFile {}
+
+impl Subject {
+    /// A system without further rules.
+    #[must_use]
+    pub fn new(system: &'static System) -> Self {
+        Self { system, rules: &OfFile, workload: None }
+    }
+
+    /// Reads a scenario file.
+    ///
+    /// # Errors
+    /// One line that names the file, the line, the invalid value and the allowed ones.
+    pub fn load(self, path: &Path) -> Result<Scenario, ScenarioError> {
+        let text = std::fs::read_to_string(path).map_err(|source| ScenarioError::Unreadable {
+            path: path.to_owned(),
+            source,
+            known: self.names(),
+        })?;
+        let id = path.file_stem().unwrap_or(path.as_os_str());
+        self.parse(&id.to_string_lossy(), &path.display().to_string(), &text)
+    }
+
+    /// Reads a scenario from the text of a file. Error messages refer to the file as `file`.
+    ///
+    /// # Errors
+    /// As [`Subject::load`].
+    pub fn parse(self, id: &str, file: &str, text: &str) -> Result<Scenario, ScenarioError> {
+        Ok(validate::parse(self, id, file, text)?)
+    }
+
+    /// Returns the shipped scenario of that name. If there is none, reads the file with that path.
+    ///
+    /// # Errors
+    /// If no scenario has the name and it does not look like a path; otherwise as
+    /// [`Subject::load`].
+    pub fn find(self, name_or_file: &str) -> Result<Scenario, ScenarioError> {
+        if let Some((suite, text)) = suite::find(name_or_file) {
+            let file = format!("scenarios/suite/{suite}/{name_or_file}.toml");
+            let scenario = self.parse(name_or_file, &file, text)?;
+            return Ok(Scenario { address: name_or_file.to_owned(), ..scenario });
+        }
+        let path = Path::new(name_or_file);
+        if path.components().count() > 1 || path.extension().is_some() || path.is_file() {
+            return self.load(path);
+        }
+        Err(ScenarioError::Unknown { name: name_or_file.to_owned(), known: self.names() })
+    }
+
+    /// Names of the shipped scenarios that are written for this system, its own first.
+    fn names(self) -> String {
+        let own = suite::Suite::Kv.names().filter(|_| self.system.name == "kv");
+        let common = suite::Suite::Common.names();
+        crate::problem::listed(own.filter(|name| *name != suite::RANDOM).chain(common))
+    }
+}
+
+impl PartialEq for Subject {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::eq(self.system, other.system)
+    }
+}
+
+impl fmt::Debug for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.system.fmt(f)
+    }
+}

@@ -1,0 +1,286 @@
+//! Targets of a fault: roles, which are resolved to nodes when the fault fires.
+//!
+//! `leader` is the node that leads at that moment. The fault stays with this node until it ends,
+//! even if another node takes over. A system without shards is the one shard 0. So `leader` is
+//! `writer(0)`, and `majority` is `majority(0)`.
+
+use std::fmt;
+
+use super::Scenario;
+use crate::problem::{Problem, listed};
+use crate::spec::system::System;
+
+/// A role, a node, a service or the clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Target {
+    /// The leader of the shard.
+    Writer(u16),
+    /// The other members of the shard in the order of their ids, counted from 0.
+    Replica(u16, u16),
+    /// A role of the system file, in a shard or without one.
+    Role(&'static str, Option<u16>),
+    /// Every member of the shard.
+    Shard(u16),
+    /// More than half of the shard's members, drawn from the seed.
+    Majority(u16),
+    /// The members that are not in the `majority` of the same fault.
+    Minority(u16),
+    /// One member of the shard, drawn from the seed.
+    AnyOf(u16),
+    /// `leader`, `follower`, `majority` or `minority`: that target of shard 0.
+    Short(&'static str),
+    /// One node of the cluster, drawn from the seed.
+    Any,
+    /// The node of that id.
+    Node(u16),
+    /// Nodes that belong to no shard, drawn from the seed: this many.
+    Idle(u16),
+    /// Every node, without services and clients.
+    All,
+    /// A machine of the system that is not a node.
+    Service(&'static str),
+    /// The machines of the clients.
+    Clients,
+}
+
+const SHORT: [(&str, Target); 4] = [
+    ("leader", Target::Writer(0)),
+    ("follower", Target::Replica(0, 0)),
+    ("majority", Target::Majority(0)),
+    ("minority", Target::Minority(0)),
+];
+
+impl Target {
+    /// Finds the target of a system that a text names.
+    ///
+    /// # Errors
+    /// If the system has none. The message lists its targets.
+    pub fn parse(system: &'static System, text: &str) -> Result<Self, Problem> {
+        let target = parse(system, text).ok_or_else(|| {
+            Problem::Invalid(format!("unknown target \"{text}\"; allowed: {}", allowed(system)))
+        })?;
+        if target.needs_leader() && !system.base().has_leader() {
+            return Err(Problem::Invalid(format!(
+                "{target} cannot be found: {} does not say which node leads; add `leader` to its [roles]",
+                system.name
+            )));
+        }
+        Ok(target)
+    }
+
+    /// The same target with its shard named.
+    #[must_use]
+    pub fn in_full(self) -> Self {
+        SHORT.iter().find(|(name, _)| self == Self::Short(name)).map_or(self, |it| it.1)
+    }
+
+    /// Whether the leader must be known to resolve the target.
+    #[must_use]
+    pub fn needs_leader(self) -> bool {
+        matches!(self.in_full(), Self::Writer(_) | Self::Replica(..))
+    }
+
+    /// The number of the target's shard, if it names one.
+    pub fn shard_mut(&mut self) -> Option<&mut u16> {
+        match self {
+            Self::Writer(shard)
+            | Self::Replica(shard, _)
+            | Self::Role(_, Some(shard))
+            | Self::Shard(shard)
+            | Self::Majority(shard)
+            | Self::Minority(shard)
+            | Self::AnyOf(shard) => Some(shard),
+            _ => None,
+        }
+    }
+
+    /// Checks that the target can exist in the cluster of a scenario.
+    pub(super) fn check(self, scenario: &Scenario) -> Result<(), Problem> {
+        let (shards, n, nodes) =
+            (scenario.shards_max(), scenario.members(), scenario.cluster.nodes);
+        let sharding = scenario.description().sharding.as_ref();
+        let size = sharding.map_or("nodes", |it| it.members.get_ref());
+        let lacks_shard = self.in_full().shard_mut().is_some_and(|shard| *shard >= shards);
+        let why = match self.in_full() {
+            _ if lacks_shard && shards == 1 => "the only shard is 0".to_owned(),
+            _ if lacks_shard => format!("the shards are 0 to {}", shards - 1),
+            Self::Replica(_, index) if index >= n - 1 => {
+                let replicas = match n {
+                    1 => "a writer and no replica".to_owned(),
+                    2 => "one replica, counted from 0".to_owned(),
+                    _ => format!("the replicas 0 to {}", n - 2),
+                };
+                format!("with {size} {n} a shard has {replicas}")
+            }
+            Self::Minority(_) if n < 3 => format!("a majority of {n} is the whole shard"),
+            Self::Node(id) if !scenario.nodes().contains(&id.into()) => {
+                let (first, last) = scenario.nodes().into_inner();
+                format!("the nodes are node({first}) to node({last})")
+            }
+            Self::Idle(_) if nodes <= n => "no node can be idle".to_owned(),
+            Self::Idle(count) if !(1..=nodes - n).contains(&count) => {
+                format!("from 1 to {} nodes can be idle", nodes - n)
+            }
+            _ => return Ok(()),
+        };
+        Err(Problem::Invalid(format!("{self} cannot exist: {why}")))
+    }
+
+    /// Whether the target is always a single node, a service, or the clients. The machines of the
+    /// clients have no links between them. A role of the system file counts as one node.
+    #[must_use]
+    pub fn is_single(&self) -> bool {
+        match self.in_full() {
+            Self::Idle(count) => count == 1,
+            Self::Shard(_) | Self::Majority(_) | Self::Minority(_) | Self::All => false,
+            _ => true,
+        }
+    }
+
+    /// Whether the target consists of nodes only.
+    pub(super) fn is_node(self) -> bool {
+        !matches!(self, Self::Service(_) | Self::Clients)
+    }
+}
+
+fn own_roles(system: &'static System) -> impl Iterator<Item = &'static str> {
+    system.base().roles.names().filter(|name| *name != "leader")
+}
+
+/// The targets of a system, for messages.
+pub(super) fn allowed(system: &'static System) -> String {
+    let base = system.base();
+    let of_shards = "writer(SHARD), replica(SHARD, INDEX), shard(SHARD), majority(SHARD), \
+                     minority(SHARD), any(SHARD), idle(COUNT)";
+    let of_shards = base.sharding.as_ref().map(|_| of_shards);
+    let common = ["leader, follower, majority, minority, any, node(ID), all"];
+    let own = own_roles(system).chain(base.services.names());
+    listed(of_shards.into_iter().chain(common).chain(own).chain(["clients"]))
+}
+
+fn parse(system: &'static System, text: &str) -> Option<Target> {
+    let (role, numbers) = match text.trim().split_once('(') {
+        Some((role, rest)) => {
+            let numbers = rest.strip_suffix(')')?.split(',').map(|it| it.trim().parse().ok());
+            (role.trim(), numbers.collect::<Option<Vec<u16>>>()?)
+        }
+        None => (text.trim(), Vec::new()),
+    };
+    if let Some(role) = own_roles(system).find(|name| *name == role).filter(|_| numbers.len() < 2) {
+        return Some(Target::Role(role, numbers.first().copied()));
+    }
+    Some(match (role, numbers.as_slice()) {
+        ("writer", [shard]) => Target::Writer(*shard),
+        ("replica", [shard, index]) => Target::Replica(*shard, *index),
+        ("shard", [shard]) => Target::Shard(*shard),
+        ("majority", [shard]) => Target::Majority(*shard),
+        ("minority", [shard]) => Target::Minority(*shard),
+        ("any", [shard]) => Target::AnyOf(*shard),
+        ("any", []) => Target::Any,
+        ("node", [id]) => Target::Node(*id),
+        ("idle", [count]) => Target::Idle(*count),
+        ("all", []) => Target::All,
+        ("clients", []) => Target::Clients,
+        (_, []) => match SHORT.iter().find(|(name, _)| *name == role) {
+            Some((name, _)) => Target::Short(name),
+            None => Target::Service(system.base().services.find(role)?.0),
+        },
+        _ => return None,
+    })
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Writer(shard) => write!(f, "writer({shard})"),
+            Self::Replica(shard, index) => write!(f, "replica({shard}, {index})"),
+            Self::Role(name, Some(shard)) => write!(f, "{name}({shard})"),
+            Self::Role(name, None) | Self::Short(name) | Self::Service(name) => f.write_str(name),
+            Self::Shard(shard) => write!(f, "shard({shard})"),
+            Self::Majority(shard) => write!(f, "majority({shard})"),
+            Self::Minority(shard) => write!(f, "minority({shard})"),
+            Self::AnyOf(shard) => write!(f, "any({shard})"),
+            Self::Any => f.write_str("any"),
+            Self::Node(id) => write!(f, "node({id})"),
+            Self::Idle(count) => write!(f, "idle({count})"),
+            Self::All => f.write_str("all"),
+            Self::Clients => f.write_str("clients"),
+        }
+    }
+}
+
+/// One or several targets that a fault affects together. In a file: `"leader"` or
+/// `["leader", "clients"]`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Group(pub Vec<Target>);
+
+impl Group {
+    /// Text of the group in a file.
+    pub(super) fn to_toml(&self) -> String {
+        let targets = self.0.iter().map(|target| format!("\"{target}\""));
+        match &targets.collect::<Vec<_>>()[..] {
+            [target] => target.clone(),
+            targets => format!("[{}]", targets.join(", ")),
+        }
+    }
+}
+
+impl From<Target> for Group {
+    fn from(target: Target) -> Self {
+        Self(vec![target])
+    }
+}
+
+impl fmt::Display for Group {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&listed(&self.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::spec::scenario::Subject;
+
+    fn kv() -> &'static System {
+        System::find("kv").unwrap().leak()
+    }
+
+    #[test]
+    fn every_target_is_read_as_it_is_written() {
+        let kv = kv();
+        let all = "writer(0);replica(0, 1);elector(1);shard(1);majority(0);minority(1);any(0);any;\
+                   node(3);idle(2);all;coordination;clients;leader;follower;majority;minority";
+        for text in all.split(';') {
+            assert_eq!(Target::parse(kv, text).unwrap().to_string(), text);
+        }
+        assert_eq!(Target::parse(kv, "replica(0,1)"), Ok(Target::Replica(0, 1)));
+    }
+
+    #[test]
+    fn unknown_target_is_refused_with_the_allowed_ones() {
+        let kv = kv();
+        for text in ";leader(0);writer;writer();writer(0;writer(x);writer(-1);any(0,1)".split(';') {
+            let refused = Target::parse(kv, text).unwrap_err().to_string();
+            assert!(refused.contains(&format!("\"{text}\"")), "{refused}");
+            assert!(refused.contains("writer(SHARD)"), "{refused}");
+        }
+        assert!(Target::parse(System::find("etcd").unwrap().leak(), "coordination").is_err());
+    }
+
+    #[test]
+    fn targets_exist_only_within_the_cluster() {
+        let scenario = Subject::new(kv()).parse("x", "x.toml", "name = \"x\"").unwrap();
+        let check = |text: &str| Target::parse(scenario.system(), text).unwrap().check(&scenario);
+        for text in ["writer(1)", "replica(1,1)", "node(6)", "minority(0)", "clients"] {
+            assert_eq!(check(text), Ok(()), "{text}");
+        }
+        let message = |text: &str| check(text).unwrap_err().to_string();
+        assert_eq!(message("writer(7)"), "writer(7) cannot exist: the shards are 0 to 1");
+        assert_eq!(
+            message("replica(0,2)"),
+            "replica(0, 2) cannot exist: with replication_factor 3 a shard has the replicas 0 to 1"
+        );
+        assert_eq!(message("node(0)"), "node(0) cannot exist: the nodes are node(1) to node(6)");
+    }
+}

@@ -1,0 +1,420 @@
+//! Converts a parsed file to a valid scenario, or reports its first error and the line.
+
+mod exercise;
+mod expect;
+mod faults;
+mod script;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use toml::Spanned;
+use toml::de::DeTable;
+
+use super::{
+    Cluster, Counted, Function, Levels, Mix, Periodic, Random, Scenario, Subject, Workload,
+    WorkloadKind, file,
+};
+use crate::problem::{LineError, Located, Problem, deserialize, of_toml, out_of_range};
+use crate::run::statistics::Limits;
+use crate::spec::system::{Client, Named, text};
+use crate::units::{ByteSize, HumanDuration};
+
+/// Maximum size of a value.
+const VALUE_BYTES_MAX: ByteSize = ByteSize(1 << 20);
+/// Default of `keys` for `lin-kv`. With few keys, more operations meet.
+const LIN_KV_KEYS: u32 = 3;
+
+/// Default of `min_ok`, unless the clients cannot do that much.
+const MIN_OK: u64 = 300;
+
+pub(super) fn parse(
+    subject: Subject,
+    id: &str,
+    file: &str,
+    text: &str,
+) -> Result<Scenario, LineError> {
+    scenario(subject, id, file, text).map_err(|error| LineError::new(file, text, error))
+}
+
+fn scenario(subject: Subject, id: &str, address: &str, text: &str) -> Located<Scenario> {
+    let mut document = DeTable::parse(text).map_err(of_toml)?;
+    let sections = subject.rules.sections().iter();
+    let has_sections = sections.filter_map(|name| document.get_mut().remove(*name)).count() > 0;
+    let expect = document.get_ref().get("expect").cloned();
+    let actions = faults::take_actions(subject.system, document.get_mut());
+    let written: file::File =
+        deserialize(document).map_err(|error| faults::with_actions(subject.system, error))?;
+    if written.name.get_ref().trim().is_empty() || written.name.get_ref().contains('\n') {
+        return Err(out_of_range(&written.name, "name", "one line that says what happens"));
+    }
+
+    let mut scenario = Scenario {
+        subject,
+        variant: &subject.system.base().name,
+        id: subject.workload.map_or_else(|| id.to_owned(), |kind| format!("{id}.{kind}")),
+        address: address.to_owned(),
+        title: written.name.into_inner(),
+        seed: written.seed,
+        random: None,
+        nemesis: None,
+        limits: Limits::default(),
+        cluster: Cluster { nodes: 0, parameters: BTreeMap::new() },
+        workload: Workload::default_of(subject.system.base().client()),
+        faults: Vec::new(),
+        sections: String::new(),
+        expect: BTreeMap::new(),
+    };
+    cluster(&mut scenario, written.cluster)?;
+    scenario.workload = workload(&scenario, written.workload, has_sections)?;
+    let has_faults = !written.fault.is_empty();
+    let random = written.random.map(|it| random(it, has_faults, &scenario.workload));
+    scenario.random = random.transpose()?;
+    scenario.nemesis = written.nemesis.map(|it| nemesis(it, &scenario)).transpose()?;
+    scenario.limits = written.limits.map_or(Ok(scenario.limits), |it| limits(it, &scenario))?;
+    scenario.faults = faults::all(&scenario, written.fault, actions)?;
+    if has_sections {
+        subject.rules.read_sections(text, &mut scenario)?;
+    }
+    if let Some(expect) = expect {
+        scenario.expect = expect::all(&scenario, &expect)?;
+    }
+    Ok(scenario)
+}
+
+/// Returns the value of an optional field, or its default. Fails if the value is out of range.
+fn in_range<T>(
+    given: Option<Spanned<T>>,
+    field: &'static str,
+    range: std::ops::RangeInclusive<T>,
+    default: T,
+) -> Located<T>
+where
+    T: std::fmt::Debug + PartialOrd + Copy,
+{
+    match given {
+        Some(given) if !range.contains(given.get_ref()) => {
+            let allowed = format!("{:?} to {:?}", range.start(), range.end());
+            Err(out_of_range(&given, field, allowed))
+        }
+        Some(given) => Ok(given.into_inner()),
+        None => Ok(default),
+    }
+}
+
+fn length_in_range(
+    given: Option<Spanned<HumanDuration>>,
+    field: &'static str,
+    (least, most): (Duration, Duration),
+    default: Duration,
+) -> Located<Duration> {
+    let Some(given) = given else {
+        return Ok(default);
+    };
+    let length = *given.get_ref();
+    if (least..=most).contains(&length.0) {
+        return Ok(length.0);
+    }
+    let allowed = format!("{} to {}", HumanDuration(least), HumanDuration(most));
+    Err((given.span(), Problem::range(field, length, allowed)))
+}
+
+fn cluster(
+    scenario: &mut Scenario,
+    written: Option<Spanned<Named<Spanned<toml::Value>>>>,
+) -> Located<()> {
+    let system = scenario.system();
+    let table_at = written.as_ref().map_or(0..0, Spanned::span);
+    let written = written.map(Spanned::into_inner).unwrap_or_default();
+    let span_of = |name: &str| written.get(name).map_or(table_at.clone(), Spanned::span);
+    for (name, value) in written.iter() {
+        let (name, span, value) = (name.get_ref().as_str(), name.span(), value.get_ref());
+        if name == "variant" || name == system.variant_field() {
+            let variant = system.variant(&text(value));
+            scenario.variant =
+                &variant.map_err(|it| (span, Problem::Invalid(it.to_string())))?.name;
+            continue;
+        }
+        match system.base().parameters.get(name) {
+            Some(parameter) => parameter.check(name, value).map_err(|it| (span, it))?,
+            None if name == "nodes" => {}
+            None => return Err((span, system.no_parameter(name))),
+        }
+        scenario.cluster.parameters.insert(name.to_owned(), value.clone());
+    }
+    scenario.cluster.parameters.extend(system.settings.clone());
+
+    let base = system.base();
+    let least =
+        base.sharding.as_ref().map(|_| scenario.shards().saturating_mul(scenario.members()));
+    let default = least.max(base.nodes.as_ref().map(|it| *it.get_ref())).unwrap_or(3);
+    let allowed = least.unwrap_or(1)..=default.max(1000);
+    scenario.cluster.nodes = match scenario.cluster.parameters.remove("nodes") {
+        None => default,
+        Some(given) => {
+            let nodes = given.as_integer().and_then(|it| u16::try_from(it).ok());
+            nodes.filter(|nodes| allowed.contains(nodes)).ok_or_else(|| {
+                let allowed = format!("{} to {}", allowed.start(), allowed.end());
+                (span_of("nodes"), Problem::range("nodes", given, allowed))
+            })?
+        }
+    };
+    scenario.subject.rules.check_cluster(scenario).map_err(|(field, it)| (span_of(field), it))
+}
+
+impl WorkloadKind {
+    /// The requests that a client needs for it. A set can be kept in registers.
+    fn lacks(self, client: &Client) -> Option<&'static str> {
+        let has = |write| client.has(Function::Read) && client.has(write);
+        match self {
+            Self::Register => (!has(Function::Write)).then_some("read and write"),
+            Self::Set => (!has(Function::Add) && !has(Function::Write)).then_some("read and add"),
+            Self::Counter => (!has(Function::Cas)).then_some("read and cas"),
+            Self::TxnListAppend | Self::TxnRwRegister => {
+                (!client.has(Function::Txn)).then_some("txn")
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Workload {
+    /// The default workload for a client.
+    #[must_use]
+    pub fn default_of(client: &Client) -> Self {
+        let kinds = [WorkloadKind::Register, WorkloadKind::Set, WorkloadKind::TxnListAppend];
+        let share = |function, share| if client.has(function) { share } else { 0 };
+        let (delete, cas) = (share(Function::Delete, 10), share(Function::Cas, 20));
+        Self {
+            kind: kinds.into_iter().find(|kind| kind.lacks(client).is_none()).unwrap_or(kinds[0]),
+            clients: 8,
+            readers: 0,
+            keys: 16,
+            script: Vec::new(),
+            value_bytes: 0,
+            mix: Mix { get: 50, set: 40, delete, cas, scan: 0 },
+            levels: client.levels.unwrap_or_default(),
+            duration: Duration::from_secs(30),
+            skip: Duration::ZERO,
+            ops_per_second: 2.0,
+            deadline: Duration::from_secs(2),
+            min_ok: 0,
+            recovery_timeout: Duration::from_secs(20),
+            availability_timeout: Duration::ZERO,
+        }
+    }
+}
+
+/// Default of `availability_timeout`. It covers this sequence: the failure of a leader is noticed,
+/// one election fails, a client waits for the old leader until its deadline, and tries again.
+fn availability_timeout(scenario: &Scenario, deadline: Duration) -> Duration {
+    let detection = scenario.description().failure_detection.as_ref();
+    let detection = detection.map(|it| it.render(|name| scenario.parameter(name).map(text)));
+    let detection = detection.and_then(|it| it.parse::<HumanDuration>().ok());
+    detection.map_or(Duration::from_secs(4), |it| it.0) + deadline + Duration::from_secs(2)
+}
+
+/// Validates the workload. With `has_sections`, these say what the clients do.
+fn workload(
+    scenario: &Scenario,
+    written: Option<Spanned<file::Workload>>,
+    has_sections: bool,
+) -> Located<Workload> {
+    let table_at = written.as_ref().map_or(0..0, Spanned::span);
+    let mut written = written.map(Spanned::into_inner).unwrap_or_default();
+    script::check_alone(&written)?;
+    let (default, client) = (&scenario.workload, scenario.description().client());
+    let stated = written.kind.as_ref().map(|it| *it.get_ref());
+    let chosen = scenario.subject.workload.or(stated);
+    let kind = chosen.unwrap_or(default.kind);
+    let kind_at = written.kind.as_ref().map_or(table_at.clone(), Spanned::span);
+    let is_of_programs = scenario.is_of_programs();
+    if is_of_programs && chosen.is_none() {
+        return Err((
+            kind_at,
+            Problem::Invalid(
+                "the scenario names no workload; add --workload, such as --workload lin-kv".into(),
+            ),
+        ));
+    }
+    if !is_of_programs && kind.model().is_some_and(|it| !it.promises().is_empty()) {
+        let why =
+            format!("{kind} needs nodes that speak over stdin and stdout; name them with --bin");
+        return Err((kind_at, Problem::contradiction("the workload", why)));
+    }
+    let kind = if is_of_programs { kind.for_programs() } else { kind };
+    if let Some(requests) = kind.lacks(client) {
+        let name = &scenario.system().name;
+        let why = format!(
+            "{kind} needs {requests}, which the client of {name} does not list in `operations`"
+        );
+        return Err((kind_at, Problem::contradiction("the workload", why)));
+    }
+    if kind != WorkloadKind::Register {
+        if scenario.subject.workload.is_some() {
+            (written.mix, written.levels) = (None, None);
+        }
+        if written.mix.is_some() || written.levels.is_some() || written.script.is_some() {
+            let why = format!("{kind} has no mix, levels or script; remove them");
+            return Err((kind_at, Problem::contradiction("the workload", why)));
+        }
+    }
+    if let Some(size) = written.value_bytes.as_ref()
+        && !(ByteSize(1)..=VALUE_BYTES_MAX).contains(size.get_ref())
+    {
+        let allowed = format!("1B to {VALUE_BYTES_MAX}");
+        return Err((size.span(), Problem::range("value_bytes", size.get_ref(), allowed)));
+    }
+
+    let (second, hour) = (Duration::from_secs(1), Duration::from_secs(3600));
+    let ms = Duration::from_millis(1);
+    let is_random = written.script.is_none() && !has_sections;
+    let deadline =
+        length_in_range(written.deadline, "deadline", (ms, 60 * second), default.deadline)?;
+    let mut workload = Workload {
+        kind,
+        script: Vec::new(),
+        clients: in_range(written.clients, "clients", 1..=1000, default.clients)?,
+        readers: in_range(written.readers, "readers", 0..=999, default.readers)?,
+        keys: in_range(
+            written.keys,
+            "keys",
+            1..=10_000,
+            if kind == WorkloadKind::LinKv { LIN_KV_KEYS } else { default.keys },
+        )?,
+        value_bytes: written.value_bytes.map_or(0, |size| size.get_ref().0),
+        mix: written.mix.map_or(Ok(default.mix), |written| mix(&written, client))?,
+        levels: written.levels.map_or(Ok(default.levels), |written| levels(&written, client))?,
+        duration: length_in_range(written.duration, "duration", (second, hour), default.duration)?,
+        skip: length_in_range(written.skip, "skip", (Duration::ZERO, hour), default.skip)?,
+        ops_per_second: in_range(
+            written.ops_per_second,
+            "ops_per_second",
+            0.01..=10_000.0,
+            default.ops_per_second,
+        )?,
+        deadline,
+        min_ok: written.min_ok.as_ref().map_or(0, |it| *it.get_ref()),
+        recovery_timeout: length_in_range(
+            written.recovery_timeout,
+            "recovery_timeout",
+            (second, hour),
+            default.recovery_timeout,
+        )?,
+        availability_timeout: length_in_range(
+            written.availability_timeout,
+            "availability_timeout",
+            (second, hour),
+            availability_timeout(scenario, deadline),
+        )?,
+    };
+    workload.script = script::steps(written.script, &workload, client)?;
+    let most = exercise::operations_max(&workload, Counted::Operations);
+    if written.min_ok.is_none() && is_random {
+        let each = workload.ops_per_second * workload.duration.as_secs_f64();
+        let expected = (f64::from(workload.clients) * each) as u64;
+        workload.min_ok = MIN_OK.min(expected * 5 / 8);
+    }
+    if workload.min_ok > most {
+        let allowed = format!("0 to {most}; the clients never do more operations");
+        let problem = Problem::range("min_ok", workload.min_ok, allowed);
+        return Err((written.min_ok.map_or(table_at, |it| it.span()), problem));
+    }
+    Ok(workload)
+}
+
+/// Minimum time for faults before the quiet period.
+const ROOM_FOR_FAULTS: Duration = Duration::from_secs(5);
+
+fn random(
+    written: Spanned<file::Random>,
+    has_faults: bool,
+    workload: &Workload,
+) -> Located<Random> {
+    let span = written.span();
+    let file::Random { faults, quiet_period } = written.into_inner();
+    let refuse = |problem| Err((span, problem));
+    if has_faults || !workload.script.is_empty() {
+        let why = "generates the faults and the operations; remove random, or every [[fault]] and the \
+             script";
+        return refuse(Problem::contradiction("random", why));
+    }
+    if !(1..=100).contains(&faults) {
+        return refuse(Problem::range("faults", faults, "1 to 100"));
+    }
+    let most = workload.duration.saturating_sub(ROOM_FOR_FAULTS);
+    if quiet_period.0 > most || workload.duration < ROOM_FOR_FAULTS {
+        let allowed = format!("at most {}, so that there is time for faults", HumanDuration(most));
+        return refuse(Problem::range("quiet_period", quiet_period, allowed));
+    }
+    Ok(Random { faults, quiet_period: quiet_period.0, without: Vec::new() })
+}
+
+fn nemesis(written: Spanned<Periodic>, scenario: &Scenario) -> Located<Periodic> {
+    let (span, nemesis) = (written.span(), written.into_inner());
+    let problem = if scenario.random.is_some() {
+        Problem::contradiction("nemesis", "generates faults, and so does random; remove one")
+    } else if nemesis.faults.is_empty() {
+        Problem::contradiction("nemesis", "has no faults; name some, or remove it")
+    } else if nemesis.interval.0 < Duration::from_millis(50) {
+        Problem::range("interval", nemesis.interval, "at least 50ms")
+    } else {
+        return Ok(nemesis);
+    };
+    Err((span, problem))
+}
+
+fn limits(written: Spanned<Limits>, scenario: &Scenario) -> Located<Limits> {
+    let (span, limits) = (written.span(), written.into_inner());
+    let has_latencies =
+        matches!(scenario.workload.kind, WorkloadKind::Broadcast | WorkloadKind::GSet);
+    let problem = if !scenario.is_of_programs() {
+        Problem::contradiction("limits", "apply only to the nodes of --bin; remove them")
+    } else if let Some(share) = limits.availability.filter(|it| !(0.0..=1.0).contains(it)) {
+        Problem::range("availability", share, "0 to 1")
+    } else if let Some(count) = limits.msgs_per_op.filter(|it| !(0.0..=f64::MAX).contains(it)) {
+        Problem::range("msgs_per_op", count, "0 or more")
+    } else if limits.median_latency.or(limits.max_latency).is_some() && !has_latencies {
+        Problem::contradiction("a latency limit", "applies only to broadcast and g-set; remove it")
+    } else if limits.max_outage.is_some() && scenario.workload.kind != WorkloadKind::LinKv {
+        Problem::contradiction("max_outage", "applies only to lin-kv; remove it")
+    } else {
+        return Ok(limits);
+    };
+    Err((span, problem))
+}
+
+fn mix(written: &Spanned<Mix>, client: &Client) -> Located<Mix> {
+    let Mix { get, set, delete, cas, scan } = *written.get_ref();
+    if get == 0 || set == 0 || get.max(set).max(delete).max(cas).max(scan) > 1000 {
+        let given = format!("get {get}, set {set}, delete {delete}, cas {cas}, scan {scan}");
+        let allowed = "get and set of 1 to 1000, the others of 0 to 1000 (a run without reads or writes shows nothing)";
+        return Err((written.span(), Problem::range("mix", given, allowed)));
+    }
+    for (share, function) in
+        [(delete, Function::Delete), (cas, Function::Cas), (scan, Function::Scan)]
+    {
+        if share > 0 && !client.has(function) {
+            let why = format!(
+                "has {}, which the system's client does not support; remove it",
+                function.name()
+            );
+            return Err((written.span(), Problem::contradiction("mix", why)));
+        }
+    }
+    Ok(*written.get_ref())
+}
+
+fn levels(written: &Spanned<Levels>, client: &Client) -> Located<Levels> {
+    if client.levels.is_none() {
+        let why = "do not apply: the system's client has no read levels; remove them";
+        return Err((written.span(), Problem::contradiction("levels", why)));
+    }
+    let Levels { lease, quorum, local, replica } = *written.get_ref();
+    if !(1..=1000).contains(&lease.max(quorum).max(local).max(replica)) {
+        let given = format!("lease {lease}, quorum {quorum}, local {local}, replica {replica}");
+        let problem = Problem::range("levels", given, "shares of 0 to 1000, not all 0");
+        return Err((written.span(), problem));
+    }
+    Ok(*written.get_ref())
+}

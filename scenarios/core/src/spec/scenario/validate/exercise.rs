@@ -1,0 +1,112 @@
+//! Checks that the workload can satisfy the scenario: it has enough operations for each `after`,
+//! and the operations that each expected verdict needs. Otherwise the scenario would fail in every
+//! run, or hold in every run and prove nothing.
+
+use std::collections::BTreeMap;
+
+use checker::Guarantee;
+
+use crate::spec::scenario::{Count, Counted, Function, Levels, Step, Workload};
+
+/// Upper bound on the acknowledged operations of a type.
+///
+/// For random operations this is a conservative estimate: over a whole workload, no client is twice
+/// as fast as its mean rate.
+pub(super) fn operations_max(workload: &Workload, what: Counted) -> u64 {
+    let is_counted = |function: Function| match what {
+        Counted::Writes => function != Function::Read,
+        Counted::Reads => function == Function::Read,
+        Counted::Operations => true,
+    };
+    if !workload.script.is_empty() {
+        let script = workload.script.iter();
+        return script.filter(|step| is_counted(step.function)).count() as u64;
+    }
+    let clients = f64::from(workload.clients);
+    let each = workload.ops_per_second * workload.duration.as_secs_f64();
+    let slack = 10.0;
+    (clients * (2.0 * each + slack)) as u64
+}
+
+/// Returns the reason if the clients can never complete this number of operations.
+pub(super) fn never_reached(workload: &Workload, wanted: Count) -> Option<String> {
+    let most = operations_max(workload, wanted.what);
+    (wanted.count > most).then(|| {
+        let by = if workload.script.is_empty() {
+            "at their ops_per_second the clients do"
+        } else {
+            "the script has"
+        };
+        format!("{wanted}: {by} at most {most}; ask for fewer, or let them do more")
+    })
+}
+
+/// Returns the reason if no run of the workload can test a guarantee.
+///
+/// The last session of a run writes to each shard and reads every key. It shows lost writes, but
+/// not what clients see of each other's writes. A script is the result of shrinking a failing run.
+/// There, the reads of the last session count if they suffice.
+pub(super) fn why_not_exercised(workload: &Workload, guarantee: Guarantee) -> Option<&'static str> {
+    let shown = if workload.script.is_empty() {
+        by_shares(workload.levels, guarantee)
+    } else {
+        by_steps(&workload.script, guarantee)
+    };
+    if shown {
+        return None;
+    }
+    Some(match (guarantee, workload.script.is_empty()) {
+        (Guarantee::Linearizable, true) => {
+            "is about reads of the levels lease and quorum, and levels has none; give one of them a share"
+        }
+        (Guarantee::ReadYourWrites | Guarantee::ReadYourWritesStable, _) => {
+            "is about a client that writes a key and reads it afterwards, and no client of the script does; add a step"
+        }
+        (Guarantee::MonotonicReads, _) => {
+            "is about a client that reads a key twice, and no client of the script does; add a step"
+        }
+        (Guarantee::MonotonicWrites, _) => {
+            "is about a client that writes a key twice, and no client of the script does; add a step"
+        }
+        (Guarantee::WritesFollowReads, _) => {
+            "is about a client that reads a key and writes it afterwards, and no client of the script does; add a step"
+        }
+        _ => "is about writes, and the script has none; add a set or a delete",
+    })
+}
+
+/// Random operations always include reads and writes, since a mix needs both get and set.
+fn by_shares(levels: Levels, guarantee: Guarantee) -> bool {
+    guarantee != Guarantee::Linearizable
+        || levels.lease + levels.quorum > 0
+        || levels == Levels::default()
+}
+
+fn by_steps(script: &[Step], guarantee: Guarantee) -> bool {
+    let is_write = |step: &Step| step.function != Function::Read;
+    // Levels do not matter here: the checker uses reads of every level that carry a token or are
+    // served by the writer.
+    let is_read = |step: &Step| step.function == Function::Read;
+    let twice = |first: &dyn Fn(&Step) -> bool, then: &dyn Fn(&Step) -> bool| {
+        let mut begun: BTreeMap<(u32, &str), bool> = BTreeMap::new();
+        script.iter().any(|step| {
+            let is_begun = begun.entry((step.client, &step.key)).or_default();
+            let is_there = *is_begun && then(step);
+            *is_begun |= first(step);
+            is_there
+        })
+    };
+    match guarantee {
+        Guarantee::ReadYourWrites | Guarantee::ReadYourWritesStable => twice(&is_write, &is_read),
+        Guarantee::MonotonicReads => twice(&is_read, &is_read),
+        Guarantee::MonotonicWrites => twice(&is_write, &is_write),
+        Guarantee::WritesFollowReads => twice(&is_read, &is_write),
+        // The last session writes to each shard after the last fault.
+        Guarantee::Recovery | Guarantee::QuorumDurability | Guarantee::OneLog => true,
+        Guarantee::Availability | Guarantee::Convergence => true,
+        Guarantee::NoQuorumNoAck
+        | Guarantee::NoLostWrite
+        | Guarantee::NoPhantom
+        | Guarantee::Linearizable => script.iter().any(is_write),
+    }
+}

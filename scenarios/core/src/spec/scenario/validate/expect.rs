@@ -1,0 +1,89 @@
+//! Validates the expected verdicts.
+//!
+//! `[expect]` is about the default variant, and `[expect.NAME]` about that variant. A file for
+//! several systems writes `[expect."SYSTEM:NAME"]`, which the other systems ignore.
+
+use toml::Spanned;
+use toml::de::{DeString, DeValue};
+
+use super::exercise;
+use crate::problem::{Located, Problem, listed};
+use crate::spec::check::Check;
+use crate::spec::scenario::{Expectations, Expected, Scenario, WorkloadKind};
+
+pub(super) fn all(scenario: &Scenario, written: &Spanned<DeValue<'_>>) -> Located<Expectations> {
+    let system = scenario.system();
+    let table = written.get_ref().as_table().ok_or_else(|| {
+        let message = "write a table [expect] with lines such as linearizable = \"holds\"";
+        (written.span(), Problem::Invalid(message.to_owned()))
+    })?;
+    let mut lines = Vec::new();
+    for (name, value) in table {
+        let Some(of_variant) = value.get_ref().as_table() else {
+            lines.push((system.base(), name, value));
+            continue;
+        };
+        let (owner, variant) =
+            name.get_ref().split_once(':').unwrap_or((&system.name, name.get_ref()));
+        if owner == system.name && !(scenario.is_of_programs() && name.get_ref().contains(':')) {
+            let variant = system.variant(variant);
+            let variant = variant.map_err(|it| (name.span(), Problem::Invalid(it.to_string())))?;
+            lines.extend(of_variant.iter().map(|(name, value)| (variant, name, value)));
+        }
+    }
+    lines.sort_by_key(|(_, name, _)| name.span().start);
+
+    let mut all = Expectations::new();
+    for (variant, name, value) in lines {
+        let Some((check, expected)) = one(scenario, name, value)? else { continue };
+        let stated = all.entry(&variant.name).or_default();
+        let is_level = |it: &Check| matches!(it, Check::Isolation(_));
+        let why = if stated.insert(check, expected).is_some() {
+            "is named twice; remove one"
+        } else if stated.keys().filter(|it| is_level(it)).count() > 1 {
+            "is a second isolation level, and a run checks only one; remove it"
+        } else {
+            continue;
+        };
+        return Err((name.span(), Problem::contradiction(check.name(), why)));
+    }
+    Ok(all)
+}
+
+/// Reads one line. Returns `None` if it is about the workload that `--workload` has replaced.
+fn one(
+    scenario: &Scenario,
+    name: &Spanned<DeString<'_>>,
+    value: &Spanned<DeValue<'_>>,
+) -> Located<Option<(Check, Expected)>> {
+    let check: Check = name.get_ref().parse().map_err(|it| (name.span(), Problem::Invalid(it)))?;
+    let word = value.get_ref().as_str().unwrap_or(value.get_ref().type_str());
+    let Some((expected, _)) = Expected::ALL.into_iter().find(|(_, allowed)| *allowed == word)
+    else {
+        let message = format!(
+            "{check} cannot be expected to be \"{word}\"; allowed: \"holds\", \"violated\", \"any\""
+        );
+        return Err((value.span(), Problem::Invalid(message)));
+    };
+    let (workload, checks) = (&scenario.workload, scenario.checks());
+    let problem = match (check, workload.kind) {
+        (Check::Register(_), WorkloadKind::Register) if !checks.contains(&check) => {
+            Some(Problem::Invalid(scenario.description().needs_events(check)))
+        }
+        (Check::Register(guarantee), WorkloadKind::Register) => {
+            let why = exercise::why_not_exercised(workload, guarantee);
+            why.filter(|_| expected != Expected::Any)
+                .map(|it| Problem::contradiction(check.name(), it))
+        }
+        (Check::Set, WorkloadKind::Set)
+        | (Check::Isolation(_), WorkloadKind::TxnListAppend | WorkloadKind::TxnRwRegister) => None,
+        _ if checks.contains(&check) => None,
+        _ if scenario.subject.workload.is_some() => return Ok(None),
+        (_, kind) => {
+            let why =
+                format!("does not apply to the workload {kind}, which has: {}", listed(checks));
+            Some(Problem::contradiction(check.name(), why))
+        }
+    };
+    problem.map_or(Ok(Some((check, expected))), |problem| Err((name.span(), problem)))
+}

@@ -1,0 +1,140 @@
+//! Writes a scenario as a file, with all fields and in the usual order.
+
+use std::fmt::Write;
+
+use super::{End, Levels, Random, Scenario, ScheduledFault, Start, Workload, WorkloadKind};
+use crate::run::statistics::Limits;
+use crate::units::{ByteSize, HumanDuration};
+
+pub(super) fn write(scenario: &Scenario) -> String {
+    let mut text = String::new();
+    head(&mut text, scenario).expect("a string takes everything");
+    for fault in &scenario.faults {
+        self::fault(&mut text, fault).expect("a string takes everything");
+    }
+    text += &scenario.sections;
+    expectations(&mut text, scenario).expect("a string takes everything");
+    text
+}
+
+fn quoted(text: &str) -> String {
+    toml::Value::String(text.to_owned()).to_string()
+}
+
+fn head(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
+    writeln!(text, "name = {}", quoted(&scenario.title))?;
+    if let Some(seed) = scenario.seed {
+        writeln!(text, "seed = {seed}")?;
+    }
+    if let Some(Random { faults, quiet_period, .. }) = scenario.random {
+        let quiet_period = HumanDuration(quiet_period);
+        writeln!(text, "random = {{ faults = {faults}, quiet_period = \"{quiet_period}\" }}")?;
+    }
+    if let Some(nemesis) = &scenario.nemesis {
+        writeln!(text, "{}", nemesis.to_toml())?;
+    }
+    let (field, variant) = (scenario.system().variant_field(), scenario.variant);
+    writeln!(text, "\n[cluster]\n{field} = \"{variant}\"\nnodes = {}", scenario.cluster.nodes)?;
+    for name in scenario.description().parameters.names() {
+        if let Some(value) = scenario.cluster.parameters.get(name) {
+            writeln!(text, "{name} = {value}")?;
+        }
+    }
+    workload(text, &scenario.workload)?;
+    limits(text, scenario.limits)
+}
+
+fn limits(text: &mut String, limits: Limits) -> std::fmt::Result {
+    let (number, length) = (|it: f64| format!("{it:?}"), |it: HumanDuration| format!("\"{it}\""));
+    let fields = [
+        ("availability", limits.availability.map(number)),
+        ("msgs_per_op", limits.msgs_per_op.map(number)),
+        ("median_latency", limits.median_latency.map(length)),
+        ("max_latency", limits.max_latency.map(length)),
+        ("max_outage", limits.max_outage.map(length)),
+    ];
+    if limits != Limits::default() {
+        writeln!(text, "\n[limits]")?;
+    }
+    fields
+        .into_iter()
+        .try_for_each(|(name, value)| value.map_or(Ok(()), |it| writeln!(text, "{name} = {it}")))
+}
+
+fn workload(text: &mut String, workload: &Workload) -> std::fmt::Result {
+    writeln!(text, "\n[workload]\nkind = \"{}\"", workload.kind)?;
+    writeln!(text, "clients = {}\nkeys = {}", workload.clients, workload.keys)?;
+    operations(text, workload)?;
+    writeln!(text, "duration = \"{}\"", HumanDuration(workload.duration))?;
+    writeln!(text, "deadline = \"{}\"", HumanDuration(workload.deadline))?;
+    writeln!(text, "min_ok = {}", workload.min_ok)?;
+    if !workload.skip.is_zero() {
+        writeln!(text, "skip = \"{}\"", HumanDuration(workload.skip))?;
+    }
+    if workload.readers > 0 {
+        writeln!(text, "readers = {}", workload.readers)?;
+    }
+    if workload.value_bytes > 0 {
+        writeln!(text, "value_bytes = \"{}\"", ByteSize(workload.value_bytes))?;
+    }
+    writeln!(text, "recovery_timeout = \"{}\"", HumanDuration(workload.recovery_timeout))?;
+    writeln!(text, "availability_timeout = \"{}\"", HumanDuration(workload.availability_timeout))
+}
+
+/// Writes the script, or the parameters of random operations.
+fn operations(text: &mut String, workload: &Workload) -> std::fmt::Result {
+    if !workload.script.is_empty() {
+        writeln!(text, "script = [")?;
+        for step in &workload.script {
+            writeln!(text, "    {step},")?;
+        }
+        return writeln!(text, "]");
+    }
+    if workload.kind == WorkloadKind::Register {
+        let super::Mix { get, set, delete, cas, scan } = workload.mix;
+        let rare = [("cas", cas), ("scan", scan)].into_iter().filter(|(_, share)| *share > 0);
+        let rare: String = rare.map(|(name, share)| format!(", {name} = {share}")).collect();
+        writeln!(text, "mix = {{ get = {get}, set = {set}, delete = {delete}{rare} }}")?;
+        let Levels { lease, quorum, local, replica } = workload.levels;
+        if workload.levels != Levels::default() {
+            writeln!(
+                text,
+                "levels = {{ lease = {lease}, quorum = {quorum}, local = {local}, replica = {replica} }}"
+            )?;
+        }
+    }
+    writeln!(text, "ops_per_second = {:?}", workload.ops_per_second)
+}
+
+fn fault(text: &mut String, fault: &ScheduledFault) -> std::fmt::Result {
+    writeln!(text, "\n[[fault]]")?;
+    match &fault.start {
+        Start::At(at) => writeln!(text, "at = \"{}\"", HumanDuration(*at))?,
+        Start::When(trigger) => writeln!(text, "when = \"{trigger}\"")?,
+        Start::After(count) => writeln!(text, "after = \"{count}\"")?,
+    }
+    if let Some(start_by) = fault.start_by {
+        writeln!(text, "start_by = \"{}\"", HumanDuration(start_by))?;
+    }
+    let value = fault.fault.to_toml();
+    writeln!(text, "{} = {value}", fault.fault.kind())?;
+    match fault.end {
+        End::Until(end) => writeln!(text, "until = \"{}\"", HumanDuration(end)),
+        End::For(lasting) => writeln!(text, "for = \"{}\"", HumanDuration(lasting)),
+        End::WithTheWorkload => Ok(()),
+    }
+}
+
+fn expectations(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
+    for (variant, stated) in &scenario.expect {
+        if *variant == scenario.system().base().name {
+            writeln!(text, "\n[expect]")?;
+        } else {
+            writeln!(text, "\n[expect.{variant}]")?;
+        }
+        for (check, expected) in stated {
+            writeln!(text, "{check} = \"{expected}\"")?;
+        }
+    }
+    Ok(())
+}

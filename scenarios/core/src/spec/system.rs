@@ -1,0 +1,342 @@
+//! A system: what is tested. A TOML file says how its nodes start, how clients reach them, and
+//! which parameters, roles, triggers and further faults its scenarios can use.
+//!
+//! `system/file.rs` is the format. A variant is the file with the tables of `[variant.NAME]` merged
+//! into it. The files in `systems/` are compiled in, so that their names work in any directory.
+
+mod file;
+mod parameter;
+mod program;
+mod template;
+mod validate;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+pub use self::file::*;
+pub use self::parameter::{Parameter, text};
+pub use self::program::LEADER_OR_ANY;
+pub use self::program::Program;
+pub use self::template::Template;
+pub use self::validate::OF_HOST;
+use crate::problem::{LineError, Located, Problem, deserialize, listed, of_toml};
+use crate::spec::check::Check;
+
+/// Name and text of the system files that come with the program.
+pub const SHIPPED: [(&str, &str); 4] = [
+    ("etcd", include_str!("../../../systems/etcd.toml")),
+    ("redis", include_str!("../../../systems/redis.toml")),
+    ("zookeeper", include_str!("../../../systems/zookeeper.toml")),
+    ("kv", include_str!("../../../systems/kv.toml")),
+];
+
+/// Name and text of the other files to which those refer.
+const SHIPPED_FILES: [(&str, &str); 1] =
+    [("kv.compose.yml", include_str!("../../../systems/kv.compose.yml"))];
+
+/// Name of the only variant of a file without `[variant.NAME]`.
+pub(crate) const UNNAMED: &str = "default";
+
+/// The fields that a variant cannot change, since a scenario is read once for all variants.
+const SHARED: [&str; 6] =
+    ["nodes", "sharding", "triggers", "events", "variant_parameter", "variant"];
+
+/// A valid system file.
+pub struct System {
+    /// The name of a shipped system, or the stem of the file.
+    pub name: String,
+    /// The system on the command line: its name, or the path of its file.
+    pub address: String,
+    /// Directory of the file, in which its commands run. `None` for a shipped system.
+    pub dir: Option<PathBuf>,
+    /// Values of `--set`. They override the defaults and the scenario.
+    pub settings: BTreeMap<String, toml::Value>,
+    /// The program of the nodes, if they communicate over stdin and stdout.
+    pub program: Option<Program>,
+    /// At least one. The first is the default.
+    variants: Vec<Variant>,
+}
+
+/// A variant of a system.
+#[derive(Debug)]
+pub struct Variant {
+    /// Its name.
+    pub name: String,
+    description: Description,
+}
+
+impl std::ops::Deref for Variant {
+    type Target = Description;
+
+    fn deref(&self) -> &Description {
+        &self.description
+    }
+}
+
+/// Error that prevents the use of a system.
+#[derive(Debug, thiserror::Error)]
+pub enum SystemError {
+    /// The file cannot be read.
+    #[error(
+        "cannot read the system file {}: {source}; name a file, or a shipped system: {}",
+        path.display(), listed(SHIPPED.map(|it| it.0))
+    )]
+    Unreadable {
+        /// The file.
+        path: PathBuf,
+        /// Error of the operating system.
+        source: std::io::Error,
+    },
+    /// A line of the file is invalid.
+    #[error(transparent)]
+    Line(#[from] LineError),
+    /// The system has no such variant.
+    #[error("{system} has no variant \"{variant}\"; its variants are: {known}")]
+    NoVariant {
+        /// The system.
+        system: String,
+        /// The name as given.
+        variant: String,
+        /// Names of its variants.
+        known: String,
+    },
+    /// The program of `--bin` cannot be run.
+    #[error("cannot run {name}: {why}")]
+    Program {
+        /// The program.
+        name: String,
+        /// Reason, and what to do.
+        why: String,
+    },
+    /// A value of `--set` is invalid.
+    #[error("--set for {system}: {problem}")]
+    Setting {
+        /// The system.
+        system: String,
+        /// The error.
+        problem: Problem,
+    },
+}
+
+impl System {
+    /// Returns the shipped system of that name. If there is none, reads the file with that path.
+    ///
+    /// # Errors
+    /// One line that names the file, the line, the invalid value and the allowed ones.
+    pub fn find(name_or_file: &str) -> Result<Self, SystemError> {
+        if let Some((name, text)) = SHIPPED.iter().find(|(name, _)| *name == name_or_file) {
+            return Self::parse(name, name, &[text]);
+        }
+        let path = Path::new(name_or_file);
+        let unreadable = |source| SystemError::Unreadable { path: path.to_owned(), source };
+        let text = std::fs::read_to_string(path).map_err(unreadable)?;
+        let dir = std::path::absolute(path).map_err(unreadable)?.parent().map(Path::to_owned);
+        let name = path.file_stem().unwrap_or_default().to_string_lossy();
+        Ok(Self { dir, ..Self::parse(&name, name_or_file, &[&text])? })
+    }
+
+    /// Reads a system from texts, each of which is merged into those before it.
+    ///
+    /// # Errors
+    /// As [`System::find`].
+    pub fn parse(name: &str, address: &str, texts: &[&str]) -> Result<Self, SystemError> {
+        // Positions decide the order of entries, so each text begins where the last one has ended.
+        let (mut all, mut shifted) = (String::new(), Vec::new());
+        for text in texts {
+            shifted.push(" ".repeat(all.len()) + text);
+            all += text;
+        }
+        let variants = variants(&shifted).map_err(|error| LineError::new(address, &all, error))?;
+        let (name, address) = (name.to_owned(), address.to_owned());
+        Ok(Self { name, address, dir: None, settings: BTreeMap::new(), program: None, variants })
+    }
+
+    /// Sets a parameter, or `nodes`, for all scenarios.
+    ///
+    /// # Errors
+    /// If the system has no such parameter, or the value is not allowed.
+    pub fn set(&mut self, name: &str, value: &str) -> Result<(), SystemError> {
+        let invalid = |problem| SystemError::Setting { system: self.name.clone(), problem };
+        let value = match (name, self.base().parameters.get(name)) {
+            ("nodes", _) => {
+                let nodes = value.parse::<u16>().ok().filter(|it| (1..=1000).contains(it));
+                let nodes =
+                    nodes.ok_or_else(|| invalid(Problem::range(name, value, "1 to 1000")))?;
+                i64::from(nodes).into()
+            }
+            (_, Some(parameter)) => {
+                let value = parameter.parse(value);
+                parameter.check(name, &value).map_err(invalid)?;
+                value
+            }
+            (_, None) => return Err(invalid(self.no_parameter(name))),
+        };
+        self.settings.insert(name.to_owned(), value);
+        Ok(())
+    }
+
+    pub(crate) fn no_parameter(&self, name: &str) -> Problem {
+        let base = self.base();
+        let known = base.parameters.names().chain(["nodes", self.variant_field()]);
+        let known = listed(known.map(|name| format!("`{name}`")));
+        Problem::Invalid(format!("{} has no parameter `{name}`; allowed: {known}", self.name))
+    }
+
+    /// Leaks the system, so that scenarios can refer to it for the rest of the program.
+    #[must_use]
+    pub fn leak(self) -> &'static Self {
+        Box::leak(Box::new(self))
+    }
+
+    /// The default variant. All variants have its parameters, roles, triggers and actions.
+    #[must_use]
+    pub fn base(&self) -> &Variant {
+        &self.variants[0]
+    }
+
+    /// All variants, the default first.
+    #[must_use]
+    pub fn variants(&self) -> &[Variant] {
+        &self.variants
+    }
+
+    /// The variant of a name.
+    ///
+    /// # Errors
+    /// If there is none.
+    pub fn variant(&self, name: &str) -> Result<&Variant, SystemError> {
+        self.variants.iter().find(|it| it.name == name).ok_or_else(|| SystemError::NoVariant {
+            system: self.name.clone(),
+            variant: name.to_owned(),
+            known: listed(self.variants.iter().map(|it| &it.name)),
+        })
+    }
+
+    /// The field of `[cluster]` that names a variant.
+    #[must_use]
+    pub fn variant_field(&self) -> &str {
+        self.base().variant_parameter.as_deref().unwrap_or("variant")
+    }
+
+    /// The text of a file to which a shipped system refers.
+    #[must_use]
+    pub fn shipped_file(&self, name: &str) -> Option<&'static str> {
+        let file = SHIPPED_FILES.iter().find(|(known, _)| *known == name);
+        file.filter(|_| self.dir.is_none()).map(|(_, text)| *text)
+    }
+}
+
+impl fmt::Debug for System {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.address)
+    }
+}
+
+impl Description {
+    /// The client.
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        self.client.get_ref()
+    }
+
+    /// Whether the system claims to survive a fault of that name.
+    #[must_use]
+    pub fn tolerates(&self, fault: &str) -> bool {
+        match &self.tolerates {
+            Some(faults) => faults.iter().any(|it| it.get_ref() == fault),
+            None => validate::TOLERATED.contains(&fault),
+        }
+    }
+
+    /// Whether the system promises that a check holds.
+    #[must_use]
+    pub fn is_promised(&self, check: Check) -> bool {
+        self.promises.as_ref().is_none_or(|all| all.iter().any(|it| *it.get_ref() == check))
+    }
+
+    /// Whether the runner can find the leader.
+    #[must_use]
+    pub fn has_leader(&self) -> bool {
+        self.events.is_some() || self.roles.get("leader").is_some()
+    }
+
+    /// Why a check does not apply to a system without `[events]`.
+    pub(crate) fn needs_events(&self, check: Check) -> String {
+        format!(
+            "{check} needs the events of the nodes, and the system has no [events]; without them, \
+             registers are checked for {}",
+            listed(Check::WITHOUT_EVENTS)
+        )
+    }
+}
+
+fn variants(texts: &[String]) -> Located<Vec<Variant>> {
+    let mut base = Spanned::new(0..0, DeTable::new());
+    for text in texts {
+        merge(base.get_mut(), DeTable::parse(text).map_err(of_toml)?.into_inner());
+    }
+    let mut changes = Vec::new();
+    if let Some(written) = base.get_mut().remove("variant") {
+        let invalid = |span| (span, Problem::Invalid("write a variant as [variant.NAME]".into()));
+        for (name, table) in written.get_ref().as_table().ok_or_else(|| invalid(written.span()))? {
+            let is_letter = |it: char| it.is_ascii_alphanumeric() || "-_".contains(it);
+            let is_name = name.get_ref().chars().all(is_letter) && name.get_ref() != "all";
+            let table =
+                table.get_ref().as_table().filter(|_| is_name && !name.get_ref().is_empty());
+            let table = table.ok_or_else(|| invalid(name.span()))?;
+            check_changes(base.get_ref(), table)?;
+            changes.push((name.span().start, name.get_ref().to_string(), table.clone()));
+        }
+    }
+    changes.sort_by_key(|(position, ..)| *position);
+    if changes.is_empty() {
+        changes.push((0, UNNAMED.to_owned(), DeTable::new()));
+    }
+    let names: Vec<String> = changes.iter().map(|(_, name, _)| name.clone()).collect();
+    let variant = |(_, name, table)| {
+        let mut document = base.clone();
+        merge(document.get_mut(), table);
+        let description = deserialize(document)?;
+        validate::check(&description, &names)?;
+        Ok(Variant { name, description })
+    };
+    changes.into_iter().map(variant).collect()
+}
+
+/// Refuses a variant under which a scenario would mean something else.
+fn check_changes(base: &DeTable<'_>, changes: &DeTable<'_>) -> Located<()> {
+    for (field, change) in changes {
+        let name: &str = field.get_ref();
+        let is_new = |entry: &str| base.get(name).and_then(|it| it.get_ref().get(entry)).is_none();
+        let entries = change.get_ref().as_table().into_iter().flat_map(|it| it.keys());
+        let fixed = entries.into_iter().find(|entry| match name {
+            "parameters" | "roles" | "actions" | "services" => is_new(entry.get_ref()),
+            "client" => ["operations", "levels", "odd_keys"].contains(&&**entry.get_ref()),
+            _ => false,
+        });
+        if let Some(field) = SHARED.contains(&name).then_some(field).or(fixed) {
+            let why = "must be the same in all variants; write it outside of them";
+            return Err((field.span(), Problem::contradiction(field.get_ref(), why)));
+        }
+    }
+    Ok(())
+}
+
+/// Merges tables field by field. Any other value replaces the old one, or the default of a
+/// parameter.
+fn merge<'a>(base: &mut DeTable<'a>, changes: DeTable<'a>) {
+    for (name, change) in changes {
+        let span = change.span();
+        match (base.get_mut(&name).map(Spanned::get_mut), change.into_inner()) {
+            (Some(DeValue::Table(old)), DeValue::Table(new)) => merge(old, new),
+            (Some(DeValue::Table(old)), new) if old.contains_key("default") => {
+                old.insert(Spanned::new(name.span(), "default".into()), Spanned::new(span, new));
+            }
+            (_, new) => drop(base.insert(name, Spanned::new(span, new))),
+        }
+    }
+}

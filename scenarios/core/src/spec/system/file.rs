@@ -1,0 +1,488 @@
+//! The format of a system file: every field with its default. `docs/systems.md` is the reference.
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+
+use serde::{Deserialize, Deserializer};
+use toml::Spanned;
+
+use super::{Parameter, Template};
+use crate::spec::check::Check;
+use crate::units::{ByteSize, HumanDuration};
+
+/// A system under one of its variants.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Description {
+    /// Default number of nodes: 3, or the members of all shards.
+    pub nodes: Option<Spanned<u16>>,
+    /// The checks that must hold unless a scenario says otherwise. Default: all.
+    pub promises: Option<Vec<Spanned<Check>>>,
+    /// The faults that the suite and `random` use. Default: those of networks and processes.
+    pub tolerates: Option<Vec<Spanned<String>>>,
+    /// Time between the last fault and the final reads.
+    #[serde(default)]
+    pub settle: HumanDuration,
+    /// Time within which a new cluster must be ready. Default: 30 s.
+    pub start_timeout: Option<HumanDuration>,
+    /// Time that the system takes to notice a failure, for the default of `availability_timeout`.
+    pub failure_detection: Option<Template>,
+    /// Another name of `variant` in a scenario's `[cluster]` table.
+    pub variant_parameter: Option<String>,
+    /// A command that runs once for each node, before its first start.
+    pub setup: Option<Template>,
+    /// The parameters that give the number of shards and of their members.
+    pub sharding: Option<Sharding>,
+    /// Values that a scenario or `--set` can change.
+    #[serde(default)]
+    pub parameters: Named<Parameter>,
+    /// Placeholders that stand for all nodes.
+    #[serde(default)]
+    pub lists: Named<List>,
+    /// The processes of each node.
+    #[serde(default)]
+    pub process: Vec<Process>,
+    /// Files of each node, by their paths in its directory.
+    #[serde(default)]
+    pub files: Named<Template>,
+    /// Machines that are not nodes, by their names as targets.
+    #[serde(default)]
+    pub services: Named<Service>,
+    /// Helper processes, which no fault affects. They print events.
+    #[serde(default)]
+    pub observer: Vec<Process>,
+    /// Behaviour of a node's disk.
+    #[serde(default)]
+    pub disk: Disk,
+    /// Commands that inspect the cluster.
+    #[serde(default)]
+    pub probe: Probes,
+    /// Targets of faults.
+    #[serde(default)]
+    pub roles: Named<Role>,
+    /// Events at which a fault can start, by their text in `when`.
+    #[serde(default)]
+    pub triggers: Named<TriggerRule>,
+    /// Further kinds of faults.
+    #[serde(default)]
+    pub actions: Named<ActionRule>,
+    /// Files in which the nodes record what they do.
+    pub events: Option<Events>,
+    /// The client of a session.
+    pub client: Spanned<Client>,
+    /// Containers instead of the processes.
+    pub docker: Option<Docker>,
+}
+
+/// The entries of a table, in the order of the file.
+#[derive(Debug)]
+pub struct Named<T>(Vec<(Spanned<String>, T)>);
+
+impl<T> Named<T> {
+    /// The entry of a name.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&T> {
+        self.find(name).map(|(_, entry)| entry)
+    }
+
+    /// The entry of a name, with the name as the table holds it.
+    #[must_use]
+    pub fn find(&self, name: &str) -> Option<(&str, &T)> {
+        self.entries().find(|(known, _)| *known == name)
+    }
+
+    /// Names and entries.
+    pub fn entries(&self) -> impl Iterator<Item = (&str, &T)> {
+        self.0.iter().map(|(name, entry)| (name.get_ref().as_str(), entry))
+    }
+
+    /// The names.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.entries().map(|(name, _)| name)
+    }
+}
+
+impl<T> Default for Named<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T> Deref for Named<T> {
+    type Target = [(Spanned<String>, T)];
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Named<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut entries =
+            Vec::from_iter(BTreeMap::<Spanned<String>, T>::deserialize(deserializer)?);
+        entries.sort_by_key(|(name, _)| name.span().start);
+        Ok(Self(entries))
+    }
+}
+
+/// `sharding`: names of two parameters.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Sharding {
+    /// The number of shards.
+    pub shards: Spanned<String>,
+    /// The number of members of a shard.
+    pub members: Spanned<String>,
+}
+
+/// An entry of `[lists]`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct List {
+    /// The text for one node.
+    pub each: Template,
+    /// The text between two nodes.
+    pub join: String,
+}
+
+/// `[[process]]` or `[[observer]]`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Process {
+    /// Name of its log, if there are several processes. Default: its number.
+    pub name: Option<String>,
+    /// The command. It must stay in the foreground.
+    pub run: Template,
+}
+
+/// An entry of `[services]`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Service {
+    /// The command. It must stay in the foreground.
+    pub run: Option<Template>,
+    /// A command that succeeds once the service answers. The nodes start after that.
+    pub ready: Option<Template>,
+    /// Its files, by their paths in its directory.
+    #[serde(default)]
+    pub files: Named<Template>,
+    /// Whether every kind of operation must succeed while the service is down.
+    #[serde(default)]
+    pub optional: bool,
+}
+
+/// `[disk]`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Disk {
+    /// Size of a disk that a scenario fills. Default: 256 MiB.
+    pub size: Option<ByteSize>,
+    /// Whether a node must exit after a failed write or sync.
+    #[serde(default)]
+    pub stops_on_error: bool,
+}
+
+/// `[probe]`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Probes {
+    /// Succeeds once the cluster is ready. Default: a write succeeds through each node.
+    pub ready: Option<Template>,
+    /// Ends when the cluster is at rest after the last fault. It may print a `key` of each shard.
+    pub settled: Option<Template>,
+    /// Runs after the final reads, and prints the final state as events.
+    #[serde(rename = "final")]
+    pub last: Option<Template>,
+}
+
+/// An entry of `[roles]`.
+#[derive(Debug)]
+pub enum Role {
+    /// A command that says which nodes have the role.
+    Command(Template),
+    /// The last event of this kind names them, in its field `nodes`.
+    Event(String),
+}
+
+impl<'de> Deserialize<'de> for Role {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let written = Spanned::<toml::Value>::deserialize(deserializer)?;
+        let (span, value) = (written.span(), written.into_inner());
+        let event = value.as_table().filter(|it| it.len() == 1).and_then(|it| it.get("event"));
+        match (value.as_str(), event.and_then(toml::Value::as_str)) {
+            (Some(command), _) => Ok(Self::Command(Template::new(span, command))),
+            (_, Some(event)) => Ok(Self::Event(event.to_owned())),
+            _ => Err(serde::de::Error::custom(
+                "a role is a command, or { event = \"KIND\" }; if this is not a role, move it \
+                 above the first table",
+            )),
+        }
+    }
+}
+
+/// An entry of `[triggers]`. It has `event` or `role`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TriggerRule {
+    /// Kind of the event.
+    pub event: Option<String>,
+    /// Fields that the event must have. An object matches the name of its only field.
+    #[serde(default)]
+    pub with: BTreeMap<String, serde_json::Value>,
+    /// Fields of which one must differ from the first such event of the shard.
+    #[serde(default)]
+    pub changed: Vec<String>,
+    /// A role that some node has at the moment.
+    pub role: Option<String>,
+}
+
+/// An entry of `[actions]`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ActionRule {
+    /// Description in reports, with `{target}` or `{argument}`. Default: name and value.
+    pub title: Option<Template>,
+    /// The value of the fault in a scenario.
+    #[serde(default)]
+    pub takes: Takes,
+    /// The command.
+    pub run: Option<Template>,
+    /// The command that undoes it at the end of the fault.
+    pub heal: Option<Template>,
+    /// Whether the fault has an end even without `heal`.
+    #[serde(default)]
+    pub lasts: bool,
+    /// A service from which the target is cut off while the command runs.
+    pub isolates: Option<Spanned<String>>,
+    /// A service that counts as down during the fault.
+    pub disables: Option<Spanned<String>>,
+    /// The variants that have the action. Default: all.
+    pub variants: Option<Vec<Spanned<String>>>,
+}
+
+impl ActionRule {
+    /// Whether the fault lasts until it is healed.
+    #[must_use]
+    pub fn has_end(&self) -> bool {
+        self.lasts || self.heal.is_some()
+    }
+
+    /// Whether it is a command that ends by itself and leaves the network alone.
+    #[must_use]
+    pub fn is_command(&self) -> bool {
+        !self.has_end() && self.isolates.is_none()
+    }
+}
+
+/// The value of an action in a scenario.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Takes {
+    /// A target. The command runs for each of its nodes.
+    #[default]
+    Nodes,
+    /// A target that is one node.
+    Node,
+    /// Any value, which the command gets as `{argument}`.
+    Argument,
+}
+
+/// `[events]`: paths in the directory of a node. `checker/FORMAT.md` describes both files.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Events {
+    /// The node's events.
+    pub file: String,
+    /// Its messages.
+    pub messages: Option<String>,
+    /// The text of a heartbeat. The page leaves out those that arrive.
+    pub heartbeat: Option<String>,
+}
+
+/// `[client]`. It has `builtin` or `run`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Client {
+    /// A client of this program.
+    pub builtin: Option<Builtin>,
+    /// `HOST:PORT` for a built-in client. Default: the node, with the usual port.
+    pub address: Option<Template>,
+    /// A program that speaks JSON over stdin and stdout.
+    pub run: Option<Template>,
+    /// The requests that it knows. Default: `read` and `write`, or all of a built-in client.
+    pub operations: Option<Vec<Function>>,
+    /// Default shares of the read levels, if it has levels.
+    pub levels: Option<Levels>,
+    /// Whether keys may be long, and have spaces and other alphabets.
+    #[serde(default)]
+    pub odd_keys: bool,
+    /// etcd: whether a member answers reads from its own state.
+    #[serde(default)]
+    pub serializable: bool,
+    /// ZooKeeper: whether `sync` precedes each read.
+    #[serde(default)]
+    pub sync: bool,
+    /// Redis: the name of the primary, if `address` is that of a Sentinel.
+    pub sentinel: Option<String>,
+    /// Redis: the number of replicas that `WAIT` must report after each write.
+    #[serde(default)]
+    pub wait: u32,
+}
+
+impl Client {
+    /// Whether the client supports an operation.
+    #[must_use]
+    pub fn has(&self, function: Function) -> bool {
+        match (&self.operations, self.builtin) {
+            (Some(operations), _) => operations.contains(&function),
+            (None, Some(_)) => !matches!(function, Function::Txn | Function::Scan),
+            (None, None) => matches!(function, Function::Read | Function::Write),
+        }
+    }
+}
+
+/// The built-in clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Builtin {
+    /// etcd's JSON gateway.
+    Etcd,
+    /// Redis, with or without Sentinel.
+    Redis,
+    /// ZooKeeper.
+    Zookeeper,
+}
+
+/// Kind of an operation.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Function {
+    /// Returns the value of the key, or the elements of the set.
+    Read,
+    /// Sets the value of the key.
+    Write,
+    /// Removes the key.
+    Delete,
+    /// Sets the value of the key if it has a given one.
+    Cas,
+    /// Returns the keys that begin with a prefix, and their values.
+    Scan,
+    /// Adds an element to the set.
+    Add,
+    /// Runs a transaction.
+    Txn,
+    /// Returns its argument.
+    #[serde(skip)]
+    Echo,
+    /// Returns a new id.
+    #[serde(skip)]
+    Generate,
+    /// Sends a value to all nodes.
+    #[serde(skip)]
+    Broadcast,
+    /// A read after the nodes have had time to agree.
+    #[serde(skip)]
+    FinalRead,
+    /// Appends a message to a log.
+    #[serde(skip)]
+    Send,
+    /// Returns messages of some logs.
+    #[serde(skip)]
+    Poll,
+    /// A poll after the nodes have had time to agree.
+    #[serde(skip)]
+    FinalPoll,
+    /// Stores how far some logs are processed.
+    #[serde(skip)]
+    CommitOffsets,
+    /// Returns that.
+    #[serde(skip)]
+    ListCommittedOffsets,
+}
+
+impl Function {
+    /// Name of the operation in a history, and of its request.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::Delete => "delete",
+            Self::Cas => "cas",
+            Self::Scan => "scan",
+            Self::Add => "add",
+            Self::Txn => "txn",
+            Self::Echo => "echo",
+            Self::Generate => "generate",
+            Self::Broadcast => "broadcast",
+            Self::FinalRead => "final-read",
+            Self::Send => "send",
+            Self::Poll => "poll",
+            Self::FinalPoll => "final-poll",
+            Self::CommitOffsets => "commit_offsets",
+            Self::ListCommittedOffsets => "list_committed_offsets",
+        }
+    }
+
+    /// Whether the operation changes nothing.
+    #[must_use]
+    pub fn is_read(self) -> bool {
+        matches!(
+            self,
+            Self::Read
+                | Self::Scan
+                | Self::FinalRead
+                | Self::Poll
+                | Self::FinalPoll
+                | Self::ListCommittedOffsets
+        )
+    }
+
+    /// Whether its completion has a result instead of the argument.
+    #[must_use]
+    pub fn has_result(self) -> bool {
+        self.is_read() || matches!(self, Self::Txn | Self::Echo | Self::Generate | Self::Send)
+    }
+}
+
+/// Relative frequencies of the read levels. They need not add up to 100.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Levels {
+    /// Served by the leader under its lease.
+    pub lease: u32,
+    /// Served by the leader after a quorum has confirmed it.
+    pub quorum: u32,
+    /// Served by the leader without a check.
+    pub local: u32,
+    /// Served by any member, with the session's token.
+    pub replica: u32,
+}
+
+/// `[docker]`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Docker {
+    /// Path of the compose file, from the directory of the system file.
+    pub compose: String,
+    /// The container of each node.
+    pub node: Container,
+    /// The container of each service.
+    #[serde(default)]
+    pub services: Named<Container>,
+}
+
+/// A service of the compose file, and what is changed in it.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Container {
+    /// Name of the service. Several nodes may be copies of one.
+    pub service: Template,
+    /// Replaces its command.
+    pub command: Option<Vec<Template>>,
+    /// Replaces its user.
+    pub user: Option<Template>,
+    /// Further volumes, as `SOURCE:TARGET`.
+    #[serde(default)]
+    pub volumes: Vec<Template>,
+}

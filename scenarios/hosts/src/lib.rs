@@ -1,0 +1,6 @@
+//! Where programs run: the backends of the test bed for real servers, and for nodes on pipes.
+
+mod client;
+pub mod real;
+pub mod servers;
+pub mod stdio;

@@ -1,0 +1,286 @@
+//! The backends that run a system file with real processes.
+//!
+//! ```text
+//!   nodes ──► events of each node ────┐
+//!   observers ──► their events ───────┼──► one order: the machine's monotonic clock
+//!   clients, nemesis ──► stamps ──────┘
+//! ```
+//!
+//! A run of real processes cannot be repeated, so everything that was observed is kept.
+//!
+//! | file | content |
+//! |---|---|
+//! | `sandbox.rs`, `layout.rs` | the directory of a cluster; its addresses, files and placeholders |
+//! | `machines.rs` | the interface that starts, signals and connects nodes |
+//! | `processes.rs`, `process.rs`, `strays.rs`, `disk.rs` | machines as processes; their data |
+//! | `namespaces.rs`, `router.rs` | a network for these, without root |
+//! | `docker.rs` | machines as containers |
+//! | `cluster.rs`, `phases.rs` | faults and roles; start, actions and end of a run |
+//! | `probe.rs`, `events.rs`, `clock.rs`, `fault_log.rs` | what is observed, and in which order |
+
+mod clock;
+mod cluster;
+pub(crate) mod disk;
+mod docker;
+mod events;
+mod fault_log;
+pub mod layout;
+pub(crate) mod machines;
+#[cfg(target_os = "linux")]
+pub mod namespaces;
+pub(crate) mod phases;
+pub(crate) mod probe;
+pub(crate) mod process;
+pub(crate) mod processes;
+#[cfg(target_os = "linux")]
+pub mod router;
+pub mod sandbox;
+pub(crate) mod strays;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use clap::ValueEnum;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::sleep;
+
+use self::cluster::RealCluster;
+pub use self::docker::Docker;
+use self::layout::{Layout, NODES_MAX};
+use self::machines::Machines;
+use self::processes::Processes;
+use self::sandbox::Sandbox;
+use testbed::cluster::Cluster as _;
+use testbed::run::Run;
+use testbed::run::backend::Backend;
+use testbed::run::result::{Failure, RunResult};
+use testbed::spec::scenario::{DiskFault, Fault, FaultKind, Scenario};
+
+/// Where the processes of a system run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum RealBackend {
+    /// Processes, each node in its own network namespace
+    Local,
+    /// Processes on loopback addresses, without network faults
+    Plain,
+    /// Containers of a compose file
+    Docker,
+}
+
+/// Number of threads that the clients and the nemesis of one run share.
+const THREADS: usize = 2;
+/// Poll interval for Ctrl-C.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Set by Ctrl-C, SIGTERM and the end of the terminal, from its first use on.
+pub(super) static INTERRUPTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| {
+    let flag = Arc::new(AtomicBool::new(false));
+    for signal in [SIGINT, SIGTERM, SIGHUP] {
+        // Without a handler, the signal ends the program, and its processes end with it.
+        let _ = signal_hook::flag::register(signal, flag.clone());
+    }
+    flag
+});
+
+async fn interrupted() {
+    while !INTERRUPTED.load(Ordering::Relaxed) {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+impl Backend for RealBackend {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Local => "local",
+            Self::Plain => "plain",
+            Self::Docker => "docker",
+        }
+    }
+
+    fn is_real(&self) -> bool {
+        true
+    }
+
+    fn unsupported(&self, kind: FaultKind) -> Option<String> {
+        let why = match (kind, self) {
+            (FaultKind::PowerLoss, _) => {
+                "a killed process's writes survive in the page cache; use `kill`"
+            }
+            (FaultKind::Clock, _) => "all processes on a machine share one clock",
+            (FaultKind::Suspend, _) => {
+                "all processes on a machine share one clock, which cannot be stopped; use `pause`"
+            }
+            (FaultKind::Clone, _) => {
+                "two processes cannot share a node's address and data; use `disk` with `old-copy`"
+            }
+            (FaultKind::SlowDisk, _) => "all processes on a machine share one disk",
+            (FaultKind::Partition | FaultKind::Network, Self::Plain) => {
+                "all nodes share the loopback device; use the backend local"
+            }
+            (FaultKind::Network, Self::Docker) => {
+                "traffic between containers does not pass through Splitbrain's router; use the \
+                 backend local"
+            }
+            (FaultKind::Disk, Self::Docker) => {
+                "the compose file decides where containers keep their data; use the backend local"
+            }
+            (FaultKind::Partition, Self::Docker) => return docker::cannot_cut(),
+            _ => return None,
+        };
+        Some(why.to_owned())
+    }
+
+    fn unsupported_fault(&self, fault: &Fault) -> Option<String> {
+        match fault {
+            Fault::Disk { fault: DiskFault::Full, .. } if *self == Self::Plain => Some(
+                "`full` mounts a small file system in a namespace; use the backend local".into(),
+            ),
+            Fault::Disk { fault, .. } if *fault != DiskFault::Full && !fault.replaces_data() => {
+                Some(format!(
+                    "a real disk cannot be made to fail with `{}`; use `full`, `replaced` or `old-copy`",
+                    fault.name()
+                ))
+            }
+            Fault::Action(action) if action.rule.run.is_none() => {
+                Some("the action has no command; add `run` to it".to_owned())
+            }
+            Fault::Action(action) if action.rule.isolates.is_some() => {
+                self.unsupported(FaultKind::Partition)
+            }
+            _ => None,
+        }
+    }
+
+    fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {
+        let system = scenario.description();
+        let lacks_run = system.services.entries().any(|(_, it)| it.run.is_none());
+        Some(if scenario.cluster.nodes > NODES_MAX {
+            format!("it has more than {NODES_MAX} nodes")
+        } else if *self == Self::Docker && system.docker.is_none() {
+            "the system file has no [docker]; add it, or use the backend local".to_owned()
+        } else if *self != Self::Docker && (system.process.is_empty() || lacks_run) {
+            "the system file starts only containers; use the backend docker".to_owned()
+        } else {
+            return None;
+        })
+    }
+
+    fn memory(&self, scenario: &Scenario) -> u64 {
+        let may_fill = scenario.random.is_some() && scenario.description().tolerates("disk-full");
+        let disks = if may_fill || disk::is_filled(scenario) { disk::size(scenario) } else { 0 };
+        disks.saturating_mul(scenario.cluster.nodes.into())
+    }
+
+    fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
+        let (cluster, runtime) = match self.create(scenario, seed) {
+            Ok(created) => created,
+            Err(why) => return RunResult::failed(Failure::NotReady { why }),
+        };
+        let mut result = runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = interrupted() => RunResult::failed(Failure::Interrupted),
+                result = run(&cluster, seed) => result,
+            }
+        });
+        drop(runtime); // This drops the last tasks, so that the cluster can be removed.
+        result.artifacts = cluster.artifacts();
+        number_from_one(&mut result);
+        result
+    }
+}
+
+impl RealBackend {
+    /// Creates a cluster whose processes do not run yet. With `local`, the calling thread and the
+    /// threads of the runtime are in the network of the clients afterwards.
+    fn create(self, scenario: &Scenario, seed: u64) -> Result<(Arc<RealCluster>, Runtime), String> {
+        LazyLock::force(&INTERRUPTED);
+        let (sandbox, scenario) = (Sandbox::claim(None)?, Arc::new(scenario.clone()));
+        let subnet = match self {
+            Self::Local => [10, 77, 0],
+            Self::Plain => sandbox.loopback(),
+            Self::Docker => [10, 77, sandbox.number()],
+        };
+        let layout = Arc::new(Layout::create(scenario, sandbox, subnet, seed)?);
+        let machines: Arc<dyn Machines> = match self {
+            Self::Local => Arc::new(Processes::in_namespaces(layout.clone(), seed)?),
+            Self::Plain => Arc::new(Processes::on_loopback(layout.clone())?),
+            Self::Docker => Arc::new(docker::Containers::create(layout.clone())?),
+        };
+        let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
+        let runtime = runtime.map_err(|error| format!("cannot start threads: {error}"))?;
+        Ok((Arc::new(RealCluster::new(layout, machines)), runtime))
+    }
+
+    /// Starts the scenario's cluster, calls `is_up` once it is ready, and keeps it running until
+    /// Ctrl-C or SIGTERM.
+    pub fn keep(
+        self,
+        scenario: &Scenario,
+        is_up: impl FnOnce(&Layout) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let (cluster, runtime) = self.create(scenario, 0)?;
+        let keep = async {
+            cluster.start().await?;
+            is_up(cluster.layout())?;
+            std::future::pending().await
+        };
+        runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = interrupted() => Ok(()),
+                ended = keep => ended,
+            }
+        })
+    }
+}
+
+async fn run(cluster: &Arc<RealCluster>, seed: u64) -> RunResult {
+    if let Err(why) = cluster.start().await {
+        return RunResult {
+            events: cluster.drain(),
+            ..RunResult::failed(Failure::NotReady { why })
+        };
+    }
+    let mut run = Run::begin(cluster.layout().scenario().clone(), cluster.clone(), seed);
+    let phases = async {
+        run.workload(cluster.clone()).await;
+        run.final_checks(&**cluster).await;
+    };
+    // A broken process ends the run immediately. All else would follow from it.
+    let broken = tokio::select! {
+        biased;
+        failure = cluster.broken() => Some(failure),
+        () = phases => None,
+    };
+    let exited = match broken {
+        Some(failure) => {
+            run.failures = vec![failure];
+            Default::default()
+        }
+        None => cluster.exited().await,
+    };
+    cluster.explain(&mut run.failures);
+    run.finish(exited, cluster.messages())
+}
+
+/// Replaces the indexes by numbers from 1. Nanoseconds make long numbers, and only their order
+/// counts.
+fn number_from_one(result: &mut RunResult) {
+    let operations = result.history.iter_mut().filter_map(|event| Some((0, event.index.as_mut()?)));
+    let events =
+        result.events.iter_mut().map(|event| (event.node.unwrap_or_default(), &mut event.index));
+    let mut places: Vec<(u64, &mut u64)> = operations.chain(events).collect();
+    places.sort_by_key(|(node, index)| (**index, *node));
+    for (place, (_, index)) in (1..).zip(places) {
+        *index = place;
+    }
+    result.events.sort_by_key(|event| event.index);
+}
+
+/// Locks a mutex. Poisoning is ignored: the panic that poisoned it has failed the run already.
+pub(super) fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

@@ -1,0 +1,481 @@
+//! A running cluster of a system file: its faults, its roles, and what its nodes record.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use checker::node_events::{Configuration, Transition};
+use checker::{NodeEvent, NodeEventKind};
+use rand::rngs::StdRng;
+use tokio::time::sleep;
+
+use super::clock::RunClock;
+use super::disk::{self, Ballast};
+use super::events::EventTail;
+use super::fault_log::FaultLog;
+use super::layout::Layout;
+use super::lock;
+use super::machines::{LinkChange, Machines};
+use super::probe::{NotYet, Prober, RETRY_AFTER, of_host};
+use super::process::{Process, Signal, tail};
+use crate::client::{self, Alarm};
+use testbed::cluster::messages::Message;
+use testbed::cluster::{Client, Cluster, Endpoint, Roles, Shard, wait_for_stop};
+use testbed::problem::listed;
+use testbed::run::result::Failure;
+use testbed::spec::scenario::{DiskFault, Fault, LinkConditions, Target};
+use testbed::spec::system::{Role, Template};
+use testbed::units::HumanDuration;
+
+/// Poll interval for processes that exit.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Time within which the command of a role must end. A node that does not answer has no role.
+const ROLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time after `SIGSTOP` until no thread is inside a write any more.
+const PAUSE_TAKES: Duration = Duration::from_millis(100);
+/// Maximum size of a log that is kept.
+const LOG_BYTES_MAX: u64 = 16 << 20;
+
+/// A cluster of real processes. The fields are dropped in this order.
+pub(super) struct RealCluster {
+    pub(super) clock: RunClock,
+    pub(super) fault_log: FaultLog,
+    pub(super) alarm: Alarm,
+    state: Mutex<State>,
+    machines: Arc<dyn Machines>,
+    layout: Arc<Layout>,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) observers: Vec<Process>,
+    pub(super) tails: Vec<EventTail>,
+    /// The node of the last session.
+    pub(super) last_leader: Option<u64>,
+    /// Events that were read, but not returned yet.
+    events: Vec<NodeEvent>,
+    /// Configuration of each shard, from the newest record that any node has reported.
+    records: BTreeMap<u32, Configuration>,
+    /// The nodes of the last event that names some, by its kind and its shard.
+    holders: BTreeMap<(String, u32), BTreeSet<u64>>,
+    /// Hosts that a fault has killed, stopped, paused, or given a reason to exit.
+    faulty: BTreeSet<Endpoint>,
+    paused: BTreeSet<Endpoint>,
+    ballast: BTreeMap<u64, Arc<Ballast>>,
+    /// Why the last command of a role has found no node.
+    vacancy: Option<String>,
+}
+
+impl RealCluster {
+    pub(super) fn new(layout: Arc<Layout>, machines: Arc<dyn Machines>) -> Self {
+        let files = layout.system().events.iter().flat_map(|events| {
+            layout
+                .nodes()
+                .map(|node| EventTail::new(layout.dir(node).join(&events.file), node.node()))
+        });
+        let state = Mutex::new(State { tails: files.collect(), ..State::default() });
+        let (fault_log, alarm) = (FaultLog::default(), Alarm::default());
+        Self { clock: RunClock::start(), fault_log, alarm, state, machines, layout }
+    }
+
+    pub(super) fn layout(&self) -> &Arc<Layout> {
+        &self.layout
+    }
+
+    pub(super) fn prober(&self) -> Prober<'_> {
+        Prober { layout: &self.layout, machines: &*self.machines }
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+
+    /// Calls the machines on a thread that may block.
+    async fn call<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&dyn Machines) -> T + Send + 'static,
+    ) -> T {
+        let machines = self.machines.clone();
+        match tokio::task::spawn_blocking(move || call(&*machines)).await {
+            Ok(result) => result,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_) => std::future::pending().await, // The run is over.
+        }
+    }
+
+    /// Reads the events that have been written so far.
+    fn refreshed_state(&self) -> MutexGuard<'_, State> {
+        let mut guard = self.state();
+        let state = &mut *guard;
+        for tail in &mut state.tails {
+            let events =
+                tail.new_events(|| self.clock.stamp()).map_err(|why| self.alarm.raise(why));
+            for mut event in events.unwrap_or_default() {
+                match (&event.kind, event.kind.node_event(), event.kind.shard()) {
+                    (_, Some(Transition::ShardRecord(record)), Some(shard)) => {
+                        let known = state.records.entry(shard).or_insert_with(|| record.clone());
+                        if known.order() <= record.order() {
+                            known.clone_from(record);
+                        }
+                    }
+                    (NodeEventKind::Other { kind, fields }, ..)
+                        if let Some(nodes) = fields.get("nodes") =>
+                    {
+                        let shard = fields.get("shard").and_then(|it| it.as_u64()?.try_into().ok());
+                        let nodes = serde_json::from_value(nodes.clone()).unwrap_or_default();
+                        state.holders.insert((kind.clone(), shard.unwrap_or(0)), nodes);
+                    }
+                    _ => {}
+                }
+                event.time = self.clock.since_start(event.time);
+                state.events.push(event);
+            }
+        }
+        guard
+    }
+
+    /// The nodes that have a role of the system file.
+    pub(super) async fn holders(&self, name: &str, shard: u16) -> Result<BTreeSet<u64>, NotYet> {
+        let holders = match self.layout.system().roles.get(name).expect("the role exists") {
+            Role::Command(command) => self.query_role(name, command).await?,
+            Role::Event(kind) => self
+                .refreshed_state()
+                .holders
+                .get(&(kind.clone(), shard.into()))
+                .cloned()
+                .unwrap_or_default(),
+        };
+        let why = match holders.len() {
+            0 => format!("no node has the role {name}"),
+            2.. if name == "leader" => {
+                format!(
+                    "several nodes claim to be the leader: {}; the `leader` command must succeed \
+                     on only one",
+                    listed(holders.into_iter().map(Endpoint::Node))
+                )
+            }
+            _ => return Ok(holders),
+        };
+        Err(NotYet { why, is_hopeless: false })
+    }
+
+    async fn query_role(&self, name: &str, command: &Template) -> Result<BTreeSet<u64>, NotYet> {
+        let (mut hosts, states) =
+            (self.layout.hosts_of(command), self.call(|it| it.states()).await);
+        let paused = self.state().paused.clone();
+        let is_responsive = |host: &Endpoint| states.contains_key(host) && !paused.contains(host);
+        hosts.retain(|host| *host == Endpoint::Clients || is_responsive(host));
+        let outputs = self.prober().each((command, &[]), hosts, ROLE_TIMEOUT).await;
+        let mut holders = BTreeSet::new();
+        for (host, output) in outputs.iter().filter(|(_, output)| output.is_ok()) {
+            let printed = String::from_utf8_lossy(&output.stdout);
+            let is_it = |node: &Endpoint| {
+                let names = [
+                    node.to_string(),
+                    node.node().unwrap_or(0).to_string(),
+                    self.layout.ip(*node).to_string(),
+                ];
+                let is_named =
+                    printed.split_whitespace().any(|word| names.iter().any(|it| it == word));
+                node == host || (*host == Endpoint::Clients && is_named)
+            };
+            holders.extend(self.layout.nodes().filter(is_it).filter_map(Endpoint::node));
+        }
+        let telling =
+            outputs.iter().max_by_key(|(_, it)| (it.is_hopeless(), it.is_late, it.stderr.len()));
+        match telling.filter(|_| holders.is_empty()) {
+            Some((host, output)) => Err(NotYet {
+                why: format!(
+                    "no node has the role {name}; its command{} gives: {}",
+                    of_host(*host),
+                    output.how
+                ),
+                is_hopeless: output.is_hopeless(),
+            }),
+            None => Ok(holders),
+        }
+    }
+
+    /// As [`holders`](Self::holders), for the nemesis, which asks until there is a node.
+    async fn holders_for_fault(&self, name: &str, shard: u16) -> Option<BTreeSet<u64>> {
+        let holders = self.holders(name, shard).await;
+        let holders = holders.map_err(|not_yet| self.state().vacancy = Some(not_yet.why)).ok();
+        if holders.is_none()
+            && matches!(self.layout.system().roles.get(name), Some(Role::Command(_)))
+        {
+            sleep(RETRY_AFTER).await;
+        }
+        holders
+    }
+
+    /// Waits until a process exits without a fault, or a client or an observer does not work.
+    pub(super) async fn broken(&self) -> Failure {
+        loop {
+            let before = self.state().faulty.clone();
+            for (host, state) in self.call(|it| it.states()).await {
+                let is_expected = before.contains(&host) || self.state().faulty.contains(&host);
+                match (host, state.ended.filter(|_| !is_expected)) {
+                    (Endpoint::Node(node), Some(why)) => return Failure::NodeStopped { node, why },
+                    (_, Some(why)) => self.alarm.raise(format!("{host} stopped by itself: {why}")),
+                    (_, None) => {}
+                }
+            }
+            if let Some(why) =
+                self.refreshed_state().observers.iter_mut().find_map(Process::exit_summary)
+            {
+                self.alarm.raise(format!("an observer stopped by itself: {why}"));
+            }
+            if let Some(what) = self.alarm.reason() {
+                return Failure::Broken { what };
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Adds to the failures of a run what only the cluster knows.
+    pub(super) fn explain(&self, failures: &mut Vec<Failure>) {
+        let vacancy = self.state().vacancy.take();
+        for failure in failures.iter_mut() {
+            if let (Failure::NoTarget { why, .. }, Some(vacancy)) = (failure, &vacancy) {
+                why.clone_from(vacancy);
+            }
+        }
+        let broken = self.alarm.reason().map(|what| Failure::Broken { what });
+        failures.extend(broken.filter(|it| !failures.contains(it)));
+        failures
+            .extend(self.fault_log.failed().into_iter().map(|why| Failure::FaultFailed { why }));
+    }
+
+    /// The messages that the nodes have recorded, in the order of their times.
+    pub(super) fn messages(&self) -> Vec<Message> {
+        let Some(file) = self.layout.system().events.as_ref().and_then(|it| it.messages.as_ref())
+        else {
+            return Vec::new();
+        };
+        let mut messages: Vec<Message> = Vec::new();
+        for node in self.layout.nodes() {
+            let text = std::fs::read(self.layout.dir(node).join(file)).unwrap_or_default();
+            // The last line is cut off if the process was killed while it wrote it.
+            let lines = text.split(|byte| *byte == b'\n');
+            let lines = lines.filter_map(|line| serde_json::from_slice::<Message>(line).ok());
+            messages.extend(lines.filter_map(|message| message.since(self.clock.origin())));
+        }
+        messages.sort_by_key(|message| message.received.or(message.sent));
+        messages
+    }
+
+    /// The logs of all processes, and the log of the faults, by their paths in a run's directory.
+    pub(super) fn artifacts(&self) -> BTreeMap<String, Vec<u8>> {
+        self.machines.write_logs();
+        let mut artifacts =
+            BTreeMap::from([("faults.jsonl".to_owned(), self.fault_log.take().into())]);
+        let dirs = self.layout.hosts().chain([Endpoint::Clients]).map(|host| self.layout.dir(host));
+        for file in dirs.filter_map(|dir| std::fs::read_dir(dir).ok()).flatten().flatten() {
+            let name = file.file_name().to_string_lossy().into_owned();
+            if name.ends_with(".log") && file.file_type().is_ok_and(|it| it.is_file()) {
+                let log = File::open(file.path()).map(|log| tail(&log, 0, LOG_BYTES_MAX));
+                artifacts.extend(
+                    log.ok().filter(|it| !it.is_empty()).map(|it| (format!("logs/{name}"), it)),
+                );
+            }
+        }
+        artifacts
+    }
+
+    async fn link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), String> {
+        self.call(move |it| it.change_link(from, to, change)).await
+    }
+
+    async fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), String> {
+        self.call(move |it| it.signal(host, signal)).await
+    }
+
+    async fn kill(&self, host: Endpoint) -> Result<(), String> {
+        self.state().faulty.insert(host);
+        self.state().paused.remove(&host);
+        self.call(move |it| it.kill(host)).await
+    }
+
+    async fn try_inject(&self, fault: &Fault<Endpoint>) -> Result<(), String> {
+        match *fault {
+            Fault::OneWay { from, to: Some(to) } => self.link(from, to, LinkChange::Cut).await,
+            Fault::Network { conditions, from: Some(from), to: Some(to) } => {
+                self.link(from, to, LinkChange::Conditions(conditions)).await
+            }
+            Fault::Kill(host) => self.kill(host).await,
+            Fault::Stop(host) => {
+                self.state().faulty.insert(host);
+                self.signal(host, Signal::SIGTERM).await?;
+                let is_alive =
+                    move |it: &dyn Machines| it.states().get(&host).is_some_and(|it| it.is_alive);
+                // At the end of the fault, another process takes its place.
+                let is_stopping = || self.state().faulty.contains(&host);
+                wait_for_stop(|| async { self.call(is_alive).await && is_stopping() }).await;
+                Ok(())
+            }
+            Fault::Pause(host) => {
+                self.state().paused.insert(host);
+                self.signal(host, Signal::SIGSTOP).await
+            }
+            _ => unreachable!("refused before the start: {fault:?}"),
+        }
+    }
+
+    async fn try_heal(&self, fault: &Fault<Endpoint>) -> Result<(), String> {
+        match *fault {
+            Fault::OneWay { from, to: Some(to) } => self.link(from, to, LinkChange::Heal).await,
+            Fault::Network { from: Some(from), to: Some(to), .. } => {
+                self.link(from, to, LinkChange::Conditions(LinkConditions::default())).await
+            }
+            Fault::Kill(host) => {
+                self.call(move |it| it.start(host)).await?;
+                self.state().faulty.remove(&host);
+                match host {
+                    Endpoint::Service(name) => self.prober().wait_for_service(name).await,
+                    _ => Ok(()),
+                }
+            }
+            Fault::Pause(host) => {
+                self.state().paused.remove(&host);
+                self.signal(host, Signal::SIGCONT).await
+            }
+            Fault::Disk { node: Endpoint::Node(node), fault: DiskFault::Full } => {
+                self.state().ballast.remove(&node);
+                Ok(())
+            }
+            Fault::Disk { .. } => Ok(()), // The data is replaced already.
+            _ => unreachable!("refused before the start: {fault:?}"),
+        }
+    }
+
+    async fn try_break_disk(&self, id: u64, fault: DiskFault) -> Result<String, String> {
+        let (node, data) = (Endpoint::Node(id), self.layout.data(Endpoint::Node(id)));
+        let (copy, what) = match fault {
+            DiskFault::Full => return self.fill_disk(id).await,
+            DiskFault::OldCopy(age) => {
+                // The copy has the data of one moment, as a snapshot of the disk does.
+                let copy = self.layout.sandbox().dir().join(format!("copy-{}", self.clock.stamp()));
+                self.signal(node, Signal::SIGSTOP).await?;
+                sleep(PAUSE_TAKES).await;
+                let copied = tokio::task::block_in_place(|| disk::replace(&copy, Some(&data)));
+                if !self.state().paused.contains(&node) {
+                    self.signal(node, Signal::SIGCONT).await?;
+                }
+                copied?;
+                sleep(age).await;
+                (Some(copy), format!("a copy that is {} old", HumanDuration(age)))
+            }
+            _ => (None, "an empty directory".to_owned()),
+        };
+        self.kill(node).await?;
+        tokio::task::block_in_place(|| disk::replace(&data, copy.as_deref()))?;
+        self.layout.write_files(node)?;
+        Ok(format!("the data of {node} is replaced by {what}"))
+    }
+
+    /// Fills a disk. If the node must stop then, waits until a write has found no space.
+    async fn fill_disk(&self, id: u64) -> Result<String, String> {
+        let node = Endpoint::Node(id);
+        let ballast = Arc::new(Ballast::new(&self.layout.data(node))?);
+        let ballast = self.state().ballast.entry(id).or_insert(ballast).clone();
+        loop {
+            self.state().faulty.insert(node);
+            tokio::task::block_in_place(|| ballast.grow());
+            if !self.layout.system().disk.stops_on_error {
+                return Ok(format!("the disk of {node} is full"));
+            }
+            let has_ended = self.exited().await.contains_key(&id);
+            let log = File::open(self.layout.log(node, None)).map(|log| tail(&log, 0, 4096));
+            if has_ended
+                || String::from_utf8_lossy(&log.unwrap_or_default())
+                    .lines()
+                    .last()
+                    .is_some_and(|it| it.contains("No space left"))
+            {
+                return Ok(format!("the disk of {node} is full, and a write found no space"));
+            }
+            sleep(POLL_INTERVAL / 5).await;
+        }
+    }
+}
+
+#[async_trait]
+impl Cluster for RealCluster {
+    fn now(&self) -> Duration {
+        self.clock.now()
+    }
+
+    fn stamp(&self) -> u64 {
+        self.clock.stamp()
+    }
+
+    fn drain(&self) -> Vec<NodeEvent> {
+        std::mem::take(&mut self.refreshed_state().events)
+    }
+
+    async fn roles(&self, wanted: &[Target]) -> Roles {
+        let (system, mut roles) = (self.layout.system(), Roles::default());
+        for (&shard, record) in &self.refreshed_state().records {
+            let (leader, members) = (record.writer, record.voters.iter().copied().collect());
+            roles
+                .shards
+                .extend(u16::try_from(shard).ok().map(|it| (it, Shard { leader, members })));
+        }
+        if system.sharding.is_none() {
+            let members = self.layout.nodes().filter_map(Endpoint::node).collect();
+            roles.shards.entry(0).or_insert(Shard { leader: None, members });
+        }
+        if system.roles.get("leader").is_some() && wanted.iter().any(|it| it.needs_leader()) {
+            for (number, shard) in &mut roles.shards {
+                shard.leader = self
+                    .holders_for_fault("leader", *number)
+                    .await
+                    .and_then(|it| it.first().copied());
+            }
+        }
+        for target in wanted {
+            if let Target::Role(name, shard) = *target {
+                let holders = self.holders_for_fault(name, shard.unwrap_or(0)).await;
+                roles.named.extend(holders.map(|holders| (*target, holders)));
+            }
+        }
+        roles
+    }
+
+    /// The sessions are bound to the nodes in turn, so that a node that is cut off keeps its
+    /// clients. The last one is bound to the leader.
+    fn client(&self, session: u64) -> Box<dyn Client> {
+        let scenario = self.layout.scenario();
+        let is_last = session == u64::from(scenario.workload.clients);
+        let leader = self.state().last_leader.filter(|_| is_last);
+        let node = leader.unwrap_or(session % u64::from(scenario.cluster.nodes) + 1);
+        client::new(&self.layout, session, Endpoint::Node(node), &self.alarm)
+    }
+
+    async fn inject(&self, fault: &Fault<Endpoint>) {
+        let (began, done) = (self.now(), self.try_inject(fault).await);
+        self.fault_log.note(format!("inject: {fault}"), began, self.now(), done.err());
+    }
+
+    async fn heal(&self, fault: &Fault<Endpoint>) {
+        let (began, done) = (self.now(), self.try_heal(fault).await);
+        self.fault_log.note(format!("heal: {fault}"), began, self.now(), done.err());
+    }
+
+    async fn break_disk(&self, node: u64, fault: DiskFault, _rng: StdRng) -> String {
+        let (began, done) = (self.now(), self.try_break_disk(node, fault).await);
+        let what = format!("inject: {}", Fault::Disk { node: Endpoint::Node(node), fault });
+        self.fault_log.note(what, began, self.now(), done.clone().err());
+        match done {
+            Ok(what) => what,
+            Err(_) => std::future::pending().await, // A fault that never happens fails the run.
+        }
+    }
+
+    async fn exited(&self) -> BTreeMap<u64, String> {
+        let states = self.call(|it| it.states()).await.into_iter();
+        states.filter_map(|(host, state)| host.node().zip(state.ended)).collect()
+    }
+}

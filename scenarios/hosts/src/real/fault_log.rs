@@ -1,0 +1,73 @@
+//! Actual start and end of each fault of a run: `faults.jsonl`.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use serde_json::json;
+
+use testbed::units::nanoseconds;
+
+/// Faults of a run, in the order in which they ended.
+#[derive(Debug, Default)]
+pub(super) struct FaultLog(Mutex<Noted>);
+
+#[derive(Debug, Default)]
+struct Noted {
+    lines: String,
+    failed: Vec<String>,
+}
+
+impl FaultLog {
+    /// Records an action with its start and end since the beginning of the run, and its error if it
+    /// failed.
+    pub(super) fn note(
+        &self,
+        action: String,
+        began: Duration,
+        ended: Duration,
+        error: Option<String>,
+    ) {
+        let mut line = json!({
+            "began": nanoseconds(began),
+            "ended": nanoseconds(ended),
+            "action": action,
+        });
+        let mut noted = self.noted();
+        if let Some(error) = error {
+            noted.failed.push(format!("{action}: {error}"));
+            line["error"] = error.into();
+        }
+        noted.lines.push_str(&line.to_string());
+        noted.lines.push('\n');
+    }
+
+    /// Failed actions, with their errors.
+    pub(super) fn failed(&self) -> Vec<String> {
+        self.noted().failed.clone()
+    }
+
+    /// Takes all records, as one JSON object a line.
+    pub(super) fn take(&self) -> String {
+        std::mem::take(&mut self.noted().lines)
+    }
+
+    fn noted(&self) -> MutexGuard<'_, Noted> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_of_a_fault_is_kept() {
+        let log = FaultLog::default();
+        let second = Duration::from_secs(1);
+        let failed = Some("unable to freeze".to_owned());
+        log.note("kill n1".to_owned(), second, second, None);
+        log.note("pause n2".to_owned(), second, second, failed);
+        assert_eq!(log.failed(), ["pause n2: unable to freeze"]);
+        assert_eq!(log.take().lines().count(), 2);
+    }
+}

@@ -1,0 +1,56 @@
+//! The interface that controls the hosts of a cluster: processes, or containers.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::process::Command;
+
+use super::process::{Process, Signal};
+use testbed::cluster::Endpoint;
+use testbed::spec::scenario::LinkConditions;
+
+/// The hosts of a cluster. All calls may block. Dropping the value removes the hosts.
+pub(crate) trait Machines: Send + Sync {
+    /// Starts a host that is down: at first, or after [`kill`](Self::kill).
+    fn start(&self, host: Endpoint) -> Result<(), String>;
+
+    /// Kills all processes of a host, and waits for their end.
+    fn kill(&self, host: Endpoint) -> Result<(), String>;
+
+    /// Sends `SIGTERM`, `SIGSTOP` or `SIGCONT` to all processes of a host.
+    fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), String>;
+
+    /// The state of each host that was started and not killed.
+    fn states(&self) -> BTreeMap<Endpoint, State>;
+
+    /// Changes one direction of a link.
+    fn change_link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), String>;
+
+    /// Starts a command as close to a host as possible, so that no cut lies between them.
+    fn spawn_at(&self, _host: Endpoint, command: &mut Command, log: File) -> io::Result<Process> {
+        Process::with_log(command, log)
+    }
+
+    /// Completes the logs in the directories of the hosts.
+    fn write_logs(&self) {}
+}
+
+/// State of a host.
+#[derive(Debug, Default)]
+pub(crate) struct State {
+    /// Whether some of its processes still run.
+    pub(crate) is_alive: bool,
+    /// How the first of them has ended, if one has, with the end of its log.
+    pub(crate) ended: Option<String>,
+}
+
+/// Change of one direction of a link.
+#[derive(Clone, Copy, Debug)]
+pub enum LinkChange {
+    /// No packet passes.
+    Cut,
+    /// The cut ends.
+    Heal,
+    /// Packets pass under these conditions.
+    Conditions(LinkConditions),
+}

@@ -1,0 +1,144 @@
+//! Servers for other tests and for benchmarks: the cluster of a system file, without a scenario.
+//!
+//! The nodes have loopback addresses of their own, so several clusters can run side by side with
+//! the usual ports. This needs no namespace, and has no faults of the network. The servers end when
+//! their handle is dropped, or with the program that started them.
+//!
+//! ```no_run
+//! use hosts::servers::Servers;
+//!
+//! let etcd = Servers::start("etcd", &[("nodes", "1")], None)?;
+//! println!("etcd serves at {}:2379", etcd.ip(1));
+//! # Ok::<(), String>(())
+//! ```
+
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::real::layout::Layout;
+use crate::real::machines::Machines as _;
+use crate::real::probe::Prober;
+pub use crate::real::process::{Process, Signal};
+use crate::real::processes::Processes;
+use crate::real::sandbox::Sandbox;
+use crate::real::{disk, phases};
+use testbed::cluster::Endpoint::Node;
+use testbed::spec::scenario::Subject;
+use testbed::spec::system::System;
+
+/// A running cluster. Its nodes are numbered from 1. All calls block, and all errors are messages
+/// for the user.
+pub struct Servers {
+    processes: Processes,
+    layout: Arc<Layout>,
+}
+
+impl Servers {
+    /// Starts a shipped system or a system file with these values of parameters or `nodes`, and
+    /// waits until it is ready. Its files are in a new directory in `parent`, or in `TMPDIR`.
+    ///
+    /// # Errors
+    /// If the system or a value is invalid, or the cluster does not become ready.
+    pub fn start(
+        system: &str,
+        settings: &[(&str, &str)],
+        parent: Option<&Path>,
+    ) -> Result<Self, String> {
+        let mut system = System::find(system).map_err(|it| it.to_string())?;
+        for (name, value) in settings {
+            system.set(name, value).map_err(|it| it.to_string())?;
+        }
+        let scenario =
+            Subject::new(system.leak()).find("no-faults").map_err(|it| it.to_string())?;
+        let sandbox = Sandbox::claim(parent)?;
+        let subnet = sandbox.loopback();
+        let layout = Arc::new(Layout::create(Arc::new(scenario), sandbox, subnet, 0)?);
+        let servers = Self { processes: Processes::on_loopback(layout.clone())?, layout };
+        servers.block_on(|prober| Box::pin(prober.start_hosts()))?;
+        servers.wait()?;
+        Ok(servers)
+    }
+
+    /// Waits until the cluster is ready again after a node was started.
+    ///
+    /// # Errors
+    /// If a process exits, or the system's `start_timeout` expires.
+    pub fn wait(&self) -> Result<(), String> {
+        self.block_on(|prober| Box::pin(phases::wait_until_ready(prober, Default::default())))
+    }
+
+    /// Runs some work on a thread of its own, since the caller may be inside a runtime.
+    fn block_on<'a>(
+        &'a self,
+        work: impl FnOnce(Prober<'a>) -> futures::future::LocalBoxFuture<'a, Result<(), String>> + Send,
+    ) -> Result<(), String> {
+        let run = || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            let prober = Prober { layout: &self.layout, machines: &self.processes };
+            runtime.map_err(|it| it.to_string())?.block_on(work(prober))
+        };
+        std::thread::scope(|scope| scope.spawn(run).join().expect("a probe does not panic"))
+    }
+
+    /// Address of a node.
+    #[must_use]
+    pub fn ip(&self, node: u64) -> Ipv4Addr {
+        self.layout.ip(Node(node))
+    }
+
+    /// Data directory of a node.
+    #[must_use]
+    pub fn data(&self, node: u64) -> PathBuf {
+        self.layout.data(Node(node))
+    }
+
+    /// The log of a node that has one process.
+    #[must_use]
+    pub fn log(&self, node: u64) -> PathBuf {
+        self.layout.log(Node(node), None)
+    }
+
+    /// Id of the first process of a node, unless it was killed. That is a shell, unless the command
+    /// begins with `exec`.
+    #[must_use]
+    pub fn process_id(&self, node: u64) -> Option<u32> {
+        self.processes.id(Node(node))
+    }
+
+    /// Sends a signal to the processes of a node.
+    pub fn signal(&self, node: u64, signal: Signal) {
+        self.processes.signal(Node(node), signal).expect("a signal to a process has no error");
+    }
+
+    /// Kills a node, and waits for it to exit.
+    pub fn kill(&self, node: u64) {
+        self.processes.kill(Node(node)).expect("a signal to a process has no error");
+    }
+
+    /// Starts a node that was killed. Does not wait for it.
+    ///
+    /// # Errors
+    /// If no process can be started.
+    pub fn restart(&self, node: u64) -> Result<(), String> {
+        self.processes.start(Node(node))
+    }
+
+    /// Copies the data of a node into a directory.
+    ///
+    /// # Errors
+    /// If a file cannot be copied.
+    pub fn back_up(&self, node: u64, to: &Path) -> Result<(), String> {
+        disk::replace(to, Some(&self.data(node)))
+    }
+
+    /// Kills a node, and replaces its data by a backup, or by nothing.
+    ///
+    /// # Errors
+    /// If a file cannot be removed or copied.
+    pub fn replace_data(&self, node: u64, backup: Option<&Path>) -> Result<(), String> {
+        self.kill(node);
+        disk::replace(&self.data(node), backup)?;
+        self.layout.write_files(Node(node))
+    }
+}

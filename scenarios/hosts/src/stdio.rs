@@ -1,0 +1,268 @@
+//! The backend `stdio`: each node is a program that reads and writes lines of JSON, as in
+//! Maelstrom.
+//!
+//! ```text
+//!  sessions ── requests ──►┌───────────┐── stdin ──►┌──────┐
+//!  nemesis ─── faults ────►│ scheduler │◄─ stdout ──│ node │   a process in real time,
+//!  services ◄─────────────►│ one queue │◄─ stderr ──└──────┘   or a tracee in virtual time
+//!                          └───────────┘
+//! ```
+//!
+//! A run has one thread. The scheduler is a state machine with a queue of events, and knows the
+//! time only as an argument. In virtual time the clock of the runtime is paused, so it jumps to the
+//! next timer whenever all tasks wait. Nothing else differs.
+//!
+//! | file | content |
+//! |---|---|
+//! | `cluster.rs` | the scheduler as a [`Cluster`](testbed::cluster::Cluster), with its clients and its clock |
+//! | `scheduler.rs` | the queue, and the lifecycle of the nodes |
+//! | `routing.rs` | what a line on stdout means, and what is wrong with it |
+//! | `network.rs`, `services.rs` | latency and faults of links; `lin-kv`, `seq-kv`, `lww-kv`, `lin-tso` |
+//! | `process.rs`, `tracee.rs` | a node in real time; in virtual time |
+//! | `transcript.rs` | the record of messages and stderr, within a limit of memory |
+
+mod cluster;
+mod network;
+mod process;
+mod routing;
+mod scheduler;
+mod services;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod tracee;
+mod transcript;
+
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
+use std::sync::{Arc, LazyLock};
+use std::task::Context;
+use std::time::Duration;
+
+use checker::text::quoted;
+use tokio::runtime::Builder;
+
+use self::cluster::StdioCluster;
+use super::real::INTERRUPTED;
+use super::real::process::Guard;
+use super::real::strays::MARK;
+use testbed::run::Run;
+use testbed::run::backend::Backend;
+use testbed::run::repeat::Inputs;
+use testbed::run::result::{Failure, RunResult};
+use testbed::spec::scenario::{FaultKind, Scenario};
+use testbed::spec::system::Program;
+
+/// Maximum number of nodes.
+const NODES_MAX: u16 = 200;
+
+/// Runs programs as nodes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Stdio {
+    /// Whether time is virtual, so that a seed repeats a run.
+    pub is_virtual: bool,
+    /// What is printed on stderr during a run.
+    pub log: Log,
+}
+
+/// What is printed during a run.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub struct Log {
+    /// Print what the nodes write to stderr
+    #[arg(long = "log-stderr")]
+    pub stderr: bool,
+    /// Print each message when it is sent
+    #[arg(long = "log-net-send")]
+    pub sent: bool,
+    /// Print each message when it arrives
+    #[arg(long = "log-net-recv")]
+    pub received: bool,
+}
+
+impl Stdio {
+    /// Checks whether this machine supports virtual time. If it does so only in part, returns what
+    /// a seed does not reproduce here.
+    ///
+    /// # Errors
+    /// The reason why virtual time is unavailable.
+    pub fn probe_virtual_time() -> Result<Option<&'static str>, String> {
+        #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+        return tracee::probe();
+        #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
+        Err("virtual time needs Linux on x86-64".to_owned())
+    }
+
+    fn start(self, start: &Start<'_>) -> Result<Box<dyn Instance>, Fatal> {
+        #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+        if self.is_virtual {
+            return Ok(Box::new(tracee::Virtual::start(start)?));
+        }
+        Ok(Box::new(process::Real::start(start)?))
+    }
+}
+
+/// What one start of a node needs.
+struct Start<'a> {
+    program: &'a Program,
+    name: &'a str,
+    dir: &'a Path,
+    seed: u64,
+    /// Number of earlier starts of any node in this run.
+    number: u32,
+}
+
+/// The bytes that go to a node and come from it.
+#[derive(Default)]
+struct Streams {
+    stdin: VecDeque<u8>,
+    stdout: Vec<u8>,
+    stderr: Vec<u8>,
+}
+
+/// State of a node after its turn.
+enum State {
+    /// It needs its next turn at this time on its clock, or when it has input.
+    Waiting(Option<Duration>),
+    Ended(ExitStatus),
+}
+
+/// Reason why a node cannot continue. Each text continues a sentence that begins with its name.
+enum Fatal {
+    /// A short name for what it did, and the text.
+    Misbehaved(&'static str, String),
+    NeedsRealTime(String),
+}
+
+/// A running node. Dropping it kills all its processes.
+trait Instance: Send {
+    /// Passes input on, lets the node work at this time on its clock, and collects its output. In
+    /// real time, the task is woken when there is more to do.
+    fn run(
+        &mut self,
+        now: Duration,
+        streams: &mut Streams,
+        task: &mut Context<'_>,
+    ) -> Result<State, Fatal>;
+
+    /// The path at which the node sees its directory.
+    fn dir(&self) -> PathBuf;
+
+    /// Number of bytes in its stdin that it has not read.
+    fn unread(&self) -> u64;
+
+    /// Sends `SIGTERM`.
+    fn terminate(&mut self);
+
+    /// Pauses or resumes the node, as far as leaving out its turns does not.
+    fn set_paused(&mut self, _is_paused: bool) {}
+
+    /// Adds what it has depended on, if a seed repeats it.
+    fn add_inputs(&self, _inputs: &mut Option<Inputs>) {}
+}
+
+impl Backend for Stdio {
+    fn name(&self) -> &'static str {
+        "stdio"
+    }
+
+    fn is_real(&self) -> bool {
+        !self.is_virtual
+    }
+
+    fn unsupported(&self, kind: FaultKind) -> Option<String> {
+        let why = match kind {
+            FaultKind::Clock | FaultKind::Suspend if !self.is_virtual => {
+                "nodes have their own clocks only in virtual time"
+            }
+            FaultKind::PowerLoss => {
+                "a killed process's writes survive in its directory; use `kill`"
+            }
+            FaultKind::Clone => "two processes cannot share a node's name; use `pause`",
+            FaultKind::SlowDisk | FaultKind::Disk => {
+                "a node's directory is an ordinary directory, in which disk faults cannot be \
+                 injected"
+            }
+            _ => return None,
+        };
+        Some(why.to_owned())
+    }
+
+    fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {
+        let (nodes, has_groups) = (scenario.cluster.nodes, scenario.has_groups());
+        Some(match scenario.actions().count() {
+            _ if nodes > NODES_MAX => format!("it has more than {NODES_MAX} nodes"),
+            _ if has_groups && nodes % 2 == 1 => "two groups need an even number of nodes".into(),
+            1.. if !has_groups => "`move` needs `groups = 2` in [cluster]".into(),
+            2.. => "the keys can move only once".into(),
+            _ => return None,
+        })
+    }
+
+    fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
+        LazyLock::force(&INTERRUPTED);
+        let prepare = || {
+            let dir = tempfile::Builder::new().prefix("splitbrain-run-").tempdir()?;
+            let guard = Guard::new(&clean_up(dir.path()))?;
+            let mut runtime = Builder::new_current_thread();
+            if self.is_virtual {
+                runtime.enable_time().start_paused(true)
+            } else {
+                runtime.enable_all()
+            };
+            std::io::Result::Ok((runtime.build()?, dir, guard))
+        };
+        match prepare() {
+            Ok((runtime, dir, _guard)) => {
+                let result =
+                    runtime.block_on(run(*self, Arc::new(scenario.clone()), dir.path(), seed));
+                drop(runtime);
+                let script = clean_up(dir.path());
+                if dir.close().is_err() {
+                    let _ = std::process::Command::new("sh").args(["-c", &script]).output();
+                }
+                result
+            }
+            Err(error) => RunResult::failed(Failure::NotReady {
+                why: format!("cannot prepare its directory: {error}; set TMPDIR"),
+            }),
+        }
+    }
+}
+
+/// A shell script that removes the directory of a run, whatever its permissions. Before that, it
+/// kills processes that have left the group of their node, where /proc shows them.
+fn clean_up(dir: &Path) -> String {
+    let (mark, dir) =
+        (quoted(&format!("{MARK}={}/", dir.display())), quoted(&dir.to_string_lossy()));
+    format!(
+        "kill -KILL $(grep -lsF {mark} /proc/[0-9]*/environ | cut -d/ -f3); sleep 1; chmod -R u+rwx {dir}; rm -rf {dir}"
+    )
+}
+
+async fn run(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> RunResult {
+    let cluster = Arc::new(StdioCluster::new(backend, scenario.clone(), dir, seed));
+    let mut driver = std::pin::pin!(cluster.drive());
+    tokio::select! {
+        biased;
+        failure = &mut driver => {
+            let failure = match failure {
+                Failure::Misbehaved { what, .. } => Failure::NotReady { why: what },
+                other => other,
+            };
+            return cluster.finish(RunResult::failed(failure));
+        }
+        () = cluster.start() => {}
+    }
+    let mut run = Run::begin(scenario, cluster.clone(), seed);
+    let phases = async {
+        run.workload(cluster.clone()).await;
+        run.final_reads_at_each_node().await;
+    };
+    let failure = tokio::select! {
+        biased;
+        failure = driver => Some(failure),
+        () = phases => None,
+    };
+    // All else would follow from a node that does not work.
+    run.failures = failure.map_or(run.failures, |failure| vec![failure]);
+    cluster.finish(run.finish(Default::default(), Vec::new()))
+}
