@@ -138,6 +138,10 @@ enum Command {
     #[cfg(not(madsim))]
     #[command(hide = true)]
     Keep(up::UpFlags),
+    /// Run a built-in client as a client program, with requests on stdin and replies on stdout
+    #[cfg(not(madsim))]
+    #[command(hide = true)]
+    Client(clients::program::Flags),
     #[command(flatten)]
     History(history::Command),
     /// Show how an acknowledged write gets lost (simulator only)
@@ -211,6 +215,10 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
         Some(Command::Down) => up::down(),
         #[cfg(not(madsim))]
         Some(Command::Keep(flags)) => up::keep(&flags),
+        #[cfg(not(madsim))]
+        Some(Command::Client(flags)) => clients::program::serve(&flags)
+            .map(|()| ExitCode::SUCCESS)
+            .map_err(|error| Error::Backend(format!("the client cannot go on: {error}"))),
         Some(Command::History(command)) => Ok(history::run(command)),
         Some(Command::Demo) => simulator(host, "demo").and_then(|it| it.demo()).map(exit_code),
         Some(Command::Replay(flags)) => replay::run(host, &flags),

@@ -10,11 +10,9 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `sandbox.rs`, `layout.rs` | the directory of a cluster; its addresses, files and placeholders |
-//! | `machines.rs` | the interface that starts, signals and connects nodes |
-//! | `processes.rs`, `process.rs`, `strays.rs`, `disk.rs` | machines as processes; their data |
+//! | `processes.rs`, `disk.rs` | hosts as processes; their data |
 //! | `namespaces.rs`, `router.rs` | a network for these, without root |
-//! | `docker.rs` | machines as containers |
+//! | `docker.rs` | hosts as containers |
 //! | `cluster.rs`, `phases.rs` | faults and roles; start, actions and end of a run |
 //! | `probe.rs`, `events.rs`, `clock.rs`, `fault_log.rs` | what is observed, and in which order |
 
@@ -24,18 +22,13 @@ pub(crate) mod disk;
 mod docker;
 mod events;
 mod fault_log;
-pub mod layout;
-pub(crate) mod machines;
 #[cfg(target_os = "linux")]
 pub mod namespaces;
 pub(crate) mod phases;
 pub(crate) mod probe;
-pub(crate) mod process;
 pub(crate) mod processes;
 #[cfg(target_os = "linux")]
 pub mod router;
-pub mod sandbox;
-pub(crate) mod strays;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -49,9 +42,11 @@ use tokio::time::sleep;
 use self::cluster::RealCluster;
 pub use self::docker::Docker;
 use self::layout::{Layout, NODES_MAX};
-use self::machines::Machines;
 use self::processes::Processes;
 use self::sandbox::Sandbox;
+use crate::host::Hosts;
+pub use crate::host::{layout, sandbox};
+pub(crate) use crate::host::{process, strays};
 use testbed::cluster::Cluster as _;
 use testbed::run::Run;
 use testbed::run::backend::Backend;
@@ -204,14 +199,14 @@ impl RealBackend {
             Self::Docker => [10, 77, sandbox.number()],
         };
         let layout = Arc::new(Layout::create(scenario, sandbox, subnet, seed)?);
-        let machines: Arc<dyn Machines> = match self {
+        let hosts: Arc<dyn Hosts> = match self {
             Self::Local => Arc::new(Processes::in_namespaces(layout.clone(), seed)?),
             Self::Plain => Arc::new(Processes::on_loopback(layout.clone())?),
             Self::Docker => Arc::new(docker::Containers::create(layout.clone())?),
         };
         let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
         let runtime = runtime.map_err(|error| format!("cannot start threads: {error}"))?;
-        Ok((Arc::new(RealCluster::new(layout, machines)), runtime))
+        Ok((Arc::new(RealCluster::new(layout, hosts)), runtime))
     }
 
     /// Starts the scenario's cluster, calls `is_up` once it is ready, and keeps it running until

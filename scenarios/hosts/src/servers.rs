@@ -16,8 +16,8 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::host::Hosts;
 use crate::real::layout::Layout;
-use crate::real::machines::Machines as _;
 use crate::real::probe::Prober;
 pub use crate::real::process::{Process, Signal};
 use crate::real::processes::Processes;
@@ -30,7 +30,7 @@ use testbed::spec::system::System;
 /// A running cluster. Its nodes are numbered from 1. All calls block, and all errors are messages
 /// for the user.
 pub struct Servers {
-    processes: Processes,
+    processes: Arc<Processes>,
     layout: Arc<Layout>,
 }
 
@@ -54,7 +54,7 @@ impl Servers {
         let sandbox = Sandbox::claim(parent)?;
         let subnet = sandbox.loopback();
         let layout = Arc::new(Layout::create(Arc::new(scenario), sandbox, subnet, 0)?);
-        let servers = Self { processes: Processes::on_loopback(layout.clone())?, layout };
+        let servers = Self { processes: Arc::new(Processes::on_loopback(layout.clone())?), layout };
         servers.block_on(|prober| Box::pin(prober.start_hosts()))?;
         servers.wait()?;
         Ok(servers)
@@ -69,13 +69,15 @@ impl Servers {
     }
 
     /// Runs some work on a thread of its own, since the caller may be inside a runtime.
-    fn block_on<'a>(
-        &'a self,
-        work: impl FnOnce(Prober<'a>) -> futures::future::LocalBoxFuture<'a, Result<(), String>> + Send,
+    fn block_on(
+        &self,
+        work: impl for<'a> FnOnce(Prober<'a>) -> futures::future::LocalBoxFuture<'a, Result<(), String>>
+        + Send,
     ) -> Result<(), String> {
         let run = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let prober = Prober { layout: &self.layout, machines: &self.processes };
+            let hosts: Arc<dyn Hosts> = self.processes.clone();
+            let prober = Prober { layout: &self.layout, hosts: &hosts };
             runtime.map_err(|it| it.to_string())?.block_on(work(prober))
         };
         std::thread::scope(|scope| scope.spawn(run).join().expect("a probe does not panic"))

@@ -135,3 +135,20 @@ fn partition_that_cuts_nothing_fails_the_run() {
     site.write("x.toml", &format!("name = 'x'\n[workload]\nduration = '2s'\nmin_ok = 1\n{fault}"));
     site.run(&["run", "x.toml", "--system", "etcd"]).assert(1, &["affects no link"]);
 }
+
+#[test]
+#[ignore = "needs servers"]
+fn built_in_client_works_as_a_client_program() {
+    let site = Site::new();
+    site.write("x.toml", "name = 'x'\n[workload]\nduration = '2s'\nclients = 2\nmin_ok = 1");
+    site.write(
+        "one.toml",
+        "nodes = 1\n[[process]]\nrun = 'redis-server --bind {ip} --dir {dir} --protected-mode no'\n\
+         [client]\nrun = 'splitbrain client redis {ip}:6379'\n\
+         operations = ['read', 'write', 'delete', 'cas', 'add']",
+    );
+    for workload in ["register", "set", "counter"] {
+        let line = format!("run x.toml --system one.toml --backend plain --workload {workload}");
+        site.line(&line).assert(0, &["holds"]);
+    }
+}

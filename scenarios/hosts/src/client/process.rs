@@ -19,8 +19,9 @@ use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::time::{sleep, timeout};
 
 use super::{Alarm, timed_out};
-use crate::real::layout::Layout;
-use crate::real::process::{Process, last_lines, open_log};
+use crate::host::Hosts;
+use crate::host::layout::Layout;
+use crate::host::process::{Process, last_lines, open_log};
 use testbed::cluster::{Client, Completion, Endpoint, Invocation};
 use testbed::seed::stream;
 use testbed::spec::scenario::Function;
@@ -39,6 +40,7 @@ const LINE_BYTES_MAX: u64 = 16 << 20;
 const SHOWN_CHARS_MAX: usize = 200;
 
 pub(super) struct ClientProcess {
+    hosts: Arc<dyn Hosts>,
     layout: Arc<Layout>,
     session: u64,
     node: Endpoint,
@@ -79,8 +81,9 @@ fn present<'de, D: serde::Deserializer<'de>>(field: D) -> Result<Option<Value>, 
 }
 
 impl ClientProcess {
-    pub(super) fn new(layout: Arc<Layout>, session: u64, node: Endpoint, alarm: Alarm) -> Self {
-        Self { layout, session, node, alarm, running: None, msg_id: 0 }
+    pub(super) fn new(hosts: Arc<dyn Hosts>, session: u64, node: Endpoint, alarm: Alarm) -> Self {
+        let layout = hosts.layout().clone();
+        Self { hosts, layout, session, node, alarm, running: None, msg_id: 0 }
     }
 
     fn start(&self) -> io::Result<Running> {
@@ -90,7 +93,7 @@ impl ClientProcess {
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let name = format!("{}-{}", self.session, self.node);
         let log = open_log(&self.layout.log(Endpoint::Clients, Some(&name)))?;
-        let mut process = Process::with_log(&mut command, log)?;
+        let mut process = self.hosts.spawn(Endpoint::Clients, &mut command, log)?;
         let (stdin, stdout) = (process.child().stdin.take(), process.child().stdout.take());
         let requests = Sender::from_owned_fd(stdin.expect("it is a pipe").into())?;
         let replies =

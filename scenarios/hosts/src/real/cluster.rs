@@ -17,10 +17,10 @@ use super::events::EventTail;
 use super::fault_log::FaultLog;
 use super::layout::Layout;
 use super::lock;
-use super::machines::{LinkChange, Machines};
 use super::probe::{NotYet, Prober, RETRY_AFTER, of_host};
 use super::process::{Process, Signal, tail};
 use crate::client::{self, Alarm};
+use crate::host::{Hosts, LinkChange};
 use testbed::cluster::messages::Message;
 use testbed::cluster::{Client, Cluster, Endpoint, Roles, Shard, wait_for_stop};
 use testbed::problem::listed;
@@ -44,7 +44,7 @@ pub(super) struct RealCluster {
     pub(super) fault_log: FaultLog,
     pub(super) alarm: Alarm,
     state: Mutex<State>,
-    machines: Arc<dyn Machines>,
+    hosts: Arc<dyn Hosts>,
     layout: Arc<Layout>,
 }
 
@@ -69,7 +69,7 @@ pub(super) struct State {
 }
 
 impl RealCluster {
-    pub(super) fn new(layout: Arc<Layout>, machines: Arc<dyn Machines>) -> Self {
+    pub(super) fn new(layout: Arc<Layout>, hosts: Arc<dyn Hosts>) -> Self {
         let files = layout.system().events.iter().flat_map(|events| {
             layout
                 .nodes()
@@ -77,7 +77,7 @@ impl RealCluster {
         });
         let state = Mutex::new(State { tails: files.collect(), ..State::default() });
         let (fault_log, alarm) = (FaultLog::default(), Alarm::default());
-        Self { clock: RunClock::start(), fault_log, alarm, state, machines, layout }
+        Self { clock: RunClock::start(), fault_log, alarm, state, hosts, layout }
     }
 
     pub(super) fn layout(&self) -> &Arc<Layout> {
@@ -85,7 +85,7 @@ impl RealCluster {
     }
 
     pub(super) fn prober(&self) -> Prober<'_> {
-        Prober { layout: &self.layout, machines: &*self.machines }
+        Prober { layout: &self.layout, hosts: &self.hosts }
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -95,10 +95,10 @@ impl RealCluster {
     /// Calls the machines on a thread that may block.
     async fn call<T: Send + 'static>(
         &self,
-        call: impl FnOnce(&dyn Machines) -> T + Send + 'static,
+        call: impl FnOnce(&dyn Hosts) -> T + Send + 'static,
     ) -> T {
-        let machines = self.machines.clone();
-        match tokio::task::spawn_blocking(move || call(&*machines)).await {
+        let hosts = self.hosts.clone();
+        match tokio::task::spawn_blocking(move || call(&*hosts)).await {
             Ok(result) => result,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => std::future::pending().await, // The run is over.
@@ -268,7 +268,7 @@ impl RealCluster {
 
     /// The logs of all processes, and the log of the faults, by their paths in a run's directory.
     pub(super) fn artifacts(&self) -> BTreeMap<String, Vec<u8>> {
-        self.machines.write_logs();
+        self.hosts.write_logs();
         let mut artifacts =
             BTreeMap::from([("faults.jsonl".to_owned(), self.fault_log.take().into())]);
         let dirs = self.layout.hosts().chain([Endpoint::Clients]).map(|host| self.layout.dir(host));
@@ -309,7 +309,7 @@ impl RealCluster {
                 self.state().faulty.insert(host);
                 self.signal(host, Signal::SIGTERM).await?;
                 let is_alive =
-                    move |it: &dyn Machines| it.states().get(&host).is_some_and(|it| it.is_alive);
+                    move |it: &dyn Hosts| it.states().get(&host).is_some_and(|it| it.is_alive);
                 // At the end of the fault, another process takes its place.
                 let is_stopping = || self.state().faulty.contains(&host);
                 wait_for_stop(|| async { self.call(is_alive).await && is_stopping() }).await;
@@ -451,7 +451,7 @@ impl Cluster for RealCluster {
         let is_last = session == u64::from(scenario.workload.clients);
         let leader = self.state().last_leader.filter(|_| is_last);
         let node = leader.unwrap_or(session % u64::from(scenario.cluster.nodes) + 1);
-        client::new(&self.layout, session, Endpoint::Node(node), &self.alarm)
+        client::new(&self.hosts, session, Endpoint::Node(node), &self.alarm)
     }
 
     async fn inject(&self, fault: &Fault<Endpoint>) {

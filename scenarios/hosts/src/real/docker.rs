@@ -19,9 +19,9 @@ use self::firewall::Firewall;
 pub(super) use self::firewall::cannot_cut;
 use super::layout::Layout;
 use super::lock;
-use super::machines::{LinkChange, Machines, State};
 use super::process::{Guard, Signal, last_lines};
 use super::sandbox::unusable;
+use crate::host::{Hosts, LinkChange, State};
 use testbed::cluster::Endpoint;
 
 /// The containers of a cluster.
@@ -93,7 +93,11 @@ impl Containers {
     }
 }
 
-impl Machines for Containers {
+impl Hosts for Containers {
+    fn layout(&self) -> &Arc<Layout> {
+        &self.layout
+    }
+
     fn start(&self, host: Endpoint) -> Result<(), String> {
         if lock(&self.started).contains(&host) {
             return Ok(());

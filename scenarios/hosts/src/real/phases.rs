@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep};
 
 use super::cluster::RealCluster;
 use super::events::{self, EventTail};
-use super::layout::Layout;
 use super::probe::{NotYet, Output, Prober, RETRY_AFTER, of_host};
-use super::process::{Process, open_log};
+use super::process::open_log;
 use crate::client::{self, Alarm};
+use crate::host::Hosts;
 use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{Cluster as _, Endpoint};
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
@@ -40,15 +40,16 @@ const NOT_DONE: i32 = 3;
 pub(crate) async fn wait_until_ready(prober: Prober<'_>, alarm: Alarm) -> Result<(), String> {
     match &prober.layout.system().probe.ready {
         Some(ready) => prober.wait(|| prober.is_ready(ready, prober.layout.hosts_of(ready))).await,
-        None => prober.wait(|| serves(prober.layout, &alarm)).await,
+        None => prober.wait(|| serves(prober.hosts, &alarm)).await,
     }
 }
 
 /// Tries an operation through each node.
-async fn serves(layout: &Arc<Layout>, alarm: &Alarm) -> Result<(), NotYet> {
+async fn serves(hosts: &Arc<dyn Hosts>, alarm: &Alarm) -> Result<(), NotYet> {
+    let layout = hosts.layout();
     let scenario = layout.scenario();
     let attempts = layout.nodes().map(|node| async move {
-        let mut client = client::new(layout, u64::from(scenario.workload.clients), node, alarm);
+        let mut client = client::new(hosts, u64::from(scenario.workload.clients), node, alarm);
         client.prepare().await;
         (node, client.invoke(&readiness(scenario)).await)
     });
@@ -79,7 +80,8 @@ impl RealCluster {
             );
             let start = || {
                 let mut command = layout.command(&observer.run, Endpoint::Clients, &[]);
-                Process::with_log(
+                prober.hosts.spawn(
+                    Endpoint::Clients,
                     command.stdin(Stdio::null()).stdout(open_log(&printed)?),
                     open_log(&log)?,
                 )

@@ -11,8 +11,8 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::layout::Layout;
-use super::machines::Machines;
 use super::process::{last_lines, open_log, tail};
+use crate::host::Hosts;
 use testbed::cluster::Endpoint;
 use testbed::spec::system::Template;
 use testbed::units::HumanDuration;
@@ -68,7 +68,7 @@ pub(crate) struct NotYet {
 #[derive(Clone, Copy)]
 pub(crate) struct Prober<'a> {
     pub layout: &'a Arc<Layout>,
-    pub(crate) machines: &'a dyn Machines,
+    pub(crate) hosts: &'a Arc<dyn Hosts>,
 }
 
 impl Prober<'_> {
@@ -83,10 +83,7 @@ impl Prober<'_> {
             let stdout = self.nameless_file()?;
             let mut command = self.layout.command(command, host, more);
             command.stdin(Stdio::null()).stdout(stdout.try_clone()?);
-            io::Result::Ok((
-                self.machines.spawn_at(at, &mut command, self.nameless_file()?)?,
-                stdout,
-            ))
+            io::Result::Ok((self.hosts.spawn(at, &mut command, self.nameless_file()?)?, stdout))
         };
         let (mut process, stdout) = match start() {
             Ok(started) => started,
@@ -164,7 +161,7 @@ impl Prober<'_> {
         let deadline = Instant::now() + self.start_timeout();
         loop {
             let Err(NotYet { why, is_hopeless }) = attempt().await else { return Ok(()) };
-            let mut states = self.machines.states().into_iter();
+            let mut states = self.hosts.states().into_iter();
             if let Some((host, how)) = states.find_map(|(host, state)| Some((host, state.ended?))) {
                 return Err(format!("{host} has exited: {how}"));
             }
@@ -172,7 +169,7 @@ impl Prober<'_> {
                 return Err(why);
             }
             if Instant::now() >= deadline {
-                self.machines.write_logs();
+                self.hosts.write_logs();
                 let first = self.layout.system().process.iter().find_map(|it| it.name.as_deref());
                 let log = [None, first, Some("1")].map(|it| self.layout.log(Endpoint::Node(1), it));
                 let log = log.iter().find_map(|it| std::fs::read(it).ok());
@@ -198,7 +195,7 @@ impl Prober<'_> {
 
     /// Starts the services, waits for them, and starts the nodes.
     pub(crate) async fn start_hosts(self) -> Result<(), String> {
-        self.layout.services().try_for_each(|service| self.machines.start(service))?;
+        self.layout.services().try_for_each(|service| self.hosts.start(service))?;
         for name in self.layout.system().services.names() {
             self.wait_for_service(name).await?;
         }
@@ -210,7 +207,7 @@ impl Prober<'_> {
                 }
             }
         }
-        self.layout.nodes().try_for_each(|node| self.machines.start(node))
+        self.layout.nodes().try_for_each(|node| self.hosts.start(node))
     }
 }
 

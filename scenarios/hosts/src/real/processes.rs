@@ -11,11 +11,11 @@ use nix::unistd::Pid;
 
 use super::layout::Layout;
 
-use super::machines::{LinkChange, Machines, State};
 use super::process::{Process, Signal, open_log, wait_for_killed};
 #[cfg(target_os = "linux")]
 use super::{disk, router::Router};
 use super::{lock, strays};
+use crate::host::{Hosts, LinkChange, State};
 use testbed::cluster::Endpoint;
 use testbed::spec::system::Template;
 
@@ -104,7 +104,11 @@ impl Drop for Processes {
     }
 }
 
-impl Machines for Processes {
+impl Hosts for Processes {
+    fn layout(&self) -> &Arc<Layout> {
+        &self.layout
+    }
+
     fn start(&self, host: Endpoint) -> Result<(), String> {
         if lock(&self.running).contains_key(&host) {
             return Ok(());
@@ -113,7 +117,7 @@ impl Machines for Processes {
             let log = open_log(&self.layout.log(host, name.as_deref()))?;
             let mut command = self.layout.command(run, host, &[]);
             command.env(strays::MARK, self.layout.dir(host));
-            self.spawn_at(host, command.stdin(Stdio::null()).stdout(log.try_clone()?), log)
+            self.spawn(host, command.stdin(Stdio::null()).stdout(log.try_clone()?), log)
         };
         let started = self.commands(host).into_iter().map(start).collect::<io::Result<_>>();
         let started = started.map_err(|error| format!("cannot start {host}: {error}"))?;
@@ -160,7 +164,7 @@ impl Machines for Processes {
         unreachable!("refused before the start: {change:?} from {from} to {to}")
     }
 
-    fn spawn_at(&self, host: Endpoint, command: &mut Command, log: File) -> io::Result<Process> {
+    fn spawn(&self, host: Endpoint, command: &mut Command, log: File) -> io::Result<Process> {
         #[cfg(target_os = "linux")]
         if let Some(router) = &self.router {
             return router.at(self.layout.ip(host), || Process::with_log(command, log))?;

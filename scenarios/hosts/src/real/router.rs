@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep_until};
 use tun::Device;
 
 use super::lock;
-pub use super::machines::LinkChange;
+pub use crate::host::LinkChange;
 use testbed::seed::stream;
 use testbed::spec::scenario::LinkConditions;
 

@@ -342,7 +342,7 @@ impl Client {
 }
 
 /// The built-in clients.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Builtin {
     /// etcd's JSON gateway.

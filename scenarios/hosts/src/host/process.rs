@@ -163,7 +163,7 @@ impl Drop for Process {
 
 /// Waits until killed processes are gone. They may hold a port or a file lock for another moment.
 #[expect(clippy::disallowed_methods, reason = "it waits for real processes")]
-pub(super) fn wait_for_killed(mut is_alive: impl FnMut() -> bool) {
+pub(crate) fn wait_for_killed(mut is_alive: impl FnMut() -> bool) {
     let began = Instant::now();
     while is_alive() && began.elapsed() < KILL_TIMEOUT {
         std::thread::sleep(Duration::from_millis(1));

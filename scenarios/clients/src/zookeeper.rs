@@ -98,7 +98,8 @@ impl Connection for ZooKeeper {
                     self.read(&path(key)).await?.filter(|(data, _)| data == from.as_bytes());
                 let Some((_, version)) = found else { return Ok(swapped(false)) };
                 match self.0.set_data(&path(key), to.as_bytes(), Some(version)).await {
-                    Err(Error::BadVersion) => return Ok(swapped(false)),
+                    // This is no mismatch: the other write may have stored the same value.
+                    Err(Error::BadVersion) => return Ok(Completion::fail("the key was written")),
                     written => drop(written?),
                 }
             }

@@ -22,13 +22,13 @@ use testbed::spec::scenario::Scenario;
 use testbed::spec::system::{OF_HOST, Template, Variant, text};
 
 /// Maximum number of nodes: each needs an address.
-pub(super) const NODES_MAX: u16 = 200;
+pub(crate) const NODES_MAX: u16 = 200;
 
 /// Name of the directory that the faults of a disk affect.
 const DATA: &str = "data";
 
 /// Environment variable by which the program knows that it has started itself again.
-pub(super) const STAGE: &str = "SPLITBRAIN_STAGE";
+pub(crate) const STAGE: &str = "SPLITBRAIN_STAGE";
 
 /// Addresses and directories of a cluster.
 pub struct Layout {

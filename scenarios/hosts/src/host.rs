@@ -1,16 +1,31 @@
-//! The interface that controls the hosts of a cluster: processes, or containers.
+//! The hosts of a cluster, and the one way to start a program on them: [`Hosts::spawn`].
+//!
+//! | file | content |
+//! |---|---|
+//! | `sandbox.rs`, `layout.rs` | the directory of a cluster; its addresses, files and placeholders |
+//! | `process.rs`, `strays.rs` | a process with its log and its descendants |
+
+pub mod layout;
+pub(crate) mod process;
+pub mod sandbox;
+pub(crate) mod strays;
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::process::Command;
+use std::sync::Arc;
 
-use super::process::{Process, Signal};
+use self::layout::Layout;
+use self::process::{Process, Signal};
 use testbed::cluster::Endpoint;
 use testbed::spec::scenario::LinkConditions;
 
 /// The hosts of a cluster. All calls may block. Dropping the value removes the hosts.
-pub(crate) trait Machines: Send + Sync {
+pub(crate) trait Hosts: Send + Sync {
+    /// Their addresses and directories.
+    fn layout(&self) -> &Arc<Layout>;
+
     /// Starts a host that is down: at first, or after [`kill`](Self::kill).
     fn start(&self, host: Endpoint) -> Result<(), String>;
 
@@ -26,8 +41,10 @@ pub(crate) trait Machines: Send + Sync {
     /// Changes one direction of a link.
     fn change_link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), String>;
 
-    /// Starts a command as close to a host as possible, so that no cut lies between them.
-    fn spawn_at(&self, _host: Endpoint, command: &mut Command, log: File) -> io::Result<Process> {
+    /// Starts a command as close to a host as possible, so that no cut lies between them. Its
+    /// stderr goes to `log`. Server processes, client programs, observers, probes, roles and actions
+    /// all start here.
+    fn spawn(&self, _host: Endpoint, command: &mut Command, log: File) -> io::Result<Process> {
         Process::with_log(command, log)
     }
 

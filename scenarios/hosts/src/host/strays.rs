@@ -30,12 +30,12 @@ fn all() -> Option<BTreeMap<i32, (i32, i32)>> {
 }
 
 /// Whether a group has only zombies. The first process of a container may never collect them.
-pub(super) fn has_ended(group: Pid) -> bool {
+pub(crate) fn has_ended(group: Pid) -> bool {
     all().is_some_and(|all| all.values().all(|(_, it)| *it != group.as_raw()))
 }
 
 /// Whether a process has not ended.
-pub(super) fn runs(process: Pid) -> bool {
+pub(crate) fn runs(process: Pid) -> bool {
     family(process.as_raw()).is_some()
 }
 
