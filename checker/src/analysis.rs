@@ -11,13 +11,14 @@ use crate::{
     history::{FailedCas, History, Keys, NilRead, Operation},
     invariants::{Bank, Counter, Set},
     limits::Limits,
-    linearizable::{Kv, Linearizable, Mutex, Registers},
+    linearizable::{Kv, Linearizable, LongestOrder, Mutex, Registers},
     maelstrom::{FINAL_READ, Promise},
     node_events::NodeEvent,
     outcome::{self, Data},
     text::counted,
     transactions::{Consistency, ListAppend, RwRegister},
     value::Value,
+    verdict::Verdict,
 };
 
 /// The built-in models, as `--model` names them.
@@ -126,6 +127,20 @@ impl Analysis {
             )),
             (Err(_), Ok(split)) => Ok(split),
             (analysis, _) => analysis,
+        }
+    }
+
+    /// Finds the longest order of the key whose operations prove that the history is not
+    /// linearizable.
+    pub fn longest_order(&self, history: &History) -> Option<LongestOrder> {
+        let named = self.verdicts.iter().find(|named| named.guarantee == "linearizable")?;
+        let Verdict::Violated(evidence) = &named.checked.verdict else { return None };
+        let (_, first) = history.invoked_at(evidence.positions().next()?)?;
+
+        match self.model {
+            model if model.is_of_registers(history) => Registers::longest_order(history, first.key),
+            ModelName::Mutex => Linearizable(Mutex).longest_order(history, first.key),
+            _ => Linearizable(Kv::default()).longest_order(history, first.key),
         }
     }
 }
@@ -386,7 +401,7 @@ impl ModelName {
     }
 
     /// Whether the history is one of registers. Without appends, a key-value store is.
-    pub(crate) fn is_of_registers(self, history: &History) -> bool {
+    pub fn is_of_registers(self, history: &History) -> bool {
         match self {
             Self::Register | Self::CasRegister | Self::LinKv => true,
             Self::Kv => !history.has("append"),

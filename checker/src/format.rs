@@ -235,7 +235,10 @@ impl History {
 
     /// Parses the valid events, and returns the error of the first other one. It ends the history
     /// unless `skips` is set.
-    pub(crate) fn parse_valid(
+    ///
+    /// # Errors
+    /// If the content cannot be read.
+    pub fn parse_valid(
         content: impl Read,
         file: &str,
         reading: &Reading,

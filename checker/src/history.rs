@@ -18,11 +18,11 @@ use std::sync::Arc;
 use self::keys::Independent;
 pub(crate) use self::{
     builder::{Builder, ClientEvent, KeyTable, Name},
-    operation::{Access, Details, KeyId, Mark, NEVER, Position, Session, ValueId, invalid},
+    operation::{Details, KeyId, NEVER, Session, ValueId, invalid},
 };
 pub use self::{
     event::{Event, EventKind, KEY_DOES_NOT_EXIST, Level, PRECONDITION_FAILED, Refusal, Version},
-    operation::Operation,
+    operation::{Access, Mark, Operation, Position},
     reading::{FailedCas, Keys, NilRead, Reading},
     recorder::{Call, Recorder},
 };
@@ -38,10 +38,13 @@ const KEY_MAX: usize = 120;
 
 /// An event of Jepsen's nemesis.
 #[derive(Clone, Debug)]
-pub(crate) struct Nemesis {
-    pub(crate) f: String,
-    pub(crate) value: Value,
-    pub(crate) mark: Mark,
+pub struct Nemesis {
+    /// Name of the action.
+    pub f: String,
+    /// Its argument or result.
+    pub value: Value,
+    /// When it was recorded.
+    pub mark: Mark,
 }
 
 /// A complete history, ready to be checked.
@@ -206,6 +209,26 @@ impl History {
         &self.keys[operation.key.0 as usize].0
     }
 
+    /// Name of the history's file, as errors show it.
+    pub fn file(&self) -> &str {
+        &self.source.file
+    }
+
+    /// The events of Jepsen's nemesis.
+    pub fn nemesis(&self) -> &[Nemesis] {
+        &self.source.nemesis
+    }
+
+    /// Whether every event has the global index that node events share.
+    pub fn is_indexed(&self) -> bool {
+        self.source.is_indexed
+    }
+
+    /// Whether the times of the events agree with their order.
+    pub fn has_ordered_times(&self) -> bool {
+        self.source.disorder.is_none()
+    }
+
     /// Name of the format of the history's file.
     pub fn format(&self) -> Option<&'static str> {
         self.source.format
@@ -226,7 +249,7 @@ impl History {
     }
 
     /// Whether any operation has this name.
-    pub(crate) fn has(&self, f: &str) -> bool {
+    pub fn has(&self, f: &str) -> bool {
         self.source.functions.contains(f)
     }
 
@@ -275,8 +298,8 @@ impl History {
         }
     }
 
-    /// The operation that was invoked at a position.
-    pub(crate) fn invoked_at(&self, position: Position) -> Option<(usize, &Operation)> {
+    /// The operation that was invoked at a position, and its index in [`Self::operations`].
+    pub fn invoked_at(&self, position: Position) -> Option<(usize, &Operation)> {
         let index = self.operations.binary_search_by_key(&position, |it| it.invoked).ok()?;
         Some((index, &self.operations[index]))
     }

@@ -48,7 +48,8 @@
 //! | look up a check or an anomaly by its name | [`registry`] |
 //! | check a guarantee of your own | [`Check`] |
 //! | check session and quorum guarantees, optionally with node events | [`check_all`] |
-//! | do what `splitbrain check` and `splitbrain report` do | [`Analysis`], [`report`] |
+//! | do what `splitbrain check` does | [`Analysis`] |
+//! | show a run as a page | the crate `splitbrain-report` |
 //!
 //! `FORMAT.md`, in the crate's root, describes the files field by field.
 
@@ -74,7 +75,6 @@ pub mod outcome;
 pub mod phantom;
 pub mod quorum;
 pub mod registry;
-pub mod report;
 pub mod sessions;
 pub mod text;
 pub mod transactions;

@@ -95,9 +95,11 @@ impl Check for Registers {
 
 /// The longest beginning of an order that a short search finds for a key, and the operation that
 /// cannot follow it. Operations are given by their invocations.
-pub(crate) struct LongestOrder {
-    pub(crate) placed: Vec<Position>,
-    pub(crate) misfit: Position,
+pub struct LongestOrder {
+    /// The operations of the order.
+    pub placed: Vec<Position>,
+    /// The operation that cannot follow them.
+    pub misfit: Position,
 }
 
 impl LongestOrder {

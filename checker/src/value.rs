@@ -128,7 +128,7 @@ impl Value {
     }
 
     /// The value as the name of a key or an account: strings have no quotes.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         self.as_str().map_or_else(|| self.to_string(), str::to_owned)
     }
 

@@ -79,7 +79,7 @@ pub enum Witness {
 
 impl Evidence {
     /// The operations among the witnesses, by the positions of their invocations.
-    pub(crate) fn positions(&self) -> impl Iterator<Item = u32> {
+    pub fn positions(&self) -> impl Iterator<Item = u32> {
         self.events.iter().filter_map(|witness| match witness {
             Witness::Operation { position, .. } => Some(*position),
             Witness::Node(_) => None,
@@ -196,7 +196,7 @@ impl History {
     }
 
     /// An operation with its argument and its result, as text for messages.
-    pub(crate) fn describe(&self, operation: &Operation) -> String {
+    pub fn describe(&self, operation: &Operation) -> String {
         let (invoke, completion) = self.events(operation);
         describe(&invoke, completion.as_ref())
     }

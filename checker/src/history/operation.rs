@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// Position in the order of events, counted from 0.
-pub(crate) type Position = u32;
+pub type Position = u32;
 
 /// Completion of an operation that stays open permanently.
 pub(crate) const NEVER: Position = Position::MAX;
@@ -29,9 +29,12 @@ impl ValueId {
 
 /// What an operation is to a register.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Access {
+pub enum Access {
+    /// A read.
     Read,
+    /// A write of a value.
     Write,
+    /// A write of no value.
     Delete,
     /// A compare-and-set that has not failed, as a write.
     Cas,
@@ -77,13 +80,15 @@ impl fmt::Display for Session {
 
 /// When and where an event was recorded.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Mark {
+pub struct Mark {
     /// Position in the global order that the history shares with the node events.
-    pub(crate) index: Option<u64>,
+    pub index: Option<u64>,
     /// In nanoseconds; 0 if it is unknown.
-    pub(crate) time: u64,
-    pub(crate) line: u32,
-    pub(crate) position: Position,
+    pub time: u64,
+    /// Line in the file, counted from 1.
+    pub line: u32,
+    /// Position among the events of the history.
+    pub position: Position,
 }
 
 /// The optional fields of an operation, which `Event` describes. Most histories have none.
@@ -137,6 +142,26 @@ impl Operation {
     /// Name of the operation, such as `read`.
     pub fn f(&self) -> &str {
         &self.f
+    }
+
+    /// What the operation is to a register.
+    pub fn access(&self) -> Access {
+        self.access
+    }
+
+    /// When the operation was invoked.
+    pub fn invocation(&self) -> Mark {
+        self.invocation
+    }
+
+    /// When the completion was recorded, if there is one.
+    pub fn completion(&self) -> Option<Mark> {
+        self.completion
+    }
+
+    /// Name of the client in messages: its session, or else its process.
+    pub fn client(&self) -> String {
+        self.session().to_string()
     }
 
     /// The value of the invocation, without the key.

@@ -5,12 +5,10 @@ mod chromium;
 
 use std::fs;
 
+use ::report::{Run, page};
 use chromium::Chromium;
 use serde_json::{Value, json};
-use splitbrain_checker::{
-    Options, Reading,
-    report::{Run, page},
-};
+use splitbrain_checker::{Options, Reading};
 
 const SHOWN: &str = "{ ...document.getElementById('lanes').dataset }";
 

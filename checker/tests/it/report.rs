@@ -3,12 +3,10 @@
 
 pub(crate) mod split_brain;
 
+use ::report::{Run, diagram_svg, page, trace};
 use serde::Serialize;
 use serde_json::Value;
-use splitbrain_checker::{
-    Options, Reading,
-    report::{Run, diagram_svg, page, trace},
-};
+use splitbrain_checker::{Options, Reading};
 
 fn run_of(history: &str, events: Option<&str>) -> Run {
     let events = events.map(|events| (events.as_bytes(), "events.jsonl"));

@@ -17,13 +17,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ::report::{self, Run};
 use anyhow::Context;
 use checker::{
-    Analysis, Error, History, Verdict, format,
-    limits::Progress,
-    node_events,
-    report::{self, Run},
-    text::printable,
+    Analysis, Error, History, Verdict, format, limits::Progress, node_events, text::printable,
 };
 use clap::ValueEnum;
 

@@ -10,7 +10,7 @@
 //! while it runs an election. A message that does not arrive in this trace has no arrow; the
 //! caption of the step names it.
 
-use checker::report::drawing::{Anchor, Colour, Drawing, Line};
+use ::report::drawing::{Anchor, Colour, Drawing, Line};
 use kv_core::NodeId;
 
 use crate::action::{Action, Event, Sync};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use ::report::{Run, page};
 use splitbrain_checker::{
     Analysis, History, Limits, NodeEvent, Options, Reading,
     format::{Output, convert},
-    report::{Run, page},
 };
 
 /// Parses, checks, converts and reports the input. This must end in a verdict or an error.

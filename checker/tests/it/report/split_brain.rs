@@ -3,8 +3,9 @@
 
 use std::{fs, path::Path};
 
+use ::report::Run;
 use serde_json::{Value, json};
-use splitbrain_checker::{Options, Reading, report::Run};
+use splitbrain_checker::{Options, Reading};
 
 /// Files of the run, as text.
 pub(crate) struct Files {

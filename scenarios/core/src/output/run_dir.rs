@@ -109,7 +109,7 @@ pub fn write(
 pub fn write_page(out: &Path, scenario: &Scenario, seed: u64) -> Result<PathBuf, Error> {
     let dir = path(out, scenario, seed);
     let page = dir.join(PAGE);
-    let run = checker::report::Run::read(
+    let run = ::report::Run::read(
         &dir.join("history.jsonl"),
         None,
         &Default::default(),
@@ -117,7 +117,7 @@ pub fn write_page(out: &Path, scenario: &Scenario, seed: u64) -> Result<PathBuf,
     )
     .map_err(|error| Error::NoPage { error })?
     .with_flags(&checker_flags(scenario));
-    write_file(&page, &checker::report::page(&run))?;
+    write_file(&page, &::report::page(&run))?;
     Ok(page)
 }
 

@@ -380,7 +380,7 @@ async fn drawing(
 
 async fn asset(Path(name): Path<String>) -> Response {
     let (kind, text) = match name.as_str() {
-        "colours.css" => ("text/css", checker::report::COLOURS),
+        "colours.css" => ("text/css", ::report::COLOURS),
         "play.css" => ("text/css", include_str!("page/play.css")),
         "play.js" => ("text/javascript", include_str!("page/play.js")),
         "draw.js" => ("text/javascript", include_str!("page/draw.js")),

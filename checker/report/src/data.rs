@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{
+use crate::{
     clients::Lanes, clock::Clock, faults::Fault, findings::Finding, nodes::NodeLane, run::Recorded,
     run::Run, shortened,
 };
-use crate::history::EventKind;
+use checker::history::EventKind;
 
 /// Everything that the timeline and the charts show.
 #[derive(Serialize)]
-pub(super) struct PageData<'a> {
+pub(crate) struct PageData<'a> {
     clock: Clock,
     end: u64,
     clients: Vec<String>,
@@ -64,7 +64,7 @@ impl Texts {
 }
 
 impl<'a> PageData<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         run: &Run,
         nodes: &'a [NodeLane],
         faults: &'a [Fault],
@@ -109,7 +109,7 @@ impl<'a> PageData<'a> {
     }
 
     /// The data as JSON that can be part of an HTML page: no text in it can end the element.
-    pub(super) fn json(&self) -> String {
+    pub(crate) fn json(&self) -> String {
         let json = serde_json::to_string(self).expect("every field has a text form");
         json.replace('<', "\\u003c")
     }

@@ -2,12 +2,12 @@
 
 use serde::Serialize;
 
-use super::{
+use crate::{
     faults::Fault,
     nodes::{NodeLane, WriterSpan, newest_writer, without_emphasis, writers},
     run::{Recorded, Run},
 };
-use crate::{
+use checker::{
     Evidence, Level, Verdict, Witness,
     history::{Access, EventKind},
     node_events::NodeEventKind,
@@ -16,54 +16,54 @@ use crate::{
 
 /// Violated guarantee.
 #[derive(Serialize)]
-pub(super) struct Finding {
+pub(crate) struct Finding {
     #[serde(skip)]
-    pub(super) guarantee: String,
+    pub(crate) guarantee: String,
     /// Whether it violates the guarantee. Otherwise it is an anomaly that the guarantee allows.
-    pub(super) is_violation: bool,
+    pub(crate) is_violation: bool,
     /// Whether the sentence begins with the name of an anomaly.
     #[serde(skip)]
     is_anomaly: bool,
     #[serde(skip)]
-    pub(super) evidence: Evidence,
+    pub(crate) evidence: Evidence,
     #[serde(skip)]
-    pub(super) sentence: String,
+    pub(crate) sentence: String,
     /// Shard of the evidence.
     #[serde(skip)]
-    pub(super) shard: Option<u32>,
+    pub(crate) shard: Option<u32>,
     /// The evidence, and the faults and elections around it.
-    pub(super) steps: Vec<Step>,
+    pub(crate) steps: Vec<Step>,
 }
 
 /// Step towards a violation, with its place in the timeline.
 #[derive(Serialize)]
-pub(super) struct Step {
-    pub(super) from: u64,
-    pub(super) to: u64,
+pub(crate) struct Step {
+    pub(crate) from: u64,
+    pub(crate) to: u64,
     /// Index of the operation, if the step is one.
     operation: Option<u32>,
     /// The node, if the step is its event.
     node: Option<u64>,
     /// Whether the step proves the violation. Otherwise it is part of the circumstances.
-    pub(super) is_evidence: bool,
+    pub(crate) is_evidence: bool,
     #[serde(skip)]
-    pub(super) actor: String,
+    pub(crate) actor: String,
     #[serde(skip)]
-    pub(super) text: String,
+    pub(crate) text: String,
     /// Reason why the step should not have happened.
     #[serde(skip)]
-    pub(super) remark: Option<String>,
+    pub(crate) remark: Option<String>,
 }
 
 impl Finding {
     /// The name of the anomaly, or else of the guarantee, and the rest of the sentence.
-    pub(super) fn heading(&self) -> (&str, &str) {
+    pub(crate) fn heading(&self) -> (&str, &str) {
         let named = self.sentence.split_once(": ").filter(|_| self.is_anomaly);
         named.unwrap_or((&self.guarantee, &self.sentence))
     }
 
     /// The operations among the steps.
-    pub(super) fn operations<'r>(&self, run: &'r Run) -> impl Iterator<Item = &'r Recorded> {
+    pub(crate) fn operations<'r>(&self, run: &'r Run) -> impl Iterator<Item = &'r Recorded> {
         let indexes = self.steps.iter().filter_map(|step| step.operation);
         indexes.map(|index| &run.operations[index as usize])
     }
@@ -81,7 +81,7 @@ fn rank(guarantee: &str) -> usize {
 }
 
 /// Describes all violations and anomalies.
-pub(super) fn findings(run: &Run, lanes: &[NodeLane], faults: &[Fault]) -> Vec<Finding> {
+pub(crate) fn findings(run: &Run, lanes: &[NodeLane], faults: &[Fault]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for named in run.verdicts() {
         let first = match &named.checked.verdict {
@@ -324,7 +324,7 @@ fn assignment(operation: &Recorded) -> String {
 }
 
 /// Writers that replied to clients after another node had replaced them, each as a sentence.
-pub(super) fn replaced_writers(run: &Run, lanes: &[NodeLane]) -> Vec<String> {
+pub(crate) fn replaced_writers(run: &Run, lanes: &[NodeLane]) -> Vec<String> {
     let mut sentences = Vec::new();
     for (old, span) in writers(lanes) {
         let successors = writers(lanes).filter(|(node, new)| {

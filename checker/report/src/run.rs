@@ -4,13 +4,12 @@ use std::{fs, io::Read, path::Path};
 
 use serde::{Deserialize, de::DeserializeOwned};
 
-use super::{clock::Clock, shortened};
-use crate::{
-    analysis::{Analysis, ModelName, Named, Options},
+use crate::{clock::Clock, shortened};
+use checker::{
+    analysis::{Analysis, Named, Options},
     check::Checked,
     error::Error,
     history::{Access, Event, EventKind, History, Position, Reading},
-    linearizable::{Kv, Linearizable, Mutex, Registers},
     messages::{Message, Printed},
     node_events::{self, NodeEvent, Transition},
     text::quoted,
@@ -20,75 +19,75 @@ use crate::{
 
 /// Recorded run with its verdicts.
 pub struct Run {
-    pub(super) history: History,
-    pub(super) operations: Vec<Recorded>,
-    pub(super) events: Vec<NodeEvent>,
-    pub(super) clock: Clock,
+    pub(crate) history: History,
+    pub(crate) operations: Vec<Recorded>,
+    pub(crate) events: Vec<NodeEvent>,
+    pub(crate) clock: Clock,
     /// `None` if the input is invalid.
-    pub(super) analysis: Option<Analysis>,
+    pub(crate) analysis: Option<Analysis>,
     /// Longest order of a key that is not linearizable.
-    pub(super) order: Option<Order>,
+    pub(crate) order: Option<Order>,
     /// Messages between the nodes, if they were recorded.
-    pub(super) messages: Option<Vec<Message>>,
+    pub(crate) messages: Option<Vec<Message>>,
     /// What the nodes have printed, in the order of the times.
-    pub(super) printed: Vec<Printed>,
-    pub(super) about: About,
+    pub(crate) printed: Vec<Printed>,
+    pub(crate) about: About,
     /// Whether this is a run of a system that records no shards, so that its protocol is unknown.
-    pub(super) has_unknown_protocol: bool,
+    pub(crate) has_unknown_protocol: bool,
     /// The scenario file.
-    pub(super) scenario: Option<String>,
+    pub(crate) scenario: Option<String>,
     /// The flags with which the history was checked, each after a space.
-    pub(super) flags: String,
+    pub(crate) flags: String,
     /// Reasons why the run cannot be checked.
-    pub(super) errors: Vec<String>,
+    pub(crate) errors: Vec<String>,
 }
 
 /// Operation with its events as they were recorded.
-pub(super) struct Recorded {
-    pub(super) access: Access,
-    pub(super) invoke: Event,
-    pub(super) completion: Option<Event>,
-    pub(super) start: u64,
+pub(crate) struct Recorded {
+    pub(crate) access: Access,
+    pub(crate) invoke: Event,
+    pub(crate) completion: Option<Event>,
+    pub(crate) start: u64,
     /// End of the operation; without a completion, its start.
-    pub(super) end: u64,
+    pub(crate) end: u64,
 }
 
 /// Longest order that explains the results of a key. Operations are given by their index.
-pub(super) struct Order {
+pub(crate) struct Order {
     /// `None` if the history has no keys.
-    pub(super) key: Option<String>,
-    pub(super) placed: Vec<u32>,
-    pub(super) misfit: u32,
+    pub(crate) key: Option<String>,
+    pub(crate) placed: Vec<u32>,
+    pub(crate) misfit: u32,
 }
 
 /// Description of a run: what the report uses of `verdict.json`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct About {
-    pub(super) scenario: Option<String>,
-    pub(super) title: Option<String>,
-    pub(super) system: Option<String>,
-    pub(super) variant: Option<String>,
+pub(crate) struct About {
+    pub(crate) scenario: Option<String>,
+    pub(crate) title: Option<String>,
+    pub(crate) system: Option<String>,
+    pub(crate) variant: Option<String>,
     /// Whether the run has failed in such a way that it shows no guarantee to hold.
-    pub(super) inconclusive: bool,
-    pub(super) seed: Option<u64>,
-    pub(super) failures: Vec<String>,
-    pub(super) replay: Option<String>,
-    pub(super) shrink: Option<String>,
+    pub(crate) inconclusive: bool,
+    pub(crate) seed: Option<u64>,
+    pub(crate) failures: Vec<String>,
+    pub(crate) replay: Option<String>,
+    pub(crate) shrink: Option<String>,
     /// The runner's counts of the operations, if they differ from those of the history.
-    pub(super) counts: Option<Counts>,
+    pub(crate) counts: Option<Counts>,
     /// Lines of statistics.
-    pub(super) statistics: Vec<String>,
+    pub(crate) statistics: Vec<String>,
     guarantees: Vec<RunnerVerdict>,
 }
 
 /// Numbers of operations by outcome.
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Counts {
-    pub(super) ok: usize,
-    pub(super) fail: usize,
-    pub(super) info: usize,
+pub(crate) struct Counts {
+    pub(crate) ok: usize,
+    pub(crate) fail: usize,
+    pub(crate) info: usize,
 }
 
 /// A verdict of the runner.
@@ -178,9 +177,9 @@ impl Run {
         let clock = Clock::new(&history, events.is_some());
         let operations = history.operations().iter().map(|operation| {
             let (invoke, completion) = history.events(operation);
-            let start = clock.of(operation.invocation);
-            let end = operation.completion.map_or(start, |mark| clock.of(mark).max(start));
-            Recorded { access: operation.access, invoke, completion, start, end }
+            let start = clock.of(operation.invocation());
+            let end = operation.completion().map_or(start, |mark| clock.of(mark).max(start));
+            Recorded { access: operation.access(), invoke, completion, start, end }
         });
         Ok(Self {
             operations: operations.collect(),
@@ -211,12 +210,12 @@ impl Run {
         &self.errors
     }
 
-    pub(super) fn verdicts(&self) -> &[Named] {
+    pub(crate) fn verdicts(&self) -> &[Named] {
         self.analysis.as_ref().map_or(&[], |analysis| &analysis.verdicts)
     }
 
     /// The lines of stderr that are nearest to some times, in their order.
-    pub(super) fn printed_near(
+    pub(crate) fn printed_near(
         &self,
         times: &[u64],
         count: usize,
@@ -233,7 +232,7 @@ impl Run {
     }
 
     /// Times of the operations that prove violations. Without any, the end of the run.
-    pub(super) fn times_of_evidence(&self) -> Vec<u64> {
+    pub(crate) fn times_of_evidence(&self) -> Vec<u64> {
         let evidence = self.verdicts().iter().filter_map(|it| match &it.checked.verdict {
             Verdict::Violated(evidence) => Some(evidence),
             _ => None,
@@ -245,21 +244,21 @@ impl Run {
     }
 
     /// Whether the operations are the reads and writes of registers.
-    pub(super) fn is_of_registers(&self) -> bool {
+    pub(crate) fn is_of_registers(&self) -> bool {
         self.analysis.as_ref().is_some_and(|analysis| analysis.model.is_of_registers(&self.history))
     }
 
     /// The operation that was invoked at a position of the history, and its index.
-    pub(super) fn invoked_at(&self, position: Position) -> Option<(u32, &Recorded)> {
+    pub(crate) fn invoked_at(&self, position: Position) -> Option<(u32, &Recorded)> {
         let (index, _) = self.history.invoked_at(position)?;
         Some((index as u32, &self.operations[index]))
     }
 
     /// Time of the last event.
-    pub(super) fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         let operations = self.operations.iter().map(|operation| operation.end);
         let events = self.events.iter().map(|event| self.clock.of_node(event));
-        let nemesis = self.history.source.nemesis.iter().map(|event| self.clock.of(event.mark));
+        let nemesis = self.history.nemesis().iter().map(|event| self.clock.of(event.mark));
         operations.chain(events).chain(nemesis).max().unwrap_or(0)
     }
 }
@@ -287,7 +286,7 @@ fn adopt(analysis: &mut Analysis, told: Vec<RunnerVerdict>, options: &Options) {
 }
 
 impl Recorded {
-    pub(super) fn outcome(&self) -> EventKind {
+    pub(crate) fn outcome(&self) -> EventKind {
         match self.completion.as_ref().map(|completion| completion.kind) {
             None | Some(EventKind::Invoke) => EventKind::Info,
             Some(kind) => kind,
@@ -295,12 +294,12 @@ impl Recorded {
     }
 
     /// The last event that is known of the operation.
-    pub(super) fn last(&self) -> &Event {
+    pub(crate) fn last(&self) -> &Event {
         self.completion.as_ref().unwrap_or(&self.invoke)
     }
 
     /// Name of the client: its session, or else its process.
-    pub(super) fn client(&self) -> String {
+    pub(crate) fn client(&self) -> String {
         match self.invoke.session.or(self.last().session) {
             Some(session) => format!("client {session}"),
             None => format!("process {}", self.invoke.process),
@@ -308,17 +307,17 @@ impl Recorded {
     }
 
     /// The key; empty if the history has none.
-    pub(super) fn key(&self) -> String {
+    pub(crate) fn key(&self) -> String {
         shortened(self.invoke.key.as_deref().unwrap_or_default())
     }
 
     /// The operation without its key: `read 1`.
-    pub(super) fn call(&self) -> String {
+    pub(crate) fn call(&self) -> String {
         format!("{} {}", shortened(&self.invoke.f), self.value()).trim_end().to_owned()
     }
 
     /// The written or returned value; empty if there is none.
-    pub(super) fn value(&self) -> String {
+    pub(crate) fn value(&self) -> String {
         let text = |value: &Value| match value {
             Value::Null => "nothing".to_owned(),
             Value::String(text) => shortened(text),
@@ -347,16 +346,9 @@ fn read(path: &Path) -> Result<Vec<u8>, Error> {
 
 /// Finds the longest order of the key whose operations prove that the history is not linearizable.
 fn order(history: &History, analysis: &Analysis) -> Option<Order> {
-    let named = analysis.verdicts.iter().find(|named| named.guarantee == "linearizable")?;
-    let Verdict::Violated(evidence) = &named.checked.verdict else { return None };
-    let (_, first) = history.invoked_at(evidence.positions().next()?)?;
-    let longest = match analysis.model {
-        model if model.is_of_registers(history) => Registers::longest_order(history, first.key)?,
-        ModelName::Mutex => Linearizable(Mutex).longest_order(history, first.key)?,
-        _ => Linearizable(Kv::default()).longest_order(history, first.key)?,
-    };
+    let longest = analysis.longest_order(history)?;
     let index = |position| Some(history.invoked_at(position)?.0 as u32);
-    let key = history.key(first);
+    let key = history.key(history.invoked_at(longest.misfit)?.1);
     Some(Order {
         key: (!key.is_null()).then(|| shortened(&key.name())),
         placed: longest.placed.into_iter().filter_map(index).collect(),

@@ -29,5 +29,5 @@ const TEXT_MAX: usize = 60;
 
 /// Shortens a text that is too long for a report, and names its length.
 fn shortened(text: &str) -> String {
-    crate::text::shortened(text, TEXT_MAX)
+    checker::text::shortened(text, TEXT_MAX)
 }

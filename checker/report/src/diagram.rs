@@ -14,13 +14,13 @@ mod programs;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{
+use crate::{
     drawing::{Anchor, Colour, Drawing, Line, Point},
     findings::Finding,
     nodes::NodeLane,
     run::{Recorded, Run},
 };
-use crate::{
+use checker::{
     history::{Access, EventKind},
     messages::{Message, Party},
     node_events::Transition,
@@ -31,7 +31,7 @@ const COLUMN: f64 = 168.0;
 const TOP: f64 = 40.0;
 const ROW: f64 = 19.0;
 /// Upper bound of the average width of a character, in pixels.
-pub(super) const CHARACTER: f64 = 7.0;
+pub(crate) const CHARACTER: f64 = 7.0;
 /// Additional height of a gap.
 const GAP: f64 = 28.0;
 /// Minimum time that is marked as a gap between the messages of programs.
@@ -72,13 +72,13 @@ struct Arrow {
 }
 
 /// Diagram of the messages around a violation, with its size.
-pub(super) struct Diagram {
-    pub(super) drawing: Drawing,
-    pub(super) size: (f64, f64),
+pub(crate) struct Diagram {
+    pub(crate) drawing: Drawing,
+    pub(crate) size: (f64, f64),
 }
 
 /// Draws the messages around a violation. Returns `None` if the run has none there.
-pub(super) fn diagram(run: &Run, lanes: &[NodeLane], finding: &Finding) -> Option<Diagram> {
+pub(crate) fn diagram(run: &Run, lanes: &[NodeLane], finding: &Finding) -> Option<Diagram> {
     if run.has_unknown_protocol {
         let arrows = Some(programs::arrows(run, finding)).filter(|it| !it.is_empty())?;
         return Some(Layout::new(run, arrows).draw(lanes, 0));

@@ -3,8 +3,8 @@
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::{run::Run, shortened};
-use crate::{history::Nemesis, node_events::NodeEventKind, text};
+use crate::{run::Run, shortened};
+use checker::{history::Nemesis, node_events::NodeEventKind, text};
 
 /// Maximum number of characters of the description of a fault.
 const TEXT_MAX: usize = 300;
@@ -14,18 +14,18 @@ const OPEN_MAX: usize = 16;
 
 /// Fault, from its injection until it is healed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Fault {
-    pub(super) from: u64,
+pub(crate) struct Fault {
+    pub(crate) from: u64,
     /// Equal to `from` for a fault that is instantaneous.
-    pub(super) to: u64,
-    pub(super) text: String,
+    pub(crate) to: u64,
+    pub(crate) text: String,
     #[serde(skip)]
     number: Option<u64>,
 }
 
 /// Collects the injected faults. If the run does not name them, they are the changes of nodes and
 /// links.
-pub(super) fn faults(run: &Run) -> Vec<Fault> {
+pub(crate) fn faults(run: &Run) -> Vec<Fault> {
     let mut faults: Vec<Fault> = Vec::new();
     for event in &run.events {
         let at = run.clock.of_node(event);
@@ -59,7 +59,7 @@ fn nemesis(run: &Run) -> Vec<Fault> {
     let mut open: Vec<(&str, usize)> = Vec::new();
     let mut begun: Option<&Nemesis> = None;
     let end = run.end();
-    for event in &run.history.source.nemesis {
+    for event in run.history.nemesis() {
         let (at, f) = (run.clock.of(event.mark), &*event.f);
         let text = match &event.value {
             value if value.is_null() => shortened(f),

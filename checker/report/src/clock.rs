@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::{
+use checker::{
     history::{History, Mark},
     node_events::NodeEvent,
     text::counted,
@@ -10,13 +10,13 @@ use crate::{
 
 /// Time axis of a run. Without recorded times, it is the order of the events.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct Clock {
+pub(crate) struct Clock {
     /// Unit of the texts.
-    pub(super) unit: &'static str,
+    pub(crate) unit: &'static str,
     /// Length of the unit on the axis.
-    pub(super) unit_length: u64,
+    pub(crate) unit_length: u64,
     /// Whether the axis is time, and not the order of the events.
-    pub(super) is_time: bool,
+    pub(crate) is_time: bool,
     /// Recorded time at which the axis begins.
     #[serde(skip)]
     origin: u64,
@@ -27,16 +27,17 @@ pub(super) struct Clock {
 
 impl Clock {
     /// Selects the axis and a unit for the events of a history.
-    pub(super) fn new(history: &History, has_events: bool) -> Self {
-        let marks = history.operations().iter().flat_map(|it| [Some(it.invocation), it.completion]);
+    pub(crate) fn new(history: &History, has_events: bool) -> Self {
+        let marks =
+            history.operations().iter().flat_map(|it| [Some(it.invocation()), it.completion()]);
 
         let times = marks.flatten().map(|mark| mark.time);
         let (first, last) =
             times.fold((u64::MAX, 0), |(first, last), time| (first.min(time), last.max(time)));
         let length = last.saturating_sub(first);
-        let is_time = length > 0 && history.source.disorder.is_none();
+        let is_time = length > 0 && history.has_ordered_times();
         // Times since 1970, or since the machine started, are hard to read.
-        let is_of_runner = has_events && history.source.is_indexed && first < 60_000_000_000;
+        let is_of_runner = has_events && history.is_indexed() && first < 60_000_000_000;
         let origin = if is_time && first > length && !is_of_runner { first } else { 0 };
         let (unit, unit_length) = match length {
             _ if !is_time => ("event", 1),
@@ -44,12 +45,12 @@ impl Clock {
             10_000..1_000_000_000 => ("ms", 1_000_000),
             _ => ("s", 1_000_000_000),
         };
-        let is_shared = has_events && history.source.is_indexed;
+        let is_shared = has_events && history.is_indexed();
         Self { unit, unit_length, is_time, origin, is_shared }
     }
 
     /// Position of an event of the history.
-    pub(super) fn of(self, mark: Mark) -> u64 {
+    pub(crate) fn of(self, mark: Mark) -> u64 {
         match mark.index {
             _ if self.is_time => mark.time.saturating_sub(self.origin),
             Some(index) if self.is_shared => index,
@@ -58,12 +59,12 @@ impl Clock {
     }
 
     /// Position of an event of a node.
-    pub(super) fn of_node(self, event: &NodeEvent) -> u64 {
+    pub(crate) fn of_node(self, event: &NodeEvent) -> u64 {
         if self.is_time { event.time.saturating_sub(self.origin) } else { event.index }
     }
 
     /// A distance on the axis, worded so that it cannot be mistaken for a position: "1.9 s later".
-    pub(super) fn gap_text(self, length: u64) -> String {
+    pub(crate) fn gap_text(self, length: u64) -> String {
         if !self.is_time {
             return format!("{} later", counted(length as usize, "event"));
         }
@@ -74,7 +75,7 @@ impl Clock {
     }
 
     /// The position as text with its unit.
-    pub(super) fn text(self, at: u64) -> String {
+    pub(crate) fn text(self, at: u64) -> String {
         match (self.is_time, self.unit_length) {
             (false, _) => format!("event {at}"),
             (true, 1) => format!("{at} ns"),

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{clients::Lanes, faults::faults, nodes::lanes, run::Run};
+use crate::{clients::Lanes, faults::faults, nodes::lanes, run::Run};
 
 /// Groups of tracks. The format calls them processes.
 const CLIENTS: u32 = 1;

@@ -7,13 +7,10 @@ use serde_json::Value;
 
 use super::{Arrow, Column, MESSAGES_MAX};
 use crate::{
-    history::EventKind,
-    messages::Message,
-    report::{
-        findings::Finding,
-        run::{Recorded, Run},
-    },
+    findings::Finding,
+    run::{Recorded, Run},
 };
+use checker::{history::EventKind, messages::Message};
 
 /// Maximum numbers of operations, of messages for each, of lost messages, and of lines of stderr.
 const OPERATIONS_MAX: usize = 6;

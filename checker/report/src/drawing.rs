@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use maud::{Markup, PreEscaped, html};
 
-use crate::text::printable;
+use checker::text::printable;
 
 /// Colours of pages and diagrams, as CSS variables.
 pub const COLOURS: &str = include_str!("page/colours.css");
@@ -103,7 +103,7 @@ impl Drawing {
     }
 
     /// Draws a gap in time: a dotted line from `x` to the right edge, with `text` left of it.
-    pub(super) fn gap(&mut self, (x, y): Point, text: &str) {
+    pub(crate) fn gap(&mut self, (x, y): Point, text: &str) {
         self.push(html! {
             g class="gap" {
                 text x=(x - 6.0) y=(y + 4.0) text-anchor="end" font-style="italic" fill="var(--muted)" { (text) }

@@ -8,18 +8,18 @@ use super::run::Recorded;
 const OWN_LANES_MAX: usize = 32;
 
 /// Lanes of the clients. Operations of one lane rarely overlap.
-pub(super) struct Lanes {
+pub(crate) struct Lanes {
     /// Name of each lane.
-    pub(super) names: Vec<String>,
+    pub(crate) names: Vec<String>,
     /// Lane of each operation.
-    pub(super) of: Vec<u32>,
+    pub(crate) of: Vec<u32>,
 }
 
 impl Lanes {
     /// Gives each client a lane. If there are many clients, one that begins later takes the lane of
     /// one that is done: a process of Jepsen ends with each unknown outcome, and a new one
     /// continues.
-    pub(super) fn new(operations: &[Recorded]) -> Self {
+    pub(crate) fn new(operations: &[Recorded]) -> Self {
         // First and last operation of each client.
         let mut clients: BTreeMap<(bool, u64), (usize, usize)> = BTreeMap::new();
         let client = |operation: &Recorded| match operation.invoke.session {

@@ -1,13 +1,13 @@
 //! Diagram of a cycle of dependencies: one transaction below the other, and an arrow back to the
 //! first.
 
-use super::{
+use crate::{
     diagram::{CHARACTER, Diagram},
     drawing::{Anchor, Colour, Drawing},
     findings::Finding,
     run::Run,
 };
-use crate::text::shortened;
+use checker::text::shortened;
 
 const LEFT: f64 = 36.0;
 const TOP: f64 = 8.0;
@@ -18,14 +18,14 @@ const ROW: f64 = 78.0;
 const LINE_MAX: usize = 150;
 
 /// Draws the cycle of the evidence, if it has one.
-pub(super) fn diagram(run: &Run, finding: &Finding) -> Option<Diagram> {
+pub(crate) fn diagram(run: &Run, finding: &Finding) -> Option<Diagram> {
     let evidence = &finding.evidence;
     let operations: Vec<_> =
         evidence.positions().filter_map(|it| run.history.invoked_at(it)).collect();
     let rows = evidence.cycle.iter().map(|dependency| {
         let (_, operation) = operations.get(dependency.from)?;
         let node = operation.node().map(|node| format!(" at n{node}")).unwrap_or_default();
-        let what = format!("{}{node}: {}", operation.session(), run.history.describe(operation));
+        let what = format!("{}{node}: {}", operation.client(), run.history.describe(operation));
         let why = format!("{}: {}", dependency.kind, dependency.why);
         Some((dependency, shortened(&what, LINE_MAX), shortened(&why, LINE_MAX)))
     });

@@ -8,7 +8,7 @@ use std::{
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use super::{
+use crate::{
     cycle,
     data::PageData,
     diagram::{Diagram, diagram},
@@ -18,7 +18,7 @@ use super::{
     nodes::{LINE_MAX, NodeLane, lanes},
     run::{Counts, Order, Run},
 };
-use crate::{
+use checker::{
     Verdict,
     history::{Access, EventKind},
     maelstrom::Promise,
@@ -53,7 +53,7 @@ pub fn page(run: &Run) -> String {
     let (lanes, faults) = (lanes(run), faults(run));
     let findings = findings(run, &lanes, &faults);
     let data = PageData::new(run, &lanes, &faults, &findings).json();
-    let file = Path::new(&run.history.source.file).file_name().unwrap_or_default();
+    let file = Path::new(run.history.file()).file_name().unwrap_or_default();
     let title =
         printable(&run.about.scenario.as_deref().map_or(file.to_string_lossy(), Into::into))
             .into_owned();
@@ -417,8 +417,7 @@ fn order_section(run: &Run, order: &Order) -> Markup {
 }
 
 fn commands(run: &Run, is_wrong: bool) -> Markup {
-    let path =
-        printable(&format!("{}{}", quoted(&run.history.source.file), run.flags)).into_owned();
+    let path = printable(&format!("{}{}", quoted(run.history.file()), run.flags)).into_owned();
     let check = format!("splitbrain check {path}");
     // A run of real processes can only be checked again.
     let replay = run.about.replay.clone();

@@ -6,45 +6,45 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::run::Run;
-use crate::{
+use checker::{
     node_events::{NodeEvent, NodeEventKind, Transition},
     text::shortened,
 };
 
 /// Lane of a node.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct NodeLane {
-    pub(super) node: u64,
+pub(crate) struct NodeLane {
+    pub(crate) node: u64,
     /// Shard of which the node is a member.
-    pub(super) shard: Option<u32>,
+    pub(crate) shard: Option<u32>,
     /// Times as the writer of a shard. Two nodes may have the role at the same time.
-    pub(super) writer: Vec<WriterSpan>,
+    pub(crate) writer: Vec<WriterSpan>,
     /// Times when the node is down or paused.
-    pub(super) down: Vec<(u64, u64)>,
+    pub(crate) down: Vec<(u64, u64)>,
     /// Whether it communicates over stdin and stdout. Its writer is called leader, and its epoch
     /// term.
-    pub(super) is_program: bool,
+    pub(crate) is_program: bool,
     /// Other events.
-    pub(super) events: Vec<(u64, String)>,
+    pub(crate) events: Vec<(u64, String)>,
 }
 
 /// Time in which a node acts as the writer of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct WriterSpan {
-    pub(super) from: u64,
-    pub(super) to: u64,
-    pub(super) shard: u32,
-    pub(super) epoch: u64,
+pub(crate) struct WriterSpan {
+    pub(crate) from: u64,
+    pub(crate) to: u64,
+    pub(crate) shard: u32,
+    pub(crate) epoch: u64,
 }
 
 /// Maximum number of events in the lane of a node. Some repeat with every message.
 const EVENTS_MAX: usize = 500;
 
 /// Maximum number of characters of a line of stderr.
-pub(super) const LINE_MAX: usize = 300;
+pub(crate) const LINE_MAX: usize = 300;
 
 /// Collects the lanes of all nodes that recorded events.
-pub(super) fn lanes(run: &Run) -> Vec<NodeLane> {
+pub(crate) fn lanes(run: &Run) -> Vec<NodeLane> {
     let end = run.end();
     let mut lanes: BTreeMap<u64, NodeLane> = BTreeMap::new();
     let mut down: BTreeMap<u64, u64> = BTreeMap::new();
@@ -142,18 +142,18 @@ impl NodeLane {
 }
 
 /// Times in which nodes act as writers, each with its node.
-pub(super) fn writers(lanes: &[NodeLane]) -> impl Iterator<Item = (u64, WriterSpan)> {
+pub(crate) fn writers(lanes: &[NodeLane]) -> impl Iterator<Item = (u64, WriterSpan)> {
     lanes.iter().flat_map(|lane| lane.writer.iter().map(|span| (lane.node, *span)))
 }
 
 /// Writer of a shard with the highest epoch at a time, and its node.
-pub(super) fn newest_writer(lanes: &[NodeLane], shard: u32, at: u64) -> Option<(u64, WriterSpan)> {
+pub(crate) fn newest_writer(lanes: &[NodeLane], shard: u32, at: u64) -> Option<(u64, WriterSpan)> {
     let before = writers(lanes).filter(|(_, span)| span.shard == shard && span.from <= at);
     before.max_by_key(|(_, span)| (span.epoch, span.from))
 }
 
 /// Lowercases the words that the text timeline capitalizes for emphasis.
-pub(super) fn without_emphasis(text: &str) -> String {
+pub(crate) fn without_emphasis(text: &str) -> String {
     let word = |word: &str| {
         if word.len() > 1 && word.chars().all(|c| c.is_ascii_uppercase()) {
             word.to_lowercase()
