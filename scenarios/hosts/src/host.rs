@@ -4,11 +4,15 @@
 //! |---|---|
 //! | `sandbox.rs`, `layout.rs` | the directory of a cluster; its addresses, files and placeholders |
 //! | `process.rs`, `strays.rs` | a process with its log and its descendants |
+//! | `excerpt.rs` | the lines of a log that a message shows |
+//! | `user.rs` | the user of servers that refuse root |
 
+mod excerpt;
 pub mod layout;
 pub(crate) mod process;
 pub mod sandbox;
 pub(crate) mod strays;
+mod user;
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -182,6 +182,14 @@ impl Backend for RealBackend {
         });
         drop(runtime); // This drops the last tasks, so that the cluster can be removed.
         result.artifacts = cluster.artifacts();
+        if let Some(parent) = &scenario.system().keep_data_in
+            && !result.failures.contains(&Failure::Interrupted)
+        {
+            match cluster.copy_data(parent) {
+                Ok(copy) => result.data = Some(copy),
+                Err(why) => eprintln!("warning: the data of the nodes is not kept: {why}"),
+            }
+        }
         number_from_one(&mut result);
         result
     }

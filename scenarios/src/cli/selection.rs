@@ -26,6 +26,10 @@ pub(super) struct Selection {
     /// Run this workload instead of the scenario's
     #[arg(short, long, value_name = "KIND")]
     workload: Option<WorkloadKind>,
+    /// Keep the data of the servers in the directory of each run
+    #[cfg(not(madsim))]
+    #[arg(long, conflicts_with = "bin")]
+    keep_data: bool,
     /// Pass these arguments to the program of --bin
     #[cfg(not(madsim))]
     #[arg(last = true, value_name = "ARGUMENTS", requires = "bin")]
@@ -51,7 +55,14 @@ impl Selection {
     /// A program, without changes.
     #[cfg(not(madsim))]
     pub(super) fn of_program(program: ProgramFlags, arguments: Vec<String>) -> Self {
-        Self { variant: Vec::new(), set: Vec::new(), workload: None, arguments, program }
+        Self {
+            variant: Vec::new(),
+            set: Vec::new(),
+            workload: None,
+            keep_data: false,
+            arguments,
+            program,
+        }
     }
 
     /// Reads the systems that `--system` names, each as `NAME|FILE` with an optional `:VARIANT`. A
@@ -65,7 +76,7 @@ impl Selection {
     ) -> Result<Vec<Selected>, Error> {
         let mut systems = Vec::new();
         #[cfg(not(madsim))]
-        if let Some(system) = self.program.system(&self.arguments, _runs)? {
+        if let Some(system) = self.program.system(&self.arguments, _runs.clone())? {
             if !named.is_empty() {
                 return Err(Error::Usage(
                     "--bin and --system cannot be used together; remove one".to_owned(),
@@ -117,6 +128,11 @@ impl Selection {
             let is_known = systems.iter().any(|(system, _)| has(system));
             let mut concerned = systems.iter_mut().filter(|(system, _)| has(system) || !is_known);
             concerned.try_for_each(|(system, _)| system.set(name, value))?;
+        }
+
+        #[cfg(not(madsim))]
+        for (system, _) in systems.iter_mut().filter(|_| self.keep_data) {
+            system.keep_data_in = Some(_runs.clone().unwrap_or_else(super::runs_dir));
         }
 
         let select = |(system, variant): (System, Option<&str>)| {

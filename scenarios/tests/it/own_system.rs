@@ -112,6 +112,8 @@ fn wrong_file_is_refused_with_its_line() {
         ("promises = ['linear']\n", &["toml:1: ", "linearizable"]),
         ("tolerates = ['fire']\n", &["toml:1: ", "fire", "partition"]),
         ("setup = 'echo {port}'\n", &["toml:1: ", "{port}", "first_ip"]),
+        ("groups = 2\nnodes = 3\n", &["toml:2: ", "a multiple of groups"]),
+        ("setup = 'echo {group}'\n", &["toml:1: ", "unknown placeholder {group}"]),
         ("[files]\n'../x' = ''\n", &["toml:2: ", "../x"]),
     ] {
         is_not_tested(&format!("{text}{SERVER}{CLIENT}"), parts);
@@ -141,6 +143,86 @@ fn server_that_does_not_work_is_reported_with_its_log() {
     // An exit during the workload is a finding about the system.
     let ended = site(&with("sleep 1.5; echo out of memory; exit 1"), "").run(&RUN);
     assert!(ended.code != 0 && ended.text.contains("| out of memory"), "{ended:?}");
+}
+
+#[test]
+fn crash_shows_its_message_and_the_run_keeps_system_file_and_data() {
+    let crash = "echo {name} > {dir}/data/x; echo panic: no term; seq 100; exit 2";
+    let system =
+        format!("nodes = 1\n[[process]]\nrun = '{crash}'\n{CLIENT}[probe]\nready = 'false'");
+    let site = site(&system, "");
+    let kept = |name| std::fs::read_to_string(site.path("runs/plain/short/my system/1").join(name));
+
+    site.run(&RUN).assert(2, &["| panic: no term", "| 100"]);
+    assert_eq!(kept("system.toml").unwrap(), system);
+    assert!(kept("data/n1/x").is_err());
+
+    site.run(&[&RUN[..], &["--keep-data"]].concat()).assert(2, &[]);
+    assert_eq!(kept("data/n1/x").unwrap(), "n1\n");
+}
+
+/// A probe that ends a run as soon as the cluster has started.
+const ENDS_AT_ONCE: &str = "[probe]\nready = 'echo ready >> log; exit 127'";
+
+#[test]
+fn bootstrap_is_retried_until_it_succeeds_and_precedes_the_probe() {
+    let bootstrap = "bootstrap = 'echo {nodes} >> log; test $(wc -l < log) = 2'";
+    let site = site(&format!("{bootstrap}\n{SERVER}{CLIENT}{ENDS_AT_ONCE}"), "");
+    site.run(&RUN).assert(2, &["`ready`"]);
+    assert_eq!(std::fs::read_to_string(site.path("log")).unwrap(), "3\n3\nready\n");
+
+    is_not_tested(
+        &format!("start_timeout = '1s'\nbootstrap = 'echo no quorum; false'\n{SERVER}{CLIENT}"),
+        &["start_timeout", "`bootstrap` fails", "| no quorum"],
+    );
+}
+
+#[test]
+fn each_group_has_its_placeholders_and_its_leader() {
+    let system = format!(
+        "groups = 2\nnodes = 4\n\
+         bootstrap = 'echo {{group}} {{peers}} >> log; touch {{name}}.leads'\n\
+         [lists]\npeers = {{ each = '{{name}}', join = '+', of_group = true }}\n\
+         [roles]\nleader = 'test -e {{name}}.leads'\n\
+         [actions.depose]\nrun = 'rm {{name}}.leads'\n{SERVER}{CLIENT}"
+    );
+    let depose =
+        |target| format!("recovery_timeout = '1s'\n[[fault]]\nat = '1s'\ndepose = '{target}'");
+
+    let deposed = site(&system, &depose("leader(1)"));
+    let ended = deposed.run(&RUN);
+    assert!(ended.code != 0, "{ended:?}");
+    assert!(ended.text.contains("no node of group 1 has the role leader"), "{ended:?}");
+    assert!(!ended.text.contains("shard"), "{ended:?}");
+    assert!(deposed.path("n1.leads").exists() && !deposed.path("n3.leads").exists());
+    assert_eq!(std::fs::read_to_string(deposed.path("log")).unwrap(), "0 n1+n2\n1 n3+n4\n");
+
+    let refused = site(&system, &depose("leader(2)"));
+    refused.run(&RUN).assert(2, &["leader(2) cannot exist: the groups are 0 to 1"]);
+    let with_nodes = |nodes| [&RUN[..], &["--set", nodes]].concat();
+    site(&system, "").run(&with_nodes("nodes=5")).assert(2, &["a multiple of groups"]);
+    site(&system, &depose("follower(1)")).run(&with_nodes("nodes=2")).assert(2, &["the group has"]);
+}
+
+#[test]
+fn server_never_runs_as_root_if_the_file_names_a_user() {
+    let system = format!(
+        "nodes = 1\nuser = 'nobody'\nsetup = 'id -u >> {{dir}}/data/ids'\n\
+         [files]\n'data/ids' = ''\n\
+         [[process]]\nrun = 'id -u >> {{dir}}/data/ids; cat {{dir}}/data/ids; exit 1'\n\
+         {CLIENT}[probe]\nready = 'false'"
+    );
+    let site = site(&system, "");
+
+    // Unlike `Site::run`, this keeps the user of the tests, who may be root.
+    let mut run = std::process::Command::new(site.path("bin/splitbrain"));
+    let output = run.args(RUN).current_dir(site.path("")).output().unwrap();
+    let log = std::fs::read_to_string(site.path("runs/plain/short/my system/1/logs/n1.log"));
+
+    let own = nix::unistd::getuid();
+    let nobody = nix::unistd::User::from_name("nobody").unwrap().unwrap().uid;
+    let expected = if own.is_root() { nobody } else { own };
+    assert_eq!(log.ok(), Some(format!("{expected}\n{expected}\n")), "{output:?}");
 }
 
 #[test]

@@ -67,7 +67,7 @@ impl ResolvedTargets {
             Some(members.split_at(members.len() / 2 + 1))
         };
         Some(match target.in_full() {
-            Target::Short(_) => unreachable!("it stands for another target"),
+            Target::Short(_) | Target::InGroup(..) => unreachable!("it stands for another target"),
             Target::Writer(shard) => node(roles.shards.get(&shard)?.leader?),
             Target::Replica(shard, index) => {
                 let Shard { leader, members } = roles.shards.get(&shard)?;

@@ -175,6 +175,13 @@ fn fill(
     let mut itself = scenario.clone();
     itself.seed = Some(report.seed);
     fs::write(dir.join("scenario.toml"), itself.to_toml())?;
+    // The system of a simulator is part of its program.
+    if let (Some(text), None) = (&scenario.system().text, scenario.subject.rules.program()) {
+        fs::write(dir.join("system.toml"), text)?;
+    }
+    if let Some(data) = &result.data {
+        fs::rename(data, dir.join("data"))?;
+    }
     lines(&dir.join("history.jsonl"), &result.history)?;
     lines(&dir.join("events.jsonl"), &result.events)?;
     if scenario.is_of_programs() {

@@ -37,6 +37,8 @@ pub struct RunResult {
     pub failures: Vec<Failure>,
     /// Other artifacts to keep, by file name in the run's directory.
     pub artifacts: BTreeMap<String, Vec<u8>>,
+    /// With `--keep-data`: a copy of the nodes' data, which is moved into the run's directory.
+    pub data: Option<std::path::PathBuf>,
 }
 
 /// The messages between programs, and between them and the services.

@@ -368,17 +368,22 @@ impl Scenario {
         u16::try_from(count.max(1)).unwrap_or(u16::MAX)
     }
 
-    /// Number of shards at the start. A system without `sharding` is one shard.
+    /// Number of shards at the start. Without `sharding`, each group counts as one.
     #[must_use]
     pub fn shards(&self) -> u16 {
-        self.description().sharding.as_ref().map_or(1, |it| self.count(it.shards.get_ref()))
+        let system = self.description();
+        system
+            .sharding
+            .as_ref()
+            .map_or(system.group_count(), |sharding| self.count(sharding.shards.get_ref()))
     }
 
     /// Number of members of a shard at the start.
     #[must_use]
     pub fn members(&self) -> u16 {
         let sharding = self.description().sharding.as_ref();
-        sharding.map_or(self.cluster.nodes, |it| self.count(it.members.get_ref()))
+        let of_group = self.cluster.nodes / self.description().group_count();
+        sharding.map_or(of_group, |sharding| self.count(sharding.members.get_ref()))
     }
 
     /// Number of shards if every idle node is used. Only an action adds shards.

@@ -22,7 +22,6 @@ pub use self::parameter::{Parameter, text};
 pub use self::program::LEADER_OR_ANY;
 pub use self::program::Program;
 pub use self::template::Template;
-pub use self::validate::OF_HOST;
 use crate::problem::{LineError, Located, Problem, deserialize, listed, of_toml};
 use crate::spec::check::Check;
 
@@ -42,8 +41,8 @@ const SHIPPED_FILES: [(&str, &str); 1] =
 pub(crate) const UNNAMED: &str = "default";
 
 /// The fields that a variant cannot change, since a scenario is read once for all variants.
-const SHARED: [&str; 6] =
-    ["nodes", "sharding", "triggers", "events", "variant_parameter", "variant"];
+const SHARED: [&str; 7] =
+    ["nodes", "groups", "sharding", "triggers", "events", "variant_parameter", "variant"];
 
 /// A valid system file.
 pub struct System {
@@ -57,6 +56,10 @@ pub struct System {
     pub settings: BTreeMap<String, toml::Value>,
     /// The program of the nodes, if they communicate over stdin and stdout.
     pub program: Option<Program>,
+    /// The text of its file, which the directory of a run keeps.
+    pub text: Option<String>,
+    /// With `--keep-data`: the directory of the runs, into which a backend copies the nodes' data.
+    pub keep_data_in: Option<PathBuf>,
     /// At least one. The first is the default.
     variants: Vec<Variant>,
 }
@@ -129,14 +132,18 @@ impl System {
     /// One line that names the file, the line, the invalid value and the allowed ones.
     pub fn find(name_or_file: &str) -> Result<Self, SystemError> {
         if let Some((name, text)) = SHIPPED.iter().find(|(name, _)| *name == name_or_file) {
-            return Self::parse(name, name, &[text]);
+            return Ok(Self {
+                text: Some((*text).to_owned()),
+                ..Self::parse(name, name, &[text])?
+            });
         }
         let path = Path::new(name_or_file);
         let unreadable = |source| SystemError::Unreadable { path: path.to_owned(), source };
         let text = std::fs::read_to_string(path).map_err(unreadable)?;
         let dir = std::path::absolute(path).map_err(unreadable)?.parent().map(Path::to_owned);
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
-        Ok(Self { dir, ..Self::parse(&name, name_or_file, &[&text])? })
+        let system = Self::parse(&name, name_or_file, &[&text])?;
+        Ok(Self { dir, text: Some(text), ..system })
     }
 
     /// Reads a system from texts, each of which is merged into those before it.
@@ -152,7 +159,16 @@ impl System {
         }
         let variants = variants(&shifted).map_err(|error| LineError::new(address, &all, error))?;
         let (name, address) = (name.to_owned(), address.to_owned());
-        Ok(Self { name, address, dir: None, settings: BTreeMap::new(), program: None, variants })
+        Ok(Self {
+            name,
+            address,
+            dir: None,
+            settings: BTreeMap::new(),
+            program: None,
+            text: None,
+            keep_data_in: None,
+            variants,
+        })
     }
 
     /// Sets a parameter, or `nodes`, for all scenarios.
@@ -256,6 +272,21 @@ impl Description {
     #[must_use]
     pub fn is_promised(&self, check: Check) -> bool {
         self.promises.as_ref().is_none_or(|all| all.iter().any(|it| *it.get_ref() == check))
+    }
+
+    /// Number of groups. A system without `groups` is one group.
+    #[must_use]
+    pub fn group_count(&self) -> u16 {
+        self.groups.as_ref().map_or(1, |groups| *groups.get_ref())
+    }
+
+    /// The placeholders whose values differ between nodes.
+    #[must_use]
+    pub fn node_placeholders(&self) -> Vec<String> {
+        let of_groups = self.groups.iter().flat_map(|_| validate::OF_GROUP);
+        let lists = self.lists.entries().filter(|(_, list)| list.of_group).map(|(name, _)| name);
+        let all = validate::OF_HOST.into_iter().chain(of_groups).chain(lists);
+        all.map(str::to_owned).collect()
     }
 
     /// Whether the runner can find the leader.

@@ -8,6 +8,7 @@
 //! ```
 
 use std::fs::{self, DirBuilder};
+use std::io;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -17,9 +18,10 @@ use std::sync::Arc;
 use nix::unistd::{getgid, getuid};
 
 use super::sandbox::{Sandbox, unusable};
+use super::user::User;
 use testbed::cluster::Endpoint;
 use testbed::spec::scenario::Scenario;
-use testbed::spec::system::{OF_HOST, Template, Variant, text};
+use testbed::spec::system::{Template, Variant, text};
 
 /// Maximum number of nodes: each needs an address.
 pub(crate) const NODES_MAX: u16 = 200;
@@ -36,6 +38,8 @@ pub struct Layout {
     subnet: [u8; 3],
     seed: u64,
     sandbox: Sandbox,
+    /// The user of the servers, if that is not the one of this program.
+    user: Option<User>,
 }
 
 impl Layout {
@@ -46,9 +50,14 @@ impl Layout {
         subnet: [u8; 3],
         seed: u64,
     ) -> Result<Self, String> {
-        let layout = Self { scenario, subnet, seed, sandbox };
+        let mut layout = Self { scenario, subnet, seed, sandbox, user: None };
         for dir in layout.hosts().map(|it| layout.data(it)).chain([layout.dir(Endpoint::Clients)]) {
             DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(unusable(&dir))?;
+        }
+
+        if let Some(name) = layout.system().user.as_ref().filter(|_| getuid().is_root()) {
+            let shared = layout.dir(Endpoint::Clients);
+            layout.user = Some(User::admit(name, layout.sandbox.dir(), &shared)?);
         }
         Ok(layout)
     }
@@ -71,6 +80,17 @@ impl Layout {
 
     pub(crate) fn nodes(&self) -> impl Iterator<Item = Endpoint> + Clone + use<> {
         (1..=u64::from(self.scenario.cluster.nodes)).map(Endpoint::Node)
+    }
+
+    /// The group of a node. Groups have consecutive nodes, and are numbered from 0.
+    fn group_of(&self, host: Endpoint) -> Option<u16> {
+        let size = self.scenario.cluster.nodes / self.system().group_count();
+        Some(u16::try_from(host.node()? - 1).ok()? / size)
+    }
+
+    /// The nodes of a group.
+    pub(crate) fn members(&self, group: u16) -> impl Iterator<Item = Endpoint> {
+        self.nodes().filter(move |node| self.group_of(*node) == Some(group))
     }
 
     pub(crate) fn services(&self) -> impl Iterator<Item = Endpoint> + use<> {
@@ -121,6 +141,7 @@ impl Layout {
     fn value(&self, name: &str, host: Endpoint) -> Option<String> {
         let service =
             || self.services().find(|it| name.strip_suffix("_ip") == Some(&it.to_string()));
+        let has_groups = self.system().groups.is_some();
         Some(match name {
             "id" => host.node().unwrap_or(0).to_string(),
             "name" => host.to_string(),
@@ -133,9 +154,16 @@ impl Layout {
             "seed" => self.seed.to_string(),
             "user" => format!("{}:{}", getuid(), getgid()),
             "timeout_ms" => self.scenario.workload.deadline.as_millis().to_string(),
+            "group" if has_groups => self.group_of(host)?.to_string(),
+            "group_first_ip" if has_groups => {
+                self.ip(self.members(self.group_of(host)?).next()?).to_string()
+            }
             _ if let Some(service) = service() => self.ip(service).to_string(),
             _ if let Some(list) = self.system().lists.get(name) => {
-                let each = self.nodes().map(|node| self.render(&list.each, node, &[]));
+                let is_listed =
+                    |node: &Endpoint| !list.of_group || self.group_of(*node) == self.group_of(host);
+                let each =
+                    self.nodes().filter(is_listed).map(|node| self.render(&list.each, node, &[]));
                 each.collect::<Vec<_>>().join(&list.join)
             }
             _ => text(self.scenario.parameter(name)?),
@@ -145,7 +173,7 @@ impl Layout {
     /// The hosts for which a probe runs: each node if it has a placeholder of one, and else the
     /// machine of the clients.
     pub(crate) fn hosts_of(&self, probe: &Template) -> Vec<Endpoint> {
-        let is_of_nodes = OF_HOST.iter().any(|name| probe.uses(name));
+        let is_of_nodes = self.system().node_placeholders().iter().any(|name| probe.uses(name));
         if is_of_nodes { self.nodes().collect() } else { vec![Endpoint::Clients] }
     }
 
@@ -161,13 +189,29 @@ impl Layout {
         host: Endpoint,
         more: &[(&str, String)],
     ) -> Command {
+        let mut shell = Command::new("sh");
+        shell.arg("-c").arg(self.render(template, host, more)).current_dir(self.working_dir());
+        Self::with_environment(shell)
+    }
+
+    /// A command of a host's server, or its `setup`. With `user`, that user runs it and gets the
+    /// directory of the host.
+    pub(crate) fn server_command(
+        &self,
+        template: &Template,
+        host: Endpoint,
+    ) -> io::Result<Command> {
+        let Some(user) = &self.user else { return Ok(self.command(template, host, &[])) };
+        let script = self.render(template, host, &[]);
+        user.shell(&script, self.working_dir(), &self.dir(host)).map(Self::with_environment)
+    }
+
+    fn with_environment(mut command: Command) -> Command {
         let beside = std::env::current_exe().ok().and_then(|it| Some(it.parent()?.to_owned()));
         let path = std::env::var_os("PATH").unwrap_or_default();
         // Debian installs some servers there, and leaves it out of an ordinary user's PATH.
         let dirs =
             beside.into_iter().chain(std::env::split_paths(&path)).chain(["/usr/sbin".into()]);
-        let mut command = Command::new("sh");
-        command.arg("-c").arg(self.render(template, host, more)).current_dir(self.working_dir());
         command.env("PATH", std::env::join_paths(dirs).unwrap_or(path.clone())).env_remove(STAGE);
         // A proxy of this machine cannot reach the cluster.
         for proxy in ["http_proxy", "https_proxy", "all_proxy"] {

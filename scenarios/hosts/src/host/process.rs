@@ -12,11 +12,10 @@ pub use nix::sys::signal::Signal;
 use nix::sys::signal::killpg;
 use nix::unistd::Pid;
 
-/// Maximum number of bytes at the end of a log that are searched.
-const TAIL_BYTES_MAX: u64 = 64 * 1024;
-/// Number of lines of a log that a message shows, and their maximum length.
-const LINES_SHOWN: usize = 5;
-const LINE_CHARS_MAX: usize = 300;
+pub(crate) use super::excerpt::last_lines;
+
+/// Maximum number of bytes at the end of a log that are searched. A backtrace can be long.
+const TAIL_BYTES_MAX: u64 = 1 << 20;
 /// Time within which killed processes are gone.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -59,19 +58,6 @@ pub(crate) fn tail(file: &File, from: u64, bytes_max: u64) -> Vec<u8> {
     let from = from.max(length.saturating_sub(bytes_max));
     let mut bytes = vec![0; length.saturating_sub(from) as usize];
     file.read_exact_at(&mut bytes, from).map_or(Vec::new(), |()| bytes)
-}
-
-/// The last lines of a log as the end of a message.
-pub(crate) fn last_lines(log: &str) -> String {
-    let lines = log.lines().rev().filter(|line| !line.trim().is_empty()).take(LINES_SHOWN);
-    let shown = |line: &str| {
-        let line: String = line.trim_end().chars().take(LINE_CHARS_MAX).collect();
-        format!("\n| {}", checker::text::printable(&line))
-    };
-    match lines.map(shown).collect::<Vec<_>>() {
-        lines if lines.is_empty() => "; its log is empty".to_owned(),
-        lines => format!("; its log ends with:{}", String::from_iter(lines.into_iter().rev())),
-    }
 }
 
 /// How a process has ended, in words.

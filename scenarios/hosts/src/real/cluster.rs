@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use super::layout::Layout;
 use super::lock;
 use super::probe::{NotYet, Prober, RETRY_AFTER, of_host};
 use super::process::{Process, Signal, tail};
+use super::sandbox::unusable;
 use crate::client::{self, Alarm};
 use crate::host::{Hosts, LinkChange};
 use testbed::cluster::messages::Message;
@@ -139,7 +141,7 @@ impl RealCluster {
     /// The nodes that have a role of the system file.
     pub(super) async fn holders(&self, name: &str, shard: u16) -> Result<BTreeSet<u64>, NotYet> {
         let holders = match self.layout.system().roles.get(name).expect("the role exists") {
-            Role::Command(command) => self.query_role(name, command).await?,
+            Role::Command(command) => self.query_role(name, command, shard).await?,
             Role::Event(kind) => self
                 .refreshed_state()
                 .holders
@@ -148,11 +150,12 @@ impl RealCluster {
                 .unwrap_or_default(),
         };
         let why = match holders.len() {
-            0 => format!("no node has the role {name}"),
+            0 => format!("no node{} has the role {name}", self.of_group(shard)),
             2.. if name == "leader" => {
                 format!(
-                    "several nodes claim to be the leader: {}; the `leader` command must succeed \
-                     on only one",
+                    "several nodes{} claim to be the leader: {}; the `leader` command must \
+                     succeed on only one",
+                    self.of_group(shard),
                     listed(holders.into_iter().map(Endpoint::Node))
                 )
             }
@@ -161,11 +164,27 @@ impl RealCluster {
         Err(NotYet { why, is_hopeless: false })
     }
 
-    async fn query_role(&self, name: &str, command: &Template) -> Result<BTreeSet<u64>, NotYet> {
+    /// Names a group in a message, if the system has groups.
+    fn of_group(&self, group: u16) -> String {
+        self.layout.system().groups.as_ref().map_or(String::new(), |_| format!(" of group {group}"))
+    }
+
+    async fn query_role(
+        &self,
+        name: &str,
+        command: &Template,
+        shard: u16,
+    ) -> Result<BTreeSet<u64>, NotYet> {
+        // With `sharding`, all nodes are one group, and any of them may have the role.
+        let group = if self.layout.system().groups.is_some() { shard } else { 0 };
+        let members: Vec<Endpoint> = self.layout.members(group).collect();
+
         let (mut hosts, states) =
             (self.layout.hosts_of(command), self.call(|it| it.states()).await);
         let paused = self.state().paused.clone();
-        let is_responsive = |host: &Endpoint| states.contains_key(host) && !paused.contains(host);
+        let is_responsive = |host: &Endpoint| {
+            members.contains(host) && states.contains_key(host) && !paused.contains(host)
+        };
         hosts.retain(|host| *host == Endpoint::Clients || is_responsive(host));
         let outputs = self.prober().each((command, &[]), hosts, ROLE_TIMEOUT).await;
         let mut holders = BTreeSet::new();
@@ -181,14 +200,15 @@ impl RealCluster {
                     printed.split_whitespace().any(|word| names.iter().any(|it| it == word));
                 node == host || (*host == Endpoint::Clients && is_named)
             };
-            holders.extend(self.layout.nodes().filter(is_it).filter_map(Endpoint::node));
+            holders.extend(members.iter().copied().filter(is_it).filter_map(Endpoint::node));
         }
         let telling =
             outputs.iter().max_by_key(|(_, it)| (it.is_hopeless(), it.is_late, it.stderr.len()));
         match telling.filter(|_| holders.is_empty()) {
             Some((host, output)) => Err(NotYet {
                 why: format!(
-                    "no node has the role {name}; its command{} gives: {}",
+                    "no node{} has the role {name}; its command{} gives: {}",
+                    self.of_group(shard),
                     of_host(*host),
                     output.how
                 ),
@@ -282,6 +302,18 @@ impl RealCluster {
             }
         }
         artifacts
+    }
+
+    /// Kills the nodes, and copies their data into a new directory in `parent`. Returns its path.
+    pub(super) fn copy_data(&self, parent: &Path) -> Result<PathBuf, String> {
+        let copy = tempfile::Builder::new().prefix(".data-").tempdir_in(parent);
+        let copy = copy.map_err(unusable(parent))?;
+
+        self.layout.nodes().try_for_each(|node| self.hosts.kill(node))?;
+        for node in self.layout.nodes() {
+            disk::replace(&copy.path().join(node.to_string()), Some(&self.layout.data(node)))?;
+        }
+        Ok(copy.keep())
     }
 
     async fn link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), String> {
@@ -424,11 +456,21 @@ impl Cluster for RealCluster {
                 .extend(u16::try_from(shard).ok().map(|it| (it, Shard { leader, members })));
         }
         if system.sharding.is_none() {
-            let members = self.layout.nodes().filter_map(Endpoint::node).collect();
-            roles.shards.entry(0).or_insert(Shard { leader: None, members });
+            for group in 0..system.group_count() {
+                let members = self.layout.members(group).filter_map(Endpoint::node).collect();
+                roles.shards.entry(group).or_insert(Shard { leader: None, members });
+            }
         }
         if system.roles.get("leader").is_some() && wanted.iter().any(|it| it.needs_leader()) {
-            for (number, shard) in &mut roles.shards {
+            // Another group may be without a leader, which must not delay this fault.
+            let is_wanted = |number: u16| {
+                let names_it = |target: &Target| {
+                    target.in_full().shard_mut().is_some_and(|named| *named == number)
+                };
+                system.groups.is_none() || wanted.iter().any(names_it)
+            };
+            for (number, shard) in roles.shards.iter_mut().filter(|(number, _)| is_wanted(**number))
+            {
                 shard.leader = self
                     .holders_for_fault("leader", *number)
                     .await

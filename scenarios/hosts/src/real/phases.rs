@@ -92,7 +92,32 @@ impl RealCluster {
         }
         wait_until_ready(prober, self.alarm.clone()).await?;
         if layout.system().roles.get("leader").is_some() {
-            prober.wait(|| async { self.holders("leader", 0).await.map(drop) }).await?;
+            prober.wait(|| self.all_groups_have_leaders()).await?;
+        }
+        Ok(())
+    }
+
+    async fn all_groups_have_leaders(&self) -> Result<(), NotYet> {
+        for group in 0..self.layout().system().group_count() {
+            self.holders("leader", group).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until each of several groups has a leader again after the last fault.
+    async fn wait_for_groups(&self) -> Result<(), Failure> {
+        let system = self.layout().system();
+        if system.group_count() == 1 || system.roles.get("leader").is_none() {
+            return Ok(());
+        }
+
+        let deadline = Instant::now() + self.layout().scenario().workload.recovery_timeout;
+        while let Err(NotYet { why, .. }) = self.all_groups_have_leaders().await {
+            if Instant::now() >= deadline {
+                let what = format!("until recovery_timeout after the last fault, {why}");
+                return Err(Failure::Unfinished { what });
+            }
+            sleep(RETRY_AFTER).await;
         }
         Ok(())
     }
@@ -243,6 +268,7 @@ impl Ending for RealCluster {
         if !scenario.faults.is_empty() {
             sleep(system.settle.0).await;
         }
+        self.wait_for_groups().await?;
         let (events, failure) = self.ending("settled", system.probe.settled.as_ref()).await;
         failure.map_or(Ok(()), Err)?;
         // An old leader may still answer with data that is about to be dropped.

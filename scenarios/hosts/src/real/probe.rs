@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -79,9 +79,14 @@ impl Prober<'_> {
         (host, at): (Endpoint, Endpoint),
         timeout: Duration,
     ) -> Output {
+        self.finish(Ok(self.layout.command(command, host, more)), at, timeout).await
+    }
+
+    /// Starts a command on the machine `at`, and waits for its end.
+    async fn finish(self, command: io::Result<Command>, at: Endpoint, timeout: Duration) -> Output {
         let start = || {
             let stdout = self.nameless_file()?;
-            let mut command = self.layout.command(command, host, more);
+            let mut command = command?;
             command.stdin(Stdio::null()).stdout(stdout.try_clone()?);
             io::Result::Ok((self.hosts.spawn(at, &mut command, self.nameless_file()?)?, stdout))
         };
@@ -193,7 +198,7 @@ impl Prober<'_> {
         }
     }
 
-    /// Starts the services, waits for them, and starts the nodes.
+    /// Starts the services, waits for them, starts the nodes, and runs `bootstrap`.
     pub(crate) async fn start_hosts(self) -> Result<(), String> {
         self.layout.services().try_for_each(|service| self.hosts.start(service))?;
         for name in self.layout.system().services.names() {
@@ -201,13 +206,43 @@ impl Prober<'_> {
         }
         for node in self.layout.nodes() {
             if let Some(setup) = &self.layout.system().setup {
-                let output = self.run((setup, &[]), (node, node), self.start_timeout()).await;
+                let command = self.layout.server_command(setup, node);
+                let output = self.finish(command, node, self.start_timeout()).await;
                 if !output.is_ok() {
                     return Err(format!("`setup` of {node} fails: {}", output.how));
                 }
             }
         }
-        self.layout.nodes().try_for_each(|node| self.hosts.start(node))
+        self.layout.nodes().try_for_each(|node| self.hosts.start(node))?;
+        self.bootstrap().await
+    }
+
+    /// Runs `bootstrap` until it succeeds: for the cluster, or for the first node of each group if
+    /// it has a placeholder of a node.
+    async fn bootstrap(self) -> Result<(), String> {
+        let system = self.layout.system();
+        let Some(command) = &system.bootstrap else { return Ok(()) };
+
+        let hosts = self.layout.hosts_of(command);
+        let group_size = (hosts.len() / usize::from(system.group_count())).max(1);
+        for host in hosts.into_iter().step_by(group_size) {
+            let attempt = || async move {
+                let output = self.run((command, &[]), (host, host), self.start_timeout()).await;
+                if output.is_ok() {
+                    return Ok(());
+                }
+
+                // Tools such as `redis-cli` print their errors on stdout.
+                let mut why = format!("`bootstrap`{} fails: {}", of_host(host), output.how);
+                if !output.stdout.trim_ascii().is_empty() {
+                    let printed = last_lines(&String::from_utf8_lossy(&output.stdout));
+                    why += &printed.replacen("; its log", "\nits stdout", 1);
+                }
+                Err(NotYet { why, is_hopeless: output.is_hopeless() })
+            };
+            self.wait(attempt).await?;
+        }
+        Ok(())
     }
 }
 

@@ -115,7 +115,7 @@ impl Hosts for Processes {
         }
         let start = |(name, run): (Option<String>, _)| {
             let log = open_log(&self.layout.log(host, name.as_deref()))?;
-            let mut command = self.layout.command(run, host, &[]);
+            let mut command = self.layout.server_command(run, host)?;
             command.env(strays::MARK, self.layout.dir(host));
             self.spawn(host, command.stdin(Stdio::null()).stdout(log.try_clone()?), log)
         };

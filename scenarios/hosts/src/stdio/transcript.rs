@@ -88,7 +88,7 @@ impl Transcript {
     /// The last lines of a node, as the end of a message. Empty if it has printed none.
     pub(super) fn last_lines(&self, node: u64) -> String {
         let Some((lines, _)) = self.printed.get(&node) else { return String::new() };
-        let last = lines.range(lines.len().saturating_sub(20)..).map(|(_, line)| &*line.text);
+        let last = lines.range(lines.len().saturating_sub(2000)..).map(|(_, line)| &*line.text);
         last_lines(&last.collect::<Vec<_>>().join("\n")).replacen("; its log", "\nits stderr", 1)
     }
 

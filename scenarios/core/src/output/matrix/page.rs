@@ -17,6 +17,9 @@ use crate::spec::check::Check;
 const IN_LINK: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
 /// Number of guarantees that a cell shows without a click.
 const SHOWN_MAX: usize = 3;
+/// Length of a reason that a cell shows without a click, and after one.
+const REASON_CHARS_MAX: usize = 60;
+const OPENED_CHARS_MAX: usize = 2000;
 
 const SCRIPT: &str = r#""use strict";
 const words = document.getElementById("words"), kind = document.getElementById("kind");
@@ -145,6 +148,20 @@ pub(super) fn page(matrix: &Matrix, out: &Path) -> String {
     document("Runs", &body, SCRIPT)
 }
 
+/// Why a run has failed or was left out. A long text shows its beginning, and the rest on a click.
+fn reason(why: &str) -> Markup {
+    let first_line = why.lines().next().unwrap_or_default();
+    let beginning: String = first_line.chars().take(REASON_CHARS_MAX).collect();
+    let whole: String = why.chars().take(OPENED_CHARS_MAX).collect();
+    html! {
+        @if beginning == why {
+            div { (why) }
+        } @else {
+            details.reason { summary { (beginning) "…" } div { (whole) } }
+        }
+    }
+}
+
 fn cell(row: &Row, out: &Path) -> Markup {
     let link = |seed: Option<u64>, text: &str| {
         let page = seed.map(|seed| row.dir.join(seed.to_string()).join(PAGE));
@@ -184,7 +201,7 @@ fn cell(row: &Row, out: &Path) -> Markup {
     html! {
         td.(Kind::of(row).class()) {
             b { (link(row.pages.first().copied(), &verdict)) }
-            @if let Some(why) = row.why.as_ref().and_then(|why| why.lines().next()) { " " div { (why) } }
+            @if let Some(why) = &row.why { " " (reason(why)) }
             @for finding in first { " " div { (finding) } }
             @if !more.is_empty() {
                 " " details { summary { (more.len()) " more" } @for finding in more { " " div { (finding) } } }

@@ -2,7 +2,8 @@
 //!
 //! `leader` is the node that leads at that moment. The fault stays with this node until it ends,
 //! even if another node takes over. A system without shards is the one shard 0. So `leader` is
-//! `writer(0)`, and `majority` is `majority(0)`.
+//! `writer(0)`, and `majority` is `majority(0)`. The groups of a system file are shards here, but
+//! not in messages.
 
 use std::fmt;
 
@@ -29,6 +30,8 @@ pub enum Target {
     AnyOf(u16),
     /// `leader`, `follower`, `majority` or `minority`: that target of shard 0.
     Short(&'static str),
+    /// `leader(1)`, `follower(1)` or `group(1)`, in a system with groups.
+    InGroup(&'static str, u16),
     /// One node of the cluster, drawn from the seed.
     Any,
     /// The node of that id.
@@ -71,7 +74,15 @@ impl Target {
     /// The same target with its shard named.
     #[must_use]
     pub fn in_full(self) -> Self {
-        SHORT.iter().find(|(name, _)| self == Self::Short(name)).map_or(self, |it| it.1)
+        match self {
+            Self::InGroup("leader", group) => Self::Writer(group),
+            Self::InGroup("follower", group) => Self::Replica(group, 0),
+            Self::InGroup(_, group) => Self::Shard(group),
+            _ => SHORT
+                .iter()
+                .find(|(name, _)| self == Self::Short(name))
+                .map_or(self, |short| short.1),
+        }
     }
 
     /// Whether the leader must be known to resolve the target.
@@ -86,6 +97,7 @@ impl Target {
             Self::Writer(shard)
             | Self::Replica(shard, _)
             | Self::Role(_, Some(shard))
+            | Self::InGroup(_, shard)
             | Self::Shard(shard)
             | Self::Majority(shard)
             | Self::Minority(shard)
@@ -101,9 +113,22 @@ impl Target {
         let sharding = scenario.description().sharding.as_ref();
         let size = sharding.map_or("nodes", |it| it.members.get_ref());
         let lacks_shard = self.in_full().shard_mut().is_some_and(|shard| *shard >= shards);
+        let part = match (sharding, shards) {
+            (Some(_), _) => "shard",
+            (None, 1) => "cluster",
+            (None, _) => "group",
+        };
+
         let why = match self.in_full() {
+            _ if lacks_shard && part == "cluster" => {
+                "all nodes form one group, number 0".to_owned()
+            }
             _ if lacks_shard && shards == 1 => "the only shard is 0".to_owned(),
-            _ if lacks_shard => format!("the shards are 0 to {}", shards - 1),
+            _ if lacks_shard => format!("the {part}s are 0 to {}", shards - 1),
+            Self::Replica(_, index) if index >= n - 1 && sharding.is_none() => {
+                let followers = checker::text::counted(usize::from(n - 1), "follower");
+                format!("with nodes {nodes} the {part} has {followers}")
+            }
             Self::Replica(_, index) if index >= n - 1 => {
                 let replicas = match n {
                     1 => "a writer and no replica".to_owned(),
@@ -112,12 +137,12 @@ impl Target {
                 };
                 format!("with {size} {n} a shard has {replicas}")
             }
-            Self::Minority(_) if n < 3 => format!("a majority of {n} is the whole shard"),
+            Self::Minority(_) if n < 3 => format!("a majority of {n} is the whole {part}"),
             Self::Node(id) if !scenario.nodes().contains(&id.into()) => {
                 let (first, last) = scenario.nodes().into_inner();
                 format!("the nodes are node({first}) to node({last})")
             }
-            Self::Idle(_) if nodes <= n => "no node can be idle".to_owned(),
+            Self::Idle(_) if nodes <= n || sharding.is_none() => "no node can be idle".to_owned(),
             Self::Idle(count) if !(1..=nodes - n).contains(&count) => {
                 format!("from 1 to {} nodes can be idle", nodes - n)
             }
@@ -153,9 +178,12 @@ pub(super) fn allowed(system: &'static System) -> String {
     let of_shards = "writer(SHARD), replica(SHARD, INDEX), shard(SHARD), majority(SHARD), \
                      minority(SHARD), any(SHARD), idle(COUNT)";
     let of_shards = base.sharding.as_ref().map(|_| of_shards);
+    let of_groups = "leader(GROUP), follower(GROUP), group(GROUP), majority(GROUP), \
+                     minority(GROUP), any(GROUP)";
+    let of_groups = base.groups.as_ref().map(|_| of_groups);
     let common = ["leader, follower, majority, minority, any, node(ID), all"];
     let own = own_roles(system).chain(base.services.names());
-    listed(of_shards.into_iter().chain(common).chain(own).chain(["clients"]))
+    listed(of_shards.into_iter().chain(of_groups).chain(common).chain(own).chain(["clients"]))
 }
 
 fn parse(system: &'static System, text: &str) -> Option<Target> {
@@ -168,6 +196,12 @@ fn parse(system: &'static System, text: &str) -> Option<Target> {
     };
     if let Some(role) = own_roles(system).find(|name| *name == role).filter(|_| numbers.len() < 2) {
         return Some(Target::Role(role, numbers.first().copied()));
+    }
+    if system.base().groups.is_some()
+        && let [group] = numbers[..]
+        && let Some(name) = ["leader", "follower", "group"].into_iter().find(|name| *name == role)
+    {
+        return Some(Target::InGroup(name, group));
     }
     Some(match (role, numbers.as_slice()) {
         ("writer", [shard]) => Target::Writer(*shard),
@@ -194,7 +228,9 @@ impl fmt::Display for Target {
         match self {
             Self::Writer(shard) => write!(f, "writer({shard})"),
             Self::Replica(shard, index) => write!(f, "replica({shard}, {index})"),
-            Self::Role(name, Some(shard)) => write!(f, "{name}({shard})"),
+            Self::Role(name, Some(shard)) | Self::InGroup(name, shard) => {
+                write!(f, "{name}({shard})")
+            }
             Self::Role(name, None) | Self::Short(name) | Self::Service(name) => f.write_str(name),
             Self::Shard(shard) => write!(f, "shard({shard})"),
             Self::Majority(shard) => write!(f, "majority({shard})"),

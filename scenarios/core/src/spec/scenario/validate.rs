@@ -147,7 +147,9 @@ fn cluster(
     let base = system.base();
     let least =
         base.sharding.as_ref().map(|_| scenario.shards().saturating_mul(scenario.members()));
-    let default = least.max(base.nodes.as_ref().map(|it| *it.get_ref())).unwrap_or(3);
+    let default = least.max(base.nodes.as_ref().map(|it| *it.get_ref()));
+    let groups = base.group_count();
+    let default = default.unwrap_or(3 * groups);
     let allowed = least.unwrap_or(1)..=default.max(1000);
     scenario.cluster.nodes = match scenario.cluster.parameters.remove("nodes") {
         None => default,
@@ -159,6 +161,10 @@ fn cluster(
             })?
         }
     };
+    if !scenario.cluster.nodes.is_multiple_of(groups) {
+        let allowed = format!("a multiple of groups, which is {groups}");
+        return Err((span_of("nodes"), Problem::range("nodes", scenario.cluster.nodes, allowed)));
+    }
     scenario.subject.rules.check_cluster(scenario).map_err(|(field, it)| (span_of(field), it))
 }
 

@@ -14,7 +14,7 @@ use crate::units::{ByteSize, HumanDuration};
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Description {
-    /// Default number of nodes: 3, or the members of all shards.
+    /// Default number of nodes: 3, also for each group; or the members of all shards.
     pub nodes: Option<Spanned<u16>>,
     /// The checks that must hold unless a scenario says otherwise. Default: all.
     pub promises: Option<Vec<Spanned<Check>>>,
@@ -31,6 +31,12 @@ pub struct Description {
     pub variant_parameter: Option<String>,
     /// A command that runs once for each node, before its first start.
     pub setup: Option<Template>,
+    /// A command that runs once, after the nodes have started. It is repeated until it succeeds.
+    pub bootstrap: Option<Template>,
+    /// The user of the servers and of `setup`, if this program runs as root.
+    pub user: Option<String>,
+    /// Number of groups of equal size, each with a leader of its own.
+    pub groups: Option<Spanned<u16>>,
     /// The parameters that give the number of shards and of their members.
     pub sharding: Option<Sharding>,
     /// Values that a scenario or `--set` can change.
@@ -143,6 +149,9 @@ pub struct List {
     pub each: Template,
     /// The text between two nodes.
     pub join: String,
+    /// Whether the list has only the group of the node whose command or file uses it.
+    #[serde(default)]
+    pub of_group: bool,
 }
 
 /// `[[process]]` or `[[observer]]`.

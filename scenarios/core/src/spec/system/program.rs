@@ -84,6 +84,8 @@ impl System {
             dir: None,
             settings: BTreeMap::new(),
             program: Some(program),
+            text: None,
+            keep_data_in: None,
             variants: vec![Variant { name: UNNAMED.to_owned(), description }],
         }
     }

@@ -10,7 +10,9 @@ use crate::spec::check::Check;
 const OF_CLUSTER: [&str; 7] =
     ["nodes", "first_ip", "shared", "variant", "seed", "user", "timeout_ms"];
 /// The placeholders that are specific to one node or service.
-pub const OF_HOST: [&str; 4] = ["id", "name", "ip", "dir"];
+pub(super) const OF_HOST: [&str; 4] = ["id", "name", "ip", "dir"];
+/// The placeholders that a node has if the system has groups.
+pub(super) const OF_GROUP: [&str; 2] = ["group", "group_first_ip"];
 
 /// The kinds of faults that every system can name in `tolerates`.
 const FAULTS: [&str; 9] = [
@@ -44,10 +46,33 @@ pub(super) fn check(system: &Description, variants: &[String]) -> Located<()> {
     if system.process.is_empty() && system.docker.is_none() {
         return invalid(0..0, "nothing starts a node; add [[process]] with `run`, or [docker]");
     }
+    groups(system)?;
     client(system)?;
     names(system)?;
     references(system, variants)?;
     placeholders(system)
+}
+
+fn groups(system: &Description) -> Located<()> {
+    let Some(groups) = &system.groups else {
+        return match system.lists.iter().find(|(_, list)| list.of_group) {
+            Some((name, _)) => invalid(name.span(), "of_group needs groups; add `groups = COUNT`"),
+            None => Ok(()),
+        };
+    };
+
+    if !(1..=300).contains(groups.get_ref()) {
+        return Err(out_of_range(groups, "groups", "1 to 300"));
+    }
+    if system.sharding.is_some() {
+        return invalid(groups.span(), "groups and sharding both divide the nodes; remove one");
+    }
+    match system.nodes.as_ref().filter(|nodes| nodes.get_ref() % groups.get_ref() != 0) {
+        Some(nodes) => {
+            Err(out_of_range(nodes, "nodes", format!("a multiple of groups, which is {groups}")))
+        }
+        None => Ok(()),
+    }
 }
 
 fn client(system: &Description) -> Located<()> {
@@ -87,7 +112,8 @@ fn keys<T>(table: &Named<T>) -> impl Iterator<Item = &Spanned<String>> {
 fn names(system: &Description) -> Located<()> {
     let words = keys(&system.roles).chain(keys(&system.services)).chain(keys(&system.actions));
     let placeholders = keys(&system.parameters).chain(keys(&system.lists));
-    let of_ours = OF_CLUSTER.into_iter().chain(OF_HOST).chain(["argument"]);
+    let of_groups = system.groups.iter().flat_map(|_| OF_GROUP);
+    let of_ours = OF_CLUSTER.into_iter().chain(OF_HOST).chain(of_groups).chain(["argument"]);
     let groups: [(Vec<_>, Vec<&str>); 2] = [
         (words.collect(), RESERVED.split_whitespace().collect()),
         (placeholders.collect(), of_ours.collect()),
@@ -171,15 +197,23 @@ fn placeholders(system: &Description) -> Located<()> {
     let parameters: Vec<String> = system.parameters.names().map(str::to_owned).collect();
     let without_lists = [&parameters[..], &OF_CLUSTER.map(str::to_owned)].concat();
     let without_lists: Vec<String> = without_lists.into_iter().chain(addresses).collect();
-    let lists: Vec<String> = system.lists.names().map(str::to_owned).collect();
-    let (host, argument) = (OF_HOST.map(str::to_owned), ["argument".to_owned()]);
+    let lists: Vec<String> = system
+        .lists
+        .entries()
+        .filter(|(_, list)| !list.of_group)
+        .map(|(name, _)| name.to_owned())
+        .collect();
+    let host = system.node_placeholders();
+    let argument = ["argument".to_owned()];
     let check = |template: &Template, more: &[String]| {
         template.check(&[more, &lists, &without_lists].concat())
     };
 
     system.failure_detection.iter().try_for_each(|it| it.check(&parameters))?;
+    let mut in_lists = [&host[..], &without_lists].concat();
+    in_lists.retain(|name| system.lists.get(name).is_none());
     for (_, list) in system.lists.entries() {
-        list.each.check(&[&host[..], &without_lists].concat())?;
+        list.each.check(&in_lists)?;
     }
     for observer in &system.observer {
         check(&observer.run, &[])?;
@@ -192,14 +226,17 @@ fn placeholders(system: &Description) -> Located<()> {
     }
 
     let (client, probe) = (system.client.get_ref(), &system.probe);
-    let single = [&system.setup, &probe.ready, &probe.settled, &probe.last, &client.run];
+    let single =
+        [&system.setup, &system.bootstrap, &probe.ready, &probe.settled, &probe.last, &client.run];
     let mut of_hosts: Vec<&Template> =
         single.into_iter().chain([&client.address]).flatten().collect();
     of_hosts.extend(system.process.iter().map(|it| &it.run));
     of_hosts.extend(system.files.entries().map(|(_, it)| it));
     for (_, service) in system.services.entries() {
-        of_hosts.extend(service.run.iter().chain(&service.ready));
-        of_hosts.extend(service.files.entries().map(|(_, it)| it));
+        // A service belongs to no group.
+        let files = service.files.entries().map(|(_, file)| file);
+        let mut texts = service.run.iter().chain(&service.ready).chain(files);
+        texts.try_for_each(|text| check(text, &OF_HOST.map(str::to_owned)))?;
     }
     for (_, role) in system.roles.entries() {
         if let Role::Command(command) = role {

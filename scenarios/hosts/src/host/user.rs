@@ -1,0 +1,79 @@
+//! The `user` of a system file, for servers that refuse to run as root.
+//!
+//! An ordinary user needs none: they keep their id, also in the namespaces of the backend `local`.
+//! Root switches to that user. But root in a container may be in a user namespace that has no other
+//! id. There, the server gets a nested namespace, in which root's id appears as the user's.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::{PermissionsExt as _, lchown};
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::Command;
+
+use checker::text::quoted;
+
+use super::sandbox::unusable;
+
+/// A user as whom root runs servers.
+pub(super) struct User {
+    account: nix::unistd::User,
+    /// Whether root can take the user's id, and give files to it.
+    can_switch: bool,
+}
+
+impl User {
+    /// Finds a user, lets them pass through the sandbox, and gives them the shared directory.
+    pub(super) fn admit(name: &str, sandbox: &Path, shared: &Path) -> Result<Self, String> {
+        let account = nix::unistd::User::from_name(name).ok().flatten().ok_or_else(|| {
+            format!("this machine has no user \"{name}\"; create it, or set `user` to \"nobody\"")
+        })?;
+
+        let can_switch = lchown(shared, Some(account.uid.as_raw()), None).is_ok();
+        if can_switch {
+            let passable = Permissions::from_mode(0o711);
+            fs::set_permissions(sandbox, passable).map_err(unusable(sandbox))?;
+        }
+        Ok(Self { account, can_switch })
+    }
+
+    /// A shell that runs a script as the user, who gets the directory `home`. It runs in
+    /// `working_dir`, or in `home` if the user may not enter that.
+    pub(super) fn shell(
+        &self,
+        script: &str,
+        working_dir: &Path,
+        home: &Path,
+    ) -> io::Result<Command> {
+        let uid = self.account.uid.as_raw();
+        let gid = self.account.gid.as_raw();
+
+        let mut shell = Command::new(if self.can_switch { "sh" } else { "unshare" });
+        if self.can_switch {
+            // Root has written the files of `[files]`, and those of a replaced disk.
+            give(home, uid, gid)?;
+            shell.uid(uid).gid(gid);
+        } else {
+            shell.args([format!("--map-user={uid}"), format!("--map-group={gid}")]).arg("sh");
+        }
+
+        let working_dir = quoted(&std::path::absolute(working_dir)?.to_string_lossy());
+        shell.arg("-c").arg(format!("cd {working_dir} 2> /dev/null; {script}")).current_dir(home);
+        shell.env("HOME", home).env("USER", &self.account.name).env("LOGNAME", &self.account.name);
+        Ok(shell)
+    }
+}
+
+/// Changes the owner of a tree, without following links. Another process of the node may be
+/// removing files meanwhile.
+fn give(path: &Path, uid: u32, gid: u32) -> io::Result<()> {
+    let given = || {
+        lchown(path, Some(uid), Some(gid))?;
+        if fs::symlink_metadata(path)?.is_dir() {
+            fs::read_dir(path)?.try_for_each(|entry| give(&entry?.path(), uid, gid))?;
+        }
+        io::Result::Ok(())
+    };
+    given()
+        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
