@@ -36,6 +36,9 @@ use crate::{
 /// Maximum number of characters of a key in a message.
 const KEY_MAX: usize = 120;
 
+/// The error of an `info` operation whose client a fault has killed.
+pub const CLIENT_KILLED: &str = "the client was killed";
+
 /// An event of Jepsen's nemesis.
 #[derive(Clone, Debug)]
 pub struct Nemesis {

@@ -33,7 +33,9 @@ use kv_testbed::session::Session;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use testbed::cluster::messages::{Message, Party};
-use testbed::cluster::{Client, Cluster as _, Endpoint, Roles, Shard, Work, wait_for_stop};
+use testbed::cluster::{
+    Client, Cluster as _, Endpoint, ResolvedFault, Roles, Shard, Unsupported, Work, wait_for_stop,
+};
 use testbed::output::run_dir::replay_command;
 use testbed::run::Run;
 use testbed::run::backend::Backend;
@@ -88,6 +90,12 @@ impl Backend for SimBackend {
 
     fn unsupported(&self, _kind: FaultKind) -> Option<String> {
         None
+    }
+
+    fn unsupported_fault(&self, fault: &Fault) -> Option<String> {
+        let (Fault::Kill(group) | Fault::Pause(group)) = fault else { return None };
+        let why = "simulated clients cannot be killed or paused; cut them off with `partition`";
+        group.0.contains(&Target::Clients).then(|| why.to_owned())
     }
 
     fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {
@@ -312,40 +320,36 @@ impl testbed::cluster::Cluster for SimCluster {
         self.cluster.lock().await.spawn_client(session, work)
     }
 
-    async fn inject(&self, fault: &Fault<Endpoint>) {
+    async fn inject(&self, fault: &ResolvedFault) -> Result<(), Unsupported> {
         let mut cluster = self.cluster.lock().await;
         match *fault {
-            Fault::OneWay { from, to: Some(to) } => {
+            ResolvedFault::Cut { from, to } => {
                 for (from, to) in self.links(from, to) {
                     cluster.network().cut(from, to);
                 }
             }
-            Fault::Network {
-                conditions,
-                from: Some(Endpoint::Node(from)),
-                to: Some(Endpoint::Node(to)),
-            } => {
+            ResolvedFault::Network { conditions, from, to } => {
                 let conditions = Some(simulated(conditions));
                 let network = cluster.network();
                 network.set_link_conditions(NodeId(from), NodeId(to), conditions);
             }
-            Fault::PowerLoss(Endpoint::Node(node)) => cluster.power_loss(NodeId(node)),
-            Fault::Kill(Endpoint::Node(node)) => cluster.kill(NodeId(node)),
-            Fault::Stop(Endpoint::Node(node)) => {
+            ResolvedFault::PowerLoss(node) => cluster.power_loss(NodeId(node)),
+            ResolvedFault::Kill(Endpoint::Node(node)) => cluster.kill(NodeId(node)),
+            ResolvedFault::Stop(node) => {
                 cluster.shut_down(NodeId(node));
                 drop(cluster);
                 wait_for_stop(|| async { self.cluster.lock().await.is_up(NodeId(node)) }).await;
             }
-            Fault::Kill(Endpoint::Service(_)) => cluster.kill_coordination(),
-            Fault::Pause(Endpoint::Node(node)) => cluster.pause(NodeId(node)),
-            Fault::Pause(Endpoint::Service(_)) => cluster.pause_coordination(),
-            Fault::Suspend(Endpoint::Node(node)) => {
+            ResolvedFault::Kill(Endpoint::Service(_)) => cluster.kill_coordination(),
+            ResolvedFault::Pause(Endpoint::Node(node)) => cluster.pause(NodeId(node)),
+            ResolvedFault::Pause(Endpoint::Service(_)) => cluster.pause_coordination(),
+            ResolvedFault::Suspend(node) => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
                     clock.stop();
                 }
             }
-            Fault::Clone(Endpoint::Node(node)) => cluster.start_clone(NodeId(node)),
-            Fault::Action(Action {
+            ResolvedFault::Clone(node) => cluster.start_clone(NodeId(node)),
+            ResolvedFault::Action(Action {
                 name: SESSION_LOSS,
                 target: Some(Endpoint::Node(node)),
                 ..
@@ -354,7 +358,7 @@ impl testbed::cluster::Cluster for SimCluster {
                     cluster.coordination().ignore_session(session);
                 }
             }
-            Fault::Clock { node: Endpoint::Node(node), offset, drift_ppm } => {
+            ResolvedFault::Clock { node, offset, drift_ppm } => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
                     clock.jump(offset);
                     clock.set_drift(
@@ -362,70 +366,83 @@ impl testbed::cluster::Cluster for SimCluster {
                     );
                 }
             }
-            Fault::Action(ref action @ Action { name: SLOW_COORDINATION, .. }) => {
+            ResolvedFault::Action(ref action @ Action { name: SLOW_COORDINATION, .. }) => {
                 let HumanDuration(delay) = argument(action).expect("it was checked");
                 cluster.coordination().set_delay(delay);
             }
-            Fault::SlowDisk { node: Endpoint::Node(node), delay } => {
+            ResolvedFault::SlowDisk { node, delay } => {
                 if let Some(disk) = cluster.disk(NodeId(node)) {
                     disk.set_sync_latency(SYNC_MIN + delay..=SYNC_MAX + delay);
                 }
             }
-            _ => unreachable!("no scenario resolves to {fault:?}"),
+            ResolvedFault::Kill(Endpoint::Clients)
+            | ResolvedFault::Pause(Endpoint::Clients)
+            | ResolvedFault::Action(_) => return Err(Unsupported),
         }
+        Ok(())
     }
 
-    async fn heal(&self, fault: &Fault<Endpoint>) {
+    async fn heal(&self, fault: &ResolvedFault) -> Result<(), Unsupported> {
         let mut cluster = self.cluster.lock().await;
         match *fault {
-            Fault::OneWay { from, to: Some(to) } => {
+            ResolvedFault::Cut { from, to } => {
                 for (from, to) in self.links(from, to) {
                     cluster.network().heal(from, to);
                 }
             }
-            Fault::Network {
-                from: Some(Endpoint::Node(from)),
-                to: Some(Endpoint::Node(to)),
-                ..
-            } => {
+            ResolvedFault::Network { from, to, .. } => {
                 let network = cluster.network();
                 network.set_link_conditions(NodeId(from), NodeId(to), None);
             }
-            Fault::Kill(Endpoint::Node(node)) if cluster.is_up(NodeId(node)) => {}
-            Fault::Kill(Endpoint::Node(node)) => cluster.restart(NodeId(node)),
-            Fault::Kill(Endpoint::Service(_)) => cluster.restart_coordination(),
-            Fault::Pause(Endpoint::Node(node)) => cluster.resume(NodeId(node)),
-            Fault::Pause(Endpoint::Service(_)) => cluster.resume_coordination(),
-            Fault::Suspend(Endpoint::Node(node)) => {
+            ResolvedFault::Kill(Endpoint::Node(node))
+            | ResolvedFault::Stop(node)
+            | ResolvedFault::PowerLoss(node) => {
+                if !cluster.is_up(NodeId(node)) {
+                    cluster.restart(NodeId(node));
+                }
+            }
+            ResolvedFault::Kill(Endpoint::Service(_)) => cluster.restart_coordination(),
+            ResolvedFault::Pause(Endpoint::Node(node)) => cluster.resume(NodeId(node)),
+            ResolvedFault::Pause(Endpoint::Service(_)) => cluster.resume_coordination(),
+            ResolvedFault::Suspend(node) => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
                     clock.start();
                 }
             }
-            Fault::Clock { node: Endpoint::Node(node), .. } => {
+            ResolvedFault::Clock { node, .. } => {
                 if let Some(clock) = cluster.clock(NodeId(node)) {
                     clock.set_drift(0);
                 }
             }
-            Fault::Clone(Endpoint::Node(node)) => cluster.kill_clone(NodeId(node)),
-            Fault::Action(Action { name: SLOW_COORDINATION, .. }) => {
+            ResolvedFault::Clone(node) => cluster.kill_clone(NodeId(node)),
+            ResolvedFault::Action(Action { name: SLOW_COORDINATION, .. }) => {
                 cluster.coordination().set_delay(Duration::ZERO)
             }
-            Fault::SlowDisk { node: Endpoint::Node(node), .. } => {
+            ResolvedFault::SlowDisk { node, .. } => {
                 if let Some(disk) = cluster.disk(NodeId(node)) {
                     disk.set_sync_latency(SYNC_MIN..=SYNC_MAX);
                 }
             }
-            Fault::Disk { node: Endpoint::Node(node), fault } => {
-                if let Some(disk) = cluster.disk(NodeId(node)) {
-                    disk::repair(disk, fault);
-                }
-            }
-            _ => unreachable!("no scenario resolves to {fault:?}"),
+            ResolvedFault::Kill(Endpoint::Clients)
+            | ResolvedFault::Pause(Endpoint::Clients)
+            | ResolvedFault::Action(_) => return Err(Unsupported),
         }
+        Ok(())
     }
 
-    async fn break_disk(&self, node: u64, fault: DiskFault, rng: StdRng) -> String {
-        self.break_simulated_disk(NodeId(node), fault, rng).await
+    async fn break_disk(
+        &self,
+        node: u64,
+        fault: DiskFault,
+        rng: StdRng,
+    ) -> Result<String, Unsupported> {
+        Ok(self.break_simulated_disk(NodeId(node), fault, rng).await)
+    }
+
+    async fn repair_disk(&self, node: u64, fault: DiskFault) {
+        if let Some(disk) = self.cluster.lock().await.disk(NodeId(node)) {
+            disk::repair(disk, fault);
+        }
     }
 }
 

@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use checker::{Guarantee, Verdict};
 use splitbrain::cli::{Simulator, print, write_pages};
-use splitbrain::{run_dir, timeline};
 use testbed::error::Error;
 use testbed::output::matrix::Matrix;
 use testbed::output::summary::{BatchSummary, Outcome, Summary, Tally};
+use testbed::output::{run_dir, timeline};
 use testbed::run::backend::Backend;
 use testbed::run::result::SeedReport;
 use testbed::run::runner::{Batch, RunnerConfig, run_all, run_seed};

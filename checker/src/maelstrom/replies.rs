@@ -6,7 +6,7 @@ use super::{in_all, node, time};
 use crate::{
     check::Check as _,
     error::Invalid,
-    history::{History, Refusal},
+    history::{CLIENT_KILLED, History, Refusal},
     limits::Limits,
     linearizable::Registers,
     map::{Map, Set},
@@ -17,7 +17,12 @@ use crate::{
 
 pub(super) fn echo(history: &History) -> Verdict {
     let completed = history.operations().iter().filter(|it| it.completion.is_some());
-    let mut wrong = completed.filter(|it| it.output() != Some(it.input()));
+    // A node is not to blame for a reply that nobody has waited for.
+    let awaited = completed.filter(|operation| {
+        let error = operation.details.as_ref().and_then(|details| details.error.as_deref());
+        error != Some(CLIENT_KILLED)
+    });
+    let mut wrong = awaited.filter(|it| it.output() != Some(it.input()));
     let Some(first) = wrong.next() else { return Verdict::Holds };
     let did =
         first.output().map_or("did not echo it".into(), |it| format!("echoed {}", it.brief()));

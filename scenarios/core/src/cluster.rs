@@ -1,6 +1,7 @@
 //! A running system, as the runner sees it: its clock, its roles, its clients, and the faults that
 //! can be injected. The workload and the nemesis use only the traits of this module.
 
+mod fault;
 pub mod messages;
 pub mod record;
 
@@ -16,7 +17,8 @@ use rand::rngs::StdRng;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::spec::scenario::{DiskFault, Fault, Function, Target};
+pub use self::fault::{ResolvedFault, Unsupported};
+use crate::spec::scenario::{DiskFault, Function, Target};
 
 /// Maximum time to wait for a process that was asked to stop.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,23 +64,31 @@ pub trait Cluster: Send + Sync {
         tokio::spawn(work)
     }
 
-    /// Injects a fault of one endpoint or link. If one of the same type is active there, its values
-    /// are replaced.
-    ///
-    /// After a [`Fault::Stop`] it waits until the process has ended, at most [`STOP_TIMEOUT`].
-    ///
-    /// The nemesis resolves partitions to [`Fault::OneWay`], and restarts to [`Fault::Kill`] and
-    /// its end. It breaks disks with [`break_disk`](Self::break_disk).
-    async fn inject(&self, fault: &Fault<Endpoint>);
+    /// Sends the signals of these kills, stops and pauses at the same moment, without waiting for
+    /// their effect. [`inject`](Self::inject) follows for each. A backend in which nothing runs
+    /// between two injections need not do anything.
+    async fn signal_together(&self, _faults: &[ResolvedFault]) {}
 
-    /// Heals a fault. The end of a [`Fault::Kill`] starts a process that is down for any reason,
-    /// and waits until a service answers.
-    async fn heal(&self, fault: &Fault<Endpoint>);
+    /// Injects a fault. If one of the same type is active there, its values are replaced.
+    ///
+    /// After a [`ResolvedFault::Stop`] it waits until the process has ended, at most
+    /// [`STOP_TIMEOUT`].
+    async fn inject(&self, fault: &ResolvedFault) -> Result<(), Unsupported>;
+
+    /// Heals a fault. After starting a service, it waits until that answers.
+    async fn heal(&self, fault: &ResolvedFault) -> Result<(), Unsupported>;
 
     /// Breaks a node's disk, waits until that has taken effect, and describes it in a sentence.
-    /// `rng` decides all that the fault leaves open. [`heal`](Self::heal) repairs the disk, also
-    /// after this call was cancelled.
-    async fn break_disk(&self, node: u64, fault: DiskFault, rng: StdRng) -> String;
+    /// `rng` decides all that the fault leaves open.
+    async fn break_disk(
+        &self,
+        node: u64,
+        fault: DiskFault,
+        rng: StdRng,
+    ) -> Result<String, Unsupported>;
+
+    /// Repairs a disk, also after [`break_disk`](Self::break_disk) was cancelled.
+    async fn repair_disk(&self, node: u64, fault: DiskFault);
 
     /// Nodes that stopped by themselves, with the reasons.
     async fn exited(&self) -> BTreeMap<u64, String>;

@@ -4,17 +4,19 @@
 //! injects it, waits for its end, and heals it. When the workload's duration is over, all faults
 //! heal.
 //!
-//! The run records each fault with its targets. A fault that never fired makes the run vacuous, so
-//! each task reports whether its fault fired. Disk faults are separate (`nemesis/disk.rs`): they
-//! take effect only when the node uses the disk. The actions that a system defines are left to its
-//! backend ([`Actions`]).
+//! The run records each fault with its targets. Each task reports whether its fault fired, and
+//! `nemesis/effect.rs` decides whether the run has tested enough. Disk faults are separate
+//! (`nemesis/disk.rs`): they take effect only when the node uses the disk. So are faults of the
+//! clients (`nemesis/clients.rs`). The actions that a system defines are left to its backend
+//! ([`Actions`]).
 
+pub(crate) mod clients;
 mod disk;
+pub mod effect;
 mod resolve;
 mod targets;
 
 use std::collections::BTreeSet;
-use std::mem::discriminant;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,10 +27,13 @@ use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
-use self::resolve::resolve;
+use self::clients::ClientFaults;
+use self::disk::Disk;
+use self::effect::Findings;
+use self::resolve::{Plan, resolve};
 use self::targets::ResolvedTargets;
 use crate::cluster::record::RunRecorder;
-use crate::cluster::{Cluster, Endpoint};
+use crate::cluster::{Cluster, Endpoint, ResolvedFault, Unsupported};
 use crate::problem::listed;
 use crate::spec::scenario::{
     Action, DiskFault, End, Fault, Scenario, ScheduledFault, Start, Target,
@@ -52,6 +57,8 @@ pub struct Nemesis {
     seed: u64,
     active: Mutex<ActiveFaults>,
     actions: Arc<dyn Actions>,
+    clients: Arc<ClientFaults>,
+    findings: Findings,
 }
 
 /// Performs the faults that a system defines.
@@ -70,10 +77,14 @@ pub trait Actions: Send + Sync {
 /// Result of a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FaultResult {
-    /// The fault fired, or did not have to.
+    /// The fault fired.
     Fired,
+    /// The fault did not fire, and did not have to.
+    Skipped,
     /// The fault had to fire, but did not.
     Never,
+    /// The fault was injected, but had no effect, for this reason.
+    NoEffect(String),
     /// The fault had to fire, but no node had the role of this target.
     Vacant(String),
     /// The fault fired, but this node kept running although it had to stop by itself.
@@ -89,7 +100,11 @@ pub enum FaultResult {
 struct ActiveFaults {
     /// Faults of single endpoints, in the order in which they began, with the index of the
     /// scheduled fault.
-    faults: Vec<(usize, Fault<Endpoint>)>,
+    faults: Vec<(usize, ResolvedFault)>,
+    /// Disks that are broken, whether or not their nodes have noticed.
+    broken_disks: Vec<Disk>,
+    /// Disks that have failed. Their nodes may stop, and are not started again meanwhile.
+    failed_disks: Vec<Disk>,
     /// Services that have been started again, but do not answer yet.
     starting: BTreeSet<Endpoint>,
     /// Processes that a fault has killed, and that have not been started since.
@@ -103,13 +118,10 @@ struct ActiveFaults {
 impl ActiveFaults {
     /// Indexes of the scheduled faults that keep a process down.
     fn down(&self, process: Endpoint) -> impl Iterator<Item = usize> {
-        let is_down = move |fault: &Fault<Endpoint>| match fault {
-            Fault::Kill(target) | Fault::PowerLoss(target) | Fault::Stop(target) => {
-                *target == process
-            }
-            _ => false,
-        };
-        self.faults.iter().filter_map(move |(index, fault)| is_down(fault).then_some(*index))
+        let faults = self.faults.iter();
+        let faults = faults.filter(move |(_, fault)| fault.takes_down() == Some(process));
+        let disks = self.failed_disks.iter().filter(move |disk| disk.process() == process);
+        faults.map(|(index, _)| *index).chain(disks.map(|disk| disk.index))
     }
 
     fn is_down(&self, process: Endpoint) -> bool {
@@ -117,24 +129,19 @@ impl ActiveFaults {
     }
 
     fn is_paused(&self, process: Endpoint) -> bool {
-        let pause = Fault::Pause(process);
+        let pause = ResolvedFault::Pause(process);
         self.faults.iter().any(|(_, fault)| *fault == pause)
     }
 
     /// Last active fault of the same type and with the same targets.
-    fn last_like(&self, fault: &Fault<Endpoint>) -> Option<Fault<Endpoint>> {
-        let is_like = |other: &Fault<Endpoint>| {
-            (discriminant(other), other.kind()) == (discriminant(fault), fault.kind())
-                && other.targets() == fault.targets()
-        };
-        let mut others = self.faults.iter().rev();
-        let (_, last) = others.find(|(_, other)| is_like(other))?;
+    fn last_like(&self, fault: &ResolvedFault) -> Option<ResolvedFault> {
+        let (_, last) = self.faults.iter().rfind(|(_, other)| other.is_like(fault))?;
         Some(last.clone())
     }
 
     /// Removes a fault that ends. Returns whether it was active.
-    fn remove(&mut self, index: usize, fault: &Fault<Endpoint>) -> bool {
-        let is_it = |(of, other): &(usize, Fault<Endpoint>)| *of == index && other == fault;
+    fn remove(&mut self, index: usize, fault: &ResolvedFault) -> bool {
+        let is_it = |(of, other): &(usize, ResolvedFault)| *of == index && other == fault;
         let position = self.faults.iter().position(is_it);
         position.map(|it| self.faults.remove(it)).is_some()
     }
@@ -150,7 +157,16 @@ impl Nemesis {
         actions: Arc<dyn Actions>,
         seed: u64,
     ) -> Arc<Self> {
-        Arc::new(Self { scenario, cluster, record, seed, active: Mutex::default(), actions })
+        Arc::new(Self {
+            scenario,
+            cluster,
+            record,
+            seed,
+            active: Mutex::default(),
+            actions,
+            clients: Arc::default(),
+            findings: Findings::default(),
+        })
     }
 
     /// Records the availability timeout, which applies while enough members are healthy, and that
@@ -173,35 +189,30 @@ impl Nemesis {
         };
         let Ok(targets) = timeout(self.start_timeout(index), waiting).await else {
             return match scheduled.start_by {
-                Some(_) => FaultResult::Fired,
+                Some(_) => FaultResult::Skipped,
                 None if is_due => FaultResult::Vacant(listed(scheduled.fault.targets())),
                 None => FaultResult::Never,
             };
         };
-        let faults = resolve(&scheduled.fault, &targets);
-        if faults.is_empty() && !self.may_miss(scheduled) {
+
+        let plan = resolve(&scheduled.fault, &targets);
+        if plan.is_empty() && !self.may_miss(scheduled) {
             return FaultResult::Failed("it affects no link; name targets that differ".to_owned());
         }
+
         self.note("begin", index, &scheduled.fault, &targets);
-        let mut result = FaultResult::Fired;
-        match scheduled.fault {
-            Fault::Action(_) => {
-                let actions = faults.into_iter().filter_map(|fault| match fault {
-                    Fault::Action(action) => Some(action),
-                    _ => None,
-                });
-                result = self.actions.perform(&self, index, actions.collect()).await;
+        let result = match plan {
+            Plan::Hold(faults) => {
+                self.hold(index, &faults, scheduled.end).await;
+                if faults.is_empty() { FaultResult::Skipped } else { FaultResult::Fired }
             }
-            Fault::Disk { fault, .. } => {
-                let nodes = faults.iter().flat_map(Fault::targets).filter_map(Endpoint::node);
-                result = self.break_disks(index, fault, nodes.collect()).await;
+            Plan::Perform(actions) => self.actions.perform(&self, index, actions).await,
+            Plan::BreakDisks(fault, nodes) => self.break_disks(index, fault, nodes).await,
+            Plan::Restart(processes) => {
+                self.restart(processes).await;
+                return FaultResult::Fired;
             }
-            Fault::Restart(_) => {
-                self.inject_all(index, &faults).await;
-                return result;
-            }
-            _ => self.hold(index, &faults, scheduled.end).await,
-        }
+        };
         if !scheduled.fault.is_command() {
             self.note_links().await;
             self.note("end", index, &scheduled.fault, &targets);
@@ -216,22 +227,78 @@ impl Nemesis {
     }
 
     /// Injects faults of single endpoints, and records their effect on nodes and links.
-    pub async fn inject_all(&self, index: usize, faults: &[Fault<Endpoint>]) {
+    pub async fn inject_all(&self, index: usize, faults: &[ResolvedFault]) {
+        self.signal_together(faults).await;
         for fault in faults {
             self.inject(index, fault.clone()).await;
         }
         self.note_links().await;
     }
 
+    /// Kills processes, and starts those that no other fault keeps down.
+    async fn restart(&self, processes: Vec<Endpoint>) {
+        let kills: Vec<_> = processes.iter().copied().map(ResolvedFault::Kill).collect();
+        self.signal_together(&kills).await;
+
+        for process in processes {
+            let mut active = self.active.lock().await;
+            active.killed.insert(process);
+            self.apply(&ResolvedFault::Kill(process)).await;
+            if !active.is_down(process) {
+                self.start(process, &mut active).await;
+            }
+        }
+        self.note_links().await;
+    }
+
+    /// Lets a fault of several processes hit all of them at the same moment.
+    async fn signal_together(&self, faults: &[ResolvedFault]) {
+        if faults.len() < 2 {
+            return;
+        }
+        let active = self.active.lock().await;
+        let needs_signal = |fault: &&ResolvedFault| match **fault {
+            ResolvedFault::Kill(Endpoint::Clients) | ResolvedFault::Pause(Endpoint::Clients) => {
+                false
+            }
+            ResolvedFault::Pause(process) => {
+                !active.is_paused(process) && !self.is_dead(process, &active)
+            }
+            _ => fault.takes_down().is_some(),
+        };
+        let faults: Vec<_> = faults.iter().filter(needs_signal).cloned().collect();
+        self.cluster.signal_together(&faults).await;
+    }
+
+    /// Passes the begin of a fault on, to the clients or to the cluster.
+    async fn apply(&self, fault: &ResolvedFault) {
+        if !self.clients.change(fault, true) {
+            self.note_refusal(fault, self.cluster.inject(fault).await);
+        }
+    }
+
+    /// Passes the end of a fault on, to the clients or to the cluster.
+    async fn undo(&self, fault: &ResolvedFault) {
+        if !self.clients.change(fault, false) {
+            self.note_refusal(fault, self.cluster.heal(fault).await);
+        }
+    }
+
+    fn note_refusal(&self, fault: &ResolvedFault, result: Result<(), Unsupported>) {
+        if let Err(error) = result {
+            self.findings.refuse(format!("{fault}: {error}"));
+        }
+    }
+
     /// Heals faults that were injected under this index.
-    pub async fn heal_all(&self, index: usize, faults: &[Fault<Endpoint>]) {
+    pub async fn heal_all(&self, index: usize, faults: &[ResolvedFault]) {
         for fault in faults {
             self.heal(index, fault).await;
         }
     }
 
     /// Injects faults, and heals them at an end.
-    pub async fn hold(&self, index: usize, faults: &[Fault<Endpoint>], end: End) {
+    pub async fn hold(&self, index: usize, faults: &[ResolvedFault], end: End) {
         self.inject_all(index, faults).await;
         sleep(self.time_until(end)).await;
         self.heal_all(index, faults).await;
@@ -239,7 +306,7 @@ impl Nemesis {
 
     /// Marks an action as active or finished, without calling the cluster.
     pub async fn set_active(&self, index: usize, action: &Action<Endpoint>, is_active: bool) {
-        let (mut active, fault) = (self.active.lock().await, Fault::Action(action.clone()));
+        let (mut active, fault) = (self.active.lock().await, ResolvedFault::Action(action.clone()));
         if is_active {
             active.faults.push((index, fault));
         } else {
@@ -292,12 +359,25 @@ impl Nemesis {
         let wanted: Vec<Target> = fault.targets().into_iter().flat_map(|group| group.0).collect();
         let has_role = wanted.iter().any(|target| matches!(target, Target::Role(..)));
         let poll_interval = if has_role { ROLE_POLL_INTERVAL } else { POLL_INTERVAL };
+        let due = self.record.now();
+        let mut was_vacant = false;
+
         loop {
             let roles = self.cluster.roles(&wanted).await;
             match ResolvedTargets::find(fault, &self.scenario, &roles, self.seed, index) {
-                Some(targets) => return targets,
-                None => sleep(poll_interval).await,
+                Some(targets) => {
+                    let wanted = listed(&wanted);
+                    let why = if was_vacant {
+                        format!("no node was the {wanted}")
+                    } else {
+                        format!("it took that long to find the {wanted}")
+                    };
+                    self.note_if_late(index, due, &why);
+                    return targets;
+                }
+                None => was_vacant = true,
             }
+            sleep(poll_interval).await;
         }
     }
 
@@ -345,46 +425,54 @@ impl Nemesis {
         let mut slow_links = BTreeSet::new();
         let mut lossy_links = BTreeSet::new();
         let mut low_space = BTreeSet::new();
+        for disk in &active.broken_disks {
+            low_space.extend((disk.fault == DiskFault::LowSpace).then_some(disk.node));
+        }
+        for disk in &active.failed_disks {
+            if self.is_dead(disk.process(), active) {
+                down.insert(disk.process());
+            } else {
+                // The node may still serve. For the checker, a slow disk means just that.
+                slow_disks.insert(disk.node);
+            }
+        }
+
         for (_, fault) in &active.faults {
-            match fault {
-                Fault::Kill(node) if !self.is_dead(*node, active) => {
-                    slow_disks.extend(node.node());
+            down.extend(fault.takes_down());
+            match *fault {
+                ResolvedFault::Pause(process) => {
+                    down.insert(process);
                 }
-                Fault::Kill(process)
-                | Fault::PowerLoss(process)
-                | Fault::Stop(process)
-                | Fault::Pause(process) => {
-                    down.insert(*process);
+                ResolvedFault::Cut { from, to } => {
+                    cut.insert((from, to));
                 }
-                Fault::OneWay { from, to: Some(to) } => {
-                    cut.insert((*from, *to));
-                }
-                Fault::Action(Action { rule, target, .. }) => {
-                    let [isolates, disables] = [&rule.isolates, &rule.disables]
-                        .map(|name| name.as_ref().map(|it| Endpoint::Service(it.get_ref())));
+                ResolvedFault::Action(Action { rule, target, .. }) => {
+                    let [isolates, disables] = [&rule.isolates, &rule.disables].map(|name| {
+                        name.as_ref().map(|service| Endpoint::Service(service.get_ref()))
+                    });
                     cut.extend(target.zip(isolates));
                     down.extend(disables);
                 }
-                Fault::SlowDisk { node, delay } if *delay > SLOW => slow_disks.extend(node.node()),
-                Fault::Network { conditions, from: Some(from), to: Some(to) }
-                    if conditions.delay > SLOW =>
-                {
-                    slow_links.extend(from.node().zip(to.node()));
+                ResolvedFault::SlowDisk { node, delay } if delay > SLOW => {
+                    slow_disks.insert(node);
                 }
-                Fault::Network { from: Some(from), to: Some(to), .. } => {
-                    lossy_links.extend(from.node().zip(to.node()));
+                ResolvedFault::Network { from, to, conditions } if conditions.delay > SLOW => {
+                    slow_links.insert((from, to));
                 }
-                Fault::Disk { node, fault: DiskFault::LowSpace } => low_space.extend(node.node()),
+                ResolvedFault::Network { from, to, .. } => {
+                    lossy_links.insert((from, to));
+                }
                 _ => {}
             }
         }
+
         // The copy of a machine may serve instead of the original, but it may also lack its
         // services.
         for (_, fault) in &active.faults {
-            if let Fault::Clone(node) = fault
-                && down.remove(node)
+            if let ResolvedFault::Clone(node) = *fault
+                && down.remove(&Endpoint::Node(node))
             {
-                cut.extend(services.iter().map(|service| (*node, *service)));
+                cut.extend(services.iter().map(|service| (Endpoint::Node(node), *service)));
             }
         }
         let without = |services: &[Endpoint]| {
@@ -415,34 +503,26 @@ impl Nemesis {
     }
 
     /// Injects a fault of one endpoint, as part of the scenario's fault of that index.
-    pub async fn inject(&self, index: usize, fault: Fault<Endpoint>) {
+    pub async fn inject(&self, index: usize, fault: ResolvedFault) {
         let mut active = self.active.lock().await;
         match fault {
-            Fault::Restart(node) => {
-                active.killed.insert(node);
-                self.cluster.inject(&Fault::Kill(node)).await;
-                if !active.is_down(node) {
-                    self.start(node, &mut active).await;
-                }
-                return;
-            }
-            Fault::Stop(process) => {
+            ResolvedFault::Stop(node) => {
+                let process = Endpoint::Node(node);
                 active.killed.insert(process);
                 drop(active); // It may take seconds, and until then the process still works.
-                self.cluster.inject(&fault).await;
+                self.apply(&fault).await;
                 active = self.active.lock().await;
                 if !active.killed.contains(&process) {
                     return; // The end of another fault has already started it again.
                 }
             }
-            Fault::Kill(process) | Fault::PowerLoss(process) => {
-                active.killed.insert(process);
-                self.cluster.inject(&fault).await;
-            }
-            Fault::Pause(process) if active.is_paused(process) => {}
+            ResolvedFault::Pause(process) if active.is_paused(process) => {}
             // A process that is down can be paused only after its restart.
-            Fault::Pause(process) if self.is_dead(process, &active) => {}
-            _ => self.cluster.inject(&fault).await,
+            ResolvedFault::Pause(process) if self.is_dead(process, &active) => {}
+            _ => {
+                active.killed.extend(fault.takes_down());
+                self.apply(&fault).await;
+            }
         }
         active.faults.push((index, fault));
     }
@@ -457,47 +537,46 @@ impl Nemesis {
     /// Starts a node, and pauses it at once if another fault still requires that.
     async fn start(&self, node: Endpoint, active: &mut ActiveFaults) {
         active.killed.remove(&node);
-        self.cluster.heal(&Fault::Kill(node)).await;
+        self.undo(&ResolvedFault::Kill(node)).await;
         if active.is_paused(node) {
-            self.cluster.inject(&Fault::Pause(node)).await;
+            self.apply(&ResolvedFault::Pause(node)).await;
         }
     }
 
-    async fn heal(&self, index: usize, fault: &Fault<Endpoint>) {
+    async fn heal(&self, index: usize, fault: &ResolvedFault) {
         let mut active = self.active.lock().await;
         if !active.remove(index, fault) {
             return;
         }
-        match *fault {
+        match (fault, fault.takes_down()) {
             // Another fault keeps the process down or paused.
-            Fault::Kill(process) | Fault::PowerLoss(process) | Fault::Stop(process)
-                if active.is_down(process) => {}
-            Fault::Pause(process) if self.is_dead(process, &active) => {}
-            Fault::Pause(process) if active.is_paused(process) => {}
-            Fault::Kill(service @ Endpoint::Service(_)) => {
+            (_, Some(process)) if active.is_down(process) => {}
+            (&ResolvedFault::Pause(process), _)
+                if self.is_dead(process, &active) || active.is_paused(process) => {}
+            (_, Some(service @ Endpoint::Service(_))) => {
                 active.starting.insert(service);
                 drop(active); // Other faults may begin and end meanwhile.
-                self.cluster.heal(fault).await;
+                self.undo(fault).await;
                 self.active.lock().await.starting.remove(&service);
             }
-            Fault::Kill(node) | Fault::PowerLoss(node) | Fault::Stop(node) => {
+            (_, Some(process)) => {
                 self.note_links_of(&mut active);
-                if let Fault::Stop(_) = fault {
-                    self.cluster.inject(&Fault::Kill(node)).await; // It may not have stopped yet.
+                if let ResolvedFault::Stop(_) = fault {
+                    self.apply(&ResolvedFault::Kill(process)).await; // It may not have stopped yet.
                 }
-                self.start(node, &mut active).await;
+                self.start(process, &mut active).await;
             }
-            Fault::Action(_) if fault.is_instantaneous() => {} // It has ended by itself.
+            (ResolvedFault::Action(action), _) if !action.rule.has_end() => {} // It ends by itself.
             _ => match active.last_like(fault) {
                 Some(mut other) => {
-                    if let Fault::Clock { offset, .. } = &mut other {
+                    if let ResolvedFault::Clock { offset, .. } = &mut other {
                         *offset = Duration::ZERO; // The clock jumped when that fault began.
                     }
-                    self.cluster.inject(&other).await;
+                    self.apply(&other).await;
                 }
                 None => {
                     self.note_links_of(&mut active);
-                    self.cluster.heal(fault).await;
+                    self.undo(fault).await;
                 }
             },
         }

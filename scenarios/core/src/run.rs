@@ -30,7 +30,7 @@ use tokio::time::sleep;
 use crate::cluster::messages::Message;
 use crate::cluster::record::{Counts, RunRecorder};
 use crate::cluster::{Client, Cluster};
-use crate::nemesis::{Actions, FaultResult, Nemesis};
+use crate::nemesis::{Actions, Nemesis, clients, effect};
 use crate::run::result::{Failure, RunResult};
 use crate::seed::stream;
 use crate::spec::scenario::{Scenario, WorkloadKind};
@@ -51,6 +51,8 @@ pub struct Run {
     counts: Option<Counts>,
     /// Nodes that may stop, because their data is damaged.
     damaged: BTreeSet<u64>,
+    /// Faults that began late.
+    notes: Vec<String>,
 }
 
 /// What a system adds to the final checks.
@@ -71,7 +73,7 @@ impl Run {
     pub fn begin(scenario: Arc<Scenario>, cluster: Arc<dyn Cluster>, seed: u64) -> Self {
         let record = RunRecorder::begin(cluster.clone(), &scenario);
         let (failures, damaged) = (Vec::new(), BTreeSet::new());
-        Self { scenario, record, failures, cluster, seed, counts: None, damaged }
+        Self { scenario, record, failures, cluster, seed, counts: None, damaged, notes: Vec::new() }
     }
 
     /// Creates the session of a number.
@@ -90,27 +92,22 @@ impl Run {
         let faults: Vec<_> = faults.map(|index| tokio::spawn(nemesis.clone().run(index))).collect();
         let mut sessions = Vec::new();
         for session in 0..u64::from(scenario.workload.clients) {
-            let work = Box::pin(self.session(session, self.cluster.client(session)).work());
+            let cluster = self.cluster.clone();
+            let connect = move || cluster.client(session);
+            let work = nemesis.session(connect, |client| self.session(session, client)).work();
+            let work = Box::pin(work);
             sessions.push(self.cluster.spawn(session, work).await);
         }
         for session in sessions {
             session.await.expect("a session does not panic");
         }
 
-        for (index, fault) in faults.into_iter().enumerate() {
-            let result = fault.await.expect("the nemesis does not panic");
-            let what = scenario.faults[index].fault.describe(&scenario);
-            self.failures.push(match result {
-                FaultResult::Fired => continue,
-                FaultResult::Failed(why) => Failure::Operator { what: format!("{what}: {why}") },
-                FaultResult::Never => Failure::NeverFired { fault: index + 1, what },
-                FaultResult::Vacant(target) => {
-                    let why = format!("no node was {target} before the workload ended");
-                    Failure::NoTarget { fault: index + 1, what, why }
-                }
-                FaultResult::NodeKeptRunning(node) => Failure::NodeKeptRunning { node, what },
-            });
+        let mut results = Vec::new();
+        for fault in faults {
+            results.push(fault.await.expect("the nemesis does not panic"));
         }
+        self.failures.extend(nemesis.failures(results));
+        self.notes = nemesis.notes();
         self.damaged = nemesis.damaged().await;
         self.check_counts();
     }
@@ -223,9 +220,12 @@ impl Run {
         self.failures.splice(..0, stopped.chain(violation)); // These explain the other failures.
 
         let counts = self.counts.unwrap_or_else(|| self.record.counts());
-        let (history, events) = self.record.finish();
+        let (mut history, events) = self.record.finish();
+        clients::separate_sessions(&mut history);
         self.failures.extend(promises::check(&self.scenario, &self.record, &history, &events));
+        self.failures.extend(effect::without_traffic(&self.scenario, &history, &events));
         RunResult {
+            notes: self.notes,
             history,
             events,
             messages: self.record.align(messages),

@@ -156,6 +156,11 @@ impl Session {
         Self { scenario, record, client, generator, rng, client_id }
     }
 
+    /// Replaces the client by one that wraps it, outside of every deadline.
+    pub(crate) fn wrap_client(self, wrap: impl FnOnce(Box<dyn Client>) -> Box<dyn Client>) -> Self {
+        Self { client: wrap(self.client), ..self }
+    }
+
     /// Performs operations until the workload is over: those of the script if there is one,
     /// otherwise random ones.
     pub async fn work(self) {

@@ -39,6 +39,18 @@ pub(crate) trait Hosts: Send + Sync {
     /// Sends `SIGTERM`, `SIGSTOP` or `SIGCONT` to all processes of a host.
     fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), String>;
 
+    /// Sends signals to several hosts at the same moment, `SIGKILL` included. Returns those that
+    /// were sent.
+    fn signal_together(&self, signals: Vec<(Endpoint, Signal)>) -> Vec<(Endpoint, Signal)> {
+        std::thread::scope(|scope| {
+            let send = |(host, signal)| {
+                scope.spawn(move || self.signal(host, signal).is_ok().then_some((host, signal)))
+            };
+            let threads: Vec<_> = signals.into_iter().map(send).collect();
+            threads.into_iter().filter_map(|thread| thread.join().ok()?).collect()
+        })
+    }
+
     /// The state of each host that was started and not killed.
     fn states(&self) -> BTreeMap<Endpoint, State>;
 

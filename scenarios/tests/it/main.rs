@@ -5,6 +5,7 @@
 #![cfg(not(madsim))]
 
 mod backends;
+mod conformance;
 mod histories;
 mod nodes;
 mod own_system;

@@ -4,6 +4,7 @@
 //! Goal: a run finds the flaw, never passes without showing anything, and gives the same result for
 //! the same seed.
 
+mod effect;
 mod fake;
 mod nemesis;
 mod shrinking;

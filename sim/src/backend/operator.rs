@@ -8,10 +8,10 @@ use kv::client::Client;
 use kv_core::placement::Overview;
 use kv_testbed::operator::{Operator, RETRY_AFTER};
 use testbed::cluster::record::RunRecorder;
-use testbed::cluster::{Cluster as _, Endpoint};
+use testbed::cluster::{Cluster as _, Endpoint, ResolvedFault};
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
 use testbed::seed::stream;
-use testbed::spec::scenario::{Action, End, Fault};
+use testbed::spec::scenario::{Action, End};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
@@ -105,8 +105,9 @@ impl Actions for SimOperator {
                 return self.lose_disks(nemesis, index, nodes.collect()).await;
             }
             LOST_MACHINE => {
-                let nodes = actions.iter().filter_map(|action| action.target);
-                nemesis.inject_all(index, &Vec::from_iter(nodes.map(Fault::PowerLoss))).await;
+                let nodes = actions.iter().filter_map(|action| action.target?.node());
+                let faults: Vec<_> = nodes.map(ResolvedFault::PowerLoss).collect();
+                nemesis.inject_all(index, &faults).await;
                 return FaultResult::Fired;
             }
             LOST_RECORDS => return self.lose_records(nemesis, index, &actions[0]).await,
@@ -114,7 +115,8 @@ impl Actions for SimOperator {
             SLOW_COORDINATION => self.cluster.scenario.faults[index].end,
             _ => return self.command(nemesis, index, &actions[0]).await,
         };
-        nemesis.hold(index, &Vec::from_iter(actions.into_iter().map(Fault::Action)), end).await;
+        let faults: Vec<_> = actions.into_iter().map(ResolvedFault::Action).collect();
+        nemesis.hold(index, &faults, end).await;
         FaultResult::Fired
     }
 }

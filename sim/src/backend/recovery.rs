@@ -12,10 +12,10 @@ use kv_testbed::operator::{self, Operator, one_line};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use testbed::cluster::record::RunRecorder;
-use testbed::cluster::{Cluster as _, Endpoint};
+use testbed::cluster::{Endpoint, ResolvedFault};
 use testbed::nemesis::{FaultResult, Nemesis};
 use testbed::seed::stream;
-use testbed::spec::scenario::{Action, DiskFault, Fault};
+use testbed::spec::scenario::{Action, DiskFault};
 use tokio::time::{Instant, sleep};
 
 use super::SimCluster;
@@ -38,10 +38,12 @@ impl SimOperator {
         nodes: Vec<u64>,
     ) -> FaultResult {
         let (cluster, seed) = (&self.cluster, self.cluster.settings.seed);
-        let kills: Vec<_> = nodes.iter().map(|node| Fault::Kill(Endpoint::Node(*node))).collect();
+        let kills: Vec<_> =
+            nodes.iter().map(|node| ResolvedFault::Kill(Endpoint::Node(*node))).collect();
         for (&node, kill) in nodes.iter().zip(&kills) {
             nemesis.inject(index, kill.clone()).await;
-            cluster.break_disk(node, DiskFault::Replaced, stream(seed, "disk", node)).await;
+            let rng = stream(seed, "disk", node);
+            cluster.break_simulated_disk(NodeId(node), DiskFault::Replaced, rng).await;
         }
         nemesis.note_links().await;
         sleep(nemesis.time_until(cluster.scenario.faults[index].end)).await;
@@ -70,8 +72,9 @@ impl SimOperator {
         action: &Action<Endpoint>,
     ) -> FaultResult {
         let LostRecords { backup, while_running } = argument(action).expect("it was checked");
-        let kills: Vec<_> =
-            (1..=self.cluster.settings.nodes).map(|it| Fault::Kill(Endpoint::Node(it))).collect();
+        let kills: Vec<_> = (1..=self.cluster.settings.nodes)
+            .map(|it| ResolvedFault::Kill(Endpoint::Node(it)))
+            .collect();
         // Each step is retried, because other faults may block it.
         let step = async |step: RecordsStep| {
             let deadline = Instant::now() + nemesis.time_left() + STEP_TIMEOUT;

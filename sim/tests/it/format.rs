@@ -212,9 +212,10 @@ fn targets_and_triggers_that_cannot_exist_are_refused() {
         refusal(&with_fault("at = \"1s\"\npartition = { isolate = \"chief(0)\" }"))
             .starts_with("bad.toml:4: unknown target \"chief(0)\"; allowed: writer(SHARD)")
     );
-    assert!(refusal(&with_fault("at = \"1s\"\nkill = \"clients\"")).starts_with(
-        "bad.toml:4: clients is not a node, and this fault hits nodes and coordination only"
-    ));
+    assert!(
+        refusal(&with_fault("at = \"1s\"\nstop = \"clients\""))
+            .starts_with("bad.toml:4: clients is not a node, and this fault hits nodes only")
+    );
     assert!(
         refusal(&with_fault("at = \"1s\"\nkill = []"))
             .starts_with("bad.toml:4: no target is named")

@@ -13,46 +13,51 @@
 //! disk is already full when another fault fills it, its node stays down until both are over.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::time::Duration;
 
 use checker::NodeEventKind;
-use futures::future::join_all;
+use futures::future::{Either, join_all, select};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::{ActiveFaults, FaultResult, Nemesis, POLL_INTERVAL};
-use crate::cluster::Endpoint;
+use crate::cluster::{Endpoint, ResolvedFault, Unsupported};
 use crate::seed::stream;
-use crate::spec::scenario::{BitFlipTarget, DiskFault, End, Fault};
+use crate::spec::scenario::{BitFlipTarget, DiskFault, End};
 
 /// Time within which a node must stop after its disk has failed.
 const STOPS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Why a full disk does not count.
+const NOT_MET: &str = "no write met the full disk; write more with `value_bytes` or \
+                       `ops_per_second`, or let the system preallocate less";
+
 /// Disk of a node, with its fault.
-#[derive(Clone, Copy, Debug)]
-struct Disk {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Disk {
     /// Index of the scheduled fault.
-    index: usize,
-    node: u64,
-    fault: DiskFault,
+    pub(super) index: usize,
+    pub(super) node: u64,
+    pub(super) fault: DiskFault,
 }
 
 impl Disk {
-    fn process(self) -> Endpoint {
+    pub(super) fn process(self) -> Endpoint {
         Endpoint::Node(self.node)
-    }
-
-    fn fault(self) -> Fault<Endpoint> {
-        Fault::Disk { node: self.process(), fault: self.fault }
     }
 }
 
 impl ActiveFaults {
     /// Whether a node is down because an active fault has filled its disk.
-    fn has_full_disk(&self, node: Endpoint) -> bool {
-        let full = Fault::Disk { node, fault: DiskFault::Full };
-        let mut filled = self.faults.iter().filter(|(_, fault)| *fault == full);
-        filled.any(|(index, _)| self.down(node).any(|other| other == *index))
+    fn has_full_disk(&self, node: u64) -> bool {
+        self.failed_disks.iter().any(|disk| disk.node == node && disk.fault == DiskFault::Full)
+    }
+
+    /// Lets the fault of a disk no longer keep its node down.
+    fn release(&mut self, disk: Disk) {
+        self.failed_disks.retain(|other| *other != disk);
+        self.remove(disk.index, &ResolvedFault::Kill(disk.process()));
     }
 }
 
@@ -74,9 +79,15 @@ impl Nemesis {
         };
         let results = join_all(disks.iter().map(|disk| self.break_disk(*disk, timeout))).await;
         let mut unexpected = results.iter().find(|result| **result != FaultResult::Fired).cloned();
-        if unexpected == Some(FaultResult::Never) && self.may_miss(scheduled) {
-            unexpected = None;
+        if unexpected == Some(FaultResult::Never) {
+            if self.may_miss(scheduled) {
+                unexpected =
+                    (!results.contains(&FaultResult::Fired)).then_some(FaultResult::Skipped);
+            } else if self.may_refuse_writes(fault) {
+                unexpected = Some(FaultResult::NoEffect(NOT_MET.to_owned()));
+            }
         }
+
         let disks = disks.into_iter().zip(results);
         let failed = disks.filter(|(_, result)| *result != FaultResult::Never);
         let failed: Vec<_> = failed.collect();
@@ -92,19 +103,21 @@ impl Nemesis {
     /// Waits until the disk has failed, and ensures that the node is down then.
     async fn break_disk(&self, disk: Disk, wait_max: Duration) -> FaultResult {
         let Disk { index, node, fault } = disk;
-        let down = Fault::Kill(disk.process());
         let mut active = self.active.lock().await;
-        active.faults.push((index, disk.fault()));
-        if fault == DiskFault::Full && active.has_full_disk(disk.process()) {
-            active.faults.push((index, down));
+        active.broken_disks.push(disk);
+        if fault == DiskFault::Full && active.has_full_disk(node) {
+            active.failed_disks.push(disk);
             let what = "the disk is full already, and the node is down";
             self.note_disk("hit", disk, what);
             return FaultResult::Fired;
         }
         drop(active);
-        let rng = stream(self.seed, "disk", index as u64 * 1000 + node);
-        let failed = timeout(wait_max, self.cluster.break_disk(node, fault, rng)).await;
-        let Ok(what) = failed else {
+
+        let failed = timeout(wait_max, self.failure_of(disk)).await;
+        if let Ok(Err(error)) = failed {
+            self.findings.refuse(format!("{}: {error}", fault.describe(&disk.process())));
+        }
+        let Ok(Ok(what)) = failed else {
             // At once: the next operation would still fail.
             self.repair(disk, &mut *self.active.lock().await).await;
             return FaultResult::Never;
@@ -114,17 +127,40 @@ impl Nemesis {
         match fault {
             DiskFault::LostWrites | DiskFault::LowSpace => {} // The node keeps running.
             DiskFault::FailedFsync | DiskFault::Full => {
-                self.active.lock().await.faults.push((index, down));
+                self.active.lock().await.failed_disks.push(disk);
                 if self.scenario.description().disk.stops_on_error
                     && timeout(STOPS_TIMEOUT, self.stops(node)).await.is_err()
                 {
                     result = FaultResult::NodeKeptRunning(node);
                 }
             }
-            _ => self.inject(index, down).await, // If the power is off, this is a power loss.
+            // If the power is off, this is a power loss.
+            _ => self.inject(index, ResolvedFault::Kill(disk.process())).await,
         }
         self.note_links().await;
         result
+    }
+
+    /// Whether a node may meet this fault by refusing a write that it has not tried.
+    pub(super) fn may_refuse_writes(&self, fault: DiskFault) -> bool {
+        fault == DiskFault::Full && !self.scenario.description().disk.stops_on_error
+    }
+
+    /// Breaks a disk, and describes its failure once the backend or a client has seen it.
+    async fn failure_of(&self, Disk { index, node, fault }: Disk) -> Result<String, Unsupported> {
+        let rng = stream(self.seed, "disk", index as u64 * 1000 + node);
+        let breaking = self.cluster.break_disk(node, fault, rng);
+        if !self.may_refuse_writes(fault) {
+            return breaking.await;
+        }
+
+        let due = self.record.now();
+        let what = match select(breaking, pin!(self.clients.refusal_for_space(node))).await {
+            Either::Left((what, _)) => what?,
+            Either::Right(_) => format!("the disk of n{node} is full, and a write was refused"),
+        };
+        self.note_if_late(index, due, "no earlier write met the full disk");
+        Ok(what)
     }
 
     /// Records an event of one disk.
@@ -158,10 +194,10 @@ impl Nemesis {
 
     /// Repairs a disk, unless another active fault needs it broken in the same way.
     async fn repair(&self, disk: Disk, active: &mut ActiveFaults) {
-        let fault = disk.fault();
-        active.remove(disk.index, &fault);
-        if active.faults.iter().all(|(_, other)| *other != fault) {
-            self.cluster.heal(&fault).await;
+        active.broken_disks.retain(|other| *other != disk);
+        let is_alike = |other: &Disk| other.node == disk.node && other.fault == disk.fault;
+        if !active.broken_disks.iter().any(is_alike) {
+            self.cluster.repair_disk(disk.node, disk.fault).await;
         }
     }
 
@@ -172,7 +208,7 @@ impl Nemesis {
         let process = disk.process();
         let mut active = self.active.lock().await;
         if fault == DiskFault::LostWrites {
-            self.cluster.inject(&Fault::PowerLoss(process)).await;
+            self.apply(&ResolvedFault::PowerLoss(node)).await;
             self.repair(disk, &mut active).await;
             if !active.is_down(process) {
                 self.start(process, &mut active).await;
@@ -188,18 +224,18 @@ impl Nemesis {
         if is_damaged {
             active.damaged.insert(node);
         }
-        let down = Fault::Kill(process);
         if active.down(process).any(|other| other != index) {
-            active.remove(index, &down);
+            active.release(disk);
             return None; // Another fault keeps it down.
         }
         // This also ends the incarnation that stopped by itself.
-        self.cluster.inject(&down).await;
+        self.apply(&ResolvedFault::Kill(process)).await;
         self.start(process, &mut active).await;
+        active.release(disk);
         if !is_damaged {
-            active.remove(index, &down);
             return None;
         }
+        active.failed_disks.push(disk);
         drop(active);
         let stopped = timeout(STOPS_TIMEOUT, self.stops(node)).await;
         if stopped == Ok(true) {
@@ -208,7 +244,7 @@ impl Nemesis {
             self.note_disk("refusal", disk, &why.unwrap_or_default());
             return None;
         }
-        self.active.lock().await.remove(index, &down);
+        self.active.lock().await.release(disk);
         // A bit in the engine's files may be unused. Every bit of a sealed log segment is needed.
         // If another fault has killed the process first, nothing is known.
         let kept_running = stopped.is_err() && fault == DiskFault::BitFlip(BitFlipTarget::Sealed);

@@ -3,57 +3,98 @@
 use std::collections::BTreeSet;
 
 use super::targets::ResolvedTargets;
-use crate::cluster::Endpoint;
-use crate::spec::scenario::{Fault, Group};
+use crate::cluster::{Endpoint, ResolvedFault};
+use crate::spec::scenario::{Action, DiskFault, Fault, Group};
 
 /// One direction of a link.
 type Link = (Endpoint, Endpoint);
 
-/// Resolves a fault to faults of single endpoints. A partition becomes one-way cuts of single
-/// links.
-pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Vec<Fault<Endpoint>> {
+/// What the nemesis does for a fault.
+#[derive(Debug)]
+pub(super) enum Plan {
+    /// Injects these faults, and heals them at the end.
+    Hold(Vec<ResolvedFault>),
+    /// Kills these processes, and starts them again.
+    Restart(Vec<Endpoint>),
+    /// Breaks the disks of these nodes.
+    BreakDisks(DiskFault, Vec<u64>),
+    /// Lets the backend perform these actions.
+    Perform(Vec<Action<Endpoint>>),
+}
+
+impl Plan {
+    /// Whether it affects nothing.
+    pub(super) fn is_empty(&self) -> bool {
+        match self {
+            Self::Hold(faults) => faults.is_empty(),
+            Self::Restart(processes) => processes.is_empty(),
+            Self::BreakDisks(_, nodes) => nodes.is_empty(),
+            Self::Perform(actions) => actions.is_empty(),
+        }
+    }
+}
+
+/// Resolves a fault to single endpoints. A partition becomes one-way cuts of single links.
+pub(super) fn resolve(fault: &Fault, targets: &ResolvedTargets) -> Plan {
     let endpoints = |group: &Group| targets.endpoints(group);
-    let links = match fault {
+    let nodes = |group: &Group| endpoints(group).into_iter().filter_map(Endpoint::node);
+    let cuts = |links: Vec<Link>| {
+        links.into_iter().map(|(from, to)| ResolvedFault::Cut { from, to }).collect()
+    };
+
+    Plan::Hold(match fault {
         Fault::Isolate { group, from } => {
             let inside = endpoints(group);
-            both_ways(&inside, &others(from.as_ref(), targets, &inside))
+            cuts(both_ways(&inside, &others(from.as_ref(), targets, &inside)))
         }
-        Fault::Split(groups) => split(&groups.iter().map(endpoints).collect::<Vec<_>>()),
+        Fault::Split(groups) => cuts(split(&groups.iter().map(endpoints).collect::<Vec<_>>())),
         Fault::OneWay { from, to } => {
-            let (from, named) = (endpoints(from), to.as_ref().map(endpoints));
-            match named.filter(|to| to.is_subset(&from)) {
+            let from = endpoints(from);
+            cuts(match to.as_ref().map(endpoints).filter(|to| to.is_subset(&from)) {
                 // From `all` to one of them.
                 Some(to) => one_way(&from.difference(&to).copied().collect(), &to),
                 None => one_way(&from, &others(to.as_ref(), targets, &from)),
-            }
+            })
         }
-        Fault::Bridge(group) => bridge(&endpoints(group), targets),
-        Fault::Ring(group) => ring(&endpoints(group), targets),
+        Fault::Bridge(group) => cuts(bridge(&endpoints(group), targets)),
+        Fault::Ring(group) => cuts(ring(&endpoints(group), targets)),
         Fault::Network { conditions, from, to } => {
             let all = || targets.nodes.iter().copied().collect();
-            let nodes = |group: &Option<Group>| group.as_ref().map_or_else(all, endpoints);
-            let network = one_way(&nodes(from), &nodes(to)).into_iter().map(|(from, to)| {
-                Fault::Network { conditions: *conditions, from: Some(from), to: Some(to) }
-            });
-            return network.collect();
+            let side = |group: &Option<Group>| group.as_ref().map_or_else(all, endpoints);
+            let change = |(from, to): Link| {
+                let conditions = *conditions;
+                Some(ResolvedFault::Network { from: from.node()?, to: to.node()?, conditions })
+            };
+            one_way(&side(from), &side(to)).into_iter().filter_map(change).collect()
         }
-        _ if fault.targets().is_empty() => {
-            return vec![fault.clone().map(|_| unreachable!("it has no target"))];
-        }
+
+        Fault::Kill(group) => endpoints(group).into_iter().map(ResolvedFault::Kill).collect(),
+        Fault::Pause(group) => endpoints(group).into_iter().map(ResolvedFault::Pause).collect(),
+        Fault::Stop(group) => nodes(group).map(ResolvedFault::Stop).collect(),
+        Fault::PowerLoss(group) => nodes(group).map(ResolvedFault::PowerLoss).collect(),
+        Fault::Clone(group) => nodes(group).map(ResolvedFault::Clone).collect(),
         Fault::Suspend(group) => {
-            let suspend = endpoints(group)
-                .into_iter()
-                .flat_map(|node| [Fault::Pause(node), Fault::Suspend(node)]);
-            return suspend.collect();
+            let suspend =
+                |node| [ResolvedFault::Pause(Endpoint::Node(node)), ResolvedFault::Suspend(node)];
+            nodes(group).flat_map(suspend).collect()
         }
-        _ => {
-            let endpoints = fault.targets().iter().flat_map(endpoints).collect::<Vec<_>>();
-            let single = endpoints.into_iter().map(|one| fault.clone().map(|_| one));
-            return single.collect();
+        &Fault::Clock { ref node, offset, drift_ppm } => {
+            nodes(node).map(|node| ResolvedFault::Clock { node, offset, drift_ppm }).collect()
         }
-    };
-    let cuts = links.into_iter().map(|(from, to)| Fault::OneWay { from, to: Some(to) });
-    cuts.collect()
+        &Fault::SlowDisk { ref node, delay } => {
+            nodes(node).map(|node| ResolvedFault::SlowDisk { node, delay }).collect()
+        }
+
+        Fault::Restart(group) => return Plan::Restart(endpoints(group).into_iter().collect()),
+        Fault::Disk { node, fault } => return Plan::BreakDisks(*fault, nodes(node).collect()),
+        Fault::Action(Action { name, rule, target, argument }) => {
+            let at = |target| Action { name, rule, target, argument: argument.clone() };
+            return Plan::Perform(match target {
+                Some(group) => endpoints(group).into_iter().map(Some).map(at).collect(),
+                None => vec![at(None)],
+            });
+        }
+    })
 }
 
 /// Endpoints of the named group without those in `but`. If no group is named: every node and
@@ -131,11 +172,13 @@ mod tests {
         let text = format!("name = \"x\"\n[[fault]]\nat = \"1s\"\npartition = {{ {partition} }}\n");
         let scenario = scenario(&text);
         let cut = |fault| match fault {
-            Fault::OneWay { from, to: Some(to) } => format!("{from}>{to}"),
+            ResolvedFault::Cut { from, to } => format!("{from}>{to}"),
             other => panic!("{other:?} is no cut"),
         };
-        let mut cuts: Vec<String> =
-            resolve(&scenario.faults[0].fault, &targets(&scenario)).into_iter().map(cut).collect();
+        let Plan::Hold(faults) = resolve(&scenario.faults[0].fault, &targets(&scenario)) else {
+            panic!("a partition lasts");
+        };
+        let mut cuts: Vec<String> = faults.into_iter().map(cut).collect();
         cuts.sort_unstable();
         cuts
     }

@@ -231,6 +231,8 @@ struct VerdictFile<'a> {
     ok_reads: u64,
     ok_writes: u64,
     failures: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<String>,
     guarantees: Vec<GuaranteeVerdict<'a>>,
     longest_gap: Option<&'a checker::Gap>,
     /// For stdio nodes: the human-readable statistics.
@@ -269,6 +271,7 @@ impl<'a> VerdictFile<'a> {
             ok_reads: report.ok_reads,
             ok_writes: report.ok_writes,
             failures: report.failures.iter().map(ToString::to_string).collect(),
+            notes: report.notes.clone(),
             guarantees: report.verdicts.iter().map(entry).collect(),
             longest_gap: report.longest_gap.as_ref(),
             replay: again.command(scenario, report.seed),

@@ -97,6 +97,9 @@ pub struct BatchSummary {
     pub longest_gap: Option<LongestGap>,
     /// Seeds whose run failed, with the reasons.
     pub failed: Vec<FailedSeed>,
+    /// The notes of one seed: the one to look at first, or else the first that has some.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// Command that reproduces the seed to look at first.
     pub replay: Option<String>,
     /// Seeds whose runs have a page, the one to look at first in front. Together they show every
@@ -200,6 +203,14 @@ impl Summary {
     }
 }
 
+/// The notes of the first report that has some, each with its seed.
+fn notes<'a>(mut reports: impl Iterator<Item = &'a SeedReport>) -> Vec<String> {
+    let Some(report) = reports.find(|report| !report.notes.is_empty()) else {
+        return Vec::new();
+    };
+    report.notes.iter().map(|note| format!("{note} (seed {})", report.seed)).collect()
+}
+
 impl BatchSummary {
     fn new(batch: &Batch, reports: &[SeedReport], again: &Reproduction) -> Self {
         let (scenario, repeats) = (&batch.scenario, *again == Reproduction::Replayed);
@@ -271,6 +282,7 @@ impl BatchSummary {
                 .map(|seed| again.command(scenario, seed)),
             statistics: shown.and_then(|it| Some((it.seed, it.statistics.clone()?))),
             divergence,
+            notes: notes(shown.into_iter().chain(reports)),
             only_seed,
             is_of_programs: scenario.is_of_programs(),
             pages,
@@ -299,6 +311,7 @@ impl BatchSummary {
     pub fn text(&self) -> String {
         let mut text = String::new();
         self.write(&mut text).expect("writing to a string cannot fail");
+        text.extend(self.notes.iter().map(|note| format!("    note: {note}\n")));
         text
     }
 

@@ -35,6 +35,8 @@ pub struct RunResult {
     pub ok_writes: u64,
     /// Reasons why the run shows nothing, or cannot be trusted.
     pub failures: Vec<Failure>,
+    /// What happened otherwise than asked, without failing the run, such as a late fault.
+    pub notes: Vec<String>,
     /// Other artifacts to keep, by file name in the run's directory.
     pub artifacts: BTreeMap<String, Vec<u8>>,
     /// With `--keep-data`: a copy of the nodes' data, which is moved into the run's directory.
@@ -75,6 +77,9 @@ pub struct SeedReport {
     pub ok_writes: u64,
     /// Reasons why the run shows nothing, or cannot be trusted.
     pub failures: Vec<Failure>,
+    /// What happened otherwise than asked, without failing the run, such as a late fault.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// Verdict of every check.
     pub verdicts: Vec<(Check, Verdict)>,
     /// Longest time that clients waited for a write while enough members were healthy.

@@ -25,7 +25,7 @@ use crate::output::run_dir::{self, Reproduction};
 use crate::run::cause;
 use crate::run::repeat;
 use crate::run::statistics::Statistics;
-use crate::spec::scenario::{FaultKind, Function, Scenario, WorkloadKind};
+use crate::spec::scenario::{Fault, FaultKind, Function, Scenario, WorkloadKind};
 use crate::units::ByteSize;
 
 /// A scenario under one variant, with the seeds to run.
@@ -80,6 +80,7 @@ fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (Seed
     let (ok_reads, ok_writes, failures) =
         (result.ok_reads, result.ok_writes, result.failures.clone());
     let mut report = SeedReport { seed, ok_reads, ok_writes, failures, ..SeedReport::default() };
+    report.notes.clone_from(&result.notes);
     if backend.is_real() && !scenario.is_of_programs() {
         report.failures.extend(never_works(&result.history));
     }
@@ -282,7 +283,10 @@ pub fn fit(
     if let Some(reason) = backend.unsupported_cluster(&scenario) {
         return Err(Error::RefusedCluster { backend: name, scenario: id, reason });
     }
-    if let Some(action) = scenario.actions().find(|it| !it.exists_in(scenario.variant)) {
+    let recurring = scenario.nemesis.iter().flat_map(|nemesis| nemesis.actions(&scenario));
+    let recurring: Vec<_> = recurring.collect();
+    let lacking = scenario.actions().chain(&recurring).find(|it| !it.exists_in(scenario.variant));
+    if let Some(action) = lacking {
         let (system, field) = (scenario.system(), scenario.system().variant_field());
         return Err(Error::NeedsVariant {
             system: format!("{} with {field} {}", system.name, scenario.variant),
@@ -295,7 +299,8 @@ pub fn fit(
     if let Some((kind, reason)) = kinds.find_map(|kind| Some((kind, backend.unsupported(kind)?))) {
         return Err(Error::Refused { backend: name, kind, scenario: id, reason });
     }
-    for fault in scenario.faults.iter().map(|scheduled| &scheduled.fault) {
+    let recurring: Vec<_> = recurring.into_iter().map(Fault::Action).collect();
+    for fault in scenario.faults.iter().map(|scheduled| &scheduled.fault).chain(&recurring) {
         let kind = fault.kind();
         if let Some(reason) = backend.unsupported(kind).or_else(|| backend.unsupported_fault(fault))
         {

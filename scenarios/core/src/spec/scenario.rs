@@ -38,7 +38,7 @@ pub use self::expect::{Expectations, Expected, SEEDS_TO_SHOW_VIOLATION};
 pub use self::fault::disk::{BitFlipTarget, DiskFault, UnknownDiskFault};
 pub use self::fault::{Action, Fault, FaultKind, LinkConditions};
 pub use self::periodic::{Periodic, Recurring};
-pub use self::random::Random;
+pub use self::random::{Drawn, Random};
 pub use self::schedule::{Count, Counted, End, ScheduledFault, Start, Trigger};
 pub use self::script::{Step, level, level_name};
 pub use self::subject::{Rules, Subject};
@@ -68,6 +68,8 @@ pub struct Scenario {
     pub random: Option<Random>,
     /// Faults that each seed adds to `faults`.
     pub nemesis: Option<Periodic>,
+    /// The faults that a seed has added.
+    pub drawn: Drawn,
     /// Cluster to start.
     pub cluster: Cluster,
     /// Operations of the clients.

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use tokio::time::sleep;
 
 use super::clock::RunClock;
-use super::disk::{self, Ballast};
+use super::disk::{self, Ballast, Witness};
 use super::events::EventTail;
 use super::fault_log::FaultLog;
 use super::layout::Layout;
@@ -24,7 +24,9 @@ use super::sandbox::unusable;
 use crate::client::{self, Alarm};
 use crate::host::{Hosts, LinkChange};
 use testbed::cluster::messages::Message;
-use testbed::cluster::{Client, Cluster, Endpoint, Roles, Shard, wait_for_stop};
+use testbed::cluster::{
+    Client, Cluster, Endpoint, ResolvedFault, Roles, Shard, Unsupported, wait_for_stop,
+};
 use testbed::problem::listed;
 use testbed::run::result::Failure;
 use testbed::spec::scenario::{DiskFault, Fault, LinkConditions, Target};
@@ -65,6 +67,8 @@ pub(super) struct State {
     /// Hosts that a fault has killed, stopped, paused, or given a reason to exit.
     faulty: BTreeSet<Endpoint>,
     paused: BTreeSet<Endpoint>,
+    /// Signals that were sent ahead of their faults, and must not be sent again.
+    signalled: BTreeSet<(Endpoint, Signal)>,
     ballast: BTreeMap<u64, Arc<Ballast>>,
     /// Why the last command of a role has found no node.
     vacancy: Option<String>,
@@ -186,7 +190,7 @@ impl RealCluster {
             members.contains(host) && states.contains_key(host) && !paused.contains(host)
         };
         hosts.retain(|host| *host == Endpoint::Clients || is_responsive(host));
-        let outputs = self.prober().each((command, &[]), hosts, ROLE_TIMEOUT).await;
+        let outputs = self.prober().until_clear(command, hosts, ROLE_TIMEOUT).await;
         let mut holders = BTreeSet::new();
         for (host, output) in outputs.iter().filter(|(_, output)| output.is_ok()) {
             let printed = String::from_utf8_lossy(&output.stdout);
@@ -317,69 +321,83 @@ impl RealCluster {
     }
 
     async fn link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), String> {
-        self.call(move |it| it.change_link(from, to, change)).await
+        self.call(move |hosts| hosts.change_link(from, to, change)).await
     }
 
     async fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), String> {
-        self.call(move |it| it.signal(host, signal)).await
+        if self.state().signalled.remove(&(host, signal)) {
+            return Ok(());
+        }
+        self.call(move |hosts| hosts.signal(host, signal)).await
     }
 
     async fn kill(&self, host: Endpoint) -> Result<(), String> {
         self.state().faulty.insert(host);
         self.state().paused.remove(&host);
-        self.call(move |it| it.kill(host)).await
+        self.state().signalled.retain(|(other, _)| *other != host);
+        self.call(move |hosts| hosts.kill(host)).await
     }
 
-    async fn try_inject(&self, fault: &Fault<Endpoint>) -> Result<(), String> {
-        match *fault {
-            Fault::OneWay { from, to: Some(to) } => self.link(from, to, LinkChange::Cut).await,
-            Fault::Network { conditions, from: Some(from), to: Some(to) } => {
-                self.link(from, to, LinkChange::Conditions(conditions)).await
+    /// Asks a host to stop, and waits for its end.
+    async fn stop(&self, host: Endpoint) -> Result<(), String> {
+        self.state().faulty.insert(host);
+        self.signal(host, Signal::SIGTERM).await?;
+
+        let is_alive =
+            move |hosts: &dyn Hosts| hosts.states().get(&host).is_some_and(|state| state.is_alive);
+        // At the end of the fault, another process takes its place.
+        let is_stopping = || self.state().faulty.contains(&host);
+        wait_for_stop(|| async { self.call(is_alive).await && is_stopping() }).await;
+        Ok(())
+    }
+
+    /// Starts a host that is down, and waits until a service answers.
+    async fn start_again(&self, host: Endpoint) -> Result<(), String> {
+        self.call(move |hosts| hosts.start(host)).await?;
+        self.state().faulty.remove(&host);
+        match host {
+            Endpoint::Service(name) => self.prober().wait_for_service(name).await,
+            Endpoint::Node(_) | Endpoint::Clients => Ok(()),
+        }
+    }
+
+    /// Injects or heals a fault. An error of the hosts goes to the log, which fails the run.
+    async fn change(&self, fault: &ResolvedFault, is_active: bool) -> Result<(), Unsupported> {
+        let began = self.now();
+        let done = match *fault {
+            ResolvedFault::Cut { from, to } => {
+                let change = if is_active { LinkChange::Cut } else { LinkChange::Heal };
+                self.link(from, to, change).await
             }
-            Fault::Kill(host) => self.kill(host).await,
-            Fault::Stop(host) => {
-                self.state().faulty.insert(host);
-                self.signal(host, Signal::SIGTERM).await?;
-                let is_alive =
-                    move |it: &dyn Hosts| it.states().get(&host).is_some_and(|it| it.is_alive);
-                // At the end of the fault, another process takes its place.
-                let is_stopping = || self.state().faulty.contains(&host);
-                wait_for_stop(|| async { self.call(is_alive).await && is_stopping() }).await;
-                Ok(())
+            ResolvedFault::Network { from, to, conditions } => {
+                let conditions = if is_active { conditions } else { LinkConditions::default() };
+                let change = LinkChange::Conditions(conditions);
+                self.link(Endpoint::Node(from), Endpoint::Node(to), change).await
             }
-            Fault::Pause(host) => {
+            ResolvedFault::Kill(host) if is_active => self.kill(host).await,
+            ResolvedFault::Kill(host) => self.start_again(host).await,
+            ResolvedFault::Stop(node) if is_active => self.stop(Endpoint::Node(node)).await,
+            ResolvedFault::Stop(node) => self.start_again(Endpoint::Node(node)).await,
+            ResolvedFault::Pause(host) if is_active => {
                 self.state().paused.insert(host);
                 self.signal(host, Signal::SIGSTOP).await
             }
-            _ => unreachable!("refused before the start: {fault:?}"),
-        }
-    }
-
-    async fn try_heal(&self, fault: &Fault<Endpoint>) -> Result<(), String> {
-        match *fault {
-            Fault::OneWay { from, to: Some(to) } => self.link(from, to, LinkChange::Heal).await,
-            Fault::Network { from: Some(from), to: Some(to), .. } => {
-                self.link(from, to, LinkChange::Conditions(LinkConditions::default())).await
-            }
-            Fault::Kill(host) => {
-                self.call(move |it| it.start(host)).await?;
-                self.state().faulty.remove(&host);
-                match host {
-                    Endpoint::Service(name) => self.prober().wait_for_service(name).await,
-                    _ => Ok(()),
-                }
-            }
-            Fault::Pause(host) => {
+            ResolvedFault::Pause(host) => {
                 self.state().paused.remove(&host);
+                self.state().signalled.remove(&(host, Signal::SIGSTOP));
                 self.signal(host, Signal::SIGCONT).await
             }
-            Fault::Disk { node: Endpoint::Node(node), fault: DiskFault::Full } => {
-                self.state().ballast.remove(&node);
-                Ok(())
-            }
-            Fault::Disk { .. } => Ok(()), // The data is replaced already.
-            _ => unreachable!("refused before the start: {fault:?}"),
-        }
+            ResolvedFault::PowerLoss(_)
+            | ResolvedFault::Suspend(_)
+            | ResolvedFault::Clone(_)
+            | ResolvedFault::Clock { .. }
+            | ResolvedFault::SlowDisk { .. }
+            | ResolvedFault::Action(_) => return Err(Unsupported),
+        };
+
+        let verb = if is_active { "inject" } else { "heal" };
+        self.fault_log.note(format!("{verb}: {fault}"), began, self.now(), done.err());
+        Ok(())
     }
 
     async fn try_break_disk(&self, id: u64, fault: DiskFault) -> Result<String, String> {
@@ -407,28 +425,28 @@ impl RealCluster {
         Ok(format!("the data of {node} is replaced by {what}"))
     }
 
-    /// Fills a disk. If the node must stop then, waits until a write has found no space.
+    /// Fills a disk, and waits until a write has found no space.
     async fn fill_disk(&self, id: u64) -> Result<String, String> {
         let node = Endpoint::Node(id);
+        let began = self.now();
         let ballast = Arc::new(Ballast::new(&self.layout.data(node))?);
         let ballast = self.state().ballast.entry(id).or_insert(ballast).clone();
+        let mut witness = Witness::new(self.layout.dir(node), self.layout.data(node));
+
+        self.state().faulty.insert(node);
+        tokio::task::block_in_place(|| ballast.grow());
+        self.fault_log.note(format!("fill: the disk of {node}"), began, self.now(), None);
+
         loop {
-            self.state().faulty.insert(node);
-            tokio::task::block_in_place(|| ballast.grow());
-            if !self.layout.system().disk.stops_on_error {
-                return Ok(format!("the disk of {node} is full"));
-            }
             let has_ended = self.exited().await.contains_key(&id);
-            let log = File::open(self.layout.log(node, None)).map(|log| tail(&log, 0, 4096));
-            if has_ended
-                || String::from_utf8_lossy(&log.unwrap_or_default())
-                    .lines()
-                    .last()
-                    .is_some_and(|it| it.contains("No space left"))
-            {
+            if has_ended || tokio::task::block_in_place(|| witness.has_seen_a_failed_write()) {
                 return Ok(format!("the disk of {node} is full, and a write found no space"));
             }
-            sleep(POLL_INTERVAL / 5).await;
+            sleep(POLL_INTERVAL / 2).await;
+
+            // Meanwhile the node may have been restarted, or have freed some space.
+            self.state().faulty.insert(node);
+            tokio::task::block_in_place(|| ballast.grow());
         }
     }
 }
@@ -496,24 +514,56 @@ impl Cluster for RealCluster {
         client::new(&self.hosts, session, Endpoint::Node(node), &self.alarm)
     }
 
-    async fn inject(&self, fault: &Fault<Endpoint>) {
-        let (began, done) = (self.now(), self.try_inject(fault).await);
-        self.fault_log.note(format!("inject: {fault}"), began, self.now(), done.err());
+    async fn signal_together(&self, faults: &[ResolvedFault]) {
+        let mut signals = Vec::new();
+        for fault in faults {
+            self.state().faulty.extend(fault.takes_down());
+            signals.extend(match *fault {
+                ResolvedFault::Kill(host) => Some((host, Signal::SIGKILL)),
+                ResolvedFault::Stop(node) => Some((Endpoint::Node(node), Signal::SIGTERM)),
+                ResolvedFault::Pause(host) => Some((host, Signal::SIGSTOP)),
+                _ => None,
+            });
+        }
+        let sent = self.call(move |hosts| hosts.signal_together(signals)).await;
+        self.state().signalled.extend(sent);
     }
 
-    async fn heal(&self, fault: &Fault<Endpoint>) {
-        let (began, done) = (self.now(), self.try_heal(fault).await);
-        self.fault_log.note(format!("heal: {fault}"), began, self.now(), done.err());
+    async fn inject(&self, fault: &ResolvedFault) -> Result<(), Unsupported> {
+        self.change(fault, true).await
     }
 
-    async fn break_disk(&self, node: u64, fault: DiskFault, _rng: StdRng) -> String {
-        let (began, done) = (self.now(), self.try_break_disk(node, fault).await);
+    async fn heal(&self, fault: &ResolvedFault) -> Result<(), Unsupported> {
+        self.change(fault, false).await
+    }
+
+    async fn break_disk(
+        &self,
+        node: u64,
+        fault: DiskFault,
+        _rng: StdRng,
+    ) -> Result<String, Unsupported> {
+        if fault != DiskFault::Full && !fault.replaces_data() {
+            return Err(Unsupported);
+        }
+        let began = self.now();
+        let done = self.try_break_disk(node, fault).await;
         let what = format!("inject: {}", Fault::Disk { node: Endpoint::Node(node), fault });
         self.fault_log.note(what, began, self.now(), done.clone().err());
         match done {
-            Ok(what) => what,
+            Ok(what) => Ok(what),
             Err(_) => std::future::pending().await, // A fault that never happens fails the run.
         }
+    }
+
+    async fn repair_disk(&self, node: u64, fault: DiskFault) {
+        let began = self.now();
+        // Replaced data needs no repair.
+        if fault == DiskFault::Full {
+            self.state().ballast.remove(&node);
+        }
+        let what = format!("heal: {}", Fault::Disk { node: Endpoint::Node(node), fault });
+        self.fault_log.note(what, began, self.now(), None);
     }
 
     async fn exited(&self) -> BTreeMap<u64, String> {

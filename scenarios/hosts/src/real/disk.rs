@@ -2,17 +2,24 @@
 //! that takes all the remaining space. To replace a disk, the content of the node's data
 //! directory is replaced.
 
-use std::fs::{self, File};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Write as _};
-use std::path::Path;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 
 use super::sandbox::unusable;
+use crate::host::process::tail;
+use testbed::nemesis::effect::tells_of_full_disk;
 use testbed::spec::scenario::{DiskFault, Fault, Scenario};
 
 /// Default size of a small disk: much more than a run writes.
 const DISK_BYTES: u64 = 256 << 20;
 /// Sizes of writes in bytes, from large to small, so that no space is left in the end.
 const PIECES: [usize; 3] = [1024 * 1024, 4096, 1];
+
+/// Maximum number of bytes at the end of a log that are searched for a full disk.
+const LOG_BYTES_MAX: u64 = 1 << 20;
 
 /// Whether the nodes of a scenario need small disks.
 pub(super) fn is_filled(scenario: &Scenario) -> bool {
@@ -27,11 +34,11 @@ pub(super) fn size(scenario: &Scenario) -> u64 {
 
 /// Small file system of one node. Dropping it unmounts it.
 #[cfg(target_os = "linux")]
-pub(super) struct SmallDisk(std::path::PathBuf);
+pub(super) struct SmallDisk(PathBuf);
 
 #[cfg(target_os = "linux")]
 impl SmallDisk {
-    pub(super) fn mount(dir: std::path::PathBuf, bytes: u64) -> Result<Self, String> {
+    pub(super) fn mount(dir: PathBuf, bytes: u64) -> Result<Self, String> {
         let (options, flags) = (format!("size={bytes},mode=700"), nix::mount::MsFlags::empty());
         let mounted =
             nix::mount::mount(Some("splitbrain"), &dir, Some("tmpfs"), flags, Some(&*options));
@@ -62,6 +69,62 @@ impl Ballast {
         for piece in PIECES.map(|bytes| vec![0; bytes]) {
             while (&self.0).write_all(&piece).is_ok() {}
         }
+    }
+}
+
+/// Looks for evidence that a write has met a full disk. The kernel does not count such writes.
+///
+/// One sign needs no help from the system: a write that appends fills the last page of its file,
+/// and is cut short there. The other sign is the error in the node's log.
+pub(super) struct Witness {
+    /// The directory with the logs of the node.
+    logs: PathBuf,
+    data: PathBuf,
+    /// The logs and the data at the last look.
+    files: BTreeMap<PathBuf, Metadata>,
+}
+
+impl Witness {
+    /// Takes the first look. What happened earlier is no evidence.
+    pub(super) fn new(logs: PathBuf, data: PathBuf) -> Self {
+        let mut witness = Self { logs, data, files: BTreeMap::new() };
+        witness.files = witness.look();
+        witness
+    }
+
+    fn look(&self) -> BTreeMap<PathBuf, Metadata> {
+        let mut files = BTreeMap::new();
+        let mut dirs = BTreeSet::from([self.logs.clone(), self.data.clone()]);
+        while let Some(dir) = dirs.pop_first() {
+            for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+                let path = entry.path();
+                let Ok(metadata) = entry.metadata() else { continue };
+                if metadata.is_dir() && path.starts_with(&self.data) {
+                    dirs.insert(path);
+                } else if metadata.is_file() {
+                    files.insert(path, metadata);
+                }
+            }
+        }
+        files
+    }
+
+    /// Whether there is new evidence since the last look.
+    pub(super) fn has_seen_a_failed_write(&mut self) -> bool {
+        let files = self.look();
+        let earlier = std::mem::replace(&mut self.files, files);
+
+        self.files.iter().any(|(path, now)| {
+            let Some(before) = earlier.get(path).filter(|before| before.len() < now.len()) else {
+                return false;
+            };
+            if path.starts_with(&self.data) {
+                return now.len() == before.len().next_multiple_of(now.blksize());
+            }
+            let is_log = path.extension().is_some_and(|extension| extension == "log");
+            let added = File::open(path).map(|log| tail(&log, before.len(), LOG_BYTES_MAX));
+            is_log && tells_of_full_disk(&String::from_utf8_lossy(&added.unwrap_or_default()))
+        })
     }
 }
 
@@ -100,6 +163,29 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_write_that_is_cut_short_or_a_new_error_shows_a_full_disk() {
+        let sandbox = tempfile::tempdir().unwrap();
+        let data = sandbox.path().join("data");
+        let log = sandbox.path().join("n1.log");
+        let wal = data.join("wal");
+        fs::create_dir(&data).unwrap();
+        fs::write(&wal, "a").unwrap();
+        fs::write(&log, "No space left\n").unwrap();
+        let mut witness = Witness::new(sandbox.path().to_owned(), data);
+
+        fs::write(&wal, "ab").unwrap();
+        fs::write(&log, "No space left\nall is well\n").unwrap();
+        assert!(!witness.has_seen_a_failed_write());
+
+        fs::write(&wal, vec![0; wal.metadata().unwrap().blksize() as usize]).unwrap();
+        assert!(witness.has_seen_a_failed_write());
+        assert!(!witness.has_seen_a_failed_write());
+
+        fs::write(&log, "No space left\nall is well\nwrite: ENOSPC\n").unwrap();
+        assert!(witness.has_seen_a_failed_write());
+    }
 
     #[test]
     fn replaced_dir_holds_the_copy_or_nothing() {

@@ -18,12 +18,12 @@ use super::process::open_log;
 use crate::client::{self, Alarm};
 use crate::host::Hosts;
 use testbed::cluster::record::RunRecorder;
-use testbed::cluster::{Cluster as _, Endpoint};
+use testbed::cluster::{Cluster as _, Endpoint, ResolvedFault};
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
 use testbed::run::Ending;
 use testbed::run::result::Failure;
 use testbed::seed::stream;
-use testbed::spec::scenario::{Action, End, Fault};
+use testbed::spec::scenario::{Action, End};
 use testbed::spec::system::{Template, text};
 use testbed::workload::readiness;
 
@@ -220,7 +220,7 @@ impl RealCluster {
                     sleep(RETRY_AFTER).await;
                     continue;
                 }
-                Some(TRY_AGAIN) if scheduled.start_by.is_some() && !is_heal => FaultResult::Fired,
+                Some(TRY_AGAIN) if scheduled.start_by.is_some() && !is_heal => FaultResult::Skipped,
                 _ => FaultResult::Failed(output.how),
             };
         }
@@ -234,7 +234,7 @@ impl RealCluster {
     ) -> FaultResult {
         let service = action.rule.isolates.as_ref().map(|it| Endpoint::Service(it.get_ref()));
         let links = action.target.zip(service).into_iter().flat_map(|(a, b)| [(a, b), (b, a)]);
-        let cuts: Vec<_> = links.map(|(from, to)| Fault::OneWay { from, to: Some(to) }).collect();
+        let cuts: Vec<_> = links.map(|(from, to)| ResolvedFault::Cut { from, to }).collect();
         nemesis.set_active(index, action, true).await;
         nemesis.inject_all(index, &cuts).await;
         let mut result = self.run_action(nemesis, index, action, false).await;

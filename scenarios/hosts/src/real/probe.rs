@@ -1,5 +1,6 @@
 //! Short-lived commands of a system file: probes, roles and actions.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::process::{Command, Stdio};
@@ -8,7 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{Instant, sleep};
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::layout::Layout;
 use super::process::{last_lines, open_log, tail};
@@ -24,6 +26,8 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Time within which `ready` must end, and a cluster must be ready by default.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// Least time by which the command of a role must lag behind the others to count as hanging.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(400);
 /// Maximum size of the output that is read.
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
@@ -130,6 +134,44 @@ impl Prober<'_> {
     ) -> Vec<(Endpoint, Output)> {
         let run = |host| async move { (host, self.run(probe, (host, host), timeout).await) };
         join_all(hosts.into_iter().map(run)).await
+    }
+
+    /// Runs the command of a role at each of these hosts, without waiting for those that hang once
+    /// the answer is clear.
+    ///
+    /// After the first success, the others get some more time, since they may have the role, too.
+    /// Until then, those that have answered are asked again: one of them may win an election.
+    pub(super) async fn until_clear(
+        self,
+        command: &Template,
+        hosts: Vec<Endpoint>,
+        timeout: Duration,
+    ) -> Vec<(Endpoint, Output)> {
+        let ask = |host, pause| async move {
+            sleep(pause).await;
+            let began = Instant::now();
+            let output = self.run((command, &[]), (host, host), timeout).await;
+            (host, output, began.elapsed())
+        };
+        let mut asked: FuturesUnordered<_> =
+            hosts.iter().map(|host| ask(*host, Duration::ZERO)).collect();
+        let mut outputs = BTreeMap::new();
+        let mut clear_at = None;
+
+        while outputs.len() < hosts.len() {
+            let answer = match clear_at {
+                Some(clear_at) => timeout_at(clear_at, asked.next()).await.ok().flatten(),
+                None => asked.next().await,
+            };
+            let Some((host, output, took)) = answer else { break };
+            if output.is_ok() {
+                clear_at.get_or_insert(Instant::now() + took.max(STRAGGLER_TIMEOUT));
+            } else if clear_at.is_none() {
+                asked.push(ask(host, STRAGGLER_TIMEOUT));
+            }
+            outputs.insert(host, output);
+        }
+        outputs.into_iter().collect()
     }
 
     /// A file for the output of a command. A pipe would stay open in processes that it starts.

@@ -138,6 +138,30 @@ impl Hosts for Processes {
         Ok(())
     }
 
+    fn signal_together(&self, signals: Vec<(Endpoint, Signal)>) -> Vec<(Endpoint, Signal)> {
+        let running = lock(&self.running);
+        let processes = |host| running.get(&host).into_iter().flatten();
+
+        // The search for strays takes long, so all of it comes before the first signal.
+        let mut all_strays = Vec::new();
+        for &(host, signal) in &signals {
+            let groups: Vec<_> =
+                processes(host).map(|process| process.id().cast_signed()).collect();
+            let found = strays::find(&self.layout.dir(host), &groups);
+            all_strays.extend(found.into_iter().map(|stray| (stray, signal)));
+        }
+
+        for &(host, signal) in &signals {
+            processes(host).for_each(|process| process.signal(signal));
+        }
+        all_strays
+            .retain(|&(stray, signal)| kill(stray, signal).is_ok() && signal == Signal::SIGKILL);
+        drop(running);
+
+        wait_for_killed(|| all_strays.iter().any(|(stray, _)| strays::runs(*stray)));
+        signals
+    }
+
     fn states(&self) -> BTreeMap<Endpoint, State> {
         let state = |host, processes: &mut Vec<Process>| {
             let mut named = self.commands(host).into_iter().zip(processes.iter_mut());

@@ -23,12 +23,13 @@ use super::scheduler::{Packet, Scheduler};
 use super::{Fatal, Stdio};
 use crate::real::{INTERRUPTED, lock};
 use testbed::cluster::{
-    Client, Cluster, Completion, Endpoint, Invocation, Roles, Shard, wait_for_stop,
+    Client, Cluster, Completion, Endpoint, Invocation, ResolvedFault, Roles, Shard, Unsupported,
+    wait_for_stop,
 };
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
 use testbed::run::result::{Failure, RunResult};
 use testbed::seed::stream;
-use testbed::spec::scenario::{Action, DiskFault, Fault, LinkConditions, Scenario, Target};
+use testbed::spec::scenario::{Action, DiskFault, LinkConditions, Scenario, Target};
 use testbed::spec::system::LEADER_OR_ANY;
 use testbed::units::{HumanDuration, nanoseconds};
 use testbed::workload::protocol;
@@ -120,7 +121,7 @@ impl StdioCluster {
     }
 
     /// Injects or heals a fault, except the wait for a node that is asked to stop.
-    fn change(&self, fault: &Fault<Endpoint>, is_active: bool) {
+    fn change(&self, fault: &ResolvedFault, is_active: bool) -> Result<(), Unsupported> {
         let scheduler = &mut *self.scheduler();
         let (now, clients) =
             (scheduler.now, (0..self.scenario.sessions()).chain([self.operator()]));
@@ -128,59 +129,66 @@ impl StdioCluster {
             Some(id) => vec![Address::Node(id)],
             None => clients.clone().map(Address::Client).collect(),
         };
-        match *fault {
-            Fault::OneWay { from, to: Some(to) } => {
+
+        let changed_node = match *fault {
+            ResolvedFault::Cut { from, to } => {
                 for from in addresses(from) {
-                    addresses(to)
-                        .into_iter()
-                        .for_each(|to| scheduler.network.link(from, to).is_cut = is_active);
+                    for to in addresses(to) {
+                        scheduler.network.link(from, to).is_cut = is_active;
+                    }
                 }
+                return Ok(());
             }
-            Fault::Network {
-                conditions,
-                from: Some(Endpoint::Node(from)),
-                to: Some(Endpoint::Node(to)),
-            } => {
+            ResolvedFault::Network { from, to, conditions } => {
                 let link = scheduler.network.link(Address::Node(from), Address::Node(to));
                 link.conditions = if is_active { conditions } else { LinkConditions::default() };
+                return Ok(());
             }
-            Fault::Kill(Endpoint::Node(id)) if is_active => scheduler.kill(id),
-            Fault::Kill(Endpoint::Node(id))
-                if scheduler.is_retired(id) || scheduler.node(id).process.is_some() => {}
-            Fault::Kill(Endpoint::Node(id)) => {
-                scheduler.note(id, "restarted", None);
-                scheduler.start(id);
+            ResolvedFault::Kill(Endpoint::Node(id)) if is_active => {
+                scheduler.kill(id);
+                id
             }
-            Fault::Stop(Endpoint::Node(id)) => {
+            ResolvedFault::Stop(id) if is_active => {
                 if let Some(running) = &mut scheduler.node(id).process {
                     running.may_end = true;
                     running.instance.terminate();
                 }
+                id
             }
-            Fault::Pause(Endpoint::Node(id)) => {
+            ResolvedFault::Kill(Endpoint::Node(id)) | ResolvedFault::Stop(id) => {
+                if !scheduler.is_retired(id) && scheduler.node(id).process.is_none() {
+                    scheduler.note(id, "restarted", None);
+                    scheduler.start(id);
+                }
+                id
+            }
+            ResolvedFault::Pause(Endpoint::Node(id)) => {
                 let node = scheduler.node(id);
                 node.is_paused = is_active;
                 node.process.iter_mut().for_each(|it| it.instance.set_paused(is_active));
+                id
             }
-            Fault::Suspend(Endpoint::Node(id)) => {
+            ResolvedFault::Suspend(id) => {
                 scheduler.node(id).clock.jump(now, Duration::ZERO);
                 scheduler.node(id).clock.is_stopped = is_active;
+                id
             }
-            Fault::Clock { node: Endpoint::Node(id), offset, drift_ppm } => {
+            ResolvedFault::Clock { node: id, offset, drift_ppm } => {
                 let (offset, drift_ppm) =
                     if is_active { (offset, drift_ppm) } else { Default::default() };
                 scheduler.node(id).clock.jump(now, offset);
                 scheduler.node(id).clock.drift_ppm = drift_ppm;
+                id
             }
-            _ => unreachable!("refused before the start: {fault:?}"),
-        }
-        if !matches!(fault, Fault::OneWay { .. } | Fault::Network { .. }) {
-            fault
-                .targets()
-                .into_iter()
-                .filter_map(Endpoint::node)
-                .for_each(|id| scheduler.wake(id, now));
-        }
+            ResolvedFault::Kill(Endpoint::Service(_) | Endpoint::Clients)
+            | ResolvedFault::Pause(Endpoint::Service(_) | Endpoint::Clients)
+            | ResolvedFault::PowerLoss(_)
+            | ResolvedFault::Clone(_)
+            | ResolvedFault::SlowDisk { .. }
+            | ResolvedFault::Action(_) => return Err(Unsupported),
+        };
+        scheduler.wake(changed_node, now);
+        Ok(())
     }
 }
 
@@ -226,22 +234,25 @@ impl Cluster for StdioCluster {
         Box::new(Session { cluster: self.clone(), client: session, node })
     }
 
-    async fn inject(&self, fault: &Fault<Endpoint>) {
-        self.change(fault, true);
-        if let Fault::Stop(Endpoint::Node(id)) = *fault {
+    async fn inject(&self, fault: &ResolvedFault) -> Result<(), Unsupported> {
+        self.change(fault, true)?;
+        if let ResolvedFault::Stop(id) = *fault {
             let is_stopping =
                 || self.scheduler().node(id).process.as_ref().is_some_and(|it| it.may_end);
             wait_for_stop(|| async { is_stopping() }).await;
         }
+        Ok(())
     }
 
-    async fn heal(&self, fault: &Fault<Endpoint>) {
-        self.change(fault, false);
+    async fn heal(&self, fault: &ResolvedFault) -> Result<(), Unsupported> {
+        self.change(fault, false)
     }
 
-    async fn break_disk(&self, _node: u64, fault: DiskFault, _rng: StdRng) -> String {
-        unreachable!("refused before the start: {fault:?}")
+    async fn break_disk(&self, _: u64, _: DiskFault, _: StdRng) -> Result<String, Unsupported> {
+        Err(Unsupported)
     }
+
+    async fn repair_disk(&self, _node: u64, _fault: DiskFault) {}
 
     async fn exited(&self) -> BTreeMap<u64, String> {
         BTreeMap::new() // Such a node ends the run at once.

@@ -14,15 +14,15 @@ use checker::{EventKind, NodeEvent, NodeEventKind, Value, Version};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use testbed::cluster::record::RunRecorder;
-use testbed::cluster::{self, Client, Cluster, Completion, Endpoint, Invocation, Roles};
+use testbed::cluster::{
+    self, Client, Cluster, Completion, Endpoint, Invocation, ResolvedFault, Roles, Unsupported,
+};
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::{Ending, Run};
 use testbed::seed::stream;
-use testbed::spec::scenario::{
-    Action, DiskFault, End, Fault, FaultKind, Function, Scenario, Target,
-};
+use testbed::spec::scenario::{Action, DiskFault, End, FaultKind, Function, Scenario, Target};
 
 use tokio::time::{Instant, sleep};
 
@@ -59,6 +59,10 @@ pub(crate) enum Flaw {
     DamageIsSeen,
     /// Node events are not recorded, so some guarantees cannot be checked.
     RecordsNothing,
+    /// The backend accepts a scenario, and then refuses its faults.
+    RefusesFaults,
+    /// No role is known before this second.
+    NoRolesUntil(u64),
 }
 
 pub(crate) struct FakeBackend(pub(crate) Flaw);
@@ -240,11 +244,18 @@ impl FakeCluster {
 }
 
 /// Node that the fault disconnects from the coordination service, if there is one.
-fn unreachable(fault: &Fault<Endpoint>) -> Option<u64> {
-    match fault {
-        Fault::Kill(process) | Fault::PowerLoss(process) | Fault::Pause(process) => process.node(),
-        Fault::OneWay { from, to: Some(COORDINATION) } => from.node(),
-        _ => None,
+fn unreachable(fault: &ResolvedFault) -> Option<u64> {
+    match *fault {
+        ResolvedFault::Kill(process) | ResolvedFault::Pause(process) => process.node(),
+        ResolvedFault::PowerLoss(node) => Some(node),
+        ResolvedFault::Cut { from, to } => from.node().filter(|_| to == COORDINATION),
+        ResolvedFault::Network { .. }
+        | ResolvedFault::Stop(_)
+        | ResolvedFault::Suspend(_)
+        | ResolvedFault::Clone(_)
+        | ResolvedFault::Clock { .. }
+        | ResolvedFault::SlowDisk { .. }
+        | ResolvedFault::Action(_) => None,
     }
 }
 
@@ -264,6 +275,9 @@ impl Cluster for FakeCluster {
     }
 
     async fn roles(&self, _wanted: &[Target]) -> Roles {
+        if matches!(self.flaw, Flaw::NoRolesUntil(second) if self.now().as_secs() < second) {
+            return Roles::default();
+        }
         let shard = |(id, shard): (&u32, &Shard)| {
             let members = shard.members.iter().copied().collect();
             (*id as u16, cluster::Shard { leader: Some(shard.writer), members })
@@ -275,9 +289,12 @@ impl Cluster for FakeCluster {
         Box::new(FakeClient { cluster: self.clone(), rng: stream(self.seed, "client", session) })
     }
 
-    async fn inject(&self, fault: &Fault<Endpoint>) {
+    async fn inject(&self, fault: &ResolvedFault) -> Result<(), Unsupported> {
         self.note(&format!("inject {fault:?}"));
-        if let Fault::Kill(Endpoint::Node(node)) | Fault::PowerLoss(Endpoint::Node(node)) = fault {
+        if self.flaw == Flaw::RefusesFaults {
+            return Err(Unsupported);
+        }
+        if let ResolvedFault::Kill(Endpoint::Node(node)) | ResolvedFault::PowerLoss(node) = fault {
             self.state().stopped.remove(node);
         }
         if let Some(node) = unreachable(fault) {
@@ -289,24 +306,35 @@ impl Cluster for FakeCluster {
                 cluster.state().fail_over(now);
             });
         }
+        Ok(())
     }
 
-    async fn heal(&self, fault: &Fault<Endpoint>) {
+    async fn heal(&self, fault: &ResolvedFault) -> Result<(), Unsupported> {
         self.note(&format!("heal {fault:?}"));
-        if *fault == Fault::Kill(COORDINATION) {
+        if *fault == ResolvedFault::Kill(COORDINATION) {
             sleep(COORDINATION_STARTS).await;
         }
-        if let Fault::Kill(Endpoint::Node(node)) = fault
+        if let ResolvedFault::Kill(Endpoint::Node(node)) = fault
             && self.state().damaged.contains(node)
         {
             self.state().stopped.insert(*node, self.now());
         } else if let Some(node) = unreachable(fault) {
             self.state().unreachable.remove(&node);
         }
+        Ok(())
+    }
+
+    async fn repair_disk(&self, node: u64, fault: DiskFault) {
+        self.note(&format!("repair {node} {fault:?}"));
     }
 
     /// Breaks a disk one second later.
-    async fn break_disk(&self, node: u64, fault: DiskFault, _rng: StdRng) -> String {
+    async fn break_disk(
+        &self,
+        node: u64,
+        fault: DiskFault,
+        _rng: StdRng,
+    ) -> Result<String, Unsupported> {
         self.note(&format!("break {node} {fault:?}"));
         if self.flaw == Flaw::DisksHold {
             std::future::pending::<()>().await;
@@ -319,7 +347,7 @@ impl Cluster for FakeCluster {
         if matches!(fault, DiskFault::BitFlip(_)) && self.flaw == Flaw::DamageIsSeen {
             self.state().damaged.insert(node);
         }
-        "the disk fails".to_owned()
+        Ok("the disk fails".to_owned())
     }
 
     async fn exited(&self) -> BTreeMap<u64, String> {
@@ -345,7 +373,7 @@ impl Actions for FakeCluster {
         index: usize,
         actions: Vec<Action<Endpoint>>,
     ) -> FaultResult {
-        let cut = Fault::OneWay { from: actions[0].target.unwrap(), to: Some(COORDINATION) };
+        let cut = ResolvedFault::Cut { from: actions[0].target.unwrap(), to: COORDINATION };
         nemesis.hold(index, &[cut], End::For(SESSION_TIMEOUT / 2)).await;
         FaultResult::Fired
     }

@@ -80,10 +80,10 @@ fn of_two_slow_disks_and_two_wrong_clocks_the_one_that_still_lasts_counts() {
             "slow_disk = { node = \"node(2)\", delay = \"9ms\" }"
         ),
         [
-            "5 inject SlowDisk { node: Node(2), delay: 50ms }",
-            "7 inject SlowDisk { node: Node(2), delay: 9ms }",
-            "10 inject SlowDisk { node: Node(2), delay: 50ms }",
-            "15 heal SlowDisk { node: Node(2), delay: 50ms }"
+            "5 inject SlowDisk { node: 2, delay: 50ms }",
+            "7 inject SlowDisk { node: 2, delay: 9ms }",
+            "10 inject SlowDisk { node: 2, delay: 50ms }",
+            "15 heal SlowDisk { node: 2, delay: 50ms }"
         ]
     );
     // A clock jumps only when its fault begins.
@@ -93,10 +93,10 @@ fn of_two_slow_disks_and_two_wrong_clocks_the_one_that_still_lasts_counts() {
             "clock = { node = \"node(2)\", drift_ppm = -800 }",
         ),
         [
-            "5 inject Clock { node: Node(2), offset: 1s, drift_ppm: 900 }",
-            "7 inject Clock { node: Node(2), offset: 0ns, drift_ppm: -800 }",
-            "10 inject Clock { node: Node(2), offset: 0ns, drift_ppm: 900 }",
-            "15 heal Clock { node: Node(2), offset: 1s, drift_ppm: 900 }"
+            "5 inject Clock { node: 2, offset: 1s, drift_ppm: 900 }",
+            "7 inject Clock { node: 2, offset: 0ns, drift_ppm: -800 }",
+            "10 inject Clock { node: 2, offset: 0ns, drift_ppm: 900 }",
+            "15 heal Clock { node: 2, offset: 1s, drift_ppm: 900 }"
         ]
     );
 }
@@ -118,7 +118,7 @@ fn a_node_whose_disk_failed_stays_down_until_the_fault_is_over() {
         failed,
         [
             "5 break 2 FailedFsync",
-            "10 heal Disk { node: Node(2), fault: FailedFsync }",
+            "10 repair 2 FailedFsync",
             "10 inject Kill(Node(2))",
             "10 heal Kill(Node(2))"
         ]
@@ -129,7 +129,7 @@ fn a_node_whose_disk_failed_stays_down_until_the_fault_is_over() {
         [
             "5 break 2 TornTail",
             "6 inject Kill(Node(2))",
-            "10 heal Disk { node: Node(2), fault: TornTail }",
+            "10 repair 2 TornTail",
             "10 inject Kill(Node(2))",
             "10 heal Kill(Node(2))"
         ]
@@ -139,8 +139,8 @@ fn a_node_whose_disk_failed_stays_down_until_the_fault_is_over() {
         lying,
         [
             "5 break 2 LostWrites",
-            "10 inject PowerLoss(Node(2))",
-            "10 heal Disk { node: Node(2), fault: LostWrites }",
+            "10 inject PowerLoss(2)",
+            "10 repair 2 LostWrites",
             "10 heal Kill(Node(2))"
         ]
     );
@@ -183,7 +183,7 @@ fn node_stays_down_until_its_last_fault_heals() {
         [
             "5 break 2 Full",
             "8 inject Kill(Node(2))",
-            "10 heal Disk { node: Node(2), fault: Full }",
+            "10 repair 2 Full",
             "10 inject Kill(Node(2))",
             "10 heal Kill(Node(2))"
         ]
@@ -211,7 +211,7 @@ fn node_with_a_full_disk_stays_down_until_the_last_fault_that_fills_it_ends() {
             calls(&faults),
             [
                 "5 break 2 Full",
-                "14 heal Disk { node: Node(2), fault: Full }",
+                "14 repair 2 Full",
                 "14 inject Kill(Node(2))",
                 "14 heal Kill(Node(2))"
             ]
@@ -241,8 +241,8 @@ fn suspended_node_stands_still_with_its_clock() {
         calls(faults),
         [
             "5 inject Pause(Node(2))",
-            "5 inject Suspend(Node(2))",
-            "10 heal Suspend(Node(2))",
+            "5 inject Suspend(2)",
+            "10 heal Suspend(2)",
             "12 heal Pause(Node(2))"
         ]
     );
@@ -285,7 +285,7 @@ fn node_whose_disk_is_replaced_stays_down_until_the_fault_is_over() {
             [
                 format!("5 break 2 {fault}"),
                 "6 inject Kill(Node(2))".to_owned(),
-                format!("10 heal Disk {{ node: Node(2), fault: {fault} }}"),
+                format!("10 repair 2 {fault}"),
                 "10 inject Kill(Node(2))".to_owned(),
                 "10 heal Kill(Node(2))".to_owned(),
             ]

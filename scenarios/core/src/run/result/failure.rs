@@ -43,6 +43,20 @@ pub enum Failure {
         /// What is known about its targets.
         why: String,
     },
+    /// A fault was injected, but no operation met it.
+    NoEffect {
+        /// Number of the fault in the scenario, from 1.
+        fault: usize,
+        /// Description of the fault.
+        what: String,
+        /// What was missing, and the remedy.
+        why: String,
+    },
+    /// Every fault that the seed has drawn was skipped.
+    NoDrawnFault {
+        /// Their number.
+        drawn: usize,
+    },
     /// A client, a probe or a service does not work.
     Broken {
         /// The process, what it did, and the end of its log.
@@ -141,6 +155,8 @@ impl Failure {
             | Self::NoOkWrite
             | Self::NeverFired { .. }
             | Self::NoTarget { .. }
+            | Self::NoEffect { .. }
+            | Self::NoDrawnFault { .. }
             | Self::Broken { .. }
             | Self::NeedsRealTime { .. }
             | Self::FaultFailed { .. }
@@ -172,6 +188,8 @@ impl Failure {
             Self::NoOkRead => "no ok read",
             Self::NoOkWrite => "no ok write",
             Self::NeverFired { .. } | Self::NoTarget { .. } => "a fault never fired",
+            Self::NoEffect { .. } => "a fault had no effect",
+            Self::NoDrawnFault { .. } => "no fault fired",
             Self::Broken { .. } => "a process does not work",
             Self::Misbehaved { kind, .. } => kind,
             Self::NeedsRealTime { .. } => "needs real time",
@@ -209,6 +227,13 @@ impl Failure {
             Self::NoTarget { fault, what, why } => {
                 format!("fault {fault} never fired ({what}): {why}")
             }
+            Self::NoEffect { fault, what, why } => {
+                format!("fault {fault} had no effect ({what}): {why}")
+            }
+            Self::NoDrawnFault { drawn } => format!(
+                "no drawn fault found its target in time ({drawn} drawn); check the roles of the \
+                 system, or let the faults last longer"
+            ),
             Self::FaultFailed { why } => format!("a fault could not be injected or healed: {why}"),
             Self::StepMissed { step, what, why } => {
                 format!("step {step} was not possible ({what}): {why}")
@@ -244,6 +269,8 @@ impl fmt::Display for Failure {
             | Self::NoOkWrite
             | Self::NeverFired { .. }
             | Self::NoTarget { .. }
+            | Self::NoEffect { .. }
+            | Self::NoDrawnFault { .. }
             | Self::StepMissed { .. } => "vacuous: ",
             _ => "",
         };

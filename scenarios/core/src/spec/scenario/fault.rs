@@ -1,7 +1,7 @@
 //! Faults: their type and their text. `fault/file.rs` has their fields in a file.
 //!
 //! A scenario names roles, so its faults have the type `Fault<Group>`. When a fault starts, the
-//! nemesis resolves it to faults of single endpoints, which the backend injects.
+//! nemesis resolves it to [`ResolvedFault`](crate::cluster::ResolvedFault)s for the backend.
 
 pub(super) mod disk;
 pub(super) mod file;

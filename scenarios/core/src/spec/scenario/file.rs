@@ -7,7 +7,8 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::fault::file::FaultFields;
-use super::{Levels, Mix, Periodic, WorkloadKind};
+use super::periodic::WrittenPeriodic;
+use super::{Levels, Mix, WorkloadKind};
 use crate::run::statistics::Limits;
 use crate::spec::system::Named;
 use crate::units::{ByteSize, HumanDuration};
@@ -23,7 +24,7 @@ pub(super) struct File {
     /// Replaces `fault`: each seed draws its own faults, cluster and workload.
     pub(super) random: Option<Spanned<Random>>,
     /// Faults that come and go, drawn from the seed.
-    pub(super) nemesis: Option<Spanned<Periodic>>,
+    pub(super) nemesis: Option<Spanned<WrittenPeriodic>>,
     /// `nodes`, the variant, and the system's parameters.
     pub(super) cluster: Option<Spanned<Named<Spanned<toml::Value>>>>,
     pub(super) workload: Option<Spanned<Workload>>,

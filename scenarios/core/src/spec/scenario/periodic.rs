@@ -2,7 +2,8 @@
 //! run, as with the flag `--nemesis` of Jepsen and Maelstrom.
 //!
 //! Each type has its own schedule. A fault lasts between zero and twice the interval, and so does
-//! the time until the next. The first comes early, so that a short run has one, too.
+//! the time until the next. The first comes early, so that a short run has one, too. A fault
+//! that finds no target in its own period is skipped.
 
 use std::time::Duration;
 
@@ -13,17 +14,18 @@ use serde::Deserialize;
 
 use super::random::target;
 use super::{
-    End, Fault, FaultKind, Group, LinkConditions, Scenario, ScheduledFault, Start, Target,
+    Action, Drawn, End, Fault, FaultKind, Group, LinkConditions, Scenario, ScheduledFault, Target,
 };
+use crate::problem::{Problem, listed};
 use crate::seed::stream;
+use crate::spec::system::{System, Takes};
 use crate::units::HumanDuration;
 
 /// Minimum time in milliseconds for which a fault lasts, and between two.
 const SHORTEST_MS: u64 = 50;
 
 /// Faults that recur.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Periodic {
     /// Their types.
     pub faults: Vec<Recurring>,
@@ -31,9 +33,37 @@ pub struct Periodic {
     pub interval: HumanDuration,
 }
 
+/// `nemesis` as a file has it. Only the system knows all names.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct WrittenPeriodic {
+    faults: Vec<String>,
+    interval: HumanDuration,
+}
+
+impl WrittenPeriodic {
+    /// Finds the faults by their names. An action can recur if it has a command and takes nodes.
+    pub(super) fn read(self, system: &'static System) -> Result<Periodic, Problem> {
+        let actions = system.base().actions.entries();
+        let actions =
+            actions.filter(|(_, rule)| rule.run.is_some() && rule.takes != Takes::Argument);
+        let common = Recurring::value_variants().iter().copied();
+        let known: Vec<_> =
+            common.chain(actions.map(|(name, _)| Recurring::Action(name))).collect();
+
+        let find = |name: &String| {
+            known.iter().copied().find(|recurring| recurring.name() == *name).ok_or_else(|| {
+                let allowed = listed(known.iter().map(|recurring| recurring.name()));
+                Problem::Invalid(format!("the fault \"{name}\" cannot recur; allowed: {allowed}"))
+            })
+        };
+        let faults = self.faults.iter().map(find).collect::<Result<_, _>>()?;
+        Ok(Periodic { faults, interval: self.interval })
+    }
+}
+
 /// A type of recurring fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, ValueEnum)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Recurring {
     /// Cut off one node, a minority or half of the nodes, or leave only a ring
     Partition,
@@ -53,9 +83,26 @@ pub enum Recurring {
     Restart,
     /// Move the clock of a node forward, and change its rate (virtual time)
     Clock,
+    /// The system's action of this name, at one node
+    #[value(skip)]
+    Action(&'static str),
 }
 
 impl Recurring {
+    /// Its name in a file.
+    fn name(self) -> String {
+        let common = self.to_possible_value();
+        common.map_or_else(|| self.kind().to_string(), |value| value.get_name().to_owned())
+    }
+
+    /// The random numbers of its schedule.
+    fn stream(self, seed: u64) -> StdRng {
+        match Self::value_variants().iter().position(|common| *common == self) {
+            Some(position) => stream(seed, "nemesis", position as u64),
+            None => stream(seed, &format!("nemesis {}", self.name()), 0),
+        }
+    }
+
     /// The kind of the faults that it generates.
     #[must_use]
     pub fn kind(self) -> FaultKind {
@@ -66,6 +113,7 @@ impl Recurring {
             Self::Kill => FaultKind::Kill,
             Self::Restart => FaultKind::Restart,
             Self::Clock => FaultKind::Clock,
+            Self::Action(name) => FaultKind::Action(name),
         }
     }
 
@@ -80,15 +128,17 @@ impl Periodic {
     /// The field of a scenario file.
     #[must_use]
     pub fn to_toml(&self) -> String {
-        let names = self
-            .faults
-            .iter()
-            .filter_map(|it| Some(format!("\"{}\"", it.to_possible_value()?.get_name())));
-        format!(
-            "nemesis = {{ faults = [{}], interval = \"{}\" }}",
-            crate::problem::listed(names),
-            self.interval
-        )
+        let names = self.faults.iter().map(|recurring| format!("\"{}\"", recurring.name()));
+        format!("nemesis = {{ faults = [{}], interval = \"{}\" }}", listed(names), self.interval)
+    }
+
+    /// The actions of the system that recur, each with some target.
+    pub(crate) fn actions(&self, scenario: &Scenario) -> Vec<Action> {
+        let of = |recurring: &Recurring| match recurring {
+            Recurring::Action(name) => Some(action(scenario, name, Target::Any.into())),
+            _ => None,
+        };
+        self.faults.iter().filter_map(of).collect()
     }
 
     /// Adds the faults of a seed to a scenario.
@@ -102,7 +152,7 @@ impl Periodic {
             [self.interval.0, scenario.workload.duration].map(|it| it.as_millis() as u64);
         let mut faults = Vec::new();
         for recurring in types {
-            let rng = &mut stream(seed, "nemesis", recurring as u64);
+            let rng = &mut recurring.stream(seed);
             let first = interval.min(end / 4);
             let (mut at, mut least) = (rng.random_range(first / 2..=first), interval / 2);
             // A node that is down for most of a run shows little.
@@ -112,23 +162,25 @@ impl Periodic {
                 let fault = self.fault(recurring, &scenario, rng);
                 let lasts = rng.random_range(least..=2 * interval).min(most).max(SHORTEST_MS);
                 let lasts = if fault.is_instantaneous() { 0 } else { lasts };
-                let has_end = lasts > 0 && at + lasts < end;
-                let until = if has_end {
-                    End::For(Duration::from_millis(lasts))
-                } else {
-                    End::WithTheWorkload
-                };
-                faults.push((at, fault, until));
-                (at, least) = (at + lasts + rng.random_range(0..=2 * interval).max(SHORTEST_MS), 0);
+                let next = at + lasts + rng.random_range(0..=2 * interval).max(SHORTEST_MS);
+
+                // An instantaneous fault may wait for its target until the next one is due.
+                let until = if lasts == 0 { next } else { at + lasts };
+                let start = Duration::from_millis(at);
+                let mut fault =
+                    ScheduledFault::within(fault, start, Duration::from_millis(until.min(end)));
+                if until >= end {
+                    fault.end = End::WithTheWorkload;
+                }
+                faults.push((at, fault));
+                at = next;
+                least = 0;
             }
         }
-        faults.sort_by_key(|(at, ..)| *at);
-        scenario.faults.extend(faults.into_iter().map(|(at, fault, end)| ScheduledFault {
-            start: Start::At(Duration::from_millis(at)),
-            start_by: None,
-            fault,
-            end,
-        }));
+
+        faults.sort_by_key(|(at, _)| *at);
+        scenario.drawn = Drawn::after(&scenario);
+        scenario.faults.extend(faults.into_iter().map(|(_, fault)| fault));
         scenario
     }
 
@@ -159,6 +211,7 @@ impl Periodic {
             }
             Recurring::Pause => Fault::Pause(one),
             Recurring::Kill => Fault::Kill(one),
+            Recurring::Action(name) => Fault::Action(action(scenario, name, one)),
             Recurring::Restart => Fault::Restart(target(scenario, false, rng)),
             Recurring::Clock => Fault::Clock {
                 node: one,
@@ -167,4 +220,9 @@ impl Periodic {
             },
         }
     }
+}
+
+fn action(scenario: &Scenario, name: &str, target: Group) -> Action {
+    let (name, rule) = scenario.system().base().actions.find(name).expect("it was found there");
+    Action { name, rule, target: Some(target), argument: None }
 }

@@ -13,8 +13,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
 use super::{
-    Action, DiskFault, End, Fault, FaultKind, Group, LinkConditions, Scenario, ScheduledFault,
-    Start, Target,
+    Action, DiskFault, Fault, FaultKind, Group, LinkConditions, Scenario, ScheduledFault, Target,
 };
 use crate::seed::stream;
 use crate::spec::system::{LEADER_OR_ANY, Takes};
@@ -28,6 +27,35 @@ pub struct Random {
     pub quiet_period: Duration,
     /// The types that the backend does not support.
     pub without: Vec<FaultKind>,
+}
+
+/// The faults of a scenario that a seed has drawn: all from some index on.
+///
+/// A file does not say where its faults come from. So all values are equal, and a drawn scenario
+/// equals the one that is read from its file.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Drawn(Option<usize>);
+
+impl Drawn {
+    /// All faults that are added to this scenario.
+    pub(super) fn after(scenario: &Scenario) -> Self {
+        Self(Some(scenario.faults.len()))
+    }
+
+    /// Index of the first drawn fault. If there is none, no fault has this index.
+    pub(crate) fn first(self) -> usize {
+        self.0.unwrap_or(usize::MAX)
+    }
+
+    pub(crate) fn contains(self, index: usize) -> bool {
+        index >= self.first()
+    }
+}
+
+impl PartialEq for Drawn {
+    fn eq(&self, _other: &Self) -> bool {
+        true
+    }
 }
 
 /// Earliest start and minimum duration of a fault, in milliseconds.
@@ -66,6 +94,7 @@ impl Scenario {
 
 pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenario {
     let rng = &mut stream(seed, "scenario", 0);
+    scenario.drawn = Drawn::after(&scenario);
     let all = scenario.drawn_kinds(limits);
     let mut kinds = all.clone();
     kinds.retain(|_| rng.random_bool(0.4));
@@ -83,12 +112,7 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
         let lasts_ms =
             rng.random_range(SECOND_MS..=LASTS_MS_MAX).min(latest_ms - at_ms - SECOND_MS);
         let (at, lasts) = (Duration::from_millis(at_ms), Duration::from_millis(lasts_ms));
-        let fault = ScheduledFault {
-            start: Start::At(at),
-            start_by: (number > 0).then_some(latest - lasts),
-            end: if fault.is_instantaneous() { End::WithTheWorkload } else { End::For(lasts) },
-            fault,
-        };
+        let fault = ScheduledFault::within(fault, at, at + lasts);
         if !scenario.faults.contains(&fault) {
             scenario.faults.push(fault);
         }

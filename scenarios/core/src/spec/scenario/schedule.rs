@@ -25,6 +25,16 @@ pub struct ScheduledFault {
     pub end: End,
 }
 
+impl ScheduledFault {
+    /// A drawn fault, which has the time from `at` to `until`. If it finds its targets late, it
+    /// still ends on time, so that it does not overlap the next one. If it finds none, it is
+    /// skipped.
+    pub(super) fn within(fault: Fault, at: Duration, until: Duration) -> Self {
+        let end = if fault.is_instantaneous() { End::WithTheWorkload } else { End::Until(until) };
+        Self { start: Start::At(at), start_by: Some(until), fault, end }
+    }
+}
+
 /// Start condition of a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use toml::Spanned;
 use toml::de::DeTable;
 
+use super::periodic::WrittenPeriodic;
 use super::{
     Cluster, Counted, Function, Levels, Mix, Periodic, Random, Scenario, Subject, Workload,
     WorkloadKind, file,
@@ -58,6 +59,7 @@ fn scenario(subject: Subject, id: &str, address: &str, text: &str) -> Located<Sc
         seed: written.seed,
         random: None,
         nemesis: None,
+        drawn: super::Drawn::default(),
         limits: Limits::default(),
         cluster: Cluster { nodes: 0, parameters: BTreeMap::new() },
         workload: Workload::default_of(subject.system.base().client()),
@@ -356,8 +358,10 @@ fn random(
     Ok(Random { faults, quiet_period: quiet_period.0, without: Vec::new() })
 }
 
-fn nemesis(written: Spanned<Periodic>, scenario: &Scenario) -> Located<Periodic> {
-    let (span, nemesis) = (written.span(), written.into_inner());
+fn nemesis(written: Spanned<WrittenPeriodic>, scenario: &Scenario) -> Located<Periodic> {
+    let span = written.span();
+    let nemesis = written.into_inner().read(scenario.system());
+    let nemesis = nemesis.map_err(|problem| (span.clone(), problem))?;
     let problem = if scenario.random.is_some() {
         Problem::contradiction("nemesis", "generates faults, and so does random; remove one")
     } else if nemesis.faults.is_empty() {

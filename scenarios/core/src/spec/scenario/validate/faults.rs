@@ -383,8 +383,8 @@ impl ScheduledFault {
 }
 
 /// Refuses empty groups and targets that the fault cannot have. A ring consists of nodes; other
-/// partitions take every target. `kill` and `pause` take nodes and services. All other faults
-/// take nodes only.
+/// partitions take every target. `kill` and `pause` take nodes, services and clients. All other
+/// faults take nodes only.
 fn check_targets(fault: &Fault, system: &'static System) -> Result<(), String> {
     let is_process = matches!(fault, Fault::Kill(_) | Fault::Pause(_));
     let is_any = fault.kind() == FaultKind::Partition && !matches!(fault, Fault::Ring(_));
@@ -395,13 +395,8 @@ fn check_targets(fault: &Fault, system: &'static System) -> Result<(), String> {
         for target in group.0 {
             match target {
                 _ if is_any || target.is_node() => {}
-                Target::Service(_) if is_process => {}
-                _ => {
-                    let services = system.base().services.names().filter(|_| is_process);
-                    let hit =
-                        ["nodes"].into_iter().chain(services).collect::<Vec<_>>().join(" and ");
-                    return Err(format!("{target} is not a node, and this fault hits {hit} only"));
-                }
+                Target::Service(_) | Target::Clients if is_process => {}
+                _ => return Err(format!("{target} is not a node, and this fault hits nodes only")),
             }
         }
     }

@@ -1,0 +1,169 @@
+//! The clients as the nemesis sees them: it pauses and kills them, and hears of full disks.
+//!
+//! A fault hits each client inside an operation: the open one, or else its next one. Between two
+//! operations it would have no effect. A paused client learns the outcome only when it resumes. A
+//! killed client never learns it, and a new one takes its place at the end of the fault.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use checker::Event;
+use checker::history::CLIENT_KILLED;
+use futures::future::{Either, select};
+use tokio::sync::{broadcast, watch};
+
+use super::Nemesis;
+use super::effect::tells_of_full_disk;
+use crate::cluster::{Client, Completion, Endpoint, Invocation, ResolvedFault};
+use crate::spec::scenario::{Fault, ScheduledFault, Target};
+use crate::workload::Session;
+
+/// Number of refused writes that the nemesis may fall behind.
+const REFUSALS_MAX: usize = 64;
+
+/// What the nemesis shares with all clients.
+pub(super) struct ClientFaults {
+    is_killed: watch::Sender<bool>,
+    is_paused: watch::Sender<bool>,
+    /// For each write that was refused for lack of space: the node, if the client knows it.
+    refusals: broadcast::Sender<Option<u64>>,
+}
+
+impl Default for ClientFaults {
+    fn default() -> Self {
+        Self {
+            is_killed: watch::Sender::new(false),
+            is_paused: watch::Sender::new(false),
+            refusals: broadcast::Sender::new(REFUSALS_MAX),
+        }
+    }
+}
+
+impl ClientFaults {
+    /// Begins or ends a fault. Returns whether it is one of the clients.
+    pub(super) fn change(&self, fault: &ResolvedFault, is_active: bool) -> bool {
+        match fault {
+            ResolvedFault::Kill(Endpoint::Clients) => {
+                self.is_killed.send_replace(is_active);
+                // A killed process is no longer paused. If need be, its successor is paused anew.
+                self.is_paused.send_replace(false);
+            }
+            ResolvedFault::Pause(Endpoint::Clients) => {
+                self.is_paused.send_replace(is_active);
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Waits until a write is refused for lack of space, by this node or by an unknown one.
+    pub(super) async fn refusal_for_space(&self, node: u64) {
+        let mut refusals = self.refusals.subscribe();
+        while !refusals.recv().await.is_ok_and(|by| by.is_none_or(|by| by == node)) {}
+    }
+}
+
+async fn wait_until(flag: &watch::Sender<bool>, wanted: bool) {
+    // The channel stays open while its sender is borrowed.
+    let _ = flag.subscribe().wait_for(|value| *value == wanted).await;
+}
+
+impl Nemesis {
+    /// Creates a session that the faults of the scenario can reach. `connect` creates its client,
+    /// at first and after each kill.
+    pub(crate) fn session(
+        &self,
+        connect: impl Fn() -> Box<dyn Client> + Send + 'static,
+        create: impl FnOnce(Box<dyn Client>) -> Session,
+    ) -> Session {
+        let concerns_clients = |scheduled: &ScheduledFault| match &scheduled.fault {
+            Fault::Kill(group) | Fault::Pause(group) => group.0.contains(&Target::Clients),
+            Fault::Disk { fault, .. } => self.may_refuse_writes(*fault),
+            _ => false,
+        };
+        if !self.scenario.faults.iter().any(concerns_clients) {
+            return create(connect());
+        }
+
+        let faults = self.clients.clone();
+        let killable = Killable {
+            client: Some(connect()),
+            connect: Box::new(connect),
+            faults: faults.clone(),
+        };
+        // The pause wraps all else, so that no deadline runs during it.
+        create(Box::new(killable)).wrap_client(|client| Box::new(Pausable { client, faults }))
+    }
+}
+
+/// Gives the successor of each killed client a session of its own. It has lost what its predecessor
+/// knew, so the guarantees of a session do not reach across the kill.
+pub(crate) fn separate_sessions(history: &mut [Event]) {
+    let sessions = history.iter().filter_map(|event| event.session).max().unwrap_or(0) + 1;
+    let mut kills: BTreeMap<u64, u64> = BTreeMap::new();
+
+    for event in history {
+        let Some(session) = event.session else { continue };
+        event.session = Some(session + sessions * kills.get(&session).unwrap_or(&0));
+        if event.error.as_deref() == Some(CLIENT_KILLED) {
+            *kills.entry(session).or_default() += 1;
+        }
+    }
+}
+
+/// A client that a kill replaces.
+struct Killable {
+    /// `None` after a kill.
+    client: Option<Box<dyn Client>>,
+    connect: Box<dyn Fn() -> Box<dyn Client> + Send>,
+    faults: Arc<ClientFaults>,
+}
+
+#[async_trait]
+impl Client for Killable {
+    async fn prepare(&mut self) {
+        if self.client.is_none() {
+            wait_until(&self.faults.is_killed, false).await;
+        }
+        self.client.get_or_insert_with(&self.connect).prepare().await;
+    }
+
+    async fn invoke(&mut self, invocation: &Invocation) -> Completion {
+        if let Some(mut client) = self.client.take() {
+            let killed = pin!(wait_until(&self.faults.is_killed, true));
+            let completion = match select(client.invoke(invocation), killed).await {
+                Either::Left((completion, _)) => Some(completion),
+                Either::Right(_) => None,
+            };
+            if let Some(completion) = completion {
+                if completion.error.as_deref().is_some_and(tells_of_full_disk) {
+                    let _ = self.faults.refusals.send(completion.node); // Nobody may be waiting.
+                }
+                self.client = Some(client);
+                return completion;
+            }
+        }
+        Completion::info(CLIENT_KILLED)
+    }
+}
+
+/// A client that completes nothing during a pause.
+struct Pausable {
+    client: Box<dyn Client>,
+    faults: Arc<ClientFaults>,
+}
+
+#[async_trait]
+impl Client for Pausable {
+    async fn prepare(&mut self) {
+        self.client.prepare().await;
+    }
+
+    async fn invoke(&mut self, invocation: &Invocation) -> Completion {
+        let completion = self.client.invoke(invocation).await;
+        wait_until(&self.faults.is_paused, false).await;
+        completion
+    }
+}
