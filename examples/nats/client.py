@@ -1,6 +1,7 @@
 """Client of a NATS key-value bucket: a request on each line of stdin, a reply on stdout."""
 import asyncio, json, sys
 import nats
+from nats.js.api import StorageType
 from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
 
 
@@ -11,7 +12,9 @@ async def connect():
     try:
         return connection, await jetstream.key_value("test")
     except nats.js.errors.BucketNotFoundError:
-        return connection, await jetstream.create_key_value(bucket="test", replicas=3)
+        storage = StorageType(sys.argv[2])
+        bucket = await jetstream.create_key_value(bucket="test", replicas=3, storage=storage)
+        return connection, bucket
 
 
 async def perform(bucket, request):
@@ -34,7 +37,7 @@ async def perform(bucket, request):
 
 
 async def main():
-    if sys.argv[2:] == ["leader"]:
+    if sys.argv[3:] == ["leader"]:
         _, bucket = await connect()
         return print((await bucket.status()).stream_info.cluster.leader)
     connection = None

@@ -1,7 +1,9 @@
 //! Runs the commands of the README and the tutorials, as a reader would type them.
 //!
 //! The `sh` blocks of a page run in order, in one shell, in a fresh copy of the repository. Every
-//! command must succeed, unless it ends with the comment `# exits with 1` or `# may exit with 1`.
+//! command must succeed, unless it ends with the comment `# exits with 1`. A command whose exit
+//! code depends on timing belongs in a `console` block, which does not run.
+//!
 //! The programs are those of the test builds, so `cargo sim` and `cargo model` compile nothing, and
 //! `cargo install` only checks its path. `cargo lab` and `cargo xtask` only look up their command:
 //! other steps of the test command run the labs.
@@ -44,7 +46,7 @@ cargo() {
 git() { :; }
 expect() {
     code=$?
-    case " $1 " in *" $code "*) ;; *) echo "line $2 exited with $code" >&2; exit 1 ;; esac
+    test "$code" = "$1" || { echo "line $2 exited with $code" >&2; exit 1; }
 }
 "#;
 
@@ -83,12 +85,8 @@ fn script(page: &str) -> String {
             in_here_document = line.ends_with("<<'EOF'") || (in_here_document && line != "EOF");
             let is_command = !line.is_empty() && !line.starts_with('#');
             if is_command && !in_here_document && !line.ends_with('\\') {
-                let codes = match line.rsplit_once("# ").map(|(_, comment)| comment) {
-                    Some("exits with 1") => "1",
-                    Some("may exit with 1") => "0 1 3", // A real run may also be undecided.
-                    _ => "0",
-                };
-                let _ = writeln!(script, "expect '{codes}' {number}");
+                let code = u8::from(line.ends_with("# exits with 1"));
+                let _ = writeln!(script, "expect {code} {number}");
             }
         }
     }
@@ -105,7 +103,7 @@ mod tests {
             let page = format!("```text\nfalse\n```\n```sh\n{block}\n```\nfalse\n");
             captured(&mut shell(&script(&page))).map_err(|error| error.to_string())
         };
-        let passes = "cat <<'EOF'\na\nEOF\nfalse \\\n  x # exits with 1\ntrue # may exit with 1";
+        let passes = "cat <<'EOF'\na\nEOF\nfalse \\\n  x # exits with 1";
         assert_eq!(run(passes).unwrap(), "a\n");
         assert!(run("true\nfalse && true\ntrue").unwrap_err().contains("line 6 exited with 1"));
         assert!(run("true # exits with 1").unwrap_err().contains("line 5 exited with 0"));
