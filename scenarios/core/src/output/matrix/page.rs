@@ -148,13 +148,15 @@ pub(super) fn page(matrix: &Matrix, out: &Path) -> String {
     document("Runs", &body, SCRIPT)
 }
 
-/// Why a run has failed or was left out. A long text shows its beginning, and the rest on a click.
-fn reason(why: &str) -> Markup {
+/// Why a run has failed or was left out. The latter, and most of a long text, need a click.
+fn reason(why: &str, is_left_out: bool) -> Markup {
     let first_line = why.lines().next().unwrap_or_default();
     let beginning: String = first_line.chars().take(REASON_CHARS_MAX).collect();
     let whole: String = why.chars().take(OPENED_CHARS_MAX).collect();
     html! {
-        @if beginning == why {
+        @if is_left_out {
+            details.reason { summary { "why" } div { (whole) } }
+        } @else if beginning == why {
             div { (why) }
         } @else {
             details.reason { summary { (beginning) "…" } div { (whole) } }
@@ -201,7 +203,7 @@ fn cell(row: &Row, out: &Path) -> Markup {
     html! {
         td.(Kind::of(row).class()) {
             b { (link(row.pages.first().copied(), &verdict)) }
-            @if let Some(why) = &row.why { " " (reason(why)) }
+            @if let Some(why) = &row.why { " " (reason(why, row.outcome.is_none())) }
             @for finding in first { " " div { (finding) } }
             @if !more.is_empty() {
                 " " details { summary { (more.len()) " more" } @for finding in more { " " div { (finding) } } }
