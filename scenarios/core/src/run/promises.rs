@@ -53,7 +53,9 @@ pub(super) fn check(
         let has_failed =
             |all: &[EventKind]| all.len() >= FAILED_MIN && !all.contains(&EventKind::Ok);
         let ((shard, kind), _) = outcomes.iter().find(|(_, all)| has_failed(all))?;
-        let what = format!("no {kind} of shard {shard} was ok while {fault}");
+        let sharding = scenario.description().sharding.as_ref();
+        let of_shard = sharding.map_or(String::new(), |_| format!(" of shard {shard}"));
+        let what = format!("no {kind}{of_shard} was ok while {fault}");
         Some(Failure::BrokenPromise { what })
     })
 }
