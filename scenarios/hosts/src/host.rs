@@ -2,7 +2,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `sandbox.rs`, `layout.rs` | the directory of a cluster; its addresses, files and placeholders |
+//! | `sandbox.rs`, `layout.rs` | a cluster's directory, addresses, files and placeholders |
 //! | `process.rs`, `strays.rs` | a process with its log and its descendants |
 //! | `excerpt.rs` | the lines of a log that a message shows |
 //! | `user.rs` | the user of servers that refuse root |
@@ -58,8 +58,8 @@ pub(crate) trait Hosts: Send + Sync {
     fn change_link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), String>;
 
     /// Starts a command as close to a host as possible, so that no cut lies between them. Its
-    /// stderr goes to `log`. Server processes, client programs, observers, probes, roles and actions
-    /// all start here.
+    /// stderr goes to `log`. Server processes, client programs, observers, probes, roles and
+    /// actions all start here.
     fn spawn(&self, _host: Endpoint, command: &mut Command, log: File) -> io::Result<Process> {
         Process::with_log(command, log)
     }

@@ -16,6 +16,8 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use futures::future::LocalBoxFuture;
+
 use crate::host::Hosts;
 use crate::real::layout::Layout;
 use crate::real::probe::Prober;
@@ -71,8 +73,7 @@ impl Servers {
     /// Runs some work on a thread of its own, since the caller may be inside a runtime.
     fn block_on(
         &self,
-        work: impl for<'a> FnOnce(Prober<'a>) -> futures::future::LocalBoxFuture<'a, Result<(), String>>
-        + Send,
+        work: impl for<'a> FnOnce(Prober<'a>) -> LocalBoxFuture<'a, Result<(), String>> + Send,
     ) -> Result<(), String> {
         let run = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
