@@ -145,7 +145,7 @@ fn filter() -> &'static BpfProgram {
 }
 
 /// The path at which a program sees its directory.
-pub(crate) fn seen_directory(command: &Command, isolation: Isolation) -> PathBuf {
+pub fn seen_directory(command: &Command, isolation: Isolation) -> PathBuf {
     match isolation {
         Isolation::None => command.directory.clone(),
         _ => Path::new(MOUNT_POINT).join(&command.name),

@@ -54,7 +54,7 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-pub use self::launch::{Isolation, probe};
+pub use self::launch::{Isolation, probe, seen_directory};
 pub use self::tracee::Tracee;
 
 /// A program, and every input that its behaviour may depend on.

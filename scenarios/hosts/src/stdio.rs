@@ -17,11 +17,13 @@
 //! | `cluster.rs` | the scheduler as a [`Cluster`](testbed::cluster::Cluster), with its clients and its clock |
 //! | `scheduler.rs` | the queue, and the lifecycle of the nodes |
 //! | `routing.rs` | what a line on stdout means, and what is wrong with it |
+//! | `json.rs` | values, with integers of any size |
 //! | `network.rs`, `services.rs` | latency and faults of links; `lin-kv`, `seq-kv`, `lww-kv`, `lin-tso` |
 //! | `process.rs`, `tracee.rs` | a node in real time; in virtual time |
 //! | `transcript.rs` | the record of messages and stderr, within a limit of memory |
 
 mod cluster;
+mod json;
 mod network;
 mod process;
 mod routing;
@@ -32,7 +34,7 @@ mod tracee;
 mod transcript;
 
 use std::collections::VecDeque;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitStatus;
 use std::sync::{Arc, LazyLock};
 use std::task::Context;
@@ -54,6 +56,10 @@ use testbed::spec::system::Program;
 
 /// Maximum number of nodes.
 const NODES_MAX: u16 = 200;
+
+/// The environment variable with the path of a node's directory. `init` has only the fields that
+/// Maelstrom sends, since a node may refuse others.
+const DATA_DIR: &str = "SPLITBRAIN_DATA_DIR";
 
 /// Runs programs as nodes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -105,6 +111,8 @@ struct Start<'a> {
     program: &'a Program,
     name: &'a str,
     dir: &'a Path,
+    /// Environment variables besides those of the program and [`DATA_DIR`].
+    variables: Vec<(String, String)>,
     seed: u64,
     /// Number of earlier starts of any node in this run.
     number: u32,
@@ -142,9 +150,6 @@ trait Instance: Send {
         streams: &mut Streams,
         task: &mut Context<'_>,
     ) -> Result<State, Fatal>;
-
-    /// The path at which the node sees its directory.
-    fn dir(&self) -> PathBuf;
 
     /// Number of bytes in its stdin that it has not read.
     fn unread(&self) -> u64;

@@ -45,6 +45,12 @@ impl FromStr for Seeds {
 }
 
 impl Seeds {
+    /// `count` seeds from `first` on, and at least one.
+    #[cfg(not(madsim))]
+    pub(super) fn counted(first: u64, count: u32) -> Self {
+        Self { first, last: first.saturating_add(count.saturating_sub(1).into()) }
+    }
+
     pub(super) fn iter(self) -> impl Iterator<Item = u64> {
         self.first..=self.last
     }

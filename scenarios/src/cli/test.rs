@@ -1,5 +1,7 @@
 //! `test`: the command line of Maelstrom. Its flags become a scenario file, which `run` runs.
 
+mod jepsen;
+
 use std::fmt::Write as _;
 use std::process::ExitCode;
 use std::str::FromStr;
@@ -8,8 +10,10 @@ use std::time::Duration;
 use checker::Consistency;
 use clap::Args;
 
+use self::jepsen::{JepsenFlags, Nodes};
 use super::program::ProgramFlags;
 use super::run::{self, RunFlags};
+use super::seeds::Seeds;
 use super::selection::Selection;
 use super::{runs_dir, soak};
 use testbed::error::Error;
@@ -17,9 +21,6 @@ use testbed::output::run_dir::write_file;
 use testbed::run::repeat::hash;
 use testbed::spec::scenario::{Periodic, Recurring, ScenarioError, Subject, WorkloadKind};
 use testbed::units::HumanDuration;
-
-/// Number of nodes without `--node-count`. They are then named from `n1` on.
-const NODES: u16 = 5;
 
 /// Flags of `test`.
 #[derive(Debug, Args)]
@@ -31,10 +32,13 @@ pub(super) struct Flags {
     /// Start N nodes, n0 and up [default: n1 to n5]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     node_count: Option<u16>,
+    /// Run the test N times, with consecutive seeds
+    #[arg(long, value_name = "N", conflicts_with = "seeds", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    test_count: Option<u32>,
     /// Send requests for this many seconds
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = seconds)]
     time_limit: HumanDuration,
-    /// Send this many requests per second in total
+    /// Send this many requests per second in total; with 0, only the final reads
     #[arg(long, value_name = "N", default_value_t = 5.0)]
     rate: f64,
     /// Use this many clients; 2n means two for each node
@@ -97,6 +101,8 @@ pub(super) struct Flags {
     run: RunFlags,
     #[command(flatten)]
     program: ProgramFlags,
+    #[command(flatten)]
+    jepsen: JepsenFlags,
 }
 
 /// A number of clients, and whether it is for each node.
@@ -143,14 +149,21 @@ impl Flags {
             max_writes_per_key,
             ..
         } = self;
-        let (kind, nodes) = (self.workload.for_programs(), self.node_count.unwrap_or(NODES));
+        let kind = self.workload.for_programs();
+        let Nodes { first: first_node, count: nodes } = match self.node_count {
+            Some(count) => Nodes { first: 0, count },
+            None => self.jepsen.nodes()?,
+        };
         let clients =
             self.concurrency.0.saturating_mul(if self.concurrency.1 { nodes.into() } else { 1 });
-        let rate = self.rate / f64::from(clients);
+        // At a rate of 0, the clients skip all their operations.
+        let is_idle = self.rate == 0.0;
+        let skip = if is_idle { format!("skip = \"{time_limit}\"\n") } else { String::new() };
+        let rate = if is_idle { 1.0 } else { self.rate / f64::from(clients) };
         if !(0.01..=10_000.0).contains(&rate) {
             let (least, most) = (f64::from(clients) / 100.0, f64::from(clients) * 1e4);
             return Err(Error::Usage(format!(
-                "with {clients} clients, --rate must be from {least} to {most}"
+                "with {clients} clients, --rate must be 0, or from {least} to {most}"
             )));
         }
         let (deadline, keys) = match kind {
@@ -167,11 +180,10 @@ impl Flags {
         }
         let _ = write!(
             text,
-            "\n[cluster]\nnodes = {nodes}\nfirst_node = {}\nlatency = \"{latency}\"\nlatency_dist = \"{latency_dist}\"\n\
+            "\n[cluster]\nnodes = {nodes}\nfirst_node = {first_node}\nlatency = \"{latency}\"\nlatency_dist = \"{latency_dist}\"\n\
              topology = \"{topology}\"\nmax_txn_length = {max_txn_length}\nmax_writes_per_key = {max_writes_per_key}\n\
              \n[workload]\nkind = \"{kind}\"\nclients = {clients}\nkeys = {}\nops_per_second = {rate:?}\n\
-             duration = \"{time_limit}\"\ndeadline = \"{}\"\nmin_ok = 0\n\n[limits]\n",
-            u8::from(self.node_count.is_none()),
+             {skip}duration = \"{time_limit}\"\ndeadline = \"{}\"\nmin_ok = 0\n\n[limits]\n",
             self.key_count.unwrap_or(keys),
             HumanDuration(deadline),
         );
@@ -238,6 +250,9 @@ pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
     let mut run = flags.run;
     // Short enough to type.
     run.seed = run.seed.or_else(|| run.seeds.is_none().then(|| soak::fresh() % 1_000_000));
+    if let Some(count) = flags.test_count {
+        run.seeds = run.seed.take().map(|first| Seeds::counted(first, count));
+    }
     let selection = Selection::of_program(flags.program, flags.arguments);
     run::run(None, &[path.display().to_string()], &run::Flags::of_test(run, selection))
 }

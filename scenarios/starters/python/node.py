@@ -9,7 +9,7 @@ import time
 
 class Node:
     def __init__(self):
-        self.id, self.peers, self.dir = None, [], None
+        self.id, self.peers, self.dir = None, [], os.environ.get("SPLITBRAIN_DATA_DIR")
         self.handlers, self.callbacks, self.timers, self.count = {}, {}, [], 0
 
     def on(self, handler):
@@ -55,7 +55,7 @@ class Node:
         if "in_reply_to" in body:
             self.callbacks.pop(body["in_reply_to"], lambda _: None)(message["body"])
         elif body["type"] == "init":
-            self.id, self.dir = body["node_id"], body["data_dir"]
+            self.id = body["node_id"]
             self.peers = [it for it in body["node_ids"] if it != self.id]
             self.started = time.time_ns() // 10**6 * 1000
             self.handlers.get("init", lambda _: None)(body)

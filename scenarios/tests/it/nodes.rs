@@ -4,6 +4,7 @@
 //! explanation. A node that misbehaves gets one clear message. No process survives a run.
 
 mod bad_input;
+mod maelstrom;
 mod virtual_time;
 
 use crate::program::Site;
@@ -19,6 +20,7 @@ fn site() -> Site {
     site.script("raft.py", RAFT);
     site.script("workloads.py", include_str!("../nodes/workloads.py"));
     site.script("bad.py", include_str!("../nodes/bad.py"));
+    site.script("exact.py", include_str!("../nodes/exact.py"));
     site
 }
 

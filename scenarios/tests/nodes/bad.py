@@ -45,7 +45,7 @@ for count, line in enumerate(sys.stdin):
         elif way == "storm":
             send({**message, "dest": message["src"], "body": {"type": "again", "pad": "x" * 2000}})
         elif way == "fills-disk":
-            with open(os.path.join(data_dir, "file"), "wb") as file:
+            with open(os.path.join(os.environ["SPLITBRAIN_DATA_DIR"], "file"), "wb") as file:
                 file.truncate(2 << 30)
         elif way == "chatters":
             sys.stderr.write(("x" * 999 + "\n") * 100_000)
@@ -72,5 +72,4 @@ for count, line in enumerate(sys.stdin):
                 os.fork()
         elif way == "outside":  # Something that no seed covers.
             reply["echo"] = open("/proc/sys/kernel/random/uuid").read()
-    data_dir = body.get("data_dir") or data_dir
     send(message)

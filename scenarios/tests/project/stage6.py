@@ -2,6 +2,9 @@
 
 A log refuses operations while its group does not own the keys.
 """
+import json
+import os
+
 import stage5
 from stage1 import error, operation_of, run
 
@@ -11,8 +14,9 @@ NOT_OWNER = error(11, "this group does not own the keys")
 class Group(stage5.DurableRaft):
     def init(self, request):
         super().init(request)
-        self.is_first = self.node.id in request["groups"][0]
-        own, self.others = request["groups"][:: 1 if self.is_first else -1]
+        groups = json.loads(os.environ["SPLITBRAIN_GROUPS"])
+        self.is_first = self.node.id in groups[0]
+        own, self.others = groups[:: 1 if self.is_first else -1]
         self.members = [it for it in own if it != self.node.id]
         self.state.setdefault("owns", self.is_first)
         self.terms = {}  # The leader of the other group, by its term.

@@ -126,44 +126,6 @@ pub fn matches_request(requested: &Value, returned: &Value) -> bool {
     steps.is_some_and(|(a, b)| a.len() == b.len() && a.iter().zip(b).all(is_same))
 }
 
-/// Marks of an integer that [`exact`] has made a string.
-const INTEGER: [&str; 2] = ["\"int(", ")int\""];
-
-/// Turns each integer of more than 64 bits in a text of JSON into a string. A parser would round
-/// it.
-pub fn exact(json: &str) -> String {
-    let (mut text, mut rest) = (String::with_capacity(json.len()), json);
-    while let Some(start) = rest.find(|it: char| it == '"' || it == '-' || it.is_ascii_digit()) {
-        let (before, from) = rest.split_at(start);
-        let mut is_escaped = true;
-        let length = match from.starts_with('"') {
-            true => from
-                .find(|it| {
-                    !std::mem::take(&mut is_escaped) && {
-                        is_escaped = it == '\\';
-                        it == '"'
-                    }
-                })
-                .map(|it| it + 1),
-            false => from.find(|it: char| !it.is_ascii_digit() && !"+-.eE".contains(it)),
-        };
-        let (token, after) = from.split_at(length.unwrap_or(from.len()));
-        let is_large = token.len() > 18
-            && !token.contains(['"', '.', 'e', 'E'])
-            && token.parse::<i64>().is_err()
-            && token.parse::<u64>().is_err();
-        let [open, close] = if is_large { INTEGER } else { ["", ""] };
-        text.extend([before, open, token, close]);
-        rest = after;
-    }
-    text + rest
-}
-
-/// The reverse of [`exact`].
-pub fn plain(json: &str) -> String {
-    json.replace(INTEGER[0], "").replace(INTEGER[1], "")
-}
-
 /// A field of a body.
 pub fn field<'b>(body: &'b Value, name: &str) -> Option<&'b Value> {
     body.as_map()?.iter().find(|(key, _)| key.as_str() == Some(name)).map(|(_, value)| value)
@@ -228,17 +190,4 @@ fn error(invocation: &Invocation, body: &Value) -> Result<Completion, String> {
 pub fn without_reply(invocation: &Invocation, why: String) -> Completion {
     let kind = if invocation.function.is_read() { EventKind::Fail } else { EventKind::Info };
     Completion { kind, ..Completion::info(why) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Regression: ids of 128 bits counted as equal.
-    #[test]
-    fn large_integers_keep_their_digits() {
-        let json = r#"{"a\\":[18446744073709551617,-1,1.5e300],"b":"\"18446744073709551617"}"#;
-        let parsed: serde_json::Value = serde_json::from_str(&exact(json)).unwrap();
-        assert_eq!(plain(&parsed.to_string()).replace("e+", "e"), json);
-    }
 }

@@ -12,7 +12,7 @@ use nix::sys::signal::kill;
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tokio::net::unix::pipe::{Receiver, Sender};
 
-use super::{Fatal, Instance, Start, State, Streams};
+use super::{DATA_DIR, Fatal, Instance, Start, State, Streams};
 use crate::real::process::{Process, Signal};
 use crate::real::strays;
 
@@ -40,6 +40,7 @@ impl Real {
             let (reader, writer) = io::pipe()?;
             let mut command = Command::new(&start.program.path);
             command.args(&start.program.arguments).envs(start.program.environment.iter().cloned());
+            command.envs(start.variables.iter().cloned()).env(DATA_DIR, start.dir);
             command.env(strays::MARK, start.dir);
             command.stdin(reader.try_clone()?).stdout(Stdio::piped()).stderr(Stdio::piped());
             let mut process = Process::spawn(&mut command)?;
@@ -106,10 +107,6 @@ impl Instance for Real {
             }
         }
         Ok(ended.map_or(State::Waiting(None), State::Ended))
-    }
-
-    fn dir(&self) -> PathBuf {
-        self.dir.clone()
     }
 
     fn unread(&self) -> u64 {

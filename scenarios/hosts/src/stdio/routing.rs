@@ -10,8 +10,8 @@ use serde_json::value::RawValue;
 
 use super::network::Address;
 use super::scheduler::{Packet, Scheduler};
-use super::services;
-use testbed::workload::protocol::{exact, field};
+use super::{json, services};
+use testbed::workload::protocol::field;
 
 /// The name to which a node reports its role.
 const RUNNER: &str = "splitbrain";
@@ -92,10 +92,7 @@ impl Scheduler {
         };
         let (from, src, dest, body) =
             (Address::Node(id), known(&envelope.src), known(&envelope.dest), envelope.body.get());
-        let parsed = || {
-            serde_json::from_str::<Value>(&exact(body))
-                .map_err(|error| format!("Its body is invalid: {error}"))
-        };
+        let parsed = || json::parse(body).map_err(|error| format!("Its body is invalid: {error}"));
         let src = match (src, dest) {
             (Some(src), _) if src == from => src,
             // A node may pass the request of a client on as it is, and answer for the node that was

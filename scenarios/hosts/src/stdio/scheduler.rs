@@ -24,7 +24,6 @@ use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::{Scenario, WorkloadKind};
 use testbed::spec::system::text;
 use testbed::units::{ByteSize, nanoseconds};
-use testbed::workload::protocol::{exact, plain};
 use testbed::workload::topology;
 
 /// Poll interval for hung nodes and oversized directories.
@@ -311,20 +310,27 @@ impl Scheduler {
         let (dir, program) =
             (self.dir.join(&name), scenario.system().program.as_ref().expect("it has one"));
         let _ = std::fs::create_dir(&dir); // It exists after a restart.
-        let start = Start { program, name: &name, dir: &dir, seed: self.seed, number: self.starts };
+        let names: Vec<String> = scenario.nodes().map(|id| format!("n{id}")).collect();
+        let mut variables = Vec::new();
+        if scenario.has_groups() {
+            let groups = json!(names.split_at(names.len() / 2));
+            variables.push(("SPLITBRAIN_GROUPS".to_owned(), groups.to_string()));
+        }
+        let start = Start {
+            program,
+            name: &name,
+            dir: &dir,
+            variables,
+            seed: self.seed,
+            number: self.starts,
+        };
         self.starts += 1;
         let instance = match self.backend.start(&start) {
             Ok(instance) => instance,
             Err(fatal) => return self.fail(id, fatal),
         };
-        let names: Vec<String> = scenario.nodes().map(|id| format!("n{id}")).collect();
-        let dir = instance.dir().to_string_lossy().into_owned();
-        let mut setup = VecDeque::from([
-            json!({ "type": "init", "node_id": name, "node_ids": names, "data_dir": dir }),
-        ]);
-        if scenario.has_groups() {
-            setup[0]["groups"] = json!(names.split_at(names.len() / 2));
-        }
+        let mut setup =
+            VecDeque::from([json!({ "type": "init", "node_id": name, "node_ids": names })]);
         if scenario.workload.kind == WorkloadKind::Broadcast {
             let topology_name = scenario.parameter("topology").map(text).unwrap_or_default();
             setup.push_back(
@@ -564,19 +570,9 @@ impl Scheduler {
     }
 
     fn serve(&mut self, id: u64, service: &'static str, body: &str) {
-        let request: Value = serde_json::from_str(&exact(body)).unwrap_or_default();
-        if request["in_reply_to"].as_u64().is_some_and(|it| it > 0) && request["key"].is_null() {
-            return; // An answer to it might go back and forth for ever.
-        }
-        let mut reply = self.services.serve(service, id, &request);
-        reply["in_reply_to"] = request["msg_id"].clone();
+        let Some(reply) = self.services.serve(service, id, body) else { return };
         let src = Address::Service(service);
-        self.send(Packet {
-            from: src,
-            src,
-            dest: Address::Node(id),
-            body: plain(&reply.to_string()).into(),
-        });
+        self.send(Packet { from: src, src, dest: Address::Node(id), body: reply.into() });
         if self.services.bytes > BACKLOG_MAX {
             let what = format!(
                 "has filled {service} with more than {}; write less, or reuse keys",

@@ -4,10 +4,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use checker::Value;
 use rand::Rng as _;
 use rand::rngs::StdRng;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 
+use super::json;
 use testbed::seed::stream;
 use testbed::workload::protocol::{MALFORMED, MISMATCH, NO_SUCH_KEY, NOT_SUPPORTED};
 
@@ -19,14 +23,68 @@ const STATES: usize = 32;
 /// Bytes that an entry needs besides its key and its value.
 const ENTRY_BYTES: usize = 100;
 
-/// A key or a value, as JSON with sorted fields.
-type Json = Arc<str>;
+/// A key or a value. Two are equal whatever their spacing and the order of their fields.
+#[derive(Clone)]
+struct Json {
+    /// Without spaces, and with sorted fields.
+    canonical: Arc<str>,
+    /// As the node wrote it. A read returns this.
+    written: Arc<RawValue>,
+}
+
+impl Json {
+    fn new(written: &RawValue) -> Self {
+        let parsed = json::parse(written.get());
+        let canonical = parsed.as_ref().map_or_else(|_| written.to_string(), Value::to_string);
+        Self { canonical: canonical.into(), written: written.to_owned().into() }
+    }
+}
+
+impl PartialEq for Json {
+    fn eq(&self, other: &Self) -> bool {
+        self.canonical == other.canonical
+    }
+}
+
+/// The canonical text of a key.
+type Key = Arc<str>;
+
+/// The fields of a request, as the node wrote them.
+struct Request<'b>(BTreeMap<String, &'b RawValue>);
+
+impl Request<'_> {
+    /// A field. A missing one is `null`.
+    fn json(&self, name: &str) -> Json {
+        Json::new(self.0.get(name).copied().unwrap_or(RawValue::NULL))
+    }
+
+    /// A field, if it has this type.
+    fn get<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
+        serde_json::from_str(self.0.get(name)?.get()).ok()
+    }
+}
+
+/// The body of a reply.
+#[derive(Default, Serialize)]
+struct Reply {
+    #[serde(rename = "type")]
+    kind: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ts: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    code: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    text: Option<String>,
+    in_reply_to: Option<Box<RawValue>>,
+}
 
 /// A replica of `lww-kv`: its Lamport clock, and the values with their timestamps.
-type Replica = (u64, BTreeMap<Json, (u64, Json)>);
+type Replica = (u64, BTreeMap<Key, (u64, Json)>);
 
 pub(super) struct Services {
-    linearizable: BTreeMap<Json, Json>,
+    linearizable: BTreeMap<Key, Json>,
     sequential: Sequential,
     replicas: [Replica; 2],
     timestamp: u64,
@@ -37,40 +95,41 @@ pub(super) struct Services {
 
 #[derive(Default)]
 struct Sequential {
-    newest: BTreeMap<Json, Json>,
+    newest: BTreeMap<Key, Json>,
     /// Number of the newest state.
     version: usize,
     /// For each of the last changes, its key and the value before.
-    undo: VecDeque<(Json, Option<Json>)>,
+    undo: VecDeque<(Key, Option<Json>)>,
     /// The state that each node has seen last.
     seen: BTreeMap<u64, usize>,
 }
 
-fn error(code: u32, text: &str) -> Value {
-    json!({ "type": "error", "code": code, "text": text })
+fn ok(kind: &'static str) -> Reply {
+    Reply { kind, ..Reply::default() }
 }
 
-fn canonical(value: &Value) -> Json {
-    let mut value = value.clone();
-    value.sort_all_objects();
-    value.to_string().into()
+fn error(code: u32, text: &str) -> Reply {
+    Reply { kind: "error", code: Some(code), text: Some(text.to_owned()), ..Reply::default() }
 }
 
 /// The reply to a request for a key with this value, and the value that it writes.
-fn apply(request: &Value, value: Option<&Json>, may_create: bool) -> (Value, Option<Json>) {
-    let creates = may_create && request["create_if_not_exists"] == true;
-    let cas = || (json!({ "type": "cas_ok" }), Some(canonical(&request["to"])));
-    match (request["type"].as_str(), value) {
-        (Some("write"), _) => (json!({ "type": "write_ok" }), Some(canonical(&request["value"]))),
+fn apply(request: &Request<'_>, value: Option<&Json>, may_create: bool) -> (Reply, Option<Json>) {
+    let creates = may_create && request.get("create_if_not_exists") == Some(true);
+    let cas = || (ok("cas_ok"), Some(request.json("to")));
+
+    match (request.get::<String>("type").as_deref(), value) {
+        (Some("write"), _) => (ok("write_ok"), Some(request.json("value"))),
         (Some("cas"), None) if creates => cas(),
         (_, None) => (error(NO_SUCH_KEY, "key does not exist"), None),
-        (Some("cas"), Some(value)) => match canonical(&request["from"]) {
+        (Some("cas"), Some(value)) => match request.json("from") {
             from if from == *value => cas(),
-            from => (error(MISMATCH, &format!("current value {value} is not {from}")), None),
+            from => {
+                let text = format!("current value {} is not {}", value.canonical, from.canonical);
+                (error(MISMATCH, &text), None)
+            }
         },
         (_, Some(value)) => {
-            let value: Value = serde_json::from_str(value).unwrap_or_default();
-            (json!({ "type": "read_ok", "value": value }), None)
+            (Reply { value: Some((*value.written).to_owned()), ..ok("read_ok") }, None)
         }
     }
 }
@@ -87,17 +146,29 @@ impl Services {
         }
     }
 
-    /// The body of the reply to a request of a node, without `in_reply_to`.
-    pub(super) fn serve(&mut self, service: &str, node: u64, request: &Value) -> Value {
+    /// The body of the reply to a message of a node, if it gets one.
+    pub(super) fn serve(&mut self, service: &str, node: u64, body: &str) -> Option<String> {
+        let request = Request(serde_json::from_str(body).unwrap_or_default());
+        let is_reply = request.get::<u64>("in_reply_to").is_some_and(|id| id > 0);
+        if is_reply && &*request.json("key").canonical == "null" {
+            return None; // An answer to it might go back and forth for ever.
+        }
+
+        let in_reply_to = request.0.get("msg_id").map(|id| (*id).to_owned());
+        let reply = Reply { in_reply_to, ..self.perform(service, node, &request) };
+        serde_json::to_string(&reply).ok()
+    }
+
+    fn perform(&mut self, service: &str, node: u64, request: &Request<'_>) -> Reply {
         let kinds: &[&str] = if service == "lin-tso" { &["ts"] } else { &["read", "write", "cas"] };
-        if !kinds.iter().any(|kind| request["type"] == *kind) {
+        if !kinds.contains(&&*request.get::<String>("type").unwrap_or_default()) {
             return error(NOT_SUPPORTED, &format!("{service} knows only {}", kinds.join(", ")));
         }
         if service == "lin-tso" {
             self.timestamp += 1;
-            return json!({ "type": "ts_ok", "ts": self.timestamp - 1 });
+            return Reply { ts: Some(self.timestamp - 1), ..ok("ts_ok") };
         }
-        let Some(key) = request.get("key").map(canonical) else {
+        let Some(key) = request.0.get("key").map(|key| Json::new(key).canonical) else {
             return error(MALFORMED, "the request needs the field `key`");
         };
         let (reply, old, new) = match service {
@@ -108,7 +179,9 @@ impl Services {
             "seq-kv" => self.sequential.serve(node, &key, request, &mut self.rng),
             _ => self.serve_replica(&key, request),
         };
-        let bytes = |value: Option<Json>| value.map_or(0, |it| ENTRY_BYTES + key.len() + it.len());
+        let bytes = |value: Option<Json>| {
+            value.map_or(0, |it| ENTRY_BYTES + key.len() + it.written.get().len())
+        };
         self.bytes = (self.bytes + bytes(new)).saturating_sub(bytes(old));
         reply
     }
@@ -116,16 +189,20 @@ impl Services {
     /// A random replica serves the request. Before that, one may learn the key from the other.
     fn serve_replica(
         &mut self,
-        key: &Json,
-        request: &Value,
-    ) -> (Value, Option<Json>, Option<Json>) {
+        key: &Key,
+        request: &Request<'_>,
+    ) -> (Reply, Option<Json>, Option<Json>) {
         let [from, to, serving] = [(); 3].map(|()| usize::from(self.rng.random_bool(0.5)));
         if let Some(entry) = self.replicas[from].1.get(key).cloned() {
             let (clock, values) = &mut self.replicas[to];
             *clock = entry.0.max(*clock);
             values
                 .entry(key.clone())
-                .and_modify(|it| *it = entry.clone().max(it.clone()))
+                .and_modify(|known| {
+                    if (entry.0, &entry.1.canonical) > (known.0, &known.1.canonical) {
+                        known.clone_from(&entry);
+                    }
+                })
                 .or_insert(entry);
         }
         let (clock, values) = &mut self.replicas[serving];
@@ -143,10 +220,10 @@ impl Sequential {
     fn serve(
         &mut self,
         node: u64,
-        key: &Json,
-        request: &Value,
+        key: &Key,
+        request: &Request<'_>,
         rng: &mut StdRng,
-    ) -> (Value, Option<Json>, Option<Json>) {
+    ) -> (Reply, Option<Json>, Option<Json>) {
         let seen = self.seen.entry(node).or_default();
         *seen = rng.random_range((*seen).max(self.version - self.undo.len())..=self.version);
         let mut later = self.undo.iter().skip(self.undo.len() - (self.version - *seen));
@@ -168,14 +245,20 @@ impl Sequential {
 mod tests {
     use std::collections::BTreeSet;
 
+    use serde_json::{Value, json};
+
     use super::*;
 
+    fn ask(services: &mut Services, service: &str, node: u64, request: &Value) -> Value {
+        serde_json::from_str(&services.serve(service, node, &request.to_string()).unwrap()).unwrap()
+    }
+
     fn write(services: &mut Services, service: &str, node: u64, key: &str, value: u64) {
-        services.serve(service, node, &json!({ "type": "write", "key": key, "value": value }));
+        ask(services, service, node, &json!({ "type": "write", "key": key, "value": value }));
     }
 
     fn read(services: &mut Services, service: &str, node: u64) -> Option<u64> {
-        services.serve(service, node, &json!({ "type": "read", "key": "k" }))["value"].as_u64()
+        ask(services, service, node, &json!({ "type": "read", "key": "k" }))["value"].as_u64()
     }
 
     #[test]
@@ -183,7 +266,7 @@ mod tests {
         let mut services = Services::new(1);
         let mut cas = |from, to, creates| {
             let request = json!({ "type": "cas", "key": 1, "from": from, "to": to, "create_if_not_exists": creates });
-            services.serve("lin-kv", 1, &request)["code"].as_u64()
+            ask(&mut services, "lin-kv", 1, &request)["code"].as_u64()
         };
         assert_eq!(cas(json!(0), json!(1), false), Some(20));
         assert_eq!(cas(json!(0), json!({ "a": 1, "b": 2 }), true), None);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rand::Rng as _;
 use tracer::{Command, Error, Isolation, Tracee};
 
-use super::{Fatal, Instance, Start, State, Streams};
+use super::{DATA_DIR, Fatal, Instance, Start, State, Streams};
 use crate::real::lock;
 use testbed::run::repeat::Inputs;
 use testbed::seed::stream;
@@ -96,11 +96,12 @@ impl From<Error> for Fatal {
 impl Virtual {
     pub(super) fn start(start: &Start<'_>) -> Result<Self, Fatal> {
         let (program, environment) = (start.program, environment(start.program));
-        let tracee = Tracee::start(&Command {
+        let mut command = Command {
             program: program.path.clone(),
             arguments: program.arguments.iter().map(Into::into).collect(),
             environment: environment
                 .iter()
+                .chain(start.variables.iter().map(|(name, value)| (name, value)))
                 .map(|(name, value)| (name.into(), value.into()))
                 .collect(),
             directory: start.dir.to_owned(),
@@ -108,7 +109,12 @@ impl Virtual {
             seed: stream(start.seed, "node", start.number.into()).random(),
             number: start.number,
             has_private_tmp: program.has_private_tmp,
-        })?;
+        };
+        let seen = tracer::seen_directory(&command, tracer::probe()?);
+        command.environment.retain(|(name, _)| name != DATA_DIR);
+        command.environment.push((DATA_DIR.into(), seen.into()));
+        let tracee = Tracee::start(&command)?;
+
         let command = [&[program.path.display().to_string()], &program.arguments[..]].concat();
         Ok(Self { tracee, inputs: Inputs { command, environment, ..Inputs::default() } })
     }
@@ -129,10 +135,6 @@ impl Instance for Virtual {
             tracer::State::Idle(deadline) => State::Waiting(deadline),
             tracer::State::Ended(status) => State::Ended(status),
         })
-    }
-
-    fn dir(&self) -> PathBuf {
-        self.tracee.directory().to_owned()
     }
 
     fn unread(&self) -> u64 {

@@ -33,8 +33,6 @@ pub struct Node {
     pub peers: Vec<String>,
     /// A directory that outlasts a restart.
     pub dir: PathBuf,
-    /// The whole body of `init`.
-    pub init: Value,
     inbox: Receiver<Message>,
     timers: BTreeSet<(Instant, &'static str)>,
 }
@@ -54,8 +52,8 @@ impl Node {
         let id = text(&init.body["node_id"]);
         let all = init.body["node_ids"].as_array().into_iter().flatten().map(text);
         let peers = all.filter(|name| *name != id).collect();
-        let dir = text(&init.body["data_dir"]).into();
-        let node = Self { id, peers, dir, init: init.body.clone(), inbox, timers: BTreeSet::new() };
+        let dir = std::env::var_os("SPLITBRAIN_DATA_DIR").unwrap_or_default().into();
+        let node = Self { id, peers, dir, inbox, timers: BTreeSet::new() };
         node.reply(&init, json!({ "type": "init_ok" }));
         node
     }

@@ -1,0 +1,72 @@
+//! The flags that Maelstrom inherits from Jepsen. Scripts pass them, so `test` accepts them.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use testbed::error::Error;
+
+/// The nodes without any flag: `n1` to `n5`.
+const DEFAULT_NODES: Nodes = Nodes { first: 1, count: 5 };
+
+/// The flags that name the nodes, and those without effect.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Flags of Jepsen")]
+pub(super) struct JepsenFlags {
+    /// Start these nodes, unless --node-count is given; may be repeated
+    #[arg(short, long, visible_alias = "node", value_name = "NAMES", value_delimiter = ',')]
+    nodes: Vec<String>,
+    /// Start the nodes that this file names, one on each line
+    #[arg(long, value_name = "FILE")]
+    nodes_file: Option<PathBuf>,
+
+    // These concern logins on other machines and Jepsen's own log. There are none here.
+    #[arg(long, hide = true)]
+    username: Option<String>,
+    #[arg(long, hide = true)]
+    password: Option<String>,
+    #[arg(long, hide = true)]
+    ssh_private_key: Option<PathBuf>,
+    #[arg(long, hide = true)]
+    strict_host_key_checking: bool,
+    #[arg(long, hide = true)]
+    no_ssh: bool,
+    #[arg(long, hide = true)]
+    logging_json: bool,
+    // A node ends with its pipes, in Maelstrom too.
+    #[arg(long, hide = true)]
+    leave_db_running: bool,
+}
+
+/// Nodes with consecutive numbers.
+#[derive(Clone, Copy)]
+pub(super) struct Nodes {
+    /// The number in the first name, 0 or 1.
+    pub(super) first: u16,
+    pub(super) count: u16,
+}
+
+impl JepsenFlags {
+    /// The nodes that the flags name. Names other than `n0` or `n1` and up are replaced.
+    pub(super) fn nodes(&self) -> Result<Nodes, Error> {
+        let listed = match &self.nodes_file {
+            Some(path) => std::fs::read_to_string(path).map_err(|error| {
+                Error::Usage(format!("cannot read --nodes-file {}: {error}", path.display()))
+            })?,
+            None => String::new(),
+        };
+        let names = self.nodes.iter().map(String::as_str).chain(listed.lines());
+        let names: Vec<_> = names.map(str::trim).filter(|name| !name.is_empty()).collect();
+        if names.is_empty() {
+            return Ok(DEFAULT_NODES);
+        }
+
+        let first = u16::from(!names.contains(&"n0"));
+        let count = u16::try_from(names.len()).unwrap_or(u16::MAX);
+        let last = count - 1 + first;
+        if !(first..=last).all(|number| names.contains(&&*format!("n{number}"))) {
+            eprintln!("note: nodes have consecutive names here, so these are n{first} to n{last}");
+        }
+        Ok(Nodes { first, count })
+    }
+}
