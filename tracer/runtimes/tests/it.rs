@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use std::process::Command;
 use std::sync::Arc;
 
-use splitbrain::backend::stdio::Stdio;
-use splitbrain::runner::run_seed;
-use splitbrain::scenario::Subject;
-use splitbrain::system::{Program, System};
+use hosts::stdio::Stdio;
+use testbed::run::runner::run_seed;
+use testbed::spec::scenario::Subject;
+use testbed::spec::system::{Program, System};
 
 const NODES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/nodes");
 const RUST: &str = env!("CARGO_BIN_EXE_rust-node");
