@@ -75,7 +75,8 @@ impl Entry {
         }
     }
 
-    fn text(&self) -> String {
+    /// The whole explanation, wrapped, without a newline at its end.
+    pub fn text(&self) -> String {
         let sections = [
             ("Definition", self.definition),
             ("Source", self.source),

@@ -29,15 +29,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use serde_json::json;
-
-pub use self::run::write_pages;
 use testbed::error::Error;
 use testbed::output::summary::Outcome;
 use testbed::run::backend::Backend;
-use testbed::run::runner::{Batch, RunnerConfig};
+use testbed::run::runner::Batch;
+use testbed::search::batch::RunnerConfig;
 use testbed::spec::scenario::Rules;
 use testbed::spec::scenario::suite::{self, Suite};
 use testbed::spec::system::{SHIPPED, System};
+
+pub use self::run::write_pages;
 
 /// A backend in virtual time, with the one system that it runs.
 pub trait Simulator: Sync {

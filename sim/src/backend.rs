@@ -34,7 +34,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use testbed::cluster::messages::{Message, Party};
 use testbed::cluster::{
-    Client, Cluster as _, Endpoint, ResolvedFault, Roles, Shard, Unsupported, Work, wait_for_stop,
+    Cluster as _, Endpoint, ResolvedFault, Roles, Shard, Unsupported, Work, wait_for_stop,
 };
 use testbed::output::run_dir::replay_command;
 use testbed::run::Run;
@@ -45,6 +45,7 @@ use testbed::spec::scenario::{
     Action, DiskFault, Expected, Fault, FaultKind, LinkConditions, Scenario, Target,
 };
 use testbed::units::HumanDuration;
+use testbed::workload::Client;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};

@@ -16,10 +16,11 @@ use testbed::output::summary::{BatchSummary, Outcome, Summary, Tally};
 use testbed::output::{run_dir, timeline};
 use testbed::run::backend::Backend;
 use testbed::run::result::SeedReport;
-use testbed::run::runner::{Batch, RunnerConfig, run_all, run_seed};
-use testbed::spec::check::Check;
+use testbed::run::runner::{Batch, run_seed};
+use testbed::search::batch::{RunnerConfig, run_all};
 use testbed::spec::scenario::{Rules, Scenario};
 use testbed::spec::system::System;
+use testbed::workload::Check;
 
 use crate::backend::SimBackend;
 use crate::system::{StoreRules, store, system};

@@ -8,10 +8,10 @@ use http_body_util::BodyExt as _;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
+use testbed::workload::Completion;
 use tokio::net::TcpStream;
 
 use super::{Config, Connection, Request, swapped, value};
-use testbed::cluster::Completion;
 
 /// The elements of the set are the keys from the first of these up to the second.
 const SET: [&str; 2] = ["set/", "set0"];

@@ -13,13 +13,11 @@ mod zookeeper;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use checker::Value;
-use tokio::time::timeout;
-
-use testbed::cluster::{Client, Completion, Invocation};
-use testbed::spec::scenario::Function;
+use checker::{Refusal, Value};
 use testbed::spec::system::Builtin;
 use testbed::units::HumanDuration;
+use testbed::workload::{Client, Completion, Function, Invocation};
+use tokio::time::timeout;
 
 /// Creates a client. It connects at its first operation.
 #[must_use]
@@ -96,15 +94,15 @@ impl Config {
             " ".repeat(self.value_bytes.saturating_sub(digits.len())) + &digits
         };
         match (invocation.function, invocation.key.as_deref(), invocation.value.as_pair()) {
-            (Function::Read, Some(key), _) => Request::Read(key),
-            (Function::Write, Some(key), _) => Request::Write(key, text(&invocation.value)),
-            (Function::Delete, Some(key), _) => Request::Delete(key),
-            (Function::Cas, Some(key), Some((from, to))) => {
+            (Function::READ, Some(key), _) => Request::Read(key),
+            (Function::WRITE, Some(key), _) => Request::Write(key, text(&invocation.value)),
+            (Function::DELETE, Some(key), _) => Request::Delete(key),
+            (Function::CAS, Some(key), Some((from, to))) => {
                 let from = if from.is_null() { String::new() } else { text(from) };
                 Request::Cas { key, from, to: text(to) }
             }
-            (Function::Add, ..) => Request::Add(invocation.value.to_string()),
-            (Function::Read, None, _) => Request::ReadSet,
+            (Function::ADD, ..) => Request::Add(invocation.value.to_string()),
+            (Function::READ, None, _) => Request::ReadSet,
             _ => unreachable!("no built-in client has {invocation:?}"),
         }
     }
@@ -118,7 +116,11 @@ fn value(stored: &[u8]) -> Value {
 
 /// The result of a compare-and-set.
 fn swapped(is_swapped: bool) -> Completion {
-    if is_swapped { Completion::ok(()) } else { Completion::fail("the key has another value") }
+    if is_swapped {
+        Completion::ok(())
+    } else {
+        Completion::refused(Refusal::Mismatch, "the key has another value")
+    }
 }
 
 /// Connection of a built-in client.

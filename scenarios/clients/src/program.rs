@@ -7,11 +7,10 @@ use std::time::Duration;
 use checker::{EventKind, Value};
 use serde::Deserialize;
 use serde_json::json;
-
-use super::{Config, Options, swapped};
-use testbed::cluster::{Client, Completion, Invocation};
-use testbed::spec::scenario::Function;
 use testbed::spec::system::Builtin;
+use testbed::workload::{Client, Completion, Function, Invocation};
+
+use super::{Config, Options};
 
 /// Error codes of the protocol.
 const INDEFINITE: u32 = 0;
@@ -80,11 +79,11 @@ async fn answer(
             *client = Some(super::new(flags.builtin, config));
             return json!({ "type": "init_ok" });
         }
-        Request::Read { key } => (Function::Read, key, Value::Null),
-        Request::Write { key, value } => (Function::Write, Some(key), value),
-        Request::Delete { key } => (Function::Delete, Some(key), Value::Null),
-        Request::Cas { key, from, to } => (Function::Cas, Some(key), Value::from_iter([from, to])),
-        Request::Add { element } => (Function::Add, None, element),
+        Request::Read { key } => (Function::READ, key, Value::Null),
+        Request::Write { key, value } => (Function::WRITE, Some(key), value),
+        Request::Delete { key } => (Function::DELETE, Some(key), Value::Null),
+        Request::Cas { key, from, to } => (Function::CAS, Some(key), Value::from_iter([from, to])),
+        Request::Add { element } => (Function::ADD, None, element),
     };
     let Some(client) = client else { return error(MALFORMED, "send `init` first") };
 
@@ -101,7 +100,7 @@ fn reply(function: Function, completion: &Completion) -> serde_json::Value {
             json!({ "type": "read_ok", "value": completion.value })
         }
         EventKind::Ok => json!({ "type": format!("{}_ok", function.name()) }),
-        EventKind::Fail if *completion == swapped(false) => error(MISMATCH, why),
+        EventKind::Fail if completion.refusal.is_some() => error(MISMATCH, why),
         EventKind::Fail => error(UNAVAILABLE, why),
         _ => error(INDEFINITE, why),
     }
@@ -114,10 +113,11 @@ fn error(code: u32, text: &str) -> serde_json::Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::swapped;
 
     #[test]
     fn only_a_failed_comparison_is_a_mismatch() {
-        let code = |completion| reply(Function::Cas, &completion)["code"].clone();
+        let code = |completion| reply(Function::CAS, &completion)["code"].clone();
         assert_eq!(code(swapped(false)), MISMATCH);
         assert_eq!(code(Completion::fail("cannot connect")), UNAVAILABLE);
         assert_eq!(code(Completion::info("timeout")), INDEFINITE);

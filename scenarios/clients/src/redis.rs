@@ -5,9 +5,9 @@ use anyhow::{Context as _, ensure};
 use async_trait::async_trait;
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, FromRedisValue, cmd};
+use testbed::workload::Completion;
 
 use super::{Config, Connection, Refused, Request, swapped, value};
-use testbed::cluster::Completion;
 
 /// Key of the set.
 const SET: &str = "set";

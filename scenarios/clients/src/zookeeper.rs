@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use testbed::workload::Completion;
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 use super::{Config, Connection, Request, swapped, value};
-use testbed::cluster::Completion;
 
 const SET: &str = "/set";
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);

@@ -4,6 +4,7 @@
 mod fault;
 pub mod messages;
 pub mod record;
+pub mod session;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,13 +13,14 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use checker::{EventKind, Level, NodeEvent, Value, Version};
+use checker::NodeEvent;
 use rand::rngs::StdRng;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 pub use self::fault::{ResolvedFault, Unsupported};
-use crate::spec::scenario::{DiskFault, Function, Target};
+use crate::spec::scenario::{DiskFault, Target};
+use crate::workload::Client;
 
 /// Maximum time to wait for a process that was asked to stop.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,8 +57,8 @@ pub trait Cluster: Send + Sync {
     /// The present roles, as far as these targets need them.
     async fn roles(&self, wanted: &[Target]) -> Roles;
 
-    /// Client of a session. Sessions are numbered from 0 to the scenario's `clients`, inclusive:
-    /// the last one is for the final checks.
+    /// Client of a session. Sessions are numbered from 0. Those of the workload come first. The
+    /// others are for the final reads: one for each node that should serve.
     fn client(&self, session: u64) -> Box<dyn Client>;
 
     /// Runs the work of a session on the session's machine.
@@ -142,110 +144,4 @@ impl fmt::Display for Endpoint {
             Self::Clients => f.write_str("clients"),
         }
     }
-}
-
-/// Invocation of an operation.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Invocation {
-    /// Function of the operation.
-    pub function: Function,
-    /// The key. A set and a transaction have none.
-    pub key: Option<String>,
-    /// The argument: a value, `[from, to]`, an element, or the steps of a transaction.
-    pub value: Value,
-    /// Consistency level of a read.
-    pub level: Option<Level>,
-    /// Version that a replica must have applied to answer a read.
-    pub token: Option<Version>,
-}
-
-impl Invocation {
-    /// An invocation without a level.
-    pub fn new(function: Function, key: Option<&str>, value: impl Into<Value>) -> Self {
-        Self {
-            function,
-            key: key.map(str::to_owned),
-            value: value.into(),
-            level: None,
-            token: None,
-        }
-    }
-
-    /// Whether the operation counts as a read. A transaction does if it begins with one.
-    #[must_use]
-    pub fn is_read(&self) -> bool {
-        let first = || self.value.as_list()?.first()?.as_list()?.first()?.as_str();
-        self.function.is_read() || (self.function == Function::Txn && first() == Some("r"))
-    }
-}
-
-/// Completion of an operation. `checker/FORMAT.md` describes the optional fields.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Completion {
-    /// Outcome: `ok`, `fail` or `info`.
-    pub kind: EventKind,
-    /// Result of a read or a transaction.
-    pub value: Value,
-    /// Version of the entry that wrote the value.
-    pub version: Option<Version>,
-    /// Shard whose log has that version, if the key has moved since.
-    pub version_shard: Option<u32>,
-    /// Last version that the answering node had applied.
-    pub token: Option<Version>,
-    /// Shard that answered.
-    pub shard: Option<u32>,
-    /// Slot of the key.
-    pub slot: Option<u32>,
-    /// Node that answered.
-    pub node: Option<u64>,
-    /// Reason for `fail` or `info`.
-    pub error: Option<String>,
-    /// Invariant of the client that the operation has broken. It continues a sentence that begins
-    /// with the name of the client.
-    pub violation: Option<String>,
-}
-
-impl Completion {
-    /// Returns a completion that has only an outcome.
-    #[must_use]
-    pub fn of(kind: EventKind) -> Self {
-        Self {
-            kind,
-            value: Value::Null,
-            version: None,
-            version_shard: None,
-            token: None,
-            shard: None,
-            slot: None,
-            node: None,
-            error: None,
-            violation: None,
-        }
-    }
-
-    /// The operation took effect, with this result.
-    pub fn ok(value: impl Into<Value>) -> Self {
-        Self { value: value.into(), ..Self::of(EventKind::Ok) }
-    }
-
-    /// The operation did not happen, and never will.
-    pub fn fail(why: impl ToString) -> Self {
-        Self { error: Some(why.to_string()), ..Self::of(EventKind::Fail) }
-    }
-
-    /// The operation may have happened, or may still happen.
-    pub fn info(why: impl ToString) -> Self {
-        Self { error: Some(why.to_string()), ..Self::of(EventKind::Info) }
-    }
-}
-
-/// Client of a session.
-#[async_trait]
-pub trait Client: Send {
-    /// Does what must not count as the time of an operation, such as the start of a process. Called
-    /// before each operation.
-    async fn prepare(&mut self) {}
-
-    /// Performs an operation. Returns at its completion, or soon after the workload's deadline.
-    async fn invoke(&mut self, invocation: &Invocation) -> Completion;
 }

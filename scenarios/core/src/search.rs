@@ -1,4 +1,5 @@
 //! Which runs come next: seeds until one fails, and then ever smaller scenarios that fail alike.
 
+pub mod batch;
 pub mod shrink;
 pub mod soak;

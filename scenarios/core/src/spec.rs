@@ -1,6 +1,5 @@
 //! What is tested: a [`system`] file says which programs run, and a [`scenario`] says which faults
 //! they meet.
 
-pub mod check;
 pub mod scenario;
 pub mod system;

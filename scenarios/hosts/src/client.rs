@@ -6,9 +6,10 @@ mod process;
 use std::sync::{Arc, OnceLock};
 
 use clients::{Config, Options, timed_out};
+use testbed::cluster::Endpoint;
+use testbed::workload::Client;
 
 use crate::host::Hosts;
-use testbed::cluster::{Client, Endpoint};
 
 /// The first reason why a run cannot continue, such as a client that prints nonsense.
 #[derive(Clone, Default)]

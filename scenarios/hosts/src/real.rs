@@ -36,6 +36,11 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use testbed::cluster::Cluster as _;
+use testbed::run::Run;
+use testbed::run::backend::Backend;
+use testbed::run::result::{Failure, RunResult};
+use testbed::spec::scenario::{DiskFault, Fault, FaultKind, Scenario};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::sleep;
 
@@ -47,11 +52,6 @@ use self::sandbox::Sandbox;
 use crate::host::Hosts;
 pub use crate::host::{layout, sandbox};
 pub(crate) use crate::host::{process, strays};
-use testbed::cluster::Cluster as _;
-use testbed::run::Run;
-use testbed::run::backend::Backend;
-use testbed::run::result::{Failure, RunResult};
-use testbed::spec::scenario::{DiskFault, Fault, FaultKind, Scenario};
 
 /// Where the processes of a system run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -247,7 +247,8 @@ async fn run(cluster: &Arc<RealCluster>, seed: u64) -> RunResult {
             ..RunResult::failed(Failure::NotReady { why })
         };
     }
-    let mut run = Run::begin(cluster.layout().scenario().clone(), cluster.clone(), seed);
+    let mut run =
+        Run::begin_with_clients(cluster.layout().scenario().clone(), cluster.clone(), seed).await;
     let phases = async {
         run.workload(cluster.clone()).await;
         run.final_checks(&**cluster).await;

@@ -260,7 +260,7 @@ async fn run(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> 
     let mut run = Run::begin(scenario, cluster.clone(), seed);
     let phases = async {
         run.workload(cluster.clone()).await;
-        run.final_reads_at_each_node().await;
+        run.final_checks(&*cluster).await;
     };
     let failure = tokio::select! {
         biased;

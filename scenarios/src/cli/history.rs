@@ -23,12 +23,12 @@ use checker::{
     Analysis, Error, History, Verdict, format, limits::Progress, node_events, text::printable,
 };
 use clap::ValueEnum;
+use testbed::output::summary::Outcome;
 
 pub(super) use self::flags::Command;
 use self::flags::{Format, Input, flag};
 use super::junit::{Case, Junit};
 use super::print;
-use testbed::output::summary::Outcome;
 
 const EXIT_USAGE: u8 = 2;
 
@@ -44,10 +44,13 @@ pub(super) fn run(command: Command) -> ExitCode {
             write_report(&history, &input, output, format)
         }
         Command::Convert { history, output, to } => convert(&history, output.as_deref(), to),
-        Command::Explain { guarantee } => {
-            print(&guarantee.map_or_else(output::summaries, output::explanation));
-            Ok(0)
-        }
+        Command::Explain { name } => name
+            .as_deref()
+            .map_or_else(|| Ok(output::summaries()), output::explanation)
+            .map(|text| {
+                print(&text);
+                0
+            }),
     };
     ExitCode::from(done.unwrap_or_else(|error| failed(&error)))
 }

@@ -5,16 +5,17 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Args;
-
-use super::selection::Selection;
-use super::{Host, print, program, runs_dir};
 use testbed::error::Error;
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::output::timeline::{self, Around};
+use testbed::run::fit::fit;
 use testbed::run::repeat;
-use testbed::run::runner::{check_not_aborted, fit, run_seed};
+use testbed::run::runner::{check_not_aborted, run_seed};
 use testbed::spec::scenario::Expected;
 use testbed::units::ByteSize;
+
+use super::selection::Selection;
+use super::{Host, print, program, runs_dir};
 
 /// Flags of `replay`.
 #[derive(Debug, Args)]
@@ -44,7 +45,7 @@ pub(super) struct ReplayFlags {
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct MemoryLimit {
     /// Refuse a scenario if one run would need more memory than this
-    #[arg(long = "memory-limit", value_name = "SIZE", default_value_t = testbed::run::runner::MEMORY_LIMIT)]
+    #[arg(long = "memory-limit", value_name = "SIZE", default_value_t = testbed::run::fit::MEMORY_LIMIT)]
     pub(super) bytes: ByteSize,
 }
 
@@ -71,7 +72,7 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
     let beside = Path::new(&flags.scenario).parent().filter(|_| scenario.seed == Some(seed));
     let mut recorded =
         beside.map(Path::to_owned).into_iter().chain([run_dir::path(&out, &scenario, seed)]);
-    if scenario.is_of_programs() {
+    if scenario.has_stdio_nodes() {
         let none =
             || "No run of this seed is recorded, so the replay is not compared.\n".to_owned();
         print(&recorded.find_map(|dir| repeat::compare(&dir, &result)).unwrap_or_else(none));

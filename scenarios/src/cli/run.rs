@@ -7,20 +7,22 @@ use std::sync::Arc;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
+use testbed::error::Error;
+use testbed::output::matrix::{Matrix, Row};
+use testbed::output::run_dir::{self, Reproduction};
+use testbed::output::summary::{Outcome, Summary};
+use testbed::run::backend::Backend;
+use testbed::run::fit::fit;
+use testbed::run::runner::Batch;
+use testbed::search::batch::{RunnerConfig, run_all};
+use testbed::spec::scenario::suite::Suite;
+use testbed::spec::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError};
 
 use super::junit::{Case, Junit};
 use super::replay::MemoryLimit;
 use super::seeds::Seeds;
 use super::selection::{Selected, Selection};
 use super::{Host, default_suite, exit_code, print, runs_dir};
-use testbed::error::Error;
-use testbed::output::matrix::{Matrix, Row};
-use testbed::output::run_dir::{self, Reproduction};
-use testbed::output::summary::{Outcome, Summary};
-use testbed::run::backend::Backend;
-use testbed::run::runner::{Batch, RunnerConfig, fit, run_all};
-use testbed::spec::scenario::suite::Suite;
-use testbed::spec::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError};
 
 /// Number of runs of each scenario if the whole suite runs in a simulator.
 const SUITE_RUNS: u64 = 3;
@@ -222,7 +224,7 @@ impl Plan<'_> {
         let runs = match (is_real, self.is_suite && !flags.matrix) {
             (true, _) => 1,
             (false, true) => SUITE_RUNS,
-            (false, false) if scenario.is_of_programs() => PROGRAM_RUNS,
+            (false, false) if scenario.has_stdio_nodes() => PROGRAM_RUNS,
             (false, false) => SEEDS_TO_SHOW_VIOLATION as u64,
         };
         let seeds = match (flags.run.seed, &flags.run.seeds, scenario.seed) {
@@ -230,12 +232,18 @@ impl Plan<'_> {
             (None, Some(seeds), _) => seeds.iter().collect(),
             (None, None, None) => (1..=runs).collect(),
         };
-        let rate_factor = if is_real && scenario.seed.is_none() && !scenario.is_of_programs() {
+        let rate_factor = if is_real && scenario.seed.is_none() && !scenario.has_stdio_nodes() {
             REAL_RATE_FACTOR
         } else {
             1.0
         };
-        scenario.workload.ops_per_second *= flags.rate_factor.unwrap_or(rate_factor);
+        let workload = &mut scenario.workload;
+        let has_default_min_ok =
+            workload.min_ok > 0 && workload.min_ok == workload.default_min_ok();
+        workload.ops_per_second *= flags.rate_factor.unwrap_or(rate_factor);
+        if has_default_min_ok {
+            workload.min_ok = workload.default_min_ok();
+        }
         let scenario = fit(self.backend, scenario, flags.run.limit.bytes)?;
         if let Some(fault) = untolerated(&scenario).filter(|_| is_real && self.is_suite) {
             return Err(Error::Usage(format!(
@@ -308,7 +316,7 @@ fn run_on(
     for scenario in batches
         .iter()
         .map(|batch| &batch.scenario)
-        .filter(|it| backend.is_real() && !it.is_of_programs())
+        .filter(|it| backend.is_real() && !it.has_stdio_nodes())
     {
         if let Some(fault) = untolerated(scenario) {
             eprintln!(
@@ -317,7 +325,11 @@ fn run_on(
                 scenario.label()
             );
         }
-        if scenario.checks().into_iter().all(|it| scenario.expected(it) == Expected::Any) {
+        if scenario
+            .checks()
+            .into_iter()
+            .all(|it| it.is_required() || scenario.expected(it) == Expected::Any)
+        {
             let (label, kind, id) = (scenario.label(), scenario.workload.kind, &scenario.id);
             eprintln!(
                 "note: {label} promises nothing for the workload {kind}, so a violation does not \
@@ -333,12 +345,12 @@ fn run_on(
     let _locks = real
         .map(|it| run_dir::lock(&root.join(dir), &it.scenario))
         .collect::<Result<Vec<_>, _>>()?;
-    let cores = testbed::run::runner::cores();
+    let cores = testbed::search::batch::cores();
     let config = RunnerConfig {
         jobs: flags.run.jobs.map_or(if backend.is_real() { 1 } else { cores }, usize::from),
         keep_all: flags.run.keep_all
             || backend.is_real()
-            || batches.iter().any(|it| it.scenario.is_of_programs() && it.seeds.len() == 1),
+            || batches.iter().any(|it| it.scenario.has_stdio_nodes() && it.seeds.len() == 1),
         out: Some(root.join(dir)),
         again: if backend.is_real() {
             Reproduction::Checked(root.join(dir))
@@ -369,8 +381,7 @@ fn run_on(
     matrix.rows.extend(left_out);
     let index = matrix.write(&root)?;
     flags.run.junit.write(&cases)?;
-    if let Some(page) =
-        first.as_ref().filter(|_| summary.is_one_run_of_programs() && !flags.run.json)
+    if let Some(page) = first.as_ref().filter(|_| summary.is_one_run_of_nodes() && !flags.run.json)
     {
         print(&format!("    page: {}\n", page.display()));
     } else if !flags.run.json {

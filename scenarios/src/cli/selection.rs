@@ -5,13 +5,15 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::Host;
+
 #[cfg(not(madsim))]
 use super::program::ProgramFlags;
 use testbed::error::Error;
 use testbed::problem::listed;
 use testbed::run::backend::Backend;
-use testbed::spec::scenario::{Scenario, Subject, WorkloadKind};
+use testbed::spec::scenario::{Scenario, Subject};
 use testbed::spec::system::{SHIPPED, System};
+use testbed::workload::WorkloadKind;
 
 /// Changes to a system and its scenarios.
 #[derive(Clone, Debug, Args)]

@@ -7,17 +7,18 @@ use std::sync::Arc;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use testbed::error::Error;
+use testbed::output::run_dir::write_file;
+use testbed::run::backend::Backend;
+use testbed::run::fit::fit;
+use testbed::run::runner::{check_not_aborted, run_seed};
+use testbed::search::shrink::{Options, Symptom, shrink};
+use testbed::spec::scenario::{SEEDS_TO_SHOW_VIOLATION, Scenario};
+use testbed::workload::Check;
 
 use super::replay::MemoryLimit;
 use super::selection::Selection;
 use super::{Host, print, runs_dir};
-use testbed::error::Error;
-use testbed::output::run_dir::write_file;
-use testbed::run::backend::Backend;
-use testbed::run::runner::{check_not_aborted, fit, run_seed};
-use testbed::search::shrink::{Options, Symptom, shrink};
-use testbed::spec::check::Check;
-use testbed::spec::scenario::{SEEDS_TO_SHOW_VIOLATION, Scenario};
 
 /// Flags of `shrink`.
 #[derive(Debug, Args)]

@@ -10,17 +10,15 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{FormattedDuration, ProgressBar, ProgressStyle};
-
 use serde_json::json;
+use testbed::error::Error;
+use testbed::run::fit::fit;
+use testbed::search::soak::{self, Keep, Plan, Tally};
+use testbed::units::HumanDuration;
 
 use super::replay::MemoryLimit;
 use super::selection::Selection;
 use super::{Host, default_suite, print, runs_dir, stop};
-use testbed::error::Error;
-use testbed::run::runner::fit;
-
-use testbed::search::soak::{self, Keep, Plan, Tally};
-use testbed::units::HumanDuration;
 
 /// Flags of `soak`.
 #[derive(Debug, Args)]
@@ -121,7 +119,7 @@ pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
     }
     // Far from the small seeds that are usually tried, and short enough to type.
     let start = flags.start.unwrap_or_else(|| fresh() >> 24);
-    let cores = testbed::run::runner::cores();
+    let cores = testbed::search::batch::cores();
     let program = selected.subject.system.program.as_ref();
     let program =
         program.map(|it| testbed::run::repeat::hash((std::fs::read(&it.path).ok(), &it.arguments)));

@@ -9,6 +9,13 @@ use std::time::Duration;
 
 use checker::Consistency;
 use clap::Args;
+use testbed::error::Error;
+use testbed::output::run_dir::write_file;
+use testbed::run::repeat::hash;
+use testbed::spec::scenario::{Periodic, Recurring, ScenarioError, Subject};
+use testbed::units::HumanDuration;
+use testbed::workload::settings::{Abilities, Setting};
+use testbed::workload::{Check, WorkloadKind};
 
 use self::jepsen::{JepsenFlags, Nodes};
 use super::program::ProgramFlags;
@@ -16,11 +23,6 @@ use super::run::{self, RunFlags};
 use super::seeds::Seeds;
 use super::selection::Selection;
 use super::{runs_dir, soak};
-use testbed::error::Error;
-use testbed::output::run_dir::write_file;
-use testbed::run::repeat::hash;
-use testbed::spec::scenario::{Periodic, Recurring, ScenarioError, Subject, WorkloadKind};
-use testbed::units::HumanDuration;
 
 /// Flags of `test`.
 #[derive(Debug, Args)]
@@ -139,17 +141,9 @@ fn share(text: &str) -> Result<f64, &'static str> {
 
 impl Flags {
     /// The text of the scenario.
-    fn scenario(&self) -> Result<String, Error> {
-        let Self {
-            time_limit,
-            latency,
-            latency_dist,
-            topology,
-            max_txn_length,
-            max_writes_per_key,
-            ..
-        } = self;
-        let kind = self.workload.for_programs();
+    fn scenario(&self, client: &Abilities) -> Result<String, Error> {
+        let Self { time_limit, latency, latency_dist, topology, .. } = self;
+        let kind = self.workload;
         let Nodes { first: first_node, count: nodes } = match self.node_count {
             Some(count) => Nodes { first: 0, count },
             None => self.jepsen.nodes()?,
@@ -166,12 +160,21 @@ impl Flags {
                 "with {clients} clients, --rate must be 0, or from {least} to {most}"
             )));
         }
-        let (deadline, keys) = match kind {
-            WorkloadKind::LinKv => {
-                ((10 * latency.0).clamp(Duration::from_secs(1), Duration::from_secs(60)), 3)
-            }
-            _ => (Duration::from_secs(5), 10),
+        let (deadline, keys) = if kind == WorkloadKind::LIN_KV {
+            ((10 * latency.0).clamp(Duration::from_secs(1), Duration::from_secs(60)), 3)
+        } else {
+            (Duration::from_secs(5), 10)
         };
+
+        // Maelstrom takes these flags for any workload, but a scenario has only those that apply.
+        let counts = [
+            (Setting::Keys, "keys", self.key_count.unwrap_or(keys)),
+            (Setting::TxnLength, "max_txn_length", self.max_txn_length),
+            (Setting::WritesPerKey, "max_writes_per_key", self.max_writes_per_key),
+        ];
+        let counts = counts.into_iter().filter(|(setting, ..)| kind.obeys(*setting, client));
+        let counts: String = counts.map(|(_, name, count)| format!("{name} = {count}\n")).collect();
+
         let mut text = format!("name = \"the workload {kind}\"\n");
         if !self.nemesis.is_empty() {
             text += &(Periodic { faults: self.nemesis.clone(), interval: self.nemesis_interval }
@@ -181,18 +184,22 @@ impl Flags {
         let _ = write!(
             text,
             "\n[cluster]\nnodes = {nodes}\nfirst_node = {first_node}\nlatency = \"{latency}\"\nlatency_dist = \"{latency_dist}\"\n\
-             topology = \"{topology}\"\nmax_txn_length = {max_txn_length}\nmax_writes_per_key = {max_writes_per_key}\n\
-             \n[workload]\nkind = \"{kind}\"\nclients = {clients}\nkeys = {}\nops_per_second = {rate:?}\n\
+             topology = \"{topology}\"\n\
+             \n[workload]\nkind = \"{kind}\"\nclients = {clients}\n{counts}ops_per_second = {rate:?}\n\
              {skip}duration = \"{time_limit}\"\ndeadline = \"{}\"\nmin_ok = 0\n\n[limits]\n",
-            self.key_count.unwrap_or(keys),
             HumanDuration(deadline),
         );
         text.extend(self.availability.map(|it| format!("availability = {it:?}\n")));
         text.extend(self.max_msgs_per_op.map(|it| format!("msgs_per_op = {it:?}\n")));
         text.extend(self.max_median_latency.map(|it| format!("median_latency = \"{it}\"\n")));
         text.extend(self.max_latency.map(|it| format!("max_latency = \"{it}\"\n")));
-        text += "\n[expect]\n";
-        if matches!(kind, WorkloadKind::TxnListAppend | WorkloadKind::TxnRwRegister) {
+        Ok(text)
+    }
+
+    /// The section `[expect]` for a scenario with these checks.
+    fn expectations(&self, checks: &[Check]) -> Result<String, Error> {
+        let mut text = "\n[expect]\n".to_owned();
+        if checks.iter().any(|check| check.level().is_some()) {
             let levels = &self.consistency_models;
             let strongest = levels.iter().find(|it| levels.iter().all(|other| it.implies(*other)));
             let several = || {
@@ -203,12 +210,9 @@ impl Flags {
             };
             text += &format!("{} = \"holds\"\n", strongest.ok_or_else(several)?);
         }
-        let promises = kind.promises().iter();
-        text.extend(
-            promises
-                .filter(|it| it.is_strict() && !self.strict)
-                .map(|it| format!("{} = \"any\"\n", it.name())),
-        );
+
+        let optional = checks.iter().filter(|check| check.is_strict() && !self.strict);
+        text.extend(optional.map(|check| format!("{check} = \"any\"\n")));
         Ok(text)
     }
 }
@@ -227,8 +231,8 @@ const FLAGS: [(&str, &str); 8] = [
 
 pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
     flags.run.junit.begin()?;
-    let text = flags.scenario()?;
     let system = flags.program.system(&flags.arguments, None)?.expect("--bin is required");
+    let mut text = flags.scenario(&system.base().client().abilities())?;
     let scenario =
         Subject::new(system.leak()).parse("", "", &text).map_err(|error| match error {
             ScenarioError::Line(it) => {
@@ -240,6 +244,7 @@ pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
             }
             other => other.into(),
         })?;
+    text += &flags.expectations(&scenario.checks())?;
     if flags.nemesis.iter().any(|it| !it.affects(scenario.cluster.nodes)) {
         eprintln!("note: a single node has no links, so network faults have no effect");
     }

@@ -11,20 +11,20 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use hosts::real::Docker;
+use hosts::real::layout::Layout;
+use hosts::real::sandbox::{Found, Sandbox, unusable};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 use signal_hook::consts::{SIGINT, SIGTERM};
+use testbed::error::Error;
+use testbed::problem::listed;
+use testbed::run::backend::Backend as _;
 
 use super::print;
 use super::run::{enter, real_backend};
 use super::selection::Selection;
-use hosts::real::Docker;
-use hosts::real::layout::Layout;
-use hosts::real::sandbox::{Found, Sandbox, unusable};
-use testbed::error::Error;
-use testbed::problem::listed;
-use testbed::run::backend::Backend as _;
 
 /// Line that the keeper prints when the cluster is ready.
 const READY: &str = "ready";
@@ -118,8 +118,7 @@ pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
     let backend = real_backend(flags.backend.as_deref(), &systems)?;
     let mut scenario = systems[0].find_one(&flags.scenario)?;
     (scenario.faults, scenario.random) = (Vec::new(), None);
-    let scenario =
-        testbed::run::runner::fit(&backend, scenario, testbed::run::runner::MEMORY_LIMIT)?;
+    let scenario = testbed::run::fit::fit(&backend, scenario, testbed::run::fit::MEMORY_LIMIT)?;
     if let Some(code) = enter(&backend)? {
         return Ok(code);
     }

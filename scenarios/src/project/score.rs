@@ -7,18 +7,20 @@ use std::time::{Duration, Instant};
 
 use checker::Verdict;
 use checker::maelstrom::Promise;
-use serde::Serialize;
-
-use super::{Part, STAGES_DIR, Stage};
 use hosts::stdio::Stdio;
+use serde::Serialize;
 use testbed::error::Error;
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::output::summary::{Outcome, Summary};
+use testbed::run::fit::{MEMORY_LIMIT, fit};
 use testbed::run::result::SeedReport;
-use testbed::run::runner::{Batch, MEMORY_LIMIT, RunnerConfig, cores, fit, run_all};
+use testbed::run::runner::Batch;
+use testbed::search::batch::{RunnerConfig, cores, run_all};
 use testbed::search::shrink::{Options, Symptom, shrink};
-use testbed::spec::check::Check;
-use testbed::spec::scenario::{FaultKind, Scenario, Subject, WorkloadKind};
+use testbed::spec::scenario::{FaultKind, Scenario, Subject};
+use testbed::workload::{Check, WorkloadKind};
+
+use super::{Part, STAGES_DIR, Stage};
 
 /// Limits of a scenario that a student writes.
 const BREAK_NODES: u16 = 3;
@@ -102,7 +104,7 @@ impl Scorer<'_> {
         let workload = &scenario.workload;
         let is_allowed = scenario.faults.iter().all(|it| it.fault.kind() == FaultKind::Partition)
             && (scenario.random.is_none() && scenario.nemesis.is_none())
-            && (workload.kind, scenario.cluster.nodes) == (WorkloadKind::LinKv, BREAK_NODES)
+            && (workload.kind, scenario.cluster.nodes) == (WorkloadKind::LIN_KV, BREAK_NODES)
             && workload.duration <= BREAK_DURATION_MAX
             && workload.operations() <= BREAK_OPERATIONS_MAX;
         if !is_allowed {
@@ -117,9 +119,7 @@ impl Scorer<'_> {
         let seeds = scenario.seed.map_or_else(|| Vec::from_iter(1..=part.seeds), |it| vec![it]);
         let is_broken = |report: &&SeedReport| {
             // It includes linearizability.
-            report
-                .verdict(Check::Promise(Promise::TruthfulErrors))
-                .is_some_and(Verdict::is_violated)
+            report.verdict(Check::from(Promise::TruthfulErrors)).is_some_and(Verdict::is_violated)
         };
         let reports = self.run(&Arc::new(scenario.clone()), &seeds, None)?;
         let Some(&SeedReport { seed, .. }) = reports.iter().find(is_broken) else {
@@ -162,7 +162,7 @@ impl Scorer<'_> {
     ) -> Result<(String, PathBuf), Error> {
         // Every run that is small enough misses a limit.
         let symptom = Symptom::of(scenario, report).filter(|it| {
-            !matches!(it, Symptom::Violated(Check::Limit(_)))
+            !matches!(it, Symptom::Violated(check) if check.is_limit())
                 && report.divergence.is_none()
                 && !time.is_zero()
         });

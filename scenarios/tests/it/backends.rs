@@ -4,7 +4,7 @@ use std::path::Path;
 
 use hosts::real::RealBackend::{Docker, Local, Plain};
 use testbed::run::backend::Backend as _;
-use testbed::run::runner::{MEMORY_LIMIT, fit};
+use testbed::run::fit::{MEMORY_LIMIT, fit};
 use testbed::spec::scenario::FaultKind;
 use testbed::spec::scenario::suite::Suite;
 use testbed::spec::system::SHIPPED;

@@ -16,15 +16,16 @@ use std::sync::Arc;
 
 use checker::{EventKind, Guarantee, NodeEvent, NodeEventKind};
 use fake::{FakeBackend, Flaw};
-
 use testbed::output::run_dir::Reproduction;
 use testbed::output::summary::{Outcome, Summary};
-use testbed::run::result::SeedReport;
-use testbed::run::result::{Failure, RunResult};
-use testbed::run::runner::{Batch, MEMORY_LIMIT, RunnerConfig, fit, run_all, run_seed};
-use testbed::spec::check::Check;
+use testbed::run::fit::{MEMORY_LIMIT, fit};
+use testbed::run::result::{Failure, RunResult, SeedReport};
+use testbed::run::runner::{Batch, run_seed};
+use testbed::search::batch::{RunnerConfig, run_all};
 use testbed::spec::scenario::{Scenario, Subject};
 use testbed::spec::system::{SHIPPED, System};
+use testbed::workload::Check;
+use testbed::workload::limits::PROGRESS;
 
 use crate::subject;
 
@@ -112,10 +113,11 @@ fn a_run_that_shows_nothing_fails() {
     let (report, _) = run(Flaw::AnswersNothing, "[workload]\nrecovery_timeout = \"5s\"");
     assert!(report.failures.contains(&Failure::TooFewOk { ok: 0, min_ok: 300 }));
     assert!(
-        report.failures.contains(&Failure::NoOkRead)
-            && report.failures.contains(&Failure::NoOkWrite)
+        report.verdict(PROGRESS).is_some_and(checker::Verdict::is_violated),
+        "{:?}",
+        report.verdicts
     );
-    assert!(report.failures.contains(&Failure::NotRecovered { shard: 0 }));
+    assert!(report.failures.iter().any(|it| matches!(it, Failure::NotRecovered { .. })));
     let (report, _) = run(Flaw::NeverReady, "");
     assert!(matches!(report.failures[..], [Failure::NotReady { .. }]), "{:?}", report.failures);
     let (report, _) = run(Flaw::Nothing, "[workload]\nmin_ok = 1000");

@@ -10,8 +10,7 @@ use kv::request::Request;
 use kv_core::{Epoch, Level};
 use kv_testbed::data::DataShape;
 use kv_testbed::session::{Answer, Operation, Session};
-use testbed::cluster::{Client, Completion, Invocation};
-use testbed::spec::scenario::Function;
+use testbed::workload::{Client, Completion, Function, Invocation};
 
 /// The client of a session.
 pub(super) struct StoreClient(pub(super) Session);
@@ -27,20 +26,20 @@ pub(super) struct DirectClient {
 
 fn operation(invocation: &Invocation) -> (&str, Operation) {
     let operation = match (invocation.function, invocation.level) {
-        (Function::Read, Some(checker::Level::Local)) => Operation::Read(Level::Local),
-        (Function::Read, Some(checker::Level::Quorum)) => Operation::Read(Level::Quorum),
-        (Function::Read, Some(checker::Level::Replica)) => Operation::Read(Level::Replica),
-        (Function::Read, _) => Operation::Read(Level::Lease),
-        (Function::Write, _) => {
+        (Function::READ, Some(checker::Level::Local)) => Operation::Read(Level::Local),
+        (Function::READ, Some(checker::Level::Quorum)) => Operation::Read(Level::Quorum),
+        (Function::READ, Some(checker::Level::Replica)) => Operation::Read(Level::Replica),
+        (Function::READ, _) => Operation::Read(Level::Lease),
+        (Function::WRITE, _) => {
             Operation::Write(invocation.value.as_i64().expect("a value is a number"))
         }
-        (Function::Delete, _) => Operation::Delete,
-        (Function::Cas, _) => {
+        (Function::DELETE, _) => Operation::Delete,
+        (Function::CAS, _) => {
             let (from, to) = invocation.value.as_pair().expect("a cas has two values");
             Operation::Cas(from.as_i64(), to.as_i64().expect("a value is a number"))
         }
-        (Function::Scan, Some(checker::Level::Quorum)) => Operation::Scan(Level::Quorum),
-        (Function::Scan, _) => Operation::Scan(Level::Lease),
+        (Function::SCAN, Some(checker::Level::Quorum)) => Operation::Scan(Level::Quorum),
+        (Function::SCAN, _) => Operation::Scan(Level::Lease),
         (other, _) => unreachable!("the system file does not list {other:?}"),
     };
     (invocation.key.as_deref().expect("a register has a key"), operation)
@@ -62,6 +61,7 @@ fn completion(answer: Answer) -> Completion {
         slot: Some(answer.slot),
         node: answer.node,
         error: answer.error,
+        refusal: None, // Its token shows what a refused `cas` has found.
         violation: answer.violation,
     }
 }

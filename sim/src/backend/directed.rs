@@ -6,7 +6,7 @@ use serde_json::json;
 use testbed::cluster::Cluster as _;
 use testbed::run::Run;
 use testbed::run::result::Failure;
-use testbed::spec::scenario::Function;
+use testbed::workload::Function;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -63,8 +63,8 @@ async fn operation(
     let deadline = run.scenario.workload.deadline;
     let mut session = run.session(number, Box::new(DirectClient { node, deadline }));
     let (function, level): (Function, Option<Level>) = match &step.what {
-        StepKind::Read(_, level) => (Function::Read, Some(*level)),
-        _ => (Function::Write, None),
+        StepKind::Read(_, level) => (Function::READ, Some(*level)),
+        _ => (Function::WRITE, None),
     };
     let work = Box::pin(async move {
         session.perform_single(function, KEY, level).await;

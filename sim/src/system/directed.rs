@@ -27,8 +27,7 @@ use std::fmt;
 
 use checker::Level;
 use kv_core::NodeId;
-
-use testbed::spec::scenario::level_name;
+use testbed::workload::script::level_name;
 
 pub(super) use self::file::read;
 pub use self::file::steps;

@@ -13,8 +13,8 @@ use sim::backend::SimBackend;
 use sim::system::store;
 use testbed::run::result::SeedReport;
 use testbed::run::runner::run_seed;
-use testbed::spec::check::Check;
 use testbed::spec::scenario::Scenario;
+use testbed::workload::Check;
 
 fn replay(scenario: Scenario) -> SeedReport {
     let seed = scenario.seed.unwrap_or(1);

@@ -14,11 +14,10 @@ use checker::{Guarantee, NodeEventKind};
 use serde_json::json;
 use sim::backend::SimBackend;
 use sim::system::store;
-use testbed::run::result::SeedReport;
-use testbed::run::result::{Failure, RunResult};
+use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::run_seed;
-use testbed::spec::check::Check;
 use testbed::spec::scenario::Scenario;
+use testbed::workload::Check;
 
 fn run(scenario: &Arc<Scenario>, seed: u64) -> (SeedReport, RunResult) {
     run_seed(&SimBackend, scenario, seed)

@@ -11,8 +11,8 @@ use checker::Guarantee;
 use sim::backend::SimBackend;
 use sim::system::store;
 use testbed::run::runner::run_seed;
-use testbed::spec::check::Check;
 use testbed::spec::scenario::Scenario;
+use testbed::workload::Check;
 
 fn load(file: &str) -> Arc<Scenario> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/files").join(file);

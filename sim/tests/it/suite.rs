@@ -20,9 +20,9 @@ use sim::system::{Settings, store};
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::runner::run_seed;
-use testbed::spec::check::Check;
 use testbed::spec::scenario::suite::Suite;
 use testbed::spec::scenario::{End, Expected, FaultKind, SEEDS_TO_SHOW_VIOLATION, Scenario, Start};
+use testbed::workload::Check;
 
 /// The scenarios of the suite.
 pub(crate) fn all() -> Vec<Scenario> {

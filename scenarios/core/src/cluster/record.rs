@@ -10,11 +10,12 @@ use std::time::Duration;
 use checker::{Event, EventKind, NodeEvent, NodeEventKind};
 use serde_json::Value;
 
+use crate::cluster::Cluster;
 use crate::cluster::messages::Message;
-use crate::cluster::{Cluster, Completion, Invocation};
-use crate::spec::scenario::{Counted, Function, Scenario, Start, Target, Trigger};
+use crate::spec::scenario::{Counted, Scenario, Start, Target, Trigger};
 use crate::units::nanoseconds;
-use crate::workload::Keys;
+use crate::workload::protocol::Message as Request;
+use crate::workload::{Completion, Function, Invocation, Shared};
 
 /// Recorder of one run.
 pub struct RunRecorder {
@@ -22,7 +23,8 @@ pub struct RunRecorder {
     /// Start of the workload. All recorded times are relative to there.
     origin: Duration,
     state: Mutex<State>,
-    keys: Mutex<Keys>,
+    /// What the sessions of the workload share.
+    pub(crate) shared: Arc<Shared>,
 }
 
 #[derive(Default)]
@@ -31,10 +33,8 @@ struct State {
     events: Vec<NodeEvent>,
     /// The triggers that faults wait for.
     watches: Vec<Watch>,
-    /// The shard that last replied for each key, and the slot of each key.
-    shards: BTreeMap<String, u32>,
+    /// The slot of each key.
     slots: BTreeMap<String, u32>,
-    next_value: i64,
     counts: Counts,
     /// First broken invariant of a client.
     violation: Option<String>,
@@ -89,7 +89,11 @@ impl RunRecorder {
             origin: cluster.now(),
             cluster,
             state: Mutex::new(state),
-            keys: Mutex::new(Keys::new(scenario)),
+            shared: Arc::new(Shared::new(
+                scenario.workload.clone(),
+                scenario.abilities(),
+                scenario.shards() > 1,
+            )),
         };
         record.collect();
         // Earlier events trigger nothing.
@@ -103,61 +107,40 @@ impl RunRecorder {
         self.cluster.now().saturating_sub(self.origin)
     }
 
-    /// Returns a value that no operation has written yet.
-    pub fn next_value(&self) -> i64 {
-        let mut state = self.state();
-        state.next_value += 1;
-        state.next_value
-    }
-
-    /// The numbered keys that all sessions share.
-    pub(crate) fn keys(&self) -> MutexGuard<'_, Keys> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The number of values so far. They are 1 to this number.
-    #[must_use]
-    pub fn last_value(&self) -> i64 {
-        self.state().next_value
-    }
-
-    /// The shard that last replied for a key.
-    #[must_use]
-    pub fn shard_of(&self, key: &str) -> Option<u32> {
-        self.state().shards.get(key).copied()
-    }
-
     /// Records the invocation of an operation.
     pub fn invoke(&self, client_id: ClientId, invocation: &Invocation) {
         let mut event = self.event(client_id, EventKind::Invoke, invocation);
-
         event.token = invocation.token;
-
         self.push(event);
     }
 
     /// Records the completion of an operation.
-    pub fn complete(&self, client_id: ClientId, invocation: &Invocation, completion: Completion) {
+    pub fn complete(&self, client_id: ClientId, invocation: &Invocation, completion: &Completion) {
         let mut event = self.event(client_id, completion.kind, invocation);
-        if invocation.function.has_result() && completion.kind == EventKind::Ok {
-            event.value = completion.value;
+        let request = Request::of(self.shared.settings.kind, invocation);
+        if completion.kind == EventKind::Ok && request.is_some_and(|it| it.result.is_some()) {
+            event.value = completion.value.clone();
         }
+
         // The prefix of a scan may equal a key, but its slot is not that of the key.
-        if let Some(key) = invocation.key.as_ref().filter(|_| invocation.function != Function::Scan)
+        if let Some(key) = invocation.key.as_ref().filter(|_| invocation.function != Function::SCAN)
         {
-            let state = &mut *self.state();
-            state.shards.extend(completion.shard.map(|shard| (key.clone(), shard)));
-            if !state.slots.contains_key(key) {
-                state.slots.extend(completion.slot.map(|slot| (key.clone(), slot)));
+            if let Some(shard) = completion.shard {
+                self.shared.learn_shard(key, shard);
+            }
+            if let Some(slot) = completion.slot {
+                self.state().slots.entry(key.clone()).or_insert(slot);
             }
         }
+
         event.version = completion.version;
         event.version_shard = completion.version_shard;
         event.token = completion.token;
         event.shard = completion.shard;
         event.node = completion.node;
-        event.error = completion.error;
-        if let Some(what) = completion.violation {
+        event.error = completion.error.clone();
+        event.refusal = completion.refusal.filter(|_| invocation.function == Function::CAS);
+        if let Some(what) = &completion.violation {
             let (seconds, session) = (self.now().as_secs_f64(), client_id.session);
             let what = format!("at {seconds:.3} s, client {session} {what}");
             self.state().violation.get_or_insert(what);
@@ -180,6 +163,7 @@ impl RunRecorder {
         event.key.clone_from(&invocation.key);
         event.session = Some(client_id.session);
         event.level = invocation.level;
+        event.is_final = invocation.is_final;
         event.time = nanoseconds(self.now());
         event
     }
@@ -231,6 +215,11 @@ impl RunRecorder {
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.state().counts
+    }
+
+    /// Looks at the history so far.
+    pub(crate) fn with_history<T>(&self, look: impl FnOnce(&[Event]) -> T) -> T {
+        look(&self.state().history)
     }
 
     /// Takes the whole record: the history and the nodes' events, both in the order of their

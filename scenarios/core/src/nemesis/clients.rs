@@ -16,9 +16,10 @@ use tokio::sync::{broadcast, watch};
 
 use super::Nemesis;
 use super::effect::tells_of_full_disk;
-use crate::cluster::{Client, Completion, Endpoint, Invocation, ResolvedFault};
+use crate::cluster::session::Session;
+use crate::cluster::{Endpoint, ResolvedFault};
 use crate::spec::scenario::{Fault, ScheduledFault, Target};
-use crate::workload::Session;
+use crate::workload::{Client, Completion, Invocation};
 
 /// Number of refused writes that the nemesis may fall behind.
 const REFUSALS_MAX: usize = 64;
@@ -71,10 +72,11 @@ async fn wait_until(flag: &watch::Sender<bool>, wanted: bool) {
 }
 
 impl Nemesis {
-    /// Creates a session that the faults of the scenario can reach. `connect` creates its client,
-    /// at first and after each kill.
+    /// Creates a session that the faults of the scenario can reach. `connect` creates the
+    /// successor of its client after each kill.
     pub(crate) fn session(
         &self,
+        client: Box<dyn Client>,
         connect: impl Fn() -> Box<dyn Client> + Send + 'static,
         create: impl FnOnce(Box<dyn Client>) -> Session,
     ) -> Session {
@@ -84,15 +86,12 @@ impl Nemesis {
             _ => false,
         };
         if !self.scenario.faults.iter().any(concerns_clients) {
-            return create(connect());
+            return create(client);
         }
 
         let faults = self.clients.clone();
-        let killable = Killable {
-            client: Some(connect()),
-            connect: Box::new(connect),
-            faults: faults.clone(),
-        };
+        let killable =
+            Killable { client: Some(client), connect: Box::new(connect), faults: faults.clone() };
         // The pause wraps all else, so that no deadline runs during it.
         create(Box::new(killable)).wrap_client(|client| Box::new(Pausable { client, faults }))
     }

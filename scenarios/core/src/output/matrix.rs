@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::output::run_dir::write_file;
 use crate::output::summary::{BatchSummary, Outcome, Summary, Tally};
-use crate::spec::check::Check;
+use crate::workload::Check;
 
 /// Results of several batches.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

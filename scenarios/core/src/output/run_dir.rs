@@ -9,18 +9,17 @@ use std::fs;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use checker::Options;
 use checker::text::quoted;
+use checker::{ModelName, Options};
 use serde::Serialize;
 
 use crate::cluster::messages;
 use crate::error::Error;
 use crate::run::repeat;
-use crate::run::result::RunResult;
-use crate::run::result::SeedReport;
-use crate::spec::check::Check;
+use crate::run::result::{RunResult, SeedReport};
 use crate::spec::scenario::Scenario;
 use crate::spec::system::text;
+use crate::workload::Check;
 
 /// Name of the page in the directory of a run.
 pub const PAGE: &str = "report.html";
@@ -55,25 +54,26 @@ pub fn lock(out: &Path, scenario: &Scenario) -> Result<fs::File, Error> {
 
 /// The checker's options for the history of a scenario.
 pub(crate) fn checker_options(scenario: &Scenario) -> Options {
-    let mut options = Options::default();
-    for check in scenario.checks() {
-        match check {
-            Check::Register(guarantee) if !scenario.is_of_programs() => {
-                options.guarantees.push(guarantee)
-            }
-            Check::Isolation(level) => options.consistency = Some(level),
-            _ => {}
-        }
+    let (model, claims) = (scenario.workload.kind.model(), scenario.claims());
+    let mut options = Options { model, ..Options::default() };
+    let checks = scenario.checks();
+    if model.is_none() {
+        options.guarantees = checks.iter().filter_map(|check| check.guarantee()).collect();
     }
-    options.model = scenario.workload.kind.model();
+    options.consistency = checks.iter().find_map(|check| check.level());
+    options.set.forbids_stale = model == Some(ModelName::Set) && claims.forbids_stale_reads;
     options
 }
 
 /// The flags of `splitbrain check` that select the same checks.
 fn checker_flags(scenario: &Scenario) -> Vec<String> {
-    let Options { model, consistency, .. } = checker_options(scenario);
-    let level = consistency.map(|level| format!("--consistency={}", level.name()));
-    model.map(|model| format!("--model={model}")).into_iter().chain(level).collect()
+    let Options { model, consistency, set, .. } = checker_options(scenario);
+    let flags = [
+        model.map(|model| format!("--model={model}")),
+        consistency.map(|level| format!("--consistency={}", level.name())),
+        set.forbids_stale.then(|| "--forbid-stale".to_owned()),
+    ];
+    flags.into_iter().flatten().collect()
 }
 
 /// Writes the directory of a run. An older one is replaced, or renamed to `SEED.N` if its run
@@ -184,7 +184,7 @@ fn fill(
     }
     lines(&dir.join("history.jsonl"), &result.history)?;
     lines(&dir.join("events.jsonl"), &result.events)?;
-    if scenario.is_of_programs() {
+    if scenario.has_stdio_nodes() {
         lines(&dir.join("messages.jsonl"), &result.messages)?;
         lines(&dir.join("stderr.jsonl"), &result.printed)?;
         if let Some(inputs) = &result.inputs {
@@ -234,6 +234,9 @@ struct VerdictFile<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     notes: Vec<String>,
     guarantees: Vec<GuaranteeVerdict<'a>>,
+    /// The promises of the system on which the workload gives no verdict.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    not_checked: Vec<Check>,
     longest_gap: Option<&'a checker::Gap>,
     /// For stdio nodes: the human-readable statistics.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -265,14 +268,14 @@ impl<'a> VerdictFile<'a> {
             system: &scenario.system().name,
             variant: scenario.variant,
             statistics: report.statistics.iter().flat_map(|it| it.lines()).collect(),
-            inconclusive: (*again != Reproduction::Replayed || scenario.is_of_programs())
-                && !report.failures.is_empty(),
+            inconclusive: scenario.subject.rules.needs_traffic() && !report.failures.is_empty(),
             seed: report.seed,
             ok_reads: report.ok_reads,
             ok_writes: report.ok_writes,
             failures: report.failures.iter().map(ToString::to_string).collect(),
             notes: report.notes.clone(),
             guarantees: report.verdicts.iter().map(entry).collect(),
+            not_checked: scenario.unchecked_promises(),
             longest_gap: report.longest_gap.as_ref(),
             replay: again.command(scenario, report.seed),
             shrink: (*again == Reproduction::Replayed)

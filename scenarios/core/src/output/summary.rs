@@ -11,11 +11,12 @@ use checker::{Gap, Verdict};
 use serde::{Deserialize, Serialize};
 
 use crate::output::run_dir::{self, Reproduction};
+use crate::problem::listed;
 use crate::run::result::{Failure, SeedReport};
 use crate::run::runner::Batch;
 use crate::run::statistics::Statistics;
-use crate::spec::check::Check;
 use crate::spec::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION};
+use crate::workload::Check;
 
 /// Comparison with the expected results, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -23,7 +24,7 @@ use crate::spec::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION};
 pub enum Outcome {
     /// Everything is as the scenario expects.
     AsExpected,
-    /// The verdict on a guarantee that must hold is unknown.
+    /// The verdict on a guarantee that must hold is unknown, or a run has tested too little.
     Unknown,
     /// A cluster did not start, or its client or a probe does not work.
     Broken,
@@ -37,7 +38,7 @@ impl Outcome {
     pub fn text(self) -> &'static str {
         match self {
             Self::AsExpected => "as expected",
-            Self::Unknown => "UNKNOWN",
+            Self::Unknown => "INCONCLUSIVE",
             Self::Broken => "NOT TESTED",
             Self::NotAsExpected => "NOT AS EXPECTED",
         }
@@ -92,6 +93,9 @@ pub struct BatchSummary {
     pub outcome: Outcome,
     /// Results of every guarantee.
     pub guarantees: Vec<Tally>,
+    /// The promises of the system on which the workload gives no verdict.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub not_checked: Vec<Check>,
     /// Longest time that clients waited for a write while enough members were healthy, over all
     /// seeds.
     pub longest_gap: Option<LongestGap>,
@@ -114,7 +118,7 @@ pub struct BatchSummary {
     #[serde(skip)]
     only_seed: Option<u64>,
     #[serde(skip)]
-    is_of_programs: bool,
+    has_stdio_nodes: bool,
 }
 
 /// Longest gap of a batch.
@@ -167,7 +171,7 @@ pub struct FailedSeed {
 }
 
 impl Summary {
-    /// Summarizes the reports that [`run_all`](crate::run::runner::run_all) returned for the batches.
+    /// Summarizes the reports of the batches.
     #[must_use]
     pub fn new(batches: &[Batch], reports: &[Vec<SeedReport>], again: &Reproduction) -> Self {
         let batches: Vec<BatchSummary> = batches
@@ -179,15 +183,15 @@ impl Summary {
         Self { outcome: outcome.unwrap_or(Outcome::AsExpected), batches }
     }
 
-    pub fn is_one_run_of_programs(&self) -> bool {
-        matches!(&self.batches[..], [only] if only.is_of_programs && only.seeds == 1)
+    pub fn is_one_run_of_nodes(&self) -> bool {
+        matches!(&self.batches[..], [only] if only.has_stdio_nodes && only.seeds == 1)
     }
 
     /// Returns the summary as text.
     #[must_use]
     pub fn text(&self) -> String {
         let mut text: String = self.batches.iter().map(BatchSummary::text).collect();
-        if self.is_one_run_of_programs() {
+        if self.is_one_run_of_nodes() {
             return text;
         }
         let runs: usize = self.batches.iter().map(|batch| batch.seeds).sum();
@@ -216,6 +220,9 @@ impl BatchSummary {
         let (scenario, repeats) = (&batch.scenario, *again == Reproduction::Replayed);
         let tally = |check| Tally::new(check, scenario.expected(check), reports);
         let mut guarantees: Vec<Tally> = scenario.checks().into_iter().map(tally).collect();
+        // Only a system that reports its leaders gets a verdict on them.
+        guarantees
+            .retain(|it| it.guarantee != Check::ONE_LEADER_PER_TERM || it.holds + it.violated > 0);
         let failed: Vec<FailedSeed> = reports
             .iter()
             .filter(|report| !report.failures.is_empty())
@@ -225,11 +232,12 @@ impl BatchSummary {
             })
             .collect();
         let of_failure = |failure: &Failure| match failure {
-            Failure::NotReady { .. } | Failure::Broken { .. }
-                if !repeats || scenario.is_of_programs() =>
-            {
+            // A simulator and its scenarios are written together, so any failure there is a defect.
+            _ if !scenario.subject.rules.needs_traffic() => Outcome::NotAsExpected,
+            Failure::NotReady { .. } | Failure::Broken { .. } | Failure::FaultFailed { .. } => {
                 Outcome::Broken
             }
+            _ if failure.is_vacuous() => Outcome::Unknown,
             _ => Outcome::NotAsExpected,
         };
         let failures = reports.iter().flat_map(|report| &report.failures);
@@ -248,9 +256,8 @@ impl BatchSummary {
         let first = first_of_interest(&guarantees, &failed);
         let mut pages = representatives(reports, first);
         let only_seed = reports.first().filter(|_| reports.len() == 1).map(|it| it.seed);
-        if !repeats || (scenario.is_of_programs() && only_seed.is_some()) {
+        if !repeats || (scenario.has_stdio_nodes() && only_seed.is_some()) {
             // Such a run is too expensive to be left without a page, or is the only one.
-
             let others = reports.iter().map(|it| it.seed).filter(|seed| !pages.contains(seed));
             pages.extend(others.collect::<Vec<_>>());
         }
@@ -284,9 +291,10 @@ impl BatchSummary {
             divergence,
             notes: notes(shown.into_iter().chain(reports)),
             only_seed,
-            is_of_programs: scenario.is_of_programs(),
+            has_stdio_nodes: scenario.has_stdio_nodes(),
             pages,
             guarantees,
+            not_checked: scenario.unchecked_promises(),
             longest_gap,
             failed,
         }
@@ -316,7 +324,7 @@ impl BatchSummary {
     }
 
     fn write(&self, text: &mut String) -> std::fmt::Result {
-        if self.is_of_programs {
+        if self.has_stdio_nodes {
             return programs::write(self, text);
         }
         let Self { scenario, label, seeds, ok_min, ok_mean, outcome, longest_gap, .. } = self;
@@ -341,7 +349,10 @@ impl BatchSummary {
                 hold if hold.len() > NAMED_MAX => {
                     writeln!(text, "    holds: {} guarantees", hold.len())?
                 }
-                hold => writeln!(text, "    holds: {}", crate::problem::listed(hold))?,
+                hold => writeln!(text, "    holds: {}", listed(hold))?,
+            }
+            if !self.not_checked.is_empty() {
+                writeln!(text, "    not checked by this workload: {}", listed(&self.not_checked))?;
             }
         }
         for tally in self.guarantees.iter().filter(|it| it.is_worth_a_line()) {
@@ -370,7 +381,7 @@ impl BatchSummary {
 }
 
 /// Maximum number of guarantees that hold and are listed by name.
-const NAMED_MAX: usize = 5;
+const NAMED_MAX: usize = 8;
 /// Maximum number of failed seeds that are listed for a batch.
 const FAILED_SHOWN_MAX: usize = 3;
 

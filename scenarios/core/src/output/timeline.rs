@@ -16,14 +16,12 @@ use checker::{
     Event, EventKind, Guarantee, Level, NodeEvent, NodeEventKind, Verdict, Version, Witness,
 };
 
-use crate::output::run_dir::replay_command;
-use crate::run::result::RunResult;
-use crate::run::result::SeedReport;
-use crate::spec::scenario::Scenario;
-use crate::units::HumanDuration;
-
 pub use self::around::Around;
 pub use self::colour::colourize;
+use crate::output::run_dir::replay_command;
+use crate::run::result::{RunResult, SeedReport};
+use crate::spec::scenario::Scenario;
+use crate::units::HumanDuration;
 
 /// Maximum events of a timeline around the verdict. With the head and the verdict it fits a screen.
 const BRIEF_EVENTS_MAX: usize = 36;
@@ -43,7 +41,7 @@ pub fn render_around(
     result: &RunResult,
 ) -> Option<String> {
     let evidence = evidence(report);
-    if scenario.is_of_programs() && *around == Around::Verdict && evidence.is_empty() {
+    if scenario.has_stdio_nodes() && *around == Around::Verdict && evidence.is_empty() {
         // A node that misbehaves ends the run.
         let last = result.history.iter().rev().take(if report.failures.is_empty() { 0 } else { 4 });
         return Some(render_kept(
@@ -114,7 +112,7 @@ fn render_kept(
 ) -> String {
     let mut timeline = TimelineWriter::new(evidence(report), kept, is_brief);
     timeline.head(scenario, report).expect("a string takes everything");
-    let body = if scenario.is_of_programs() {
+    let body = if scenario.has_stdio_nodes() {
         timeline.body_of_programs(result)
     } else {
         timeline.body(result)
@@ -183,7 +181,7 @@ impl TimelineWriter {
         let workload = &scenario.workload;
         let text = &mut self.text;
         writeln!(text, "{}: {}", scenario.id, scenario.title)?;
-        if scenario.is_of_programs() {
+        if scenario.has_stdio_nodes() {
             let (seed, cluster, duration) = (
                 report.seed,
                 scenario.subject.rules.describe(scenario),

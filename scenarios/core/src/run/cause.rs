@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checker::maelstrom::Promise;
 use checker::text::seconds;
 use checker::{Event, EventKind, Evidence, Verdict, Witness};
 use serde_json::Value;
@@ -14,7 +13,7 @@ use serde_json::Value;
 use crate::cluster::messages::{Loss, Message, Party};
 use crate::problem::listed;
 use crate::run::result::RunResult;
-use crate::spec::check::Check;
+use crate::workload::Check;
 
 /// Number of messages from which the fields are learned.
 const SAMPLE: usize = 2000;
@@ -28,12 +27,10 @@ pub(crate) fn explain(verdicts: &mut [(Check, Verdict)], result: &mut RunResult)
         return;
     }
     for (check, verdict) in verdicts {
-        let (Check::Promise(promise), Verdict::Violated(evidence)) = (check, verdict) else {
-            continue;
-        };
-        let cause = match promise {
-            Promise::NoLostElement | Promise::AllNodesConverge => follow(evidence, result),
-            Promise::FinalCount => losses(result),
+        let Verdict::Violated(evidence) = verdict else { continue };
+        let cause = match check.name() {
+            "no_lost_element" | "all_nodes_converge" => follow(evidence, result),
+            "final_count" => losses(result),
             _ => None,
         };
         evidence.why.extend(cause.map(|cause| format!("; {cause}")));

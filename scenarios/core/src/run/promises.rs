@@ -45,7 +45,8 @@ pub(super) fn check(
             .filter(|it| !matches!(&*it.f, "cas" | "scan"))
             .filter(|it| rules.is_promised(scenario, fault, it))
         {
-            let shard = event.key.as_deref().and_then(|key| record.shard_of(key)).unwrap_or(0);
+            let shard =
+                event.key.as_deref().and_then(|key| record.shared.shard_of(key)).unwrap_or(0);
             let level = event.level.map(|level: Level| format!(" at level {level:?}"));
             let kind = format!("{:?}{}", event.f, level.unwrap_or_default()).to_lowercase();
             outcomes.entry((shard, kind)).or_default().push(event.kind);

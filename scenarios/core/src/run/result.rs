@@ -5,14 +5,13 @@ mod failure;
 use std::collections::BTreeMap;
 
 use checker::{Event, Gap, NodeEvent, Verdict};
-
 use serde::Serialize;
 
 pub use self::failure::Failure;
 use crate::cluster::messages::{Message, Printed};
 use crate::run::repeat::Inputs;
 use crate::run::statistics::Statistics;
-use crate::spec::check::Check;
+use crate::workload::Check;
 
 /// Result of a run, before its history is checked.
 #[derive(Clone, Debug, Default)]

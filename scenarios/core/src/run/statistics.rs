@@ -1,13 +1,19 @@
-//! The statistics of a run of programs, as Maelstrom defines them, and the limits on them.
+//! The statistics of a run, as Maelstrom defines them, and the verdicts on their limits.
 
-use checker::maelstrom::{KEY_DOES_NOT_EXIST, PRECONDITION_FAILED, stable_latencies};
+use std::collections::BTreeMap;
+
+use checker::maelstrom::stable_latencies;
+use checker::outcome::Data;
 use checker::text::{counted, printable, seconds, shortened};
-use checker::{History, Operation, Verdict};
-use serde::{Deserialize, Serialize};
+use checker::{History, Operation, Value, Verdict};
+use serde::Serialize;
 
+use super::result::RunResult;
 use crate::cluster::messages::Printed;
-use crate::spec::scenario::{Function, Scenario, WorkloadKind};
+use crate::spec::scenario::Scenario;
 use crate::units::{HumanDuration, nanoseconds};
+use crate::workload::Check;
+use crate::workload::limits::{AVAILABILITY, LATENCY, Limits, MESSAGES, OUTAGE, PROGRESS};
 
 /// The quantiles of the stable latency that are reported, with their names.
 const QUANTILES: [(f64, &str); 5] =
@@ -24,67 +30,6 @@ const CRASHES: [&str; 5] = [
     "terminated with exception",
     "panicked at",
 ];
-
-/// A check of the statistics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Limit {
-    /// Every kind of operation succeeds at least once.
-    Progress,
-    /// [`Limits::availability`].
-    Availability,
-    /// [`Limits::msgs_per_op`].
-    Messages,
-    /// [`Limits::median_latency`] and [`Limits::max_latency`].
-    Latency,
-    /// [`Limits::max_outage`].
-    Outage,
-}
-
-impl Limit {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Progress, Self::Availability, Self::Messages, Self::Latency, Self::Outage];
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Progress => "progress",
-            Self::Availability => "availability_limit",
-            Self::Messages => "messages_limit",
-            Self::Latency => "latency_limit",
-            Self::Outage => "outage_limit",
-        }
-    }
-}
-
-/// `[limits]` of a scenario.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Limits {
-    /// Minimum share of the operations that are `ok`, from 0 to 1.
-    pub availability: Option<f64>,
-    /// Maximum of [`Statistics::msgs_per_op`].
-    pub msgs_per_op: Option<f64>,
-    /// Maximum of the median stable latency.
-    pub median_latency: Option<HumanDuration>,
-    /// Maximum of every stable latency.
-    pub max_latency: Option<HumanDuration>,
-    /// Maximum time of the workload in which no change is acknowledged.
-    pub max_outage: Option<HumanDuration>,
-}
-
-impl Limits {
-    /// The checks that apply.
-    pub(crate) fn checks(self) -> impl Iterator<Item = Limit> {
-        let has_latency = self.median_latency.or(self.max_latency).is_some();
-        let applies = [
-            true,
-            self.availability.is_some(),
-            self.msgs_per_op.is_some(),
-            has_latency,
-            self.max_outage.is_some(),
-        ];
-        Limit::ALL.into_iter().zip(applies).filter_map(|(limit, applies)| applies.then_some(limit))
-    }
-}
 
 /// Statistics of one run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -107,23 +52,23 @@ pub struct Statistics {
 }
 
 impl Statistics {
-    pub(crate) fn new(
-        scenario: &Scenario,
-        history: &History,
-        messages: u64,
-        printed: &[Printed],
-    ) -> Self {
-        let all = || counted_operations(history);
-        let operations = all().filter(|it| it.f() != Function::CommitOffsets.name()).count();
-        let ok = operations.saturating_sub(all().filter(|it| !it.is_ok()).count());
-        let is_set = matches!(scenario.workload.kind, WorkloadKind::Broadcast | WorkloadKind::GSet);
-        let latencies = is_set.then(|| stable_latencies(history).ok()).flatten();
+    pub(crate) fn new(scenario: &Scenario, history: &History, result: &RunResult) -> Self {
+        let own = of_workload(scenario, history);
+        let operations = own.iter().filter(|it| it.f() != "commit_offsets").count();
+        let ok = operations.saturating_sub(own.iter().filter(|it| !it.is_ok()).count());
+
+        // The other operations cause messages, too.
+        let messages = result.traffic.map_or(0, |traffic| traffic.sent);
+        let causes = operations + history.operations().len() - own.len();
+
+        let latencies =
+            has_stable_latencies(scenario).then(|| stable_latencies(history).ok()).flatten();
         let quantiles = |all: Vec<u64>| {
             let index = |share: f64| ((all.len() as f64 * share) as usize).min(all.len() - 1);
             QUANTILES.map(|(share, _)| all[index(share)] / 1_000_000)
         };
         let is_crash = |it: &&Printed| CRASHES.iter().any(|word| it.text.contains(word));
-        let crash = printed.iter().filter(|_| ok < operations).find(is_crash);
+        let crash = result.printed.iter().filter(|_| ok < operations).find(is_crash);
         Self {
             crash: crash.map(|it| {
                 format!("n{} at {}: {}", it.node, seconds(it.time), shortened(&it.text, 120))
@@ -132,7 +77,7 @@ impl Statistics {
             ok,
             availability: ok as f64 / operations.max(1) as f64,
             messages,
-            msgs_per_op: messages as f64 / operations.max(1) as f64,
+            msgs_per_op: messages as f64 / causes.max(1) as f64,
             stable_latencies_ms: latencies.filter(|it| !it.is_empty()).map(quantiles),
         }
     }
@@ -163,101 +108,129 @@ impl Statistics {
             .collect()
     }
 
-    pub(crate) fn check(&self, limit: Limit, limits: Limits, history: &History) -> Verdict {
-        let violated =
-            |why, proof: Option<&Operation>| Verdict::Violated(history.evidence(why, proof));
-        match limit {
-            _ if self.operations == 0 => {
-                Verdict::unknown("no operation was invoked; raise the rate or the duration")
-            }
-            Limit::Progress => match never_ok(history) {
-                Some((last, attempts)) => {
-                    let (attempts, error) = (counted(attempts, "attempt"), error(history, last));
-                    violated(
-                        format!(
-                            "no {} has succeeded in {attempts}; the last error is: {error}",
-                            last.f()
-                        ),
-                        Some(last),
-                    )
-                }
-                None => Verdict::Holds,
-            },
-            Limit::Availability
-                if let Some(least) = limits.availability.filter(|it| self.availability < *it) =>
-            {
-                let first = counted_operations(history).find(|it| !it.is_ok());
+    /// The verdict on a limit that the scenario has.
+    pub(crate) fn check(&self, limit: Check, scenario: &Scenario, history: &History) -> Verdict {
+        if self.operations == 0 {
+            return Verdict::unknown("no operation was invoked; raise the rate or the duration");
+        }
+        let (limits, operations) = (scenario.limits, of_workload(scenario, history));
+
+        let violation = match limit {
+            PROGRESS => never_ok(history, &operations),
+            AVAILABILITY => self.unavailable(limits, history, &operations),
+            MESSAGES => limits.msgs_per_op.filter(|most| self.msgs_per_op > *most).map(|most| {
+                let sent = self.msgs_per_op;
                 let why = format!(
-                    "{} of {} operations were ok ({}), and {} must be; the first error is: {}",
-                    self.ok,
-                    self.operations,
-                    percent(self.availability),
-                    percent(least),
-                    first.map(|it| error(history, it)).unwrap_or_default(),
+                    "the servers sent {sent:.2} messages for each operation, and the limit is {most}"
                 );
-                violated(why, first)
-            }
-            Limit::Messages
-                if let Some(most) = limits.msgs_per_op.filter(|it| self.msgs_per_op > *it) =>
-            {
-                violated(
-                    format!(
-                        "the servers sent {:.2} messages for each operation, and the limit is {most}",
-                        self.msgs_per_op
-                    ),
-                    None,
-                )
-            }
-            Limit::Latency => {
+                (why, None)
+            }),
+            LATENCY if has_stable_latencies(scenario) => {
                 let Some([_, median, _, _, max]) = self.stable_latencies_ms else {
                     return Verdict::unknown("no value has reached all nodes");
                 };
-                let both = [
-                    ("median", median, limits.median_latency),
-                    ("maximum", max, limits.max_latency),
-                ];
-                let exceeded = both.into_iter().find_map(|(name, ms, most)| {
-                    let most = most.filter(|it| ms * 1_000_000 > nanoseconds(it.0))?;
-                    Some(format!("the {name} stable latency is {ms} ms, and the limit is {most}"))
-                });
-                exceeded.map_or(Verdict::Holds, |why| violated(why, None))
+                too_slow("stable latency", limits, median * 1_000_000, max * 1_000_000)
             }
-            Limit::Outage
-                if let Some(most) = limits.max_outage
-                    && let (from, to) = longest_outage(history)
-                    && to - from > nanoseconds(most.0) =>
-            {
-                let (from, to) = (seconds(from), seconds(to));
-                violated(
-                    format!(
-                        "no write was acknowledged from {from} to {to}, and the limit is {most}"
-                    ),
-                    None,
-                )
+            LATENCY => {
+                let latencies = reply_latencies(&operations);
+                let Some(max) = latencies.last() else {
+                    return Verdict::unknown("no operation was ok");
+                };
+                too_slow("latency", limits, latencies[latencies.len() / 2], *max)
             }
-            Limit::Availability | Limit::Messages | Limit::Outage => Verdict::Holds,
-        }
+            OUTAGE => limits.max_outage.and_then(|most| outage(scenario, &operations, most)),
+            other => unreachable!("{other} is no limit"),
+        };
+        violation
+            .map_or(Verdict::Holds, |(why, proof)| Verdict::Violated(history.evidence(why, proof)))
+    }
+
+    fn unavailable<'h>(
+        &self,
+        limits: Limits,
+        history: &History,
+        operations: &[&'h Operation],
+    ) -> Option<Violation<'h>> {
+        let least = limits.availability.filter(|least| self.availability < *least)?;
+        let first = operations.iter().copied().find(|it| !it.is_ok());
+        let why = format!(
+            "{} of {} operations were ok ({}), and {} must be; the first error is: {}",
+            self.ok,
+            self.operations,
+            percent(self.availability),
+            percent(least),
+            first.map(|it| error(history, it)).unwrap_or_default(),
+        );
+        Some((why, first))
     }
 }
 
-/// The operations that Maelstrom has, too. It does not read keys at the end.
-fn counted_operations(history: &History) -> impl Iterator<Item = &Operation> {
-    history
-        .operations()
-        .iter()
-        .filter(|it| it.f() != Function::FinalRead.name() || history.key(it).is_null())
+/// A sentence, and an operation that proves it.
+type Violation<'h> = (String, Option<&'h Operation>);
+
+/// Whether latency means the time until all nodes have a value.
+fn has_stable_latencies(scenario: &Scenario) -> bool {
+    scenario.workload.kind.is_eventual() && scenario.workload.kind.data() == Data::Set
 }
 
-/// Start and end of the longest time in which no change is acknowledged, until the last request of
-/// the workload.
-fn longest_outage(history: &History) -> (u64, u64) {
-    let changes =
-        counted_operations(history).filter(|it| it.is_ok() && it.f() != Function::Read.name());
-    let end = counted_operations(history).map(|it| history.events(it).0.time).max();
+/// The operations that Maelstrom has, too: it has no probes, and final reads only if the workload
+/// is eventually consistent.
+fn of_workload<'h>(scenario: &Scenario, history: &'h History) -> Vec<&'h Operation> {
+    let workload = &scenario.workload;
+    let is_counted = |operation: &&Operation| {
+        workload.kind.is_eventual()
+            || operation.process() % scenario.sessions() < u64::from(workload.clients)
+    };
+    history.operations().iter().filter(is_counted).collect()
+}
+
+/// The nanoseconds from request to reply of the `ok` operations, in ascending order.
+fn reply_latencies(operations: &[&Operation]) -> Vec<u64> {
+    let latency = |it: &&Operation| Some(it.completion()?.time - it.invocation().time);
+    let mut latencies: Vec<u64> =
+        operations.iter().filter(|it| it.is_ok()).filter_map(latency).collect();
+    latencies.sort_unstable();
+    latencies
+}
+
+fn too_slow(what: &str, limits: Limits, median: u64, max: u64) -> Option<Violation<'static>> {
+    let both = [("median", median, limits.median_latency), ("maximum", max, limits.max_latency)];
+    both.into_iter().find_map(|(name, measured, most)| {
+        let most = most.filter(|most| measured > nanoseconds(most.0))?;
+        let ms = measured.div_ceil(1_000_000);
+        Some((format!("the {name} {what} is {ms} ms, and the limit is {most}"), None))
+    })
+}
+
+/// Finds the longest time in which no change is acknowledged, until the last request of the
+/// workload, if it is longer than `most`.
+fn outage(
+    scenario: &Scenario,
+    operations: &[&Operation],
+    most: HumanDuration,
+) -> Option<Violation<'static>> {
+    let messages = scenario.workload.kind.messages();
+    let is_read_step =
+        |step: &Value| step.as_list().and_then(|it| it.first()?.as_str()) == Some("r");
+    let is_read = |it: &Operation| {
+        messages
+            .iter()
+            .any(|message| message.function.is_read() && message.function.name() == it.f())
+            || it.input().as_list().is_some_and(|steps| steps.iter().all(is_read_step))
+    };
+
+    let before_the_end = operations.iter().filter(|it| !it.is_final());
+    let end = before_the_end.clone().map(|it| it.invocation().time).max();
+    let changes = before_the_end.filter(|it| it.is_ok() && !is_read(it));
     let mut times: Vec<u64> =
-        changes.filter_map(|it| Some(history.events(it).1?.time)).chain([0]).chain(end).collect();
+        changes.filter_map(|it| Some(it.completion()?.time)).chain([0]).chain(end).collect();
     times.sort_unstable();
-    times.windows(2).map(|it| (it[0], it[1])).max_by_key(|(from, to)| to - from).unwrap_or_default()
+
+    let longest = times.windows(2).max_by_key(|period| period[1] - period[0])?;
+    (longest[1] - longest[0] > nanoseconds(most.0)).then(|| {
+        let (from, to) = (seconds(longest[0]), seconds(longest[1]));
+        (format!("no write was acknowledged from {from} to {to}, and the limit is {most}"), None)
+    })
 }
 
 /// Rounded down, so that 100% means all.
@@ -270,22 +243,22 @@ fn error(history: &History, operation: &Operation) -> String {
     printable(&error.unwrap_or_default()).into_owned()
 }
 
-/// The last attempt of a kind of operation that has never succeeded, and the number of attempts.
-fn never_ok(history: &History) -> Option<(&Operation, usize)> {
-    let all = || history.operations().iter();
-    let mut functions: Vec<&str> =
-        all().map(Operation::f).filter(|it| !it.starts_with("final-")).collect();
-    functions.sort_unstable();
-    functions.dedup();
-    functions.into_iter().find_map(|function| {
-        let attempts = || all().filter(move |it| it.f() == function);
-        let is_refused = |it| {
-            [KEY_DOES_NOT_EXIST, PRECONDITION_FAILED]
-                .iter()
-                .any(|name| error(history, it).starts_with(name))
-        };
-        let may_be_right = attempts().count() < REFUSALS_MAX && attempts().all(is_refused);
-        let is_stuck = !attempts().any(Operation::is_ok) && !may_be_right;
-        attempts().next_back().filter(|_| is_stuck).map(|last| (last, attempts().count()))
+/// Finds a kind of operation that has never succeeded.
+fn never_ok<'h>(history: &History, operations: &[&'h Operation]) -> Option<Violation<'h>> {
+    let mut by_function: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
+    for operation in operations.iter().filter(|it| !it.is_final()) {
+        by_function.entry(operation.f()).or_default().push(operation);
+    }
+
+    by_function.into_iter().find_map(|(function, attempts)| {
+        let may_be_right =
+            attempts.len() < REFUSALS_MAX && attempts.iter().all(|it| it.refusal().is_some());
+        if may_be_right || attempts.iter().any(|it| it.is_ok()) {
+            return None;
+        }
+        let last = *attempts.last()?;
+        let (attempts, error) = (counted(attempts.len(), "attempt"), error(history, last));
+        let why = format!("no {function} has succeeded in {attempts}; the last error is: {error}");
+        Some((why, Some(last)))
     })
 }

@@ -23,20 +23,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::maelstrom::Promise;
+pub use ddmin::minimise;
+pub use shrunk::{Shrunk, Size};
+pub use symptom::Symptom;
 
 use crate::error::Error;
 use crate::output::run_dir::command;
 use crate::run::backend::Backend;
 use crate::run::repeat::divergence;
-use crate::run::result::SeedReport;
-use crate::run::result::{Failure, RunResult};
+use crate::run::result::{Failure, RunResult, SeedReport};
 use crate::run::runner::{check_not_aborted, run_seed};
-use crate::spec::check::Check;
-use crate::spec::scenario::{Expected, Scenario, WorkloadKind};
-
-pub use ddmin::minimise;
-pub use shrunk::{Shrunk, Size};
-pub use symptom::Symptom;
+use crate::spec::scenario::{Expected, Scenario};
+use crate::workload::{Check, WorkloadKind};
 
 /// Number of seeds that are tried for a smaller scenario, beginning with the one that failed last.
 const NEIGHBOURS: u64 = 4;
@@ -86,7 +84,7 @@ pub fn shrink(
     };
     let Some(symptom) = shown else {
         let wanted = options.symptom.as_ref().map(Symptom::name);
-        if scenario.is_of_programs() {
+        if scenario.has_stdio_nodes() {
             let run = command("run", scenario, seed).replacen(
                 &format!("--seed {seed}"),
                 "--seeds 1..1000",
@@ -107,7 +105,7 @@ pub fn shrink(
     confirm(backend, scenario, seed, &run.1)?;
     let mut best = scenario.clone();
     // The file of programs keeps its expectations: it fails until their bug is fixed.
-    if !scenario.is_of_programs() {
+    if !scenario.has_stdio_nodes() {
         best.expect = symptom.expected(scenario.variant);
     }
     best.workload.min_ok = 0; // Fewer operations are the goal.
@@ -168,7 +166,7 @@ struct Shrinker<'a> {
 
 impl Shrinker<'_> {
     fn reduce(&mut self) {
-        if self.best.is_of_programs() {
+        if self.best.has_stdio_nodes() {
             return self.reduce_programs();
         }
         self.drop_faults();
@@ -178,7 +176,7 @@ impl Shrinker<'_> {
             let pinned = candidates::pinned(&self.best, &self.last.1, unit);
             self.attempt(&pinned)
         });
-        let has_scripts = self.best.workload.kind == WorkloadKind::Register;
+        let has_scripts = self.best.workload.kind == WorkloadKind::REGISTER;
         let is_scripted = has_scripts
             && UNITS.into_iter().any(|unit| {
                 let scripted = candidates::scripted(&self.best, &self.last.1, unit);
@@ -291,7 +289,7 @@ impl Shrinker<'_> {
                 0 => scripted.workload.script.len(),
                 steps => steps,
             },
-            nodes: self.best.is_of_programs().then_some(self.best.cluster.nodes),
+            nodes: self.best.has_stdio_nodes().then_some(self.best.cluster.nodes),
             clients: workload.clients,
             keys: workload.keys,
         }
@@ -302,7 +300,7 @@ impl Shrinker<'_> {
         minimise(&start, |faults| {
             let mut candidate = self.best.clone();
             candidate.faults = faults.to_vec();
-            self.attempt_with(&candidate, if candidate.is_of_programs() { 1 } else { NEIGHBOURS })
+            self.attempt_with(&candidate, if candidate.has_stdio_nodes() { 1 } else { NEIGHBOURS })
         });
     }
 
@@ -392,8 +390,9 @@ impl Shrinker<'_> {
             !it.holds()
                 && self.symptom != Symptom::Violated(*check)
                 && self.symptom != Symptom::Unknown(*check)
-// It includes linearizability, so one fix ends both.
-&& *check != Check::Promise(Promise::TruthfulErrors)
+                // One fix ends both.
+                && !matches!(self.symptom, Symptom::Violated(symptom) if symptom.excuses(*check))
+                && *check != Check::from(Promise::TruthfulErrors)
         }) {
             scenario
                 .expect

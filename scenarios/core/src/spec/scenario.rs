@@ -11,6 +11,7 @@
 //! into a scenario. `write.rs` writes a scenario back as a file, so that the directory of a run can
 //! be run again by itself.
 
+mod checks;
 mod error;
 mod expect;
 mod fault;
@@ -18,7 +19,6 @@ mod file;
 mod periodic;
 mod random;
 mod schedule;
-mod script;
 mod subject;
 pub mod suite;
 mod target;
@@ -26,12 +26,6 @@ mod validate;
 mod write;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
-
-use checker::maelstrom::Promise;
-use checker::{Consistency, Guarantee, ModelName};
-use clap::ValueEnum;
-use serde::Deserialize;
 
 pub use self::error::ScenarioError;
 pub use self::expect::{Expectations, Expected, SEEDS_TO_SHOW_VIOLATION};
@@ -40,13 +34,11 @@ pub use self::fault::{Action, Fault, FaultKind, LinkConditions};
 pub use self::periodic::{Periodic, Recurring};
 pub use self::random::{Drawn, Random};
 pub use self::schedule::{Count, Counted, End, ScheduledFault, Start, Trigger};
-pub use self::script::{Step, level, level_name};
 pub use self::subject::{Rules, Subject};
 pub use self::target::{Group, Target};
-use crate::run::statistics::Limits;
-use crate::spec::check::Check;
-pub use crate::spec::system::{Function, Levels};
-use crate::spec::system::{System, UNNAMED, Variant};
+use crate::spec::system::{Serves, System, UNNAMED, Variant};
+use crate::workload::limits::Limits;
+use crate::workload::settings::{Abilities, WorkloadSettings};
 
 /// A valid scenario.
 #[derive(Clone, Debug, PartialEq)]
@@ -73,12 +65,12 @@ pub struct Scenario {
     /// Cluster to start.
     pub cluster: Cluster,
     /// Operations of the clients.
-    pub workload: Workload,
+    pub workload: WorkloadSettings,
     /// Faults to inject.
     pub faults: Vec<ScheduledFault>,
     /// Text of the sections that only the subject's [`Rules`] read.
     pub sections: String,
-    /// Limits on the statistics of programs.
+    /// Limits on the statistics of a run.
     pub limits: Limits,
     /// Expected verdicts.
     pub expect: Expectations,
@@ -91,179 +83,6 @@ pub struct Cluster {
     pub nodes: u16,
     /// The parameters that the scenario or `--set` states. The others have their defaults.
     pub parameters: BTreeMap<String, toml::Value>,
-}
-
-/// The operations of a workload, and the checks that fit its history.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ValueEnum)]
-#[serde(rename_all = "kebab-case")]
-pub enum WorkloadKind {
-    /// Read, write, delete, compare-and-set and scan a few keys
-    Register,
-    /// Add elements to one set, and read it
-    Set,
-    /// Increment one key by compare-and-set, and read it
-    Counter,
-    /// Run transactions that append to lists and read them
-    TxnListAppend,
-    /// Run transactions that write registers and read them
-    TxnRwRegister,
-    /// Send a payload, and expect it back (--bin)
-    Echo,
-    /// Request unique ids (--bin)
-    UniqueIds,
-    /// Send each value to one node, and read it from every node (--bin)
-    Broadcast,
-    /// Add elements to a set that converges on all nodes (--bin)
-    GSet,
-    /// Add to a counter that converges on all nodes (--bin)
-    GCounter,
-    /// Add to such a counter, and subtract from it (--bin)
-    PnCounter,
-    /// Read, write and compare-and-set numbered keys (--bin)
-    LinKv,
-    /// Send messages to logs, poll them, and commit offsets (--bin)
-    Kafka,
-}
-
-impl WorkloadKind {
-    /// The model of its history. That of `register` follows from its operations.
-    #[must_use]
-    pub fn model(self) -> Option<ModelName> {
-        Some(match self {
-            Self::Register => return None,
-            Self::Set => ModelName::Set,
-            Self::Counter => ModelName::Counter,
-            Self::TxnListAppend => ModelName::ListAppend,
-            Self::TxnRwRegister => ModelName::RwRegister,
-            Self::Echo => ModelName::Echo,
-            Self::UniqueIds => ModelName::UniqueIds,
-            Self::Broadcast | Self::GSet => ModelName::Broadcast,
-            Self::GCounter | Self::PnCounter => ModelName::PnCounter,
-            Self::LinKv => ModelName::LinKv,
-            Self::Kafka => ModelName::Kafka,
-        })
-    }
-
-    /// The guarantees of this workload for stdio nodes, besides linearizability and isolation.
-    #[must_use]
-    pub fn promises(self) -> &'static [Promise] {
-        match self {
-            Self::TxnListAppend | Self::TxnRwRegister => &[Promise::ReadsOwnWrites],
-            _ => self.model().map_or(&[], ModelName::promises),
-        }
-    }
-
-    /// The Maelstrom workload that stdio nodes run instead of this one.
-    #[must_use]
-    pub fn for_programs(self) -> Self {
-        match self {
-            Self::Register => Self::LinKv,
-            Self::Set => Self::GSet,
-            Self::Counter => Self::GCounter,
-            other => other,
-        }
-    }
-
-    /// Whether the workload expects all nodes to converge eventually.
-    #[must_use]
-    pub fn is_eventual(self) -> bool {
-        matches!(self.model(), Some(ModelName::Broadcast | ModelName::PnCounter | ModelName::Kafka))
-    }
-}
-
-impl std::fmt::Display for WorkloadKind {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.to_possible_value().expect("none is hidden").get_name())
-    }
-}
-
-/// Operations of the clients: random operations in closed loops, or a script.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Workload {
-    /// Kind of the operations.
-    pub kind: WorkloadKind,
-    /// Number of sessions.
-    pub clients: u32,
-    /// The first sessions only read registers: this many, but never all. Writes wait at a node that
-    /// is cut off, so only such a session keeps asking it.
-    pub readers: u32,
-    /// Number of keys.
-    pub keys: u32,
-    /// Scripted operations in time order. Empty if the operations are random.
-    pub script: Vec<Step>,
-    /// Minimum size of each value in bytes.
-    pub value_bytes: u64,
-    /// Relative frequencies of the operations.
-    pub mix: Mix,
-    /// Relative frequencies of the read levels. All are 0 if the system has no levels.
-    pub levels: Levels,
-    /// Time for which the clients send requests.
-    pub duration: Duration,
-    /// Time before which the clients leave out their random operations. The later ones stay the
-    /// same.
-    pub skip: Duration,
-    /// Maximum rate of each client.
-    pub ops_per_second: f64,
-    /// Time for which a client waits for a reply.
-    pub deadline: Duration,
-    /// Minimum number of acknowledged operations. A run with fewer fails.
-    pub min_ok: u64,
-    /// Time after the last fault within which a write to each shard must succeed.
-    pub recovery_timeout: Duration,
-    /// Maximum time that clients may wait for a write to a shard while enough of its members are
-    /// healthy. It also applies during faults.
-    pub availability_timeout: Duration,
-}
-
-impl Workload {
-    /// Whether a session only reads.
-    pub(crate) fn is_reader(&self, session: u64) -> bool {
-        session < self.readers.min(self.clients - 1).into()
-    }
-
-    /// The number of operations that the clients perform if every operation completes immediately.
-    #[must_use]
-    pub fn operations(&self) -> f64 {
-        match self.script.len() {
-            0 => f64::from(self.clients) * self.ops_per_second * self.duration.as_secs_f64(),
-            steps => steps as f64,
-        }
-    }
-}
-
-/// Relative frequencies of the operations. They need not add up to 100.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct Mix {
-    /// Reads.
-    pub get: u32,
-    /// Writes.
-    pub set: u32,
-    /// Deletes.
-    pub delete: u32,
-    /// Compare-and-sets.
-    pub cas: u32,
-    /// Scans of all keys, or of those with a prefix.
-    pub scan: u32,
-}
-
-/// A key of random operations. Most are short. The others are what clients also use: capitals,
-/// spaces, other alphabets, long names.
-fn odd_key(number: u32) -> String {
-    match number % 8 {
-        2 => format!("K{number}"),
-        4 => format!("k {number}/%2F"),
-        5 => format!("ключ-{number}"),
-        7 => format!("k{number}-{}", "long".repeat(20)),
-        _ => format!("k{number}"),
-    }
-}
-
-/// The number in a key.
-pub(crate) fn key_number(key: &str) -> u32 {
-    let digits = key.split(|letter: char| !letter.is_ascii_digit());
-    let mut numbers = digits.filter_map(|digits| digits.parse().ok());
-    numbers.next().unwrap_or(0)
 }
 
 impl Scenario {
@@ -336,13 +155,13 @@ impl Scenario {
 
     /// Whether the nodes are programs that communicate over stdin and stdout.
     #[must_use]
-    pub fn is_of_programs(&self) -> bool {
+    pub fn has_stdio_nodes(&self) -> bool {
         self.system().program.is_some()
     }
 
     /// A number in `systems/stdio.toml`, if the nodes are programs.
     pub fn number(&self, parameter: &str) -> Option<i64> {
-        self.parameter(parameter).filter(|_| self.is_of_programs())?.as_integer()
+        self.parameter(parameter).filter(|_| self.has_stdio_nodes())?.as_integer()
     }
 
     /// Whether the nodes are programs in two groups.
@@ -357,12 +176,21 @@ impl Scenario {
         first..=first + u64::from(self.cluster.nodes) - 1
     }
 
-    /// Number of sessions: the clients, and those of the final checks. Programs have one of those
-    /// for each node.
+    /// Number of sessions: the clients, and one for the final reads at each node that should serve.
     #[must_use]
     pub fn sessions(&self) -> u64 {
-        u64::from(self.workload.clients)
-            + if self.is_of_programs() { self.cluster.nodes.into() } else { 1 }
+        let system = self.description();
+        let serving = match system.serves() {
+            Serves::All => self.cluster.nodes,
+            Serves::Leader => system.group_count(),
+        };
+        u64::from(self.workload.clients) + u64::from(serving)
+    }
+
+    /// What the system's client can do.
+    #[must_use]
+    pub fn abilities(&self) -> Abilities {
+        self.description().client().abilities()
     }
 
     fn count(&self, parameter: &str) -> u16 {
@@ -397,39 +225,6 @@ impl Scenario {
     /// Keys that the clients use.
     #[must_use]
     pub fn keys(&self) -> Vec<String> {
-        let has_odd_keys = self.description().client().odd_keys;
-        let key = |number: u32| {
-            let plain = format!("k{number}");
-            let is_plain = !has_odd_keys || self.workload.script.iter().any(|it| it.key == plain);
-            if is_plain { plain } else { odd_key(number) }
-        };
-        (0..self.workload.keys).map(key).collect()
-    }
-
-    /// The checks of a run, in the order in which they are reported.
-    #[must_use]
-    pub fn checks(&self) -> Vec<Check> {
-        let system = self.description();
-        let mut checks = match self.workload.kind {
-            WorkloadKind::Register if system.events.is_some() => {
-                Guarantee::ALL.map(Check::from).into()
-            }
-            WorkloadKind::Register => Check::WITHOUT_EVENTS.map(Check::from).into(),
-            WorkloadKind::Set => vec![Check::Set],
-            WorkloadKind::Counter => vec![Check::Counter],
-            WorkloadKind::TxnListAppend | WorkloadKind::TxnRwRegister => {
-                let stated = self.expect.get(self.variant).into_iter().flat_map(|it| it.keys());
-                let promised = system.promises.iter().flatten().map(|it| it.get_ref());
-                let level = stated.chain(promised).find(|it| matches!(it, Check::Isolation(_)));
-                vec![level.copied().unwrap_or(Check::Isolation(Consistency::default()))]
-            }
-            WorkloadKind::LinKv => vec![Guarantee::Linearizable.into()],
-            _ => Vec::new(),
-        };
-        if self.is_of_programs() {
-            checks.extend(self.workload.kind.promises().iter().copied().map(Check::Promise));
-            checks.extend(self.limits.checks().map(Check::Limit));
-        }
-        checks
+        self.workload.key_names(self.description().client().odd_keys)
     }
 }

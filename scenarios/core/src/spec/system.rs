@@ -23,7 +23,7 @@ pub use self::program::LEADER_OR_ANY;
 pub use self::program::Program;
 pub use self::template::Template;
 use crate::problem::{LineError, Located, Problem, deserialize, listed, of_toml};
-use crate::spec::check::Check;
+use crate::workload::Check;
 
 /// Name and text of the system files that come with the program.
 pub const SHIPPED: [(&str, &str); 4] = [
@@ -272,6 +272,31 @@ impl Description {
     #[must_use]
     pub fn is_promised(&self, check: Check) -> bool {
         self.promises.as_ref().is_none_or(|all| all.iter().any(|it| *it.get_ref() == check))
+    }
+
+    /// The promises that the file lists. A file without the list promises everything.
+    pub fn named_promises(&self) -> impl Iterator<Item = Check> {
+        self.promises.iter().flatten().map(|promise| *promise.get_ref())
+    }
+
+    /// Whether the file lists a promise under which no read is stale.
+    #[must_use]
+    pub fn names_real_time_order(&self) -> bool {
+        self.named_promises().any(|it| matches!(it.name(), "linearizable" | "strict-serializable"))
+    }
+
+    /// The nodes that must answer the final reads.
+    #[must_use]
+    pub fn serves(&self) -> Serves {
+        // The events show what the other members have.
+        let default = if self.events.is_some() { Serves::Leader } else { Serves::All };
+        self.client().serves.unwrap_or(default)
+    }
+
+    /// Whether a final read may lack data that the node is about to get.
+    #[must_use]
+    pub fn may_be_stale(&self) -> bool {
+        self.client().stale.unwrap_or(self.events.is_none() && !self.names_real_time_order())
     }
 
     /// Number of groups. A system without `groups` is one group.

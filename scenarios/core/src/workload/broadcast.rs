@@ -4,24 +4,122 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use checker::maelstrom::Promise;
+use checker::outcome::Data;
+use checker::{ModelName, Value};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::Generator;
-use crate::cluster::Invocation;
-use crate::cluster::record::RunRecorder;
-use crate::spec::scenario::Function;
+use super::check::{Claims, Judge};
+use super::protocol::{Message, list_of};
+use super::settings::{Abilities, Setting, WorkloadSettings};
+use super::{Function, Generator, Invocation, Shared, Workload};
 
-/// Has the function that adds a number.
-pub(super) struct Spread(pub(super) Arc<RunRecorder>, pub(super) Function);
+const BROADCAST: Function = Function::writing("broadcast");
 
-impl Generator for Spread {
-    fn next(&mut self, rng: &mut StdRng) -> Invocation {
-        if rng.random_bool(0.5) {
-            Invocation::new(self.1, None, self.0.next_value() - 1)
-        } else {
-            Invocation::new(Function::Read, None, ())
+const OF_BROADCAST: &[Message] = &[
+    Message::new(Function::READ, &[]).returning("messages", "a list", list),
+    Message::new(BROADCAST, &["message"]),
+];
+
+const OF_G_SET: &[Message] = &[
+    Message::new(Function::READ, &[]).returning("value", "a list", list),
+    Message::new(Function::ADD, &["element"]),
+];
+
+fn list(_: &Invocation, value: &Value) -> Option<Value> {
+    list_of(value, |_| true)
+}
+
+pub(super) enum Spread {
+    Broadcast,
+    GSet,
+}
+
+impl Workload for Spread {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Broadcast => "broadcast",
+            Self::GSet => "g-set",
         }
+    }
+
+    fn summary(&self) -> &'static str {
+        match self {
+            Self::Broadcast => "Send each value to one node, and read it from every node",
+            Self::GSet => "Add elements to a set that converges on all nodes",
+        }
+    }
+
+    fn messages(&self) -> &'static [Message] {
+        match self {
+            Self::Broadcast => OF_BROADCAST,
+            Self::GSet => OF_G_SET,
+        }
+    }
+
+    fn settings(&self, _: &Abilities) -> &'static [Setting] {
+        &[Setting::Readers]
+    }
+
+    fn readiness(&self, _: &Abilities) -> Invocation {
+        Invocation::new(Function::READ, None, ())
+    }
+
+    fn generator(&self, shared: Arc<Shared>, is_reader: bool) -> Box<dyn Generator> {
+        let add = match self {
+            Self::Broadcast => BROADCAST,
+            Self::GSet => Function::ADD,
+        };
+        Box::new(Sender { shared, add, is_reader })
+    }
+
+    fn data(&self) -> Data {
+        Data::Set
+    }
+
+    fn is_eventual(&self) -> bool {
+        true
+    }
+
+    fn needs_topology(&self) -> bool {
+        matches!(self, Self::Broadcast)
+    }
+
+    fn checks(&self, _: &Claims) -> Vec<Judge> {
+        [Promise::NoLostElement, Promise::AllNodesConverge, Promise::NoInventedElement]
+            .map(Judge::of)
+            .into()
+    }
+
+    fn model(&self) -> Option<ModelName> {
+        Some(ModelName::Broadcast)
+    }
+
+    /// Half of the operations are reads, and on average each returns half of the values.
+    fn elements_read(&self, settings: &WorkloadSettings, _: &Abilities) -> f64 {
+        settings.operations().powi(2) / 8.0
+    }
+}
+
+struct Sender {
+    shared: Arc<Shared>,
+    add: Function,
+    is_reader: bool,
+}
+
+impl Generator for Sender {
+    fn next(&mut self, rng: &mut StdRng) -> Invocation {
+        if !self.is_reader && rng.random_bool(0.5) {
+            // As in Maelstrom, the values count from 0.
+            Invocation::new(self.add, None, self.shared.next_value() - 1)
+        } else {
+            Invocation::new(Function::READ, None, ())
+        }
+    }
+
+    fn final_reads(&mut self, _: &[String]) -> Vec<Invocation> {
+        vec![Invocation::new(Function::FINAL_READ, None, ())]
     }
 }
 

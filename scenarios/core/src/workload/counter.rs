@@ -1,14 +1,19 @@
 //! The workload `counter`: clients increment one key by a read and a compare-and-set. Its value
 //! must lie between the acknowledged increments, and those plus the indeterminate ones.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
-use checker::{EventKind, Level};
+use checker::maelstrom::Promise;
+use checker::outcome::Data;
+use checker::{EventKind, Level, ModelName, invariants};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::Generator;
-use crate::cluster::{Client, Completion, Invocation};
-use crate::spec::scenario::{Function, Scenario};
+use super::check::{Claims, Judge};
+use super::protocol::Message;
+use super::settings::{Abilities, Setting};
+use super::{Client, Completion, Function, Generator, Invocation, Shared, Workload, register};
 
 const KEY: &str = "counter";
 
@@ -17,35 +22,83 @@ const READS_ONE_IN: u32 = 5;
 
 pub(super) struct Counter;
 
-impl Generator for Counter {
-    fn next(&mut self, rng: &mut StdRng) -> Invocation {
-        if rng.random_ratio(1, READS_ONE_IN) { read() } else { self.probe(KEY) }
+impl Workload for Counter {
+    fn name(&self) -> &'static str {
+        "counter"
     }
 
-    fn probe(&mut self, _key: &str) -> Invocation {
-        Invocation::new(Function::Add, Some(KEY), 1)
+    fn summary(&self) -> &'static str {
+        "Increment one key by compare-and-set, and read it"
     }
 
-    fn final_reads(&mut self, _probed: &[String]) -> Vec<Invocation> {
-        vec![read()]
+    fn messages(&self) -> &'static [Message] {
+        &[register::READ, register::CAS, register::WRITE]
+    }
+
+    fn required(&self, _: &Abilities) -> &'static [Message] {
+        &[register::READ, register::CAS]
+    }
+
+    fn settings(&self, _: &Abilities) -> &'static [Setting] {
+        &[Setting::Readers]
+    }
+
+    fn readiness(&self, client: &Abilities) -> Invocation {
+        if client.has(Function::WRITE) { register::readiness() } else { read() }
+    }
+
+    fn generator(&self, _: Arc<Shared>, is_reader: bool) -> Box<dyn Generator> {
+        Box::new(Increments { is_reader })
+    }
+
+    fn adapt(&self, client: Box<dyn Client>, shared: &Arc<Shared>) -> Box<dyn Client> {
+        Box::new(InRegister { client, level: shared.client.strong_level() })
+    }
+
+    fn data(&self) -> Data {
+        Data::Counter
+    }
+
+    fn checks(&self, _: &Claims) -> Vec<Judge> {
+        vec![Judge::of(invariants::Counter), Judge::of(Promise::PossibleCounts)]
+    }
+
+    fn model(&self) -> Option<ModelName> {
+        Some(ModelName::Counter)
     }
 }
 
 fn read() -> Invocation {
-    Invocation::new(Function::Read, Some(KEY), ())
+    Invocation::new(Function::READ, Some(KEY), ())
+}
+
+fn increment() -> Invocation {
+    Invocation::new(Function::ADD, Some(KEY), 1)
+}
+
+struct Increments {
+    is_reader: bool,
+}
+
+impl Generator for Increments {
+    fn next(&mut self, rng: &mut StdRng) -> Invocation {
+        if self.is_reader || rng.random_ratio(1, READS_ONE_IN) { read() } else { increment() }
+    }
+
+    fn probe(&mut self, _: &str) -> Option<Invocation> {
+        Some(increment())
+    }
+
+    fn final_reads(&mut self, _: &[String]) -> Vec<Invocation> {
+        vec![read()]
+    }
 }
 
 /// A counter for a client that has registers. An increment fails if another one comes between its
 /// two steps.
-pub(super) struct InRegister {
+struct InRegister {
     client: Box<dyn Client>,
     level: Option<Level>,
-}
-
-impl InRegister {
-    pub(super) fn new(client: Box<dyn Client>, scenario: &Scenario) -> Self {
-        Self { client, level: scenario.description().client().levels.map(|_| Level::Lease) }
-    }
 }
 
 #[async_trait]
@@ -55,16 +108,20 @@ impl Client for InRegister {
     }
 
     async fn invoke(&mut self, invocation: &Invocation) -> Completion {
-        let found = self.client.invoke(&Invocation { level: self.level, ..read() }).await;
-        if invocation.function == Function::Read {
-            return found;
-        }
+        let read = Invocation { level: self.level, is_final: invocation.is_final, ..read() };
+        let found = self.client.invoke(&read).await;
         if found.kind != EventKind::Ok {
             return Completion { kind: EventKind::Fail, ..found };
         }
-        let next = found.value.as_i64().unwrap_or(0) + 1;
+
+        // A key without a value counts as 0.
+        let count = found.value.as_i64().unwrap_or(0);
+        if invocation.function == Function::READ {
+            return Completion { value: count.into(), ..found };
+        }
+        let next = count.saturating_add(1);
         self.client
-            .invoke(&Invocation::new(Function::Cas, Some(KEY), [found.value, next.into()]))
+            .invoke(&Invocation::new(Function::CAS, Some(KEY), [found.value, next.into()]))
             .await
     }
 }

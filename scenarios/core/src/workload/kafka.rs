@@ -4,32 +4,113 @@
 //! Occasionally a client takes other keys, and lists their committed offsets. As in Maelstrom, it
 //! polls a new key from offset 0. In the end, each node is polled for all acknowledged messages.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use checker::{EventKind, Value};
+use checker::maelstrom::Promise;
+use checker::outcome::Data;
+use checker::{EventKind, ModelName, Value};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::Generator;
-use crate::cluster::record::RunRecorder;
-use crate::cluster::{Completion, Invocation};
-use crate::spec::scenario::Function;
+use super::check::{Claims, Judge};
+use super::protocol::{Message, integer, list_of};
+use super::settings::{Abilities, Setting};
+use super::{Completion, Function, Generator, Invocation, Shared, Workload};
 
 /// Maximum number of keys of a poll, and of a final one.
 const POLLED_MAX: usize = 4;
 const FINAL_MAX: usize = 32;
 
-pub(super) struct Kafka {
-    record: Arc<RunRecorder>,
+const SEND: Function = Function::writing("send");
+const POLL: Function = Function::reading("poll");
+const FINAL_POLL: Function = Function::reading("final-poll");
+const COMMIT_OFFSETS: Function = Function::writing("commit_offsets");
+const LIST_OFFSETS: Function = Function::reading("list_committed_offsets");
+
+const MESSAGES: &[Message] = &[
+    Message::new(SEND, &["key", "msg"]).returning("offset", "an integer", integer),
+    Message::new(POLL, &["offsets"]).returning(
+        "msgs",
+        "an object with a list of [offset, message] for each key",
+        |_, logs| map_of(logs, |log| list_of(log, is_message)),
+    ),
+    Message::new(COMMIT_OFFSETS, &["offsets"]),
+    Message::new(LIST_OFFSETS, &["keys"]).returning(
+        "offsets",
+        "an object with an integer for each key",
+        |_, offsets| map_of(offsets, |offset| offset.as_i64().map(Value::from)),
+    ),
+];
+
+fn is_message(message: &Value) -> bool {
+    message.as_pair().is_some_and(|(offset, _)| offset.as_i64().is_some())
+}
+
+/// Accepts an object whose entries are all accepted. Go writes an empty one as `null`.
+fn map_of(object: &Value, parse: fn(&Value) -> Option<Value>) -> Option<Value> {
+    let entries = if object.is_null() { &[] } else { object.as_map()? };
+    let parsed = entries.iter().map(|(key, entry)| Some((key.clone(), parse(entry)?)));
+    parsed.collect::<Option<Vec<_>>>().map(Value::map)
+}
+
+pub(super) struct Kafka;
+
+impl Workload for Kafka {
+    fn name(&self) -> &'static str {
+        "kafka"
+    }
+
+    fn summary(&self) -> &'static str {
+        "Send messages to logs, poll them, and commit offsets"
+    }
+
+    fn messages(&self) -> &'static [Message] {
+        MESSAGES
+    }
+
+    fn settings(&self, _: &Abilities) -> &'static [Setting] {
+        &[Setting::Keys, Setting::Readers, Setting::WritesPerKey]
+    }
+
+    fn readiness(&self, _: &Abilities) -> Invocation {
+        Invocation::new(POLL, None, offsets([(&0, &0)]))
+    }
+
+    fn generator(&self, shared: Arc<Shared>, is_reader: bool) -> Box<dyn Generator> {
+        Box::new(Consumer {
+            shared,
+            is_reader,
+            positions: BTreeMap::new(),
+            polled: BTreeMap::new(),
+        })
+    }
+
+    fn data(&self) -> Data {
+        Data::Logs
+    }
+
+    fn is_eventual(&self) -> bool {
+        true
+    }
+
+    fn checks(&self, _: &Claims) -> Vec<Judge> {
+        vec![Judge::of(Promise::ConsistentLog), Judge::of(Promise::CommittedOffsets)]
+    }
+
+    fn model(&self) -> Option<ModelName> {
+        Some(ModelName::Kafka)
+    }
+}
+
+/// A client that consumes, and also sends unless it is a reader.
+struct Consumer {
+    shared: Arc<Shared>,
+    is_reader: bool,
     /// The keys that the client polls, each with its next offset.
     positions: BTreeMap<i64, i64>,
     /// The last offsets that the last poll has returned.
     polled: BTreeMap<i64, i64>,
-    /// The keys that the final polls have not read to their end, in their turn.
-    left: Option<VecDeque<i64>>,
-    /// Number of final polls since one has returned a message.
-    empty_polls: usize,
 }
 
 /// Keys are strings on the wire.
@@ -41,33 +122,42 @@ fn number(key: &Value) -> Option<i64> {
     key.as_str()?.parse().ok()
 }
 
-impl Kafka {
-    pub(super) fn new(record: Arc<RunRecorder>) -> Self {
-        Self {
-            record,
-            positions: BTreeMap::new(),
-            polled: BTreeMap::new(),
-            left: None,
-            empty_polls: 0,
-        }
+impl Consumer {
+    /// Notes the offset of an acknowledged message, which the final polls must reach.
+    fn note_sent(&self, request: &Value, offset: &Value) -> Option<()> {
+        let (key, offset) = (number(request.as_pair()?.0)?, offset.as_i64()?);
+        let ends = &mut self.shared.keys().offsets;
+        let end = ends.entry(key).or_insert(offset);
+        *end = offset.max(*end);
+        Some(())
+    }
+
+    /// Moves the position of a key past the messages of a poll.
+    fn advance(&mut self, key: &Value, messages: &Value) -> Option<()> {
+        let offsets = messages.as_list()?.iter().filter_map(|it| it.as_pair()?.0.as_i64());
+        let (key, last) = (number(key)?, offsets.max()?);
+        let position = self.positions.get_mut(&key).filter(|position| **position <= last)?;
+        *position = last.saturating_add(1);
+        self.polled.insert(key, last);
+        Some(())
     }
 }
 
-impl Generator for Kafka {
+impl Generator for Consumer {
     fn next(&mut self, rng: &mut StdRng) -> Invocation {
-        let mut keys = self.record.keys();
+        let mut keys = self.shared.keys();
         if self.positions.is_empty() || rng.random_ratio(1, 16) {
             let chosen = (0..POLLED_MAX).map(|_| keys.at(keys.draw(rng)).0);
             let position = |key| (key, self.positions.get(&key).copied().unwrap_or(0));
             self.positions = chosen.map(position).collect();
             let names = self.positions.keys().map(i64::to_string).collect::<Value>();
-            Invocation::new(Function::ListCommittedOffsets, None, names)
-        } else if rng.random_bool(0.5) {
-            Invocation::new(Function::Poll, None, offsets(&self.positions))
+            Invocation::new(LIST_OFFSETS, None, names)
+        } else if self.is_reader || rng.random_bool(0.5) {
+            Invocation::new(POLL, None, offsets(&self.positions))
         } else {
             let place = keys.draw(rng);
             let (key, message) = keys.write(place);
-            Invocation::new(Function::Send, None, [Value::from(key.to_string()), message.into()])
+            Invocation::new(SEND, None, [Value::from(key.to_string()), message.into()])
         }
     }
 
@@ -75,55 +165,34 @@ impl Generator for Kafka {
         self.polled.clear();
         match invocation.function {
             _ if completion.kind != EventKind::Ok => {}
-            Function::Send => {
-                let key = invocation.value.as_pair().and_then(|(key, _)| number(key));
-                if let Some((key, offset)) = key.zip(completion.value.as_i64()) {
-                    self.record
-                        .keys()
-                        .offsets
-                        .entry(key)
-                        .and_modify(|it| *it = offset.max(*it))
-                        .or_insert(offset);
-                }
+            SEND => {
+                self.note_sent(&invocation.value, &completion.value);
             }
-            Function::Poll | Function::FinalPoll => {
+            POLL | FINAL_POLL => {
                 for (key, messages) in completion.value.as_map().unwrap_or_default() {
-                    let all = messages.as_list().unwrap_or_default().iter();
-                    let last = all.filter_map(|it| it.as_pair()?.0.as_i64()).max();
-                    if let Some((key, last)) = number(key).zip(last)
-                        && let Some(position) =
-                            self.positions.get_mut(&key).filter(|it| **it <= last)
-                    {
-                        *position = last.saturating_add(1);
-                        self.polled.insert(key, last);
-                    }
+                    self.advance(key, messages);
                 }
-                self.empty_polls = if self.polled.is_empty() { self.empty_polls + 1 } else { 0 };
             }
             _ => {}
         }
     }
 
     fn follow_up(&mut self) -> Option<Invocation> {
-        (!self.polled.is_empty())
-            .then(|| Invocation::new(Function::CommitOffsets, None, offsets(&self.polled)))
+        let commits = !self.polled.is_empty() && !self.is_reader;
+        commits.then(|| Invocation::new(COMMIT_OFFSETS, None, offsets(&self.polled)))
     }
 
-    fn final_operation(&mut self, _ok: u64) -> Option<Invocation> {
-        let ends = &self.record.keys().offsets;
-        let left = self.left.get_or_insert_with(|| {
-            self.positions = ends.keys().map(|key| (*key, 0)).collect();
-            ends.keys().copied().collect()
-        });
-        left.retain(|key| self.positions[key] <= ends[key]);
-        let count = left.len().min(FINAL_MAX);
-        let asked = offsets(left.iter().take(count).map(|key| (key, &self.positions[key])));
-        left.rotate_left(count);
-        (count > 0).then(|| Invocation::new(Function::FinalPoll, None, asked))
+    fn final_reads(&mut self, _: &[String]) -> Vec<Invocation> {
+        self.positions = self.shared.keys().offsets.keys().map(|key| (*key, 0)).collect();
+        self.further_reads()
     }
 
-    /// Each key has had its turn in vain.
-    fn is_stuck(&self) -> bool {
-        self.empty_polls * FINAL_MAX >= self.left.as_ref().map_or(0, VecDeque::len)
+    /// Polls the keys that are not read up to their last acknowledged message.
+    fn further_reads(&mut self) -> Vec<Invocation> {
+        let ends = &self.shared.keys().offsets;
+        let unread: Vec<_> =
+            self.positions.iter().filter(|(key, next)| **next <= ends[key]).collect();
+        let poll = |keys: &[_]| Invocation::new(FINAL_POLL, None, offsets(keys.iter().copied()));
+        unread.chunks(FINAL_MAX).map(poll).collect()
     }
 }

@@ -2,73 +2,113 @@
 //!
 //! Maelstrom draws values from 0 to 4. Here each value is written to a key once, so that a read
 //! shows which write it saw.
-//!
-//! After faults, the nodes share out the keys and read each once more, so that a lost write shows.
 
 use std::sync::Arc;
 
-use checker::Value;
-use checker::maelstrom::KEY_DOES_NOT_EXIST;
+use checker::linearizable::Registers;
+use checker::maelstrom::Promise;
+use checker::outcome::Data;
+use checker::{ModelName, Value};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::Generator;
-use crate::cluster::record::RunRecorder;
-use crate::cluster::{Completion, Invocation};
-use crate::spec::scenario::{Function, Scenario};
+use super::check::{Claims, Judge};
+use super::protocol::{Key, Message, anything};
+use super::settings::{Abilities, Setting};
+use super::{Function, Generator, Invocation, Shared, Workload};
 
-/// Maximum number of final reads at one node. Of more keys, a sample is read.
-const FINAL_MAX: i64 = 64;
+const MESSAGES: &[Message] = &[
+    Message::new(Function::READ, &[])
+        .with_key(Key::Number)
+        .returning("value", "the value of the key", anything)
+        .or_absent(),
+    Message::new(Function::WRITE, &["value"]).with_key(Key::Number),
+    Message::new(Function::CAS, &["from", "to"]).with_key(Key::Number),
+];
 
-pub(super) struct LinKv {
-    record: Arc<RunRecorder>,
+pub(super) struct LinKv;
+
+impl Workload for LinKv {
+    fn name(&self) -> &'static str {
+        "lin-kv"
+    }
+
+    fn summary(&self) -> &'static str {
+        "Read, write and compare-and-set numbered keys"
+    }
+
+    fn messages(&self) -> &'static [Message] {
+        MESSAGES
+    }
+
+    fn settings(&self, _: &Abilities) -> &'static [Setting] {
+        &[Setting::Keys, Setting::Readers, Setting::WritesPerKey]
+    }
+
+    /// With few keys, more operations meet.
+    fn default_keys(&self) -> u32 {
+        3
+    }
+
+    /// The keys of the workload count from 0.
+    fn readiness(&self, _: &Abilities) -> Invocation {
+        Invocation::new(Function::WRITE, Some("-1"), 0)
+    }
+
+    fn generator(&self, shared: Arc<Shared>, is_reader: bool) -> Box<dyn Generator> {
+        Box::new(Operations { shared, is_reader })
+    }
+
+    fn data(&self) -> Data {
+        Data::Registers
+    }
+
+    fn checks(&self, _: &Claims) -> Vec<Judge> {
+        vec![Judge::of(Registers), Judge::of(Promise::TruthfulErrors)]
+    }
+
+    fn model(&self) -> Option<ModelName> {
+        Some(ModelName::LinKv)
+    }
+}
+
+struct Operations {
+    shared: Arc<Shared>,
     is_reader: bool,
-    /// The key of the next final read, and the number of nodes.
-    next_final: i64,
-    nodes: i64,
 }
 
-impl LinKv {
-    pub(super) fn new(scenario: &Scenario, record: Arc<RunRecorder>, session: u64) -> Self {
-        let (is_reader, nodes) =
-            (scenario.workload.is_reader(session), i64::from(scenario.cluster.nodes));
-        Self { record, is_reader, next_final: session.cast_signed() % nodes, nodes }
-    }
+fn on_key(function: Function, key: i64, value: impl Into<Value>) -> Invocation {
+    Invocation::new(function, Some(&key.to_string()), value)
 }
 
-impl Generator for LinKv {
+impl Generator for Operations {
     fn next(&mut self, rng: &mut StdRng) -> Invocation {
-        let mut keys = self.record.keys();
+        let mut keys = self.shared.keys();
         let place = keys.draw(rng);
-        let (function, key, value) =
-            match rng.random_range(if self.is_reader { 0..10 } else { 0..20 }) {
-                // A key that is no longer in use shows whether its last write has lasted.
-                0 => (Function::Read, rng.random_range(0..keys.count), Value::Null),
-                1..10 => (Function::Read, keys.at(place).0, Value::Null),
-                choice => match keys.write(place) {
-                    // Most expect the newest value. The others must be refused, unless that write
-                    // failed.
-                    (key, to @ 2..) if choice >= 15 => {
-                        let from =
-                            if rng.random_ratio(2, 3) { to - 1 } else { rng.random_range(0..to) };
-                        (Function::Cas, key, [from, to].into())
-                    }
-                    (key, value) => (Function::Write, key, value.into()),
-                },
-            };
-        Invocation::new(function, Some(&key.to_string()), value)
-    }
-
-    fn observe(&mut self, invocation: &Invocation, completion: &Completion) {
-        let is_answered =
-            completion.error.as_ref().is_none_or(|it| it.starts_with(KEY_DOES_NOT_EXIST));
-        if invocation.function == Function::FinalRead && is_answered {
-            self.next_final += self.nodes.max(self.record.keys().count / FINAL_MAX);
+        let choice = rng.random_range(if self.is_reader { 0..10 } else { 0..20 });
+        match choice {
+            // A key that is no longer in use shows whether its last write has lasted.
+            0 => return on_key(Function::READ, rng.random_range(0..keys.count), ()),
+            1..10 => return on_key(Function::READ, keys.at(place).0, ()),
+            _ => {}
         }
+
+        let (key, to) = keys.write(place);
+        if choice < 15 || to == 1 {
+            return on_key(Function::WRITE, key, to);
+        }
+
+        // Most expect the newest value. The others must be refused, unless that write failed.
+        let from = if rng.random_ratio(2, 3) { to - 1 } else { rng.random_range(0..to) };
+        on_key(Function::CAS, key, [from, to])
     }
 
-    fn final_operation(&mut self, _ok: u64) -> Option<Invocation> {
-        let key = Some(self.next_final).filter(|it| *it < self.record.keys().count)?;
-        Some(Invocation::new(Function::FinalRead, Some(&key.to_string()), ()))
+    /// A new key, so that the probe hides no loss by replacing a value.
+    fn probe(&mut self, _: &str) -> Option<Invocation> {
+        Some(on_key(Function::WRITE, self.shared.keys().unused(), 1))
+    }
+
+    fn final_reads(&mut self, _: &[String]) -> Vec<Invocation> {
+        (0..self.shared.keys().count).map(|key| on_key(Function::FINAL_READ, key, ())).collect()
     }
 }

@@ -1,14 +1,14 @@
-//! The requests, replies and error codes of Maelstrom's workloads. Nodes use them, and so do the
-//! client programs of real servers. `docs/nodes.md` is the reference.
+//! Requests and replies as JSON: the message bodies and error codes of Maelstrom. Stdio nodes use
+//! them, and so do the client programs of servers. `docs/nodes.md` is the reference.
 
 use checker::maelstrom::{KEY_DOES_NOT_EXIST, PRECONDITION_FAILED};
 use checker::text::shortened;
-use checker::{EventKind, Value};
+use checker::{EventKind, Refusal, Value, Version};
 use serde_json::json;
 
-use crate::cluster::{Completion, Invocation};
+use super::WorkloadKind;
+use super::operation::{Completion, Function, Invocation};
 use crate::problem::listed;
-use crate::spec::scenario::{Function, WorkloadKind};
 
 pub const NOT_SUPPORTED: u32 = 10;
 pub const MALFORMED: u32 = 12;
@@ -28,110 +28,160 @@ const DEFINITE: [(u32, &str); 9] = [
     (30, "txn-conflict"),
 ];
 
-/// The name of an error, if it is definite.
-pub fn definite(code: u32) -> Option<&'static str> {
-    DEFINITE.iter().find(|(known, _)| *known == code).map(|(_, name)| *name)
+/// The fields that any reply may have. `docs/systems.md` describes them.
+const OPTIONAL: [&str; 7] =
+    ["version", "version_shard", "token", "shard", "slot", "node", "violation"];
+
+/// Maximum length of the text of an error in a history, in characters.
+const TEXT_MAX: usize = 400;
+
+/// A request, and its reply.
+#[derive(Clone, Copy, Debug)]
+pub struct Message {
+    /// The function. It gives the `type` of the request.
+    pub function: Function,
+    /// The form of the field `key`.
+    pub key: Key,
+    /// The fields for the value of an invocation. If there are several, the value is a list.
+    pub fields: &'static [&'static str],
+    /// The field of the reply that has the result, if there is one.
+    pub result: Option<ResultField>,
 }
 
-/// The body of a request, without its `msg_id`.
-pub fn request(workload: WorkloadKind, invocation: &Invocation) -> serde_json::Value {
-    let Invocation { function, key, value, level, token } = invocation;
-    let kind = function.name().trim_start_matches("final-");
-    let key = match key.as_ref().and_then(|it| it.parse::<i64>().ok()) {
-        Some(number) if workload == WorkloadKind::LinKv => json!(number),
-        _ => json!(key),
-    };
-    let mut request = json!({ "type": kind, "key": key, "level": level, "token": token });
-    request.as_object_mut().into_iter().for_each(|it| it.retain(|_, field| !field.is_null()));
-    let fields: &[&str] = match function {
-        Function::Read
-        | Function::FinalRead
-        | Function::Delete
-        | Function::Scan
-        | Function::Generate => &[],
-        Function::Write => &["value"],
-        Function::Cas => &["from", "to"],
-        Function::Add if is_counter(workload) => &["delta"],
-        Function::Add => &["element"],
-        Function::Txn => &["txn"],
-        Function::Echo => &["echo"],
-        Function::Broadcast => &["message"],
-        Function::Send => &["key", "msg"],
-        Function::Poll | Function::FinalPoll | Function::CommitOffsets => &["offsets"],
-        Function::ListCommittedOffsets => &["keys"],
-    };
-    let values =
-        value.as_list().filter(|_| fields.len() > 1).unwrap_or(std::slice::from_ref(value));
-    fields.iter().zip(values).for_each(|(field, value)| request[field] = json!(value));
-    request
+/// The form of the key in a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Key {
+    /// The invocation has no key.
+    None,
+    /// A string.
+    Text,
+    /// An integer.
+    Number,
 }
 
-fn is_counter(workload: WorkloadKind) -> bool {
-    matches!(workload, WorkloadKind::GCounter | WorkloadKind::PnCounter)
+/// The field of a reply that has the result.
+#[derive(Clone, Copy, Debug)]
+pub struct ResultField {
+    /// Its name.
+    pub name: &'static str,
+    /// What it must have, for an error message.
+    pub content: &'static str,
+    /// Returns the result, or `None` if the field has something else.
+    pub parse: fn(&Invocation, &Value) -> Option<Value>,
+    /// Whether the error `key-does-not-exist` is a result, the same as `null`.
+    pub may_be_absent: bool,
 }
 
-/// The field of a reply that has the result, what it must be, and whether a value is that.
-type ResultField = (&'static str, &'static str, fn(&Invocation, &Value) -> bool);
-
-fn result_field(workload: WorkloadKind, function: Function) -> Option<ResultField> {
-    fn is_number(value: &Value) -> bool {
-        value.as_i64().is_some()
+impl Message {
+    /// A request without a key, whose reply has no result.
+    #[must_use]
+    pub const fn new(function: Function, fields: &'static [&'static str]) -> Self {
+        Self { function, key: Key::None, fields, result: None }
     }
-    fn is_map_of(value: &Value, is_entry: fn(&Value) -> bool) -> bool {
-        value.as_map().is_some_and(|all| all.iter().all(|(_, entry)| is_entry(entry)))
+
+    /// The same request with a key.
+    #[must_use]
+    pub const fn with_key(self, key: Key) -> Self {
+        Self { key, ..self }
     }
-    fn is_log(value: &Value) -> bool {
-        let is_message = |it: &Value| it.as_pair().is_some_and(|(offset, _)| is_number(offset));
-        value.as_list().is_some_and(|all| all.iter().all(is_message))
+
+    /// The same request with a result.
+    #[must_use]
+    pub const fn returning(
+        self,
+        name: &'static str,
+        content: &'static str,
+        parse: fn(&Invocation, &Value) -> Option<Value>,
+    ) -> Self {
+        Self { result: Some(ResultField { name, content, parse, may_be_absent: false }), ..self }
     }
-    Some(match function {
-        Function::Echo => ("echo", "the payload", |_, _| true),
-        Function::Generate => ("id", "the id", |_, _| true),
-        Function::Read | Function::FinalRead => match workload {
-            WorkloadKind::Broadcast => {
-                ("messages", "a list, [] if it is empty", |_, it| it.as_list().is_some())
-            }
-            WorkloadKind::GSet => {
-                ("value", "a list, [] if it is empty", |_, it| it.as_list().is_some())
-            }
-            _ if is_counter(workload) => ("value", "an integer", |_, it| is_number(it)),
-            _ => ("value", "the value of the key", |_, _| true),
-        },
-        Function::Txn => {
-            ("txn", "the steps of the request, with the results of the reads", |requested, it| {
-                matches_request(&requested.value, it)
-            })
+
+    /// The same request, where the error `key-does-not-exist` stands for the result `null`.
+    #[must_use]
+    pub const fn or_absent(mut self) -> Self {
+        if let Some(result) = &mut self.result {
+            result.may_be_absent = true;
         }
-        Function::Send => ("offset", "an integer", |_, it| is_number(it)),
-        Function::Poll | Function::FinalPoll => {
-            ("msgs", "an object with a list of [offset, message] for each key", |_, it| {
-                is_map_of(it, is_log)
-            })
-        }
-        Function::ListCommittedOffsets => {
-            ("offsets", "an object with an integer for each key", |_, it| is_map_of(it, is_number))
-        }
-        _ => return None,
-    })
+        self
+    }
+
+    /// The message of an invocation, unless the workload turns it into other requests.
+    #[must_use]
+    pub fn of(workload: WorkloadKind, invocation: &Invocation) -> Option<&'static Self> {
+        workload.messages().iter().find(|message| {
+            message.function.request_type() == invocation.function.request_type()
+                && (message.key == Key::None) == invocation.key.is_none()
+        })
+    }
+
+    fn sent_for(workload: WorkloadKind, invocation: &Invocation) -> &'static Self {
+        Self::of(workload, invocation).expect("a workload lists every request that it sends")
+    }
 }
 
-/// Whether the steps of a reply are those of the request.
-pub fn matches_request(requested: &Value, returned: &Value) -> bool {
-    let is_same =
-        |(requested, returned): (&Value, &Value)| match (requested.as_list(), returned.as_list()) {
-            (Some([f, key, Value::Null]), Some([g, other, _])) => (f, key) == (g, other),
-            _ => requested == returned,
-        };
-    let steps = requested.as_list().zip(returned.as_list());
-    steps.is_some_and(|(a, b)| a.len() == b.len() && a.iter().zip(b).all(is_same))
+/// Accepts any result.
+#[must_use]
+pub fn anything(_: &Invocation, value: &Value) -> Option<Value> {
+    Some(value.clone())
+}
+
+/// Accepts an integer.
+#[must_use]
+pub fn integer(_: &Invocation, value: &Value) -> Option<Value> {
+    value.as_i64().map(Value::from)
+}
+
+/// The elements of a list. Go and other languages write an empty one as `null`.
+#[must_use]
+pub fn elements(value: &Value) -> Option<&[Value]> {
+    if value.is_null() { Some(&[]) } else { value.as_list() }
+}
+
+/// Accepts a list in which every element passes a test.
+pub fn list_of(value: &Value, is_element: impl Fn(&Value) -> bool) -> Option<Value> {
+    let elements = elements(value).filter(|elements| elements.iter().all(is_element))?;
+    Some(elements.iter().cloned().collect())
 }
 
 /// A field of a body.
+#[must_use]
 pub fn field<'b>(body: &'b Value, name: &str) -> Option<&'b Value> {
     body.as_map()?.iter().find(|(key, _)| key.as_str() == Some(name)).map(|(_, value)| value)
 }
 
-/// Converts the reply of a node. As in Maelstrom, it must have exactly the documented fields.
+/// The code of a reply that is an error.
+#[must_use]
+pub fn error_code(body: &Value) -> Option<u32> {
+    field(body, "type")?.as_str().filter(|kind| *kind == "error")?;
+    field(body, "code")?.as_u64()?.try_into().ok()
+}
+
+/// The body of a request, without its `msg_id`.
+#[must_use]
+pub fn request(workload: WorkloadKind, invocation: &Invocation) -> serde_json::Value {
+    let message = Message::sent_for(workload, invocation);
+    let mut request = json!({ "type": invocation.function.request_type() });
+
+    if let Some(key) = &invocation.key {
+        let number = key.parse::<i64>().ok().filter(|_| message.key == Key::Number);
+        request["key"] = number.map_or_else(|| json!(key), |number| json!(number));
+    }
+    if let Some(level) = invocation.level {
+        request["level"] = json!(level);
+    }
+    if let Some(token) = invocation.token {
+        request["token"] = json!(token);
+    }
+
+    let several = invocation.value.as_list().filter(|_| message.fields.len() > 1);
+    let values = several.unwrap_or(std::slice::from_ref(&invocation.value));
+    for (name, value) in message.fields.iter().zip(values) {
+        request[name] = json!(value);
+    }
+    request
+}
+
+/// Converts the body of a reply.
 ///
 /// # Errors
 /// What is wrong with the reply, and what to do.
@@ -140,54 +190,101 @@ pub fn completion(
     invocation: &Invocation,
     body: &Value,
 ) -> Result<Completion, String> {
-    let expected = format!("{}_ok", invocation.function.name().trim_start_matches("final-"));
-    match field(body, "type").and_then(Value::as_str) {
-        Some("error") => return error(invocation, body),
-        Some(kind) if kind == expected => {}
-        _ => return Err(format!("its type must be {expected}, or error")),
-    }
-    let result_field = result_field(workload, invocation.function);
-    let result = match result_field {
-        Some((name, what, fits)) => {
-            let result = field(body, name).filter(|it| fits(invocation, it));
-            result.ok_or_else(|| format!("it needs the field `{name}` with {what}"))?.clone()
+    let result = Message::sent_for(workload, invocation).result;
+    let expected = format!("{}_ok", invocation.function.request_type());
+
+    let completion = match (field(body, "type").and_then(Value::as_str), result) {
+        (Some("error"), _) => error(invocation, result, body)?,
+        (Some(kind), None) if kind == expected => Completion::ok(()),
+        (Some(kind), Some(ResultField { name, content, parse, .. })) if kind == expected => {
+            let value = field(body, name).and_then(|value| parse(invocation, value));
+            let missing = || format!("it needs the field `{name}` with {content}");
+            Completion::ok(value.ok_or_else(missing)?)
         }
-        None => Value::Null,
+        _ => return Err(format!("its type must be {expected}, or error")),
     };
-    let reads = result.as_list().into_iter().flatten().filter_map(Value::as_list);
-    let mut reads =
-        reads.filter(|it| workload == WorkloadKind::TxnListAppend && it[0].as_str() == Some("r"));
-    if reads.any(|it| !it[2].is_null() && it[2].as_list().is_none()) {
-        return Err("the result of a read must be a list, or null".to_owned());
+    Ok(with_optional_fields(completion, body))
+}
+
+/// Refuses a reply with a field that is not documented, as Maelstrom does.
+///
+/// # Errors
+/// The field, and those that the reply may have.
+pub fn check_fields(
+    workload: WorkloadKind,
+    invocation: &Invocation,
+    body: &Value,
+) -> Result<(), String> {
+    if error_code(body).is_some() {
+        return Ok(());
     }
-    let allowed = ["type", "in_reply_to", "msg_id"].into_iter().chain(result_field.map(|it| it.0));
+    let mut allowed = vec!["type", "in_reply_to", "msg_id"];
+    allowed.extend(Message::sent_for(workload, invocation).result.map(|result| result.name));
+
     let mut names = body.as_map().into_iter().flatten().filter_map(|(name, _)| name.as_str());
-    match names.find(|name| !allowed.clone().any(|it| it == *name)) {
+    match names.find(|name| !allowed.contains(name) && !OPTIONAL.contains(name)) {
         Some(other) => Err(format!(
             "remove the field `{}`; this reply has only {}",
             shortened(other, 40),
             listed(allowed)
         )),
-        None => Ok(Completion::ok(result)),
+        None => Ok(()),
     }
 }
 
-fn error(invocation: &Invocation, body: &Value) -> Result<Completion, String> {
-    let code = field(body, "code").and_then(Value::as_u64).and_then(|it| u32::try_from(it).ok());
-    let code = code
-        .ok_or("an error needs the field `code` with a number, such as 11 for \"unavailable\"")?;
-    let name = definite(code).map_or_else(|| format!("error {code}"), str::to_owned);
-    let text = field(body, "text").and_then(Value::as_str).filter(|it| !it.is_empty());
-    let why = name + &text.map_or(String::new(), |text| format!(": {}", shortened(text, 200)));
-    Ok(if definite(code).is_some() {
-        Completion::fail(why)
-    } else {
-        without_reply(invocation, why)
-    })
-}
-
 /// The completion of an operation without a definite answer. A read then simply shows nothing.
+#[must_use]
 pub fn without_reply(invocation: &Invocation, why: String) -> Completion {
     let kind = if invocation.function.is_read() { EventKind::Fail } else { EventKind::Info };
     Completion { kind, ..Completion::info(why) }
+}
+
+fn error(
+    invocation: &Invocation,
+    result: Option<ResultField>,
+    body: &Value,
+) -> Result<Completion, String> {
+    let code = error_code(body)
+        .ok_or("an error needs the field `code` with a number, such as 11 for \"unavailable\"")?;
+
+    // A read that finds nothing is an answer. As a failure, it would hide a lost write.
+    let absent = result.filter(|result| code == NO_SUCH_KEY && result.may_be_absent);
+    if let Some(nothing) = absent.and_then(|result| (result.parse)(invocation, &Value::Null)) {
+        return Ok(Completion::ok(nothing));
+    }
+
+    let definite = DEFINITE.iter().find(|(known, _)| *known == code);
+    let mut why = definite.map_or_else(|| format!("error {code}"), |(_, name)| (*name).to_owned());
+    if let Some(text) = field(body, "text").and_then(Value::as_str).filter(|it| !it.is_empty()) {
+        why += &format!(": {}", shortened(text, TEXT_MAX));
+    }
+
+    Ok(match (invocation.function, code) {
+        (Function::CAS, MISMATCH) => Completion::refused(Refusal::Mismatch, why),
+        (Function::CAS, NO_SUCH_KEY) => Completion::refused(Refusal::Absent, why),
+        _ if definite.is_some() => Completion::fail(why),
+        _ => without_reply(invocation, why),
+    })
+}
+
+/// Adds the optional fields of a reply. A value of another form, such as a revision that is one
+/// number, means something that the checks do not know, and is left out.
+fn with_optional_fields(completion: Completion, body: &Value) -> Completion {
+    let number = |name| field(body, name)?.as_u64();
+    let small_number = |name| u32::try_from(number(name)?).ok();
+    let version = |name| {
+        let (epoch, offset) = field(body, name)?.as_pair()?;
+        Some(Version { epoch: epoch.as_u64()?, offset: offset.as_u64()? })
+    };
+
+    Completion {
+        version: version("version"),
+        version_shard: small_number("version_shard"),
+        token: version("token"),
+        shard: small_number("shard"),
+        slot: small_number("slot"),
+        node: number("node"),
+        violation: field(body, "violation").and_then(Value::as_str).map(str::to_owned),
+        ..completion
+    }
 }

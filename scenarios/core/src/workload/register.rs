@@ -3,18 +3,109 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use checker::{EventKind, Level, Value, Version};
+use checker::maelstrom::Promise;
+use checker::outcome::Data;
+use checker::{EventKind, Guarantee, Level, ModelName, Value, Version};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::Generator;
-use crate::cluster::record::RunRecorder;
-use crate::cluster::{Completion, Invocation};
-use crate::spec::scenario::{Function, Levels, Mix, Scenario};
+use super::check::{Check, Claims, Judge};
+use super::protocol::{Key, Message, list_of};
+use super::settings::{Abilities, Levels, Mix, Setting};
+use super::{Completion, Function, Generator, Invocation, Shared, Workload};
 
-pub(super) struct Register {
-    scenario: Arc<Scenario>,
-    record: Arc<RunRecorder>,
+pub(super) const READ: Message = Message::new(Function::READ, &[])
+    .with_key(Key::Text)
+    .returning("value", "the integer that was written, or null", |_, value| {
+        (value.is_null() || value.as_i64().is_some()).then(|| value.clone())
+    })
+    .or_absent();
+pub(super) const WRITE: Message = Message::new(Function::WRITE, &["value"]).with_key(Key::Text);
+pub(super) const CAS: Message = Message::new(Function::CAS, &["from", "to"]).with_key(Key::Text);
+const DELETE: Message = Message::new(Function::DELETE, &[]).with_key(Key::Text);
+const SCAN: Message = Message::new(Function::SCAN, &[]).with_key(Key::Text).returning(
+    "value",
+    "a list of [key, integer]",
+    |_, rows| list_of(rows, is_row),
+);
+
+fn is_row(row: &Value) -> bool {
+    row.as_pair().is_some_and(|(key, value)| key.as_str().is_some() && value.as_i64().is_some())
+}
+
+/// A write to a key that no workload reads.
+pub(super) fn readiness() -> Invocation {
+    Invocation::new(Function::WRITE, Some("ready"), 0)
+}
+
+pub(super) struct Register;
+
+impl Workload for Register {
+    fn name(&self) -> &'static str {
+        "register"
+    }
+
+    fn summary(&self) -> &'static str {
+        "Read, write, delete, compare-and-set and scan a few keys"
+    }
+
+    fn messages(&self) -> &'static [Message] {
+        &[READ, WRITE, DELETE, CAS, SCAN]
+    }
+
+    fn required(&self, _: &Abilities) -> &'static [Message] {
+        &[READ, WRITE]
+    }
+
+    fn settings(&self, _: &Abilities) -> &'static [Setting] {
+        &[Setting::Keys, Setting::Readers, Setting::Operations]
+    }
+
+    fn readiness(&self, _: &Abilities) -> Invocation {
+        readiness()
+    }
+
+    fn generator(&self, shared: Arc<Shared>, is_reader: bool) -> Box<dyn Generator> {
+        let keys = shared.settings.key_names(shared.client.has_odd_keys);
+        Box::new(Operations { shared, keys, is_reader, tokens: BTreeMap::new(), seen: None })
+    }
+
+    fn data(&self) -> Data {
+        Data::Registers
+    }
+
+    fn checks(&self, claims: &Claims) -> Vec<Judge> {
+        if claims.has_events {
+            return Guarantee::ALL.map(with_events).into();
+        }
+
+        let mut checks = Vec::from(Check::WITHOUT_EVENTS.map(Judge::of_registers));
+        if claims.has_cas {
+            checks.push(Judge::of(Promise::TruthfulErrors));
+        }
+        checks
+    }
+
+    fn model(&self) -> Option<ModelName> {
+        None
+    }
+}
+
+/// A system with events has no separate `truthful_errors`: its `linearizable` already verifies a
+/// refused `cas` that has a token. So that check covers the other refusals, too.
+fn with_events(guarantee: Guarantee) -> Judge {
+    Judge::new(guarantee, move |recorded| {
+        let verdict = recorded.verdict(guarantee);
+        let has_refusals = || recorded.history.operations().iter().any(|it| it.refusal().is_some());
+        if guarantee == Guarantee::Linearizable && verdict.holds() && has_refusals() {
+            return recorded.check(&Promise::TruthfulErrors);
+        }
+        Ok(verdict)
+    })
+}
+
+struct Operations {
+    shared: Arc<Shared>,
     keys: Vec<String>,
     is_reader: bool,
     /// Newest version of each shard's log that this session has seen applied.
@@ -24,52 +115,47 @@ pub(super) struct Register {
     seen: Option<(String, i64)>,
 }
 
-impl Register {
-    pub(super) fn new(scenario: Arc<Scenario>, record: Arc<RunRecorder>, session: u64) -> Self {
-        let is_reader = scenario.workload.is_reader(session);
-        Self {
-            keys: scenario.keys(),
-            is_reader,
-            scenario,
-            record,
-            tokens: BTreeMap::new(),
-            seen: None,
-        }
+impl Operations {
+    fn on_key(&self, function: Function, key: &str, level: Option<Level>) -> Invocation {
+        let value = Value::from((function == Function::WRITE).then(|| self.shared.next_value()));
+        let token = || self.tokens.get(&self.shared.shard_of(key)?).copied();
+        let token = (level == Some(Level::Replica)).then(token).flatten();
+        Invocation { level, token, ..Invocation::new(function, Some(key), value) }
     }
 }
 
-impl Generator for Register {
+impl Generator for Operations {
     fn next(&mut self, rng: &mut StdRng) -> Invocation {
-        let Mix { get, set, delete, cas, scan } = self.scenario.workload.mix;
+        let Mix { get, set, delete, cas, scan } = self.shared.settings.mix;
         let cas = if self.seen.is_some() { cas } else { 0 };
         let functions = [
-            (get, Function::Read),
-            (set, Function::Write),
-            (delete, Function::Delete),
-            (cas, Function::Cas),
-            (scan, Function::Scan),
+            (get, Function::READ),
+            (set, Function::WRITE),
+            (delete, Function::DELETE),
+            (cas, Function::CAS),
+            (scan, Function::SCAN),
         ];
-        let function = if self.is_reader { Function::Read } else { *pick(rng, &functions) };
-        if let Some((key, from)) = self.seen.take_if(|_| function == Function::Cas) {
-            return Invocation::new(function, Some(&key), [from, self.record.next_value()]);
+        let function = if self.is_reader { Function::READ } else { *pick(rng, &functions) };
+        if let Some((key, from)) = self.seen.take_if(|_| function == Function::CAS) {
+            return Invocation::new(function, Some(&key), [from, self.shared.next_value()]);
         }
         let key = self.keys[rng.random_range(0..self.keys.len())].clone();
-        if function == Function::Scan {
+        if function == Function::SCAN {
             let prefix: String = key.chars().take(rng.random_range(0..=2)).collect();
-            let Levels { lease, quorum, .. } = self.scenario.workload.levels;
+            let Levels { lease, quorum, .. } = self.shared.settings.levels;
             let levels = [(lease, Level::Lease), (quorum, Level::Quorum)];
             let level = (lease + quorum > 0).then(|| *pick(rng, &levels));
             return Invocation { level, ..Invocation::new(function, Some(&prefix), ()) };
         }
-        let shares @ Levels { lease, quorum, local, replica } = self.scenario.workload.levels;
+        let shares @ Levels { lease, quorum, local, replica } = self.shared.settings.levels;
         let levels = [
             (lease, Level::Lease),
             (quorum, Level::Quorum),
             (local, Level::Local),
             (replica, Level::Replica),
         ];
-        let has_level = function == Function::Read && shares != Levels::default();
-        self.scripted(function, &key, has_level.then(|| *pick(rng, &levels)))
+        let has_level = function == Function::READ && shares != Levels::default();
+        self.on_key(function, &key, has_level.then(|| *pick(rng, &levels)))
     }
 
     fn observe(&mut self, invocation: &Invocation, completion: &Completion) {
@@ -77,31 +163,31 @@ impl Generator for Register {
             let known = self.tokens.entry(completion.shard.unwrap_or(0)).or_insert(token);
             *known = token.max(*known);
         }
-        if completion.kind == EventKind::Ok && self.scenario.workload.mix.cas > 0 {
+        if completion.kind == EventKind::Ok && self.shared.settings.mix.cas > 0 {
             let value = match invocation.function {
-                Function::Read => &completion.value,
+                Function::READ => &completion.value,
                 _ => invocation.value.as_pair().map_or(&invocation.value, |(_, to)| to),
             };
             self.seen = invocation.key.clone().zip(value.as_i64());
         }
     }
 
-    fn probe(&mut self, key: &str) -> Invocation {
-        self.scripted(Function::Write, key, None)
+    fn scripted(
+        &mut self,
+        function: Function,
+        key: &str,
+        level: Option<Level>,
+    ) -> Option<Invocation> {
+        Some(self.on_key(function, key, level))
+    }
+
+    fn probe(&mut self, key: &str) -> Option<Invocation> {
+        Some(self.on_key(Function::WRITE, key, None))
     }
 
     fn final_reads(&mut self, probed: &[String]) -> Vec<Invocation> {
-        let level = self.scenario.description().client().levels.map(|_| Level::Lease);
-        let keys = [&self.keys, probed].concat();
-        keys.iter().map(|key| self.scripted(Function::Read, key, level)).collect()
-    }
-
-    fn scripted(&mut self, function: Function, key: &str, level: Option<Level>) -> Invocation {
-        let value = Value::from((function == Function::Write).then(|| self.record.next_value()));
-        let only_shard = (self.scenario.shards() == 1).then_some(0);
-        let token = || self.tokens.get(&self.record.shard_of(key).or(only_shard)?).copied();
-        let token = (level == Some(Level::Replica)).then(token).flatten();
-        Invocation { level, token, ..Invocation::new(function, Some(key), value) }
+        let level = self.shared.client.strong_level();
+        self.keys.iter().chain(probed).map(|key| self.on_key(Function::READ, key, level)).collect()
     }
 }
 

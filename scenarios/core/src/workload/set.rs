@@ -1,65 +1,157 @@
 //! The workload `set`: clients add unique elements to one set. No write overwrites another, so the
 //! final read shows every loss.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use checker::{EventKind, Level, Value};
+use checker::maelstrom::Promise;
+use checker::outcome::Data;
+use checker::{EventKind, ModelName, Value, invariants};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::Generator;
-use crate::cluster::record::RunRecorder;
-use crate::cluster::{Client, Completion, Invocation};
-use crate::spec::scenario::{Function, Scenario};
+use super::check::{Claims, Judge};
+use super::protocol::{Message, list_of};
+use super::settings::{Abilities, Setting, WorkloadSettings};
+use super::{Client, Completion, Function, Generator, Invocation, Shared, Workload, register};
 
-/// One operation in this many is a read. Each returns the whole set.
-const READS_ONE_IN: u32 = 20;
+/// At most one operation in this many is a read.
+const READS_ONE_IN: f64 = 20.0;
 
-pub(super) struct Set {
-    pub(super) record: Arc<RunRecorder>,
-    /// Whether the set is read before the end, too.
-    pub(super) reads: bool,
+/// Number of elements that the reads of a run may return together. Each read returns the whole set,
+/// so a long run must have fewer of them.
+const ELEMENTS_READ_MAX: f64 = 4e6;
+
+const READ: Message = Message::new(Function::READ, &[])
+    .returning("value", "the list of the integers in the set", |_, value| {
+        list_of(value, |element| element.as_i64().is_some())
+    })
+    .or_absent();
+const ADD: Message = Message::new(Function::ADD, &["element"]);
+
+pub(super) struct Set;
+
+/// Whether the set is kept in registers, because the client has no sets.
+fn is_in_registers(client: &Abilities) -> bool {
+    !client.has(Function::ADD) && client.has(Function::WRITE)
 }
 
-impl Generator for Set {
-    fn next(&mut self, rng: &mut StdRng) -> Invocation {
-        if self.reads && rng.random_ratio(1, READS_ONE_IN) {
-            Invocation::new(Function::Read, None, ())
+/// The share of reads among the operations of a session that also adds.
+fn share_of_reads(settings: &WorkloadSettings) -> f64 {
+    (ELEMENTS_READ_MAX / elements_if_all_read(settings)).min(1.0 / READS_ONE_IN)
+}
+
+/// On average, a read returns half of the elements.
+fn elements_if_all_read(settings: &WorkloadSettings) -> f64 {
+    settings.operations().powi(2) / 2.0
+}
+
+impl Workload for Set {
+    fn name(&self) -> &'static str {
+        "set"
+    }
+
+    fn summary(&self) -> &'static str {
+        "Add elements to one set, and read it"
+    }
+
+    fn messages(&self) -> &'static [Message] {
+        &[READ, ADD, register::READ, register::WRITE]
+    }
+
+    fn required(&self, client: &Abilities) -> &'static [Message] {
+        if is_in_registers(client) { &[register::READ, register::WRITE] } else { &[READ, ADD] }
+    }
+
+    fn settings(&self, client: &Abilities) -> &'static [Setting] {
+        if is_in_registers(client) { &[] } else { &[Setting::Readers] }
+    }
+
+    fn readiness(&self, client: &Abilities) -> Invocation {
+        if client.has(Function::WRITE) { register::readiness() } else { read() }
+    }
+
+    fn generator(&self, shared: Arc<Shared>, is_reader: bool) -> Box<dyn Generator> {
+        let share_of_reads = if is_reader {
+            1.0
+        } else if is_in_registers(&shared.client) {
+            0.0
         } else {
-            self.probe("")
+            share_of_reads(&shared.settings)
+        };
+        Box::new(Adder { shared, share_of_reads })
+    }
+
+    fn adapt(&self, client: Box<dyn Client>, shared: &Arc<Shared>) -> Box<dyn Client> {
+        if !is_in_registers(&shared.client) {
+            return client;
+        }
+        Box::new(InRegisters { client, shared: shared.clone(), found: Vec::new() })
+    }
+
+    fn data(&self) -> Data {
+        Data::Set
+    }
+
+    fn checks(&self, claims: &Claims) -> Vec<Judge> {
+        let set = invariants::Set { forbids_stale: claims.forbids_stale_reads };
+        vec![Judge::of(set), Judge::of(Promise::NoInventedElement)]
+    }
+
+    fn model(&self) -> Option<ModelName> {
+        Some(ModelName::Set)
+    }
+
+    fn elements_read(&self, settings: &WorkloadSettings, client: &Abilities) -> f64 {
+        if is_in_registers(client) {
+            return 0.0;
+        }
+        let readers =
+            f64::from(settings.readers.min(settings.clients - 1)) / f64::from(settings.clients);
+        (readers + share_of_reads(settings)) * elements_if_all_read(settings)
+    }
+}
+
+fn read() -> Invocation {
+    Invocation::new(Function::READ, None, ())
+}
+
+struct Adder {
+    shared: Arc<Shared>,
+    share_of_reads: f64,
+}
+
+impl Adder {
+    fn add(&self) -> Invocation {
+        Invocation::new(Function::ADD, None, self.shared.next_value())
+    }
+}
+
+impl Generator for Adder {
+    fn next(&mut self, rng: &mut StdRng) -> Invocation {
+        if self.share_of_reads > 0.0 && rng.random_bool(self.share_of_reads) {
+            read()
+        } else {
+            self.add()
         }
     }
 
-    fn probe(&mut self, _key: &str) -> Invocation {
-        Invocation::new(Function::Add, None, self.record.next_value())
+    fn probe(&mut self, _: &str) -> Option<Invocation> {
+        Some(self.add())
     }
 
-    fn final_reads(&mut self, _probed: &[String]) -> Vec<Invocation> {
-        vec![Invocation::new(Function::Read, None, ())]
+    fn final_reads(&mut self, _: &[String]) -> Vec<Invocation> {
+        vec![read()]
     }
 }
 
 /// A set for a client that has only registers: each element is a key. The set is read only at the
 /// end, key by key.
-pub(super) struct InRegisters {
+struct InRegisters {
     client: Box<dyn Client>,
-    record: Arc<RunRecorder>,
-    level: Option<Level>,
-    /// The keys that were read. A read of the set that is repeated continues after them.
-    found: BTreeMap<i64, Value>,
-}
-
-impl InRegisters {
-    pub(super) fn new(
-        client: Box<dyn Client>,
-        scenario: &Scenario,
-        record: Arc<RunRecorder>,
-    ) -> Self {
-        let level = scenario.description().client().levels.map(|_| Level::Lease);
-        Self { client, record, level, found: BTreeMap::new() }
-    }
+    shared: Arc<Shared>,
+    /// The values of the first keys. If a read of the set fails, the next one continues after them.
+    found: Vec<Value>,
 }
 
 #[async_trait]
@@ -69,22 +161,30 @@ impl Client for InRegisters {
     }
 
     async fn invoke(&mut self, invocation: &Invocation) -> Completion {
-        if invocation.function == Function::Add {
+        if invocation.function == Function::ADD {
             let (key, element) = (format!("e{}", invocation.value), invocation.value.clone());
             return self
                 .client
-                .invoke(&Invocation::new(Function::Write, Some(&key), element))
+                .invoke(&Invocation::new(Function::WRITE, Some(&key), element))
                 .await;
         }
-        let first = self.found.last_key_value().map_or(1, |(element, _)| element + 1);
-        for element in first..=self.record.last_value() {
-            let read = Invocation::new(Function::Read, Some(&format!("e{element}")), ());
-            let completion = self.client.invoke(&Invocation { level: self.level, ..read }).await;
+
+        let mut node = None;
+        for element in self.found.len() as i64 + 1..=self.shared.last_value() {
+            let read = Invocation {
+                level: self.shared.client.strong_level(),
+                is_final: invocation.is_final,
+                ..Invocation::new(Function::READ, Some(&format!("e{element}")), ())
+            };
+            let completion = self.client.invoke(&read).await;
             if completion.kind != EventKind::Ok {
                 return completion;
             }
-            self.found.insert(element, completion.value);
+            node = completion.node;
+            self.found.push(completion.value);
         }
-        Completion::ok(self.found.values().filter(|it| !it.is_null()).cloned().collect::<Value>())
+
+        let elements: Value = self.found.drain(..).filter(|value| !value.is_null()).collect();
+        Completion { node, ..Completion::ok(elements) }
     }
 }

@@ -5,69 +5,162 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use checker::Value;
+use checker::maelstrom::Promise;
+use checker::outcome::Data;
+use checker::transactions::{ListAppend, RwRegister};
+use checker::{ModelName, Value};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::Generator;
-use crate::cluster::Invocation;
-use crate::cluster::record::RunRecorder;
-use crate::spec::scenario::{Function, Scenario, WorkloadKind};
-
-/// Default of the maximum number of steps of a transaction.
-const STEPS_MAX: i64 = 4;
+use super::check::{Claims, Judge};
+use super::protocol::{Message, elements};
+use super::settings::{Abilities, Setting};
+use super::{Function, Generator, Invocation, Shared, Workload};
 
 /// Number of keys that one of the final transactions reads.
 const FINAL_KEYS: usize = 8;
 
-pub(super) struct Transactions {
-    record: Arc<RunRecorder>,
+const OF_REGISTERS: &[Message] = &[Message::new(Function::TXN, &["txn"]).returning(
+    "txn",
+    "the steps of the request, with the results of the reads",
+    |request, reply| has_steps(request, reply, |_| true).then(|| reply.clone()),
+)];
+
+const OF_LISTS: &[Message] = &[Message::new(Function::TXN, &["txn"]).returning(
+    "txn",
+    "the steps of the request; the result of a read must be a list, or null",
+    |request, reply| {
+        has_steps(request, reply, |result| elements(result).is_some()).then(|| reply.clone())
+    },
+)];
+
+/// Whether a reply repeats the steps of the request, with a valid result for each read.
+fn has_steps(request: &Invocation, reply: &Value, is_result: fn(&Value) -> bool) -> bool {
+    let is_same = |(asked, answered): (&Value, &Value)| match (asked.as_list(), answered.as_list())
+    {
+        (Some([f, key, Value::Null]), Some([same_f, same_key, result])) => {
+            (f, key) == (same_f, same_key) && is_result(result)
+        }
+        _ => asked == answered,
+    };
+    let Some((asked, answered)) = request.value.as_list().zip(reply.as_list()) else {
+        return false;
+    };
+    asked.len() == answered.len() && asked.iter().zip(answered).all(is_same)
+}
+
+pub(super) enum Transactions {
+    ListAppend,
+    RwRegister,
+}
+
+impl Workload for Transactions {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::ListAppend => "txn-list-append",
+            Self::RwRegister => "txn-rw-register",
+        }
+    }
+
+    fn summary(&self) -> &'static str {
+        match self {
+            Self::ListAppend => "Run transactions that append to lists and read them",
+            Self::RwRegister => "Run transactions that write registers and read them",
+        }
+    }
+
+    fn messages(&self) -> &'static [Message] {
+        match self {
+            Self::ListAppend => OF_LISTS,
+            Self::RwRegister => OF_REGISTERS,
+        }
+    }
+
+    fn settings(&self, _: &Abilities) -> &'static [Setting] {
+        &[Setting::Keys, Setting::Readers, Setting::TxnLength, Setting::WritesPerKey]
+    }
+
+    fn readiness(&self, _: &Abilities) -> Invocation {
+        reads(0..1)
+    }
+
+    fn generator(&self, shared: Arc<Shared>, is_reader: bool) -> Box<dyn Generator> {
+        let write = match self {
+            Self::ListAppend => "append",
+            Self::RwRegister => "w",
+        };
+        Box::new(Steps { shared, write, is_reader })
+    }
+
+    fn data(&self) -> Data {
+        match self {
+            Self::ListAppend => Data::Lists,
+            Self::RwRegister => Data::TxnRegisters,
+        }
+    }
+
+    fn checks(&self, claims: &Claims) -> Vec<Judge> {
+        let isolation = match self {
+            Self::ListAppend => Judge::of(ListAppend(claims.level)),
+            Self::RwRegister => Judge::of(RwRegister(claims.level)),
+        };
+        vec![isolation, Judge::of(Promise::ReadsOwnWrites), Judge::of(Promise::KeepsWrites)]
+    }
+
+    fn model(&self) -> Option<ModelName> {
+        Some(match self {
+            Self::ListAppend => ModelName::ListAppend,
+            Self::RwRegister => ModelName::RwRegister,
+        })
+    }
+}
+
+struct Steps {
+    shared: Arc<Shared>,
     /// Name of a step that writes.
     write: &'static str,
-    steps_max: i64,
+    is_reader: bool,
 }
 
 /// A transaction that reads these keys.
-pub(super) fn reads(keys: Range<i64>) -> Invocation {
-    Invocation::new(Function::Txn, None, keys.map(read).collect::<Value>())
+fn reads(keys: Range<i64>) -> Invocation {
+    Invocation::new(Function::TXN, None, keys.map(read).collect::<Value>())
 }
 
 fn read(key: i64) -> Value {
     ["r".into(), key.into(), Value::Null].into()
 }
 
-impl Transactions {
-    pub(super) fn new(scenario: &Scenario, record: Arc<RunRecorder>) -> Self {
-        let write =
-            if scenario.workload.kind == WorkloadKind::TxnListAppend { "append" } else { "w" };
-        Self { record, write, steps_max: scenario.number("max_txn_length").unwrap_or(STEPS_MAX) }
-    }
-
-    fn write(&self, place: usize) -> Value {
-        let (key, value) = self.record.keys().write(place);
+impl Steps {
+    fn write(&self, (key, value): (i64, i64)) -> Value {
         [Value::from(self.write), key.into(), value.into()].into()
     }
 }
 
-impl Generator for Transactions {
+impl Generator for Steps {
     fn next(&mut self, rng: &mut StdRng) -> Invocation {
-        let steps = (0..rng.random_range(1..=self.steps_max)).map(|_| {
-            let place = self.record.keys().draw(rng);
-            if rng.random_bool(0.5) {
-                read(self.record.keys().at(place).0)
+        let mut keys = self.shared.keys();
+        let length = rng.random_range(1..=i64::from(self.shared.settings.max_txn_length));
+        let steps = (0..length).map(|_| {
+            let place = keys.draw(rng);
+            if self.is_reader || rng.random_bool(0.5) {
+                read(keys.at(place).0)
             } else {
-                self.write(place)
+                self.write(keys.write(place))
             }
         });
-        Invocation::new(Function::Txn, None, steps.collect::<Value>())
+        Invocation::new(Function::TXN, None, steps.collect::<Value>())
     }
 
-    fn probe(&mut self, _key: &str) -> Invocation {
-        Invocation::new(Function::Txn, None, [self.write(0)])
+    /// A new key, so that the probe hides no loss by replacing a value.
+    fn probe(&mut self, _: &str) -> Option<Invocation> {
+        let key = self.shared.keys().unused();
+        Some(Invocation::new(Function::TXN, None, [self.write((key, 1))]))
     }
 
-    fn final_reads(&mut self, _probed: &[String]) -> Vec<Invocation> {
-        let firsts = (0..self.record.keys().count).step_by(FINAL_KEYS);
-        firsts.map(|first| reads(first..first + FINAL_KEYS as i64)).collect()
+    fn final_reads(&mut self, _: &[String]) -> Vec<Invocation> {
+        let count = self.shared.keys().count;
+        let firsts = (0..count).step_by(FINAL_KEYS);
+        firsts.map(|first| reads(first..count.min(first + FINAL_KEYS as i64))).collect()
     }
 }

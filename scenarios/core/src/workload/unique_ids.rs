@@ -1,15 +1,59 @@
 //! The workload `unique-ids`: a node returns an id that no node has returned before.
 
+use std::sync::Arc;
+
+use checker::ModelName;
+use checker::maelstrom::Promise;
+use checker::outcome::Data;
 use rand::rngs::StdRng;
 
-use super::Generator;
-use crate::cluster::Invocation;
-use crate::spec::scenario::Function;
+use super::check::{Claims, Judge};
+use super::protocol::{Message, anything};
+use super::settings::Abilities;
+use super::{Function, Generator, Invocation, Shared, Workload};
+
+const GENERATE: Function = Function::writing("generate");
+
+const MESSAGES: &[Message] = &[Message::new(GENERATE, &[]).returning("id", "the id", anything)];
 
 pub(super) struct UniqueIds;
 
+impl Workload for UniqueIds {
+    fn name(&self) -> &'static str {
+        "unique-ids"
+    }
+
+    fn summary(&self) -> &'static str {
+        "Request unique ids"
+    }
+
+    fn messages(&self) -> &'static [Message] {
+        MESSAGES
+    }
+
+    fn readiness(&self, _: &Abilities) -> Invocation {
+        Invocation::new(GENERATE, None, ())
+    }
+
+    fn generator(&self, _: Arc<Shared>, _: bool) -> Box<dyn Generator> {
+        Box::new(Self)
+    }
+
+    fn data(&self) -> Data {
+        Data::Nothing
+    }
+
+    fn checks(&self, _: &Claims) -> Vec<Judge> {
+        vec![Judge::of(Promise::UniqueIds)]
+    }
+
+    fn model(&self) -> Option<ModelName> {
+        Some(ModelName::UniqueIds)
+    }
+}
+
 impl Generator for UniqueIds {
-    fn next(&mut self, _rng: &mut StdRng) -> Invocation {
-        Invocation::new(Function::Generate, None, ())
+    fn next(&mut self, _: &mut StdRng) -> Invocation {
+        Invocation::new(GENERATE, None, ())
     }
 }

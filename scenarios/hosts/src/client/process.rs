@@ -10,10 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use checker::{EventKind, Value, Version};
+use checker::Value;
 use rand::Rng as _;
-use serde::Deserialize;
 use serde_json::json;
+use testbed::cluster::Endpoint;
+use testbed::seed::stream;
+use testbed::workload::protocol::{self, MALFORMED, NOT_SUPPORTED, field};
+use testbed::workload::{Client, Completion, Invocation};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::time::{sleep, timeout};
@@ -22,12 +25,6 @@ use super::{Alarm, timed_out};
 use crate::host::Hosts;
 use crate::host::layout::Layout;
 use crate::host::process::{Process, last_lines, open_log};
-use testbed::cluster::{Client, Completion, Endpoint, Invocation};
-use testbed::seed::stream;
-use testbed::spec::scenario::Function;
-use testbed::workload::protocol::{
-    MALFORMED, NO_SUCH_KEY, NOT_SUPPORTED, definite, matches_request, request,
-};
 
 /// Time within which a new process must answer `init`.
 const INIT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -54,30 +51,6 @@ struct Running {
     process: Process,
     requests: Sender,
     replies: BufReader<Receiver>,
-}
-
-#[derive(Deserialize)]
-struct Reply {
-    #[serde(rename = "type")]
-    kind: String,
-    in_reply_to: Option<u64>,
-    #[serde(default, deserialize_with = "present")]
-    value: Option<Value>,
-    txn: Option<Value>,
-    code: Option<u32>,
-    text: Option<String>,
-    version: Option<Version>,
-    version_shard: Option<u32>,
-    token: Option<Version>,
-    shard: Option<u32>,
-    slot: Option<u32>,
-    node: Option<u64>,
-    violation: Option<String>,
-}
-
-/// Tells `null` from a field that is missing.
-fn present<'de, D: serde::Deserializer<'de>>(field: D) -> Result<Option<Value>, D::Error> {
-    Value::deserialize(field).map(Some)
 }
 
 impl ClientProcess {
@@ -107,7 +80,7 @@ impl ClientProcess {
         &mut self,
         mut request: serde_json::Value,
         within: Duration,
-        convert: impl FnOnce(Reply) -> Result<T, String>,
+        convert: impl FnOnce(&Value) -> Result<T, String>,
     ) -> Result<Option<T>, String> {
         let Running { process, requests, replies } = self.running.as_mut().expect("it was started");
         self.msg_id += 1;
@@ -121,7 +94,7 @@ impl ClientProcess {
         let is_late = timeout(within, exchange).await.is_err();
         let text = String::from_utf8_lossy(&line);
         let shown: String = text.trim_end().chars().take(SHOWN_CHARS_MAX).collect();
-        let why = match serde_json::from_slice::<Reply>(&line) {
+        let why = match serde_json::from_slice::<Value>(&line) {
             _ if line.is_empty() && is_late => return Ok(None),
             _ if line.is_empty() => {
                 sleep(EXIT_TAKES).await;
@@ -134,25 +107,13 @@ impl ClientProcess {
             }
             _ if is_late => "the line has no end; print a newline, and flush stdout".to_owned(),
             Err(error) => format!("{error}; print only replies on stdout, and all else on stderr"),
-            Ok(reply) if reply.in_reply_to.is_some_and(|id| id != self.msg_id) => {
+            Ok(reply) if !answers(&reply, self.msg_id) => {
                 "in_reply_to is not the msg_id of the request; print one reply for each".to_owned()
             }
-            Ok(reply) if reply.kind == "error" && reply.code.is_none() => {
-                "an error needs a code".to_owned()
-            }
-            Ok(reply)
-                if reply.kind == "error"
-                    || reply.kind.strip_suffix("_ok") == request["type"].as_str() =>
-            {
-                match convert(reply) {
-                    Ok(converted) => return Ok(Some(converted)),
-                    Err(why) => why,
-                }
-            }
-            Ok(_) => format!(
-                "the type must be {}_ok or error",
-                request["type"].as_str().unwrap_or_default()
-            ),
+            Ok(reply) => match convert(&reply) {
+                Ok(converted) => return Ok(Some(converted)),
+                Err(why) => why,
+            },
         };
         let shown = checker::text::printable(&shown);
         Err(format!("answers {request} with `{shown}`: {why}{}", last_lines(&process.log())))
@@ -169,7 +130,7 @@ impl ClientProcess {
             "value_bytes": workload.value_bytes,
         });
         // Any answer shows that the process runs. A fault may keep it from its node for now.
-        self.call(request, INIT_TIMEOUT, |_| Ok(())).await?.ok_or_else(|| {
+        self.call(request, INIT_TIMEOUT, answers_init).await?.ok_or_else(|| {
             let log = self.running.as_ref().map(|it| it.process.log()).unwrap_or_default();
             let seconds = INIT_TIMEOUT.as_secs();
             format!("does not answer `init` within {seconds}s; answer it before connecting, and flush stdout{}", last_lines(&log))
@@ -183,59 +144,16 @@ impl ClientProcess {
     }
 }
 
-fn completion(invocation: &Invocation, reply: Reply) -> Result<Completion, String> {
-    let is_number = |value: &Value| value.as_i64().is_some();
-    let (kind, value) = match (reply.code.filter(|_| reply.kind == "error"), invocation.function) {
-        (Some(NOT_SUPPORTED | MALFORMED), _) => {
-            return Err("implement the request, or remove it from `operations`".to_owned());
-        }
-        (Some(NO_SUCH_KEY), Function::Read) => (EventKind::Ok, Value::Null),
-        (Some(code), _) if definite(code).is_some() => (EventKind::Fail, Value::Null),
-        (Some(_), _) => (EventKind::Info, Value::Null),
-        (None, Function::Read) if invocation.key.is_some() => {
-            let value = reply.value.filter(|it| it.is_null() || is_number(it));
-            (EventKind::Ok, value.ok_or("`value` must be the integer that was written, or null")?)
-        }
-        (None, Function::Read) => {
-            let value =
-                reply.value.filter(|it| it.as_list().is_some_and(|it| it.iter().all(is_number)));
-            (EventKind::Ok, value.ok_or("`value` must be the list of the integers in the set")?)
-        }
-        (None, Function::Scan) => {
-            let is_row = |row: &Value| {
-                row.as_pair().is_some_and(|(key, it)| key.as_str().is_some() && is_number(it))
-            };
-            let rows =
-                reply.value.filter(|it| it.as_list().is_some_and(|it| it.iter().all(is_row)));
-            (EventKind::Ok, rows.ok_or("`value` must be a list of [key, integer]")?)
-        }
-        (None, Function::Txn) => {
-            let steps = reply.txn.filter(|steps| matches_request(&invocation.value, steps));
-            (
-                EventKind::Ok,
-                steps.ok_or(
-                    "`txn` must have the steps of the request, with the results of the reads",
-                )?,
-            )
-        }
-        (None, _) => (EventKind::Ok, Value::Null),
-    };
-    let Reply { code, text, version, version_shard, token, shard, slot, node, violation, .. } =
-        reply;
-    let error =
-        code.filter(|_| kind != EventKind::Ok).map(|code| text.unwrap_or(format!("error {code}")));
-    Ok(Completion {
-        kind,
-        value,
-        version,
-        version_shard,
-        token,
-        shard,
-        slot,
-        node,
-        error,
-        violation,
-    })
+/// A client has one request open, so it may leave out `in_reply_to`.
+fn answers(reply: &Value, msg_id: u64) -> bool {
+    field(reply, "in_reply_to").is_none_or(|id| id.is_null() || id.as_u64() == Some(msg_id))
+}
+
+fn answers_init(reply: &Value) -> Result<(), String> {
+    match field(reply, "type").and_then(Value::as_str) {
+        Some("init_ok" | "error") => Ok(()),
+        _ => Err("its type must be init_ok, or error".to_owned()),
+    }
 }
 
 #[async_trait]
@@ -253,21 +171,32 @@ impl Client for ClientProcess {
         if self.running.is_none() {
             return Completion::info("the client does not work");
         }
-        let deadline = self.layout.scenario().workload.deadline;
-        match self
-            .call(
-                request(self.layout.scenario().workload.kind, invocation),
-                deadline + GRACE,
-                |it| completion(invocation, it),
-            )
-            .await
-        {
+        let workload = &self.layout.scenario().workload;
+        let (kind, deadline) = (workload.kind, workload.deadline);
+        let convert = |reply: &Value| match protocol::error_code(reply) {
+            Some(NOT_SUPPORTED | MALFORMED) => {
+                Err("implement the request, or remove it from `operations`".to_owned())
+            }
+            _ => protocol::completion(kind, invocation, reply),
+        };
+
+        let request = protocol::request(kind, invocation);
+        let mut completion = match self.call(request, deadline + GRACE, convert).await {
             Ok(Some(completion)) => completion,
             Ok(None) => {
                 self.running = None;
                 timed_out(deadline)
             }
-            Err(why) => self.abort(&why),
+            Err(why) => return self.abort(&why),
+        };
+
+        // With events, the checks compare the node of a reply with that node's records, so only the
+        // client may name it. A final read always stands for the node that was asked.
+        if self.layout.system().events.is_none()
+            && (invocation.is_final || completion.node.is_none())
+        {
+            completion.node = self.node.node();
         }
+        completion
     }
 }

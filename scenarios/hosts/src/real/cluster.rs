@@ -10,6 +10,16 @@ use async_trait::async_trait;
 use checker::node_events::{Configuration, Transition};
 use checker::{NodeEvent, NodeEventKind};
 use rand::rngs::StdRng;
+use testbed::cluster::messages::Message;
+use testbed::cluster::{
+    Cluster, Endpoint, ResolvedFault, Roles, Shard, Unsupported, wait_for_stop,
+};
+use testbed::problem::listed;
+use testbed::run::result::Failure;
+use testbed::spec::scenario::{DiskFault, Fault, LinkConditions, Target};
+use testbed::spec::system::{Role, Serves, Template};
+use testbed::units::HumanDuration;
+use testbed::workload::Client;
 use tokio::time::sleep;
 
 use super::clock::RunClock;
@@ -23,15 +33,6 @@ use super::process::{Process, Signal, tail};
 use super::sandbox::unusable;
 use crate::client::{self, Alarm};
 use crate::host::{Hosts, LinkChange};
-use testbed::cluster::messages::Message;
-use testbed::cluster::{
-    Client, Cluster, Endpoint, ResolvedFault, Roles, Shard, Unsupported, wait_for_stop,
-};
-use testbed::problem::listed;
-use testbed::run::result::Failure;
-use testbed::spec::scenario::{DiskFault, Fault, LinkConditions, Target};
-use testbed::spec::system::{Role, Template};
-use testbed::units::HumanDuration;
 
 /// Poll interval for processes that exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -56,8 +57,8 @@ pub(super) struct RealCluster {
 pub(super) struct State {
     pub(super) observers: Vec<Process>,
     pub(super) tails: Vec<EventTail>,
-    /// The node of the last session.
-    pub(super) last_leader: Option<u64>,
+    /// The leader of each group after the last fault.
+    pub(super) last_leaders: Vec<Option<u64>>,
     /// Events that were read, but not returned yet.
     events: Vec<NodeEvent>,
     /// Configuration of each shard, from the newest record that any node has reported.
@@ -505,11 +506,13 @@ impl Cluster for RealCluster {
     }
 
     /// The sessions are bound to the nodes in turn, so that a node that is cut off keeps its
-    /// clients. The last one is bound to the leader.
+    /// clients. If only the leaders serve, the sessions of the final reads are bound to them.
     fn client(&self, session: u64) -> Box<dyn Client> {
         let scenario = self.layout.scenario();
-        let is_last = session == u64::from(scenario.workload.clients);
-        let leader = self.state().last_leader.filter(|_| is_last);
+        let group = session.checked_sub(scenario.workload.clients.into());
+        let leader = group
+            .filter(|_| scenario.description().serves() == Serves::Leader)
+            .and_then(|group| *self.state().last_leaders.get(group as usize)?);
         let node = leader.unwrap_or(session % u64::from(scenario.cluster.nodes) + 1);
         client::new(&self.hosts, session, Endpoint::Node(node), &self.alarm)
     }

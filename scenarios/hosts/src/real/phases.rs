@@ -9,14 +9,6 @@ use checker::text::quoted;
 use checker::{EventKind, NodeEvent, NodeEventKind};
 use futures::future::join_all;
 use rand::Rng as _;
-use tokio::time::{Instant, sleep};
-
-use super::cluster::RealCluster;
-use super::events::{self, EventTail};
-use super::probe::{NotYet, Output, Prober, RETRY_AFTER, of_host};
-use super::process::open_log;
-use crate::client::{self, Alarm};
-use crate::host::Hosts;
 use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{Cluster as _, Endpoint, ResolvedFault};
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
@@ -25,7 +17,14 @@ use testbed::run::result::Failure;
 use testbed::seed::stream;
 use testbed::spec::scenario::{Action, End};
 use testbed::spec::system::{Template, text};
-use testbed::workload::readiness;
+use tokio::time::{Instant, sleep};
+
+use super::cluster::RealCluster;
+use super::events::{self, EventTail};
+use super::probe::{NotYet, Output, Prober, RETRY_AFTER, of_host};
+use super::process::open_log;
+use crate::client::{self, Alarm};
+use crate::host::Hosts;
 
 /// Time that the commands at the end of a run have beyond `recovery_timeout`.
 const ENDING_TIMEOUT: Duration = Duration::from_secs(70);
@@ -51,7 +50,7 @@ async fn serves(hosts: &Arc<dyn Hosts>, alarm: &Alarm) -> Result<(), NotYet> {
     let attempts = layout.nodes().map(|node| async move {
         let mut client = client::new(hosts, u64::from(scenario.workload.clients), node, alarm);
         client.prepare().await;
-        (node, client.invoke(&readiness(scenario)).await)
+        (node, client.invoke(&scenario.workload.kind.readiness(&scenario.abilities())).await)
     });
     let failed = join_all(attempts).await.into_iter().find(|(_, it)| it.kind != EventKind::Ok);
     match (alarm.reason(), failed) {
@@ -104,22 +103,18 @@ impl RealCluster {
         Ok(())
     }
 
-    /// Waits until each of several groups has a leader again after the last fault.
-    async fn wait_for_groups(&self) -> Result<(), Failure> {
-        let system = self.layout().system();
-        if system.group_count() == 1 || system.roles.get("leader").is_none() {
-            return Ok(());
-        }
-
-        let deadline = Instant::now() + self.layout().scenario().workload.recovery_timeout;
-        while let Err(NotYet { why, .. }) = self.all_groups_have_leaders().await {
-            if Instant::now() >= deadline {
-                let what = format!("until recovery_timeout after the last fault, {why}");
-                return Err(Failure::Unfinished { what });
+    /// Waits until a group has a leader again after the last fault.
+    async fn wait_for_leader(&self, group: u16, deadline: Instant) -> Result<Option<u64>, Failure> {
+        loop {
+            match self.holders("leader", group).await {
+                Ok(leaders) => return Ok(leaders.first().copied()),
+                Err(_) if Instant::now() < deadline => sleep(RETRY_AFTER).await,
+                Err(NotYet { why, .. }) => {
+                    let what = format!("until recovery_timeout after the last fault, {why}");
+                    return Err(Failure::Unfinished { what });
+                }
             }
-            sleep(RETRY_AFTER).await;
         }
-        Ok(())
     }
 
     /// The events that a command has printed. Its stderr is added to the logs.
@@ -268,21 +263,16 @@ impl Ending for RealCluster {
         if !scenario.faults.is_empty() {
             sleep(system.settle.0).await;
         }
-        self.wait_for_groups().await?;
         let (events, failure) = self.ending("settled", system.probe.settled.as_ref()).await;
         failure.map_or(Ok(()), Err)?;
         // An old leader may still answer with data that is about to be dropped.
         let deadline = Instant::now() + scenario.workload.recovery_timeout;
-        while system.roles.get("leader").is_some() && self.state().last_leader.is_none() {
-            match self.holders("leader", 0).await {
-                Ok(leader) => self.state().last_leader = leader.first().copied(),
-                Err(_) if Instant::now() < deadline => sleep(RETRY_AFTER).await,
-                Err(NotYet { why, .. }) => {
-                    let what = format!("until recovery_timeout after the last fault, {why}");
-                    return Err(Failure::Unfinished { what });
-                }
-            }
+        let groups = if system.roles.get("leader").is_some() { system.group_count() } else { 0 };
+        for group in 0..groups {
+            let leader = self.wait_for_leader(group, deadline).await?;
+            self.state().last_leaders.push(leader);
         }
+
         let probes = events.into_iter().filter_map(|event| match event.kind {
             NodeEventKind::Other { kind, fields } if kind == "key" => Some((
                 fields.get("shard")?.as_u64()?.try_into().ok()?,

@@ -23,8 +23,7 @@ use super::scheduler::{Packet, Scheduler};
 use super::{Fatal, Stdio};
 use crate::real::{INTERRUPTED, lock};
 use testbed::cluster::{
-    Client, Cluster, Completion, Endpoint, Invocation, ResolvedFault, Roles, Shard, Unsupported,
-    wait_for_stop,
+    Cluster, Endpoint, ResolvedFault, Roles, Shard, Unsupported, wait_for_stop,
 };
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
 use testbed::run::result::{Failure, RunResult};
@@ -33,6 +32,7 @@ use testbed::spec::scenario::{Action, DiskFault, LinkConditions, Scenario, Targe
 use testbed::spec::system::LEADER_OR_ANY;
 use testbed::units::{HumanDuration, nanoseconds};
 use testbed::workload::protocol;
+use testbed::workload::{Client, Completion, Invocation};
 
 /// Poll interval for the end of the setup.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -302,6 +302,8 @@ impl Actions for StdioCluster {
     }
 }
 
+impl testbed::run::Ending for StdioCluster {}
+
 /// A client that has one request open at a time.
 struct Session {
     cluster: StdioCluster,
@@ -336,7 +338,11 @@ impl Session {
                 format!("no reply in {}", HumanDuration(workload.deadline)),
             );
         };
-        protocol::completion(workload.kind, invocation, &reply.body).unwrap_or_else(|why| {
+        let completion =
+            protocol::completion(workload.kind, invocation, &reply.body).and_then(|it| {
+                protocol::check_fields(workload.kind, invocation, &reply.body).map(|()| it)
+            });
+        completion.unwrap_or_else(|why| {
             let what = format!(
                 "answered\n  {request}\nwith\n  {}\nThe reply is invalid: {why}",
                 reply.text

@@ -21,7 +21,7 @@ use crate::real::process::ending;
 use testbed::cluster::messages::Loss;
 use testbed::run::repeat::Inputs;
 use testbed::run::result::{Failure, RunResult};
-use testbed::spec::scenario::{Scenario, WorkloadKind};
+use testbed::spec::scenario::Scenario;
 use testbed::spec::system::text;
 use testbed::units::{ByteSize, nanoseconds};
 use testbed::workload::topology;
@@ -331,7 +331,7 @@ impl Scheduler {
         };
         let mut setup =
             VecDeque::from([json!({ "type": "init", "node_id": name, "node_ids": names })]);
-        if scenario.workload.kind == WorkloadKind::Broadcast {
+        if scenario.workload.kind.needs_topology() {
             let topology_name = scenario.parameter("topology").map(text).unwrap_or_default();
             setup.push_back(
                 json!({ "type": "topology", "topology": topology(&topology_name, &names) }),

@@ -57,10 +57,10 @@ pub(crate) enum Command {
         #[arg(long, value_name = "FORMAT")]
         to: Option<format::Output>,
     },
-    /// Explain a guarantee: its definition, source, required input and evidence.
+    /// Explain a check, an anomaly, a model or a workload.
     Explain {
-        /// Guarantee to explain [default: list all guarantees].
-        guarantee: Option<Guarantee>,
+        /// Name to explain [default: list all checks].
+        name: Option<String>,
     },
 }
 

@@ -2,14 +2,14 @@
 
 use std::fmt::Write;
 
+use anyhow::Context as _;
 use checker::{
-    Analysis, Explanation, Guarantee, History, NodeEvent, Operation,
+    Analysis, History, NodeEvent, Operation,
+    registry::Entry,
     text::{counted, printable},
 };
 use serde::Serialize;
-
-/// Maximum width of an explanation, in columns.
-const COLUMNS_MAX: usize = 88;
+use testbed::workload::check;
 
 /// Maximum number of further anomalies that are printed with their evidence.
 const OTHER_ANOMALIES_MAX: usize = 2;
@@ -84,42 +84,19 @@ pub(crate) fn json(name: &str, history: &History, analysis: &Analysis) -> String
     safe + "\n"
 }
 
+/// One line for each check.
 pub(crate) fn summaries() -> String {
-    let line = |guarantee: Guarantee| {
-        let summary = guarantee.explanation().summary;
-        format!("{guarantee:<24} {summary}\n")
-    };
-    let lines: String = Guarantee::ALL.into_iter().map(line).collect();
+    let line = |entry: &Entry| format!("{:<24} {}\n", entry.name, entry.summary);
+    let lines: String = check::explanations().map(line).collect();
     format!(
-        "{lines}\nFor more: splitbrain explain GUARANTEE\nThe other models and their anomalies: docs/anomalies.md\n"
+        "{lines}\nFor more: splitbrain explain NAME\nIt also knows anomalies such as G-single, \
+         models and workloads.\n"
     )
 }
 
-pub(crate) fn explanation(guarantee: Guarantee) -> String {
-    let Explanation { summary, definition, source, needs, evidence } = guarantee.explanation();
-    let part = |title: &str, text: &str| format!("\n\n{title}\n{}", wrapped(text));
-    [
-        format!("{guarantee}: {summary}"),
-        part("Definition", definition),
-        part("Source", source),
-        part("Needs", needs),
-        part("Evidence of a violation", evidence),
-        "\n".to_owned(),
-    ]
-    .concat()
-}
-
-/// Wraps and indents a text for the terminal.
-fn wrapped(text: &str) -> String {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split(' ') {
-        match lines.last_mut() {
-            Some(line) if line.len() + 1 + word.len() <= COLUMNS_MAX => {
-                line.push(' ');
-                line.push_str(word);
-            }
-            _ => lines.push(format!("  {word}")),
-        }
-    }
-    lines.join("\n")
+pub(crate) fn explanation(name: &str) -> anyhow::Result<String> {
+    let text = check::explain(name).with_context(|| {
+        format!("unknown name \"{name}\"; `splitbrain explain` lists the checks")
+    })?;
+    Ok(text + "\n")
 }

@@ -14,16 +14,14 @@ use checker::{EventKind, NodeEvent, NodeEventKind, Value, Version};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use testbed::cluster::record::RunRecorder;
-use testbed::cluster::{
-    self, Client, Cluster, Completion, Endpoint, Invocation, ResolvedFault, Roles, Unsupported,
-};
+use testbed::cluster::{self, Cluster, Endpoint, ResolvedFault, Roles, Unsupported};
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::{Ending, Run};
 use testbed::seed::stream;
-use testbed::spec::scenario::{Action, DiskFault, End, FaultKind, Function, Scenario, Target};
-
+use testbed::spec::scenario::{Action, DiskFault, End, FaultKind, Scenario, Target};
+use testbed::workload::{Client, Completion, Function, Invocation};
 use tokio::time::{Instant, sleep};
 
 /// Time that a node takes to stop after its disk has failed.
@@ -438,7 +436,7 @@ impl Client for FakeClient {
 impl FakeClient {
     fn serve(&self, invocation: &Invocation) -> Option<Completion> {
         let (key, now) = (invocation.key.clone()?, self.cluster.now());
-        if invocation.function == Function::Scan {
+        if invocation.function == Function::SCAN {
             let state = self.cluster.state();
             let rows = state.shards.values().flat_map(|shard| &shard.values);
             let rows = rows.filter(|(name, (value, _))| name.starts_with(&key) && !value.is_null());
@@ -460,7 +458,7 @@ impl FakeClient {
         let mut completion = Completion::of(EventKind::Ok);
         (completion.shard, completion.node) = (Some(id), Some(writer));
         let shard = state.shards.get_mut(&id)?;
-        if invocation.function == Function::Read {
+        if invocation.function == Function::READ {
             let (value, version) = shard.values.get(&key).cloned().unzip();
             (completion.value, completion.version) = (value.unwrap_or(Value::Null), version);
             return Some(completion);

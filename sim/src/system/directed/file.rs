@@ -3,7 +3,9 @@
 use kv_core::NodeId;
 use serde::Deserialize;
 use testbed::problem::{Located, Problem, Span, of_toml, out_of_range};
-use testbed::spec::scenario::{Scenario, WorkloadKind, level};
+use testbed::spec::scenario::Scenario;
+use testbed::workload::WorkloadKind;
+use testbed::workload::script::level;
 use toml::Spanned;
 
 use super::{DirectedStep, MessageKind, MessageMatcher, Numbers, StepKind};
@@ -75,7 +77,7 @@ pub(in crate::system) fn read(text: &str, scenario: &mut Scenario) -> Located<()
     let file: File = toml::from_str(text).map_err(of_toml)?;
     let Some(first) = file.step.first().map(Spanned::span) else { return Ok(()) };
     let workload = &scenario.workload;
-    let has_operations = !workload.script.is_empty() || workload.kind != WorkloadKind::Register;
+    let has_operations = !workload.script.is_empty() || workload.kind != WorkloadKind::REGISTER;
     if !scenario.faults.is_empty() || scenario.random.is_some() || has_operations {
         let why = "is all that happens in a directed run; remove the faults and the script";
         return Err((first, Problem::contradiction("step", why)));

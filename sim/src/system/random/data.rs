@@ -4,7 +4,8 @@
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use testbed::spec::scenario::{Levels, Mix, Scenario, Workload};
+use testbed::spec::scenario::Scenario;
+use testbed::workload::settings::{Levels, Mix, WorkloadSettings};
 
 use super::set;
 use super::themes::{Step, Theme};
@@ -41,7 +42,7 @@ pub(super) fn draw(drawn: &mut Scenario, theme: Theme, rng: &mut StdRng) {
     }
 }
 
-fn draw_workload(workload: &mut Workload, rng: &mut StdRng) {
+fn draw_workload(workload: &mut WorkloadSettings, rng: &mut StdRng) {
     workload.clients = rng.random_range(4..=10);
     workload.keys = one_of(&[1, 2, 5, 16, 40, 150], rng);
     workload.ops_per_second = f64::from(rng.random_range(20..=40_u32)) / 10.0;

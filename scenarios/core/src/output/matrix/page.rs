@@ -11,7 +11,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use super::{Cell, Matrix, Row};
 use crate::output::run_dir::PAGE;
 use crate::output::summary::Outcome;
-use crate::spec::check::Check;
+use crate::workload::Check;
 
 /// The bytes of a path that a link encodes.
 const IN_LINK: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');

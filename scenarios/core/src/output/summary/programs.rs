@@ -7,7 +7,6 @@ use checker::text::{counted, printable};
 
 use super::{BatchSummary, FAILED_SHOWN_MAX};
 use crate::problem::listed;
-use crate::spec::check::Check;
 use crate::spec::scenario::Expected;
 
 /// Maximum number of lines of evidence, and of seeds that are listed.
@@ -54,8 +53,8 @@ pub(super) fn write(batch: &BatchSummary, text: &mut String) -> Result {
         let seed = tally.first_violated.or(tally.first_unknown).unwrap_or(0);
         writeln!(text, "        {}{}", of(seed), printable(why))?;
         // The sentences of the other checks name their nodes and times.
-        if matches!(tally.guarantee, Check::Register(_) | Check::Isolation(_))
-            || tally.guarantee.name() == "truthful_errors"
+        if matches!(tally.guarantee.name(), "linearizable" | "truthful_errors")
+            || tally.guarantee.level().is_some()
         {
             let lines = tally.evidence.iter().flat_map(|it| it.lines().skip(1));
             lines.take(EVIDENCE_MAX).try_for_each(|line| writeln!(text, "      {line}"))?;

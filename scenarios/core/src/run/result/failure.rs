@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use checker::text::{printable, seconds};
 use serde::Serialize;
 
 /// Reason why a run fails, regardless of the guarantees.
@@ -27,6 +28,17 @@ pub enum Failure {
     NoOkRead,
     /// No write was acknowledged.
     NoOkWrite,
+    /// Every operation failed for some time, although there had been no fault yet.
+    Stalled {
+        /// Completion of the first of them, in nanoseconds.
+        from: u64,
+        /// Completion of the last.
+        to: u64,
+        /// Their number.
+        failed: usize,
+        /// The error of the last.
+        error: String,
+    },
     /// A fault never fired.
     NeverFired {
         /// Number of the fault in the scenario, from 1.
@@ -88,10 +100,12 @@ pub enum Failure {
         /// Reason.
         why: String,
     },
-    /// A shard took no write in time after the last fault.
+    /// The system took no write in time after the last fault.
     NotRecovered {
-        /// The shard.
-        shard: u64,
+        /// The shard, if the system has shards.
+        shard: Option<u64>,
+        /// The error of the last attempt.
+        error: String,
     },
     /// A key or a slot cannot be read after the last fault.
     Unreadable {
@@ -153,6 +167,7 @@ impl Failure {
             Self::TooFewOk { .. }
             | Self::NoOkRead
             | Self::NoOkWrite
+            | Self::Stalled { .. }
             | Self::NeverFired { .. }
             | Self::NoTarget { .. }
             | Self::NoEffect { .. }
@@ -187,6 +202,7 @@ impl Failure {
             Self::TooFewOk { .. } => "too few ok",
             Self::NoOkRead => "no ok read",
             Self::NoOkWrite => "no ok write",
+            Self::Stalled { .. } => "stalled without a fault",
             Self::NeverFired { .. } | Self::NoTarget { .. } => "a fault never fired",
             Self::NoEffect { .. } => "a fault had no effect",
             Self::NoDrawnFault { .. } => "no fault fired",
@@ -223,6 +239,13 @@ impl Failure {
             }
             Self::NoOkRead => "no read succeeded".to_owned(),
             Self::NoOkWrite => "no write was acknowledged".to_owned(),
+            Self::Stalled { from, to, failed, error } => format!(
+                "all {failed} operations from {} to {} failed, before any fault; the last error \
+                 is: {}",
+                seconds(*from),
+                seconds(*to),
+                printable(error)
+            ),
             Self::NeverFired { fault, what } => format!("fault {fault} never fired ({what})"),
             Self::NoTarget { fault, what, why } => {
                 format!("fault {fault} never fired ({what}): {why}")
@@ -238,11 +261,12 @@ impl Failure {
             Self::StepMissed { step, what, why } => {
                 format!("step {step} was not possible ({what}): {why}")
             }
-            Self::NotRecovered { shard } => {
-                format!(
-                    "shard {shard} accepted no write within recovery_timeout after the last fault"
-                )
-            }
+            Self::NotRecovered { shard, error } => format!(
+                "{} accepted no write within recovery_timeout after the last fault; the last error \
+                 is: {}",
+                shard.map_or("the cluster".to_owned(), |shard| format!("shard {shard}")),
+                printable(error)
+            ),
             Self::Unreadable { what } => format!("{what} cannot be read after the last fault"),
             Self::Operator { what }
             | Self::BrokenPromise { what }
@@ -267,6 +291,7 @@ impl fmt::Display for Failure {
             Self::TooFewOk { .. }
             | Self::NoOkRead
             | Self::NoOkWrite
+            | Self::Stalled { .. }
             | Self::NeverFired { .. }
             | Self::NoTarget { .. }
             | Self::NoEffect { .. }

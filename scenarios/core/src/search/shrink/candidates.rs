@@ -10,9 +10,10 @@ use checker::{EventKind, NodeEvent, NodeEventKind, Verdict, Witness};
 use serde_json::Value;
 
 use crate::run::result::{RunResult, SeedReport};
-use crate::spec::scenario::{
-    End, Function, Scenario, ScheduledFault, Start, Step, Target, Workload, key_number,
-};
+use crate::spec::scenario::{End, Scenario, ScheduledFault, Start, Target};
+use crate::workload::Function;
+use crate::workload::script::Step;
+use crate::workload::settings::{WorkloadSettings, key_number};
 
 /// Time that is kept before the first fault or operation.
 const MARGIN: Duration = Duration::from_millis(500);
@@ -33,16 +34,16 @@ pub(super) fn scripted(scenario: &Scenario, result: &RunResult, unit: Duration) 
         (event.kind == EventKind::Invoke).then_some(Step {
             at: nearest(Duration::from_nanos(event.time), unit),
             client: u32::try_from(session).ok()?,
-            function: [Function::Read, Function::Write, Function::Delete]
+            function: [Function::READ, Function::WRITE, Function::DELETE]
                 .into_iter()
                 .find(|it| *it.name() == *event.f)
-                .or((*event.f == *Function::Cas.name()).then_some(Function::Write))?,
+                .or((*event.f == *Function::CAS.name()).then_some(Function::WRITE))?,
             key: event.key.clone()?,
             level: event.level,
         })
     });
-    let default = Workload::default_of(scenario.description().client());
-    let workload = Workload {
+    let default = WorkloadSettings::default_of(scenario.description().client());
+    let workload = WorkloadSettings {
         script: asked.collect(),
         mix: default.mix,
         levels: default.levels,
@@ -106,7 +107,7 @@ fn times_of_evidence(report: &SeedReport) -> Vec<Duration> {
 /// Times before which to leave out the operations of programs: shortly before some evidence, or a
 /// part of the way to the end.
 pub(super) fn skips(scenario: &Scenario, report: &SeedReport) -> BTreeSet<Duration> {
-    let Workload { skip, duration, .. } = scenario.workload;
+    let WorkloadSettings { skip, duration, .. } = scenario.workload;
     let first = times_of_evidence(report).into_iter().min().unwrap_or(duration).min(duration);
     let times = [100, 500, 2000]
         .map(|ms| first.saturating_sub(Duration::from_millis(ms)))

@@ -4,10 +4,9 @@ use std::fmt;
 
 use checker::{Guarantee, Verdict};
 
-use crate::run::result::Failure;
-use crate::run::result::SeedReport;
-use crate::spec::check::Check;
+use crate::run::result::{Failure, SeedReport};
 use crate::spec::scenario::{Expectations, Expected, Scenario};
+use crate::workload::Check;
 
 /// Symptom of a failing run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +29,7 @@ impl Symptom {
             |guarantee: &Check| report.verdict(*guarantee).is_some_and(Verdict::is_violated);
         let mut all: Vec<Check> = scenario.checks().into_iter().filter(violated).collect();
         // What a scenario allows of programs is not what the user looks for.
-        all.retain(|it| !scenario.is_of_programs() || scenario.expected(*it) != Expected::Any);
+        all.retain(|it| !scenario.has_stdio_nodes() || scenario.expected(*it) != Expected::Any);
         // Linearizability comes first: clients see its violation. Other violations may show only in
         // logs.
         all.sort_by_key(|guarantee| (!expected(guarantee), *guarantee != Guarantee::Linearizable));
@@ -89,7 +88,7 @@ impl Symptom {
             Self::Violated(guarantee) => Some((*guarantee, Expected::Violated)),
             Self::Unknown(guarantee) => Some((*guarantee, Expected::Holds)),
             // A run without recovery fails only if its scenario expects recovery.
-            Self::Failed(Failure::NotRecovered { .. }) => {
+            Self::Failed(Failure::NotRecovered { shard: Some(_), .. }) => {
                 Some((Guarantee::Recovery.into(), Expected::Holds))
             }
             Self::Failed(_) => None,

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use checker::Guarantee;
+use checker::maelstrom::Promise;
 
 use super::Scenario;
-use crate::spec::check::Check;
+use crate::workload::Check;
 
 /// Expected verdict of a guarantee over all seeds of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,16 +55,23 @@ impl Scenario {
     #[must_use]
     pub fn expected(&self, check: impl Into<Check>) -> Expected {
         let check = check.into();
-        let mut promises = self.description().promises.iter().flatten();
-        let is_promised =
-            self.description().is_promised(check) || promises.any(|it| it.get_ref().implies(check));
-        let stated = self.expect.get(self.variant).and_then(|stated| stated.get(&check)).copied();
-        stated.unwrap_or(if is_promised { Expected::Holds } else { Expected::Any })
+        let stated = self.expect.get(self.variant);
+        if let Some(expected) = stated.and_then(|stated| stated.get(&check)) {
+            return *expected;
+        }
+
+        let mut allowed = stated.into_iter().flatten().filter(|(_, it)| **it != Expected::Holds);
+        let is_excused = allowed.any(|(other, _)| other.excuses(check));
+        if self.is_promised(check) && !is_excused { Expected::Holds } else { Expected::Any }
     }
 
     /// Whether a run fails if the cluster does not serve again after the last fault.
     #[must_use]
     pub fn must_recover(&self) -> bool {
-        self.description().events.is_none() || self.expected(Guarantee::Recovery) == Expected::Holds
+        let check = match self.description().events {
+            Some(_) => Check::from(Guarantee::Recovery),
+            None => Promise::AnswersAgain.into(),
+        };
+        self.expected(check) == Expected::Holds
     }
 }

@@ -8,10 +8,11 @@ use toml::Spanned;
 
 use super::fault::file::FaultFields;
 use super::periodic::WrittenPeriodic;
-use super::{Levels, Mix, WorkloadKind};
-use crate::run::statistics::Limits;
 use crate::spec::system::Named;
 use crate::units::{ByteSize, HumanDuration};
+use crate::workload::WorkloadKind;
+use crate::workload::limits::Limits;
+use crate::workload::settings::{Levels, Mix};
 
 /// Contents of a scenario file.
 #[derive(Deserialize)]
@@ -30,7 +31,7 @@ pub(super) struct File {
     pub(super) workload: Option<Spanned<Workload>>,
     #[serde(default)]
     pub(super) fault: Vec<Spanned<FaultFields>>,
-    /// Limits on the statistics of programs.
+    /// Limits on the statistics of a run.
     pub(super) limits: Option<Spanned<Limits>>,
     /// Expected verdicts. `validate/expect.rs` reads the table.
     #[serde(rename = "expect")]
@@ -55,10 +56,14 @@ pub(super) struct Workload {
     pub(super) kind: Option<Spanned<WorkloadKind>>,
     /// Number of sessions; default 8.
     pub(super) clients: Option<Spanned<u32>>,
-    /// Number of sessions that only read registers; default 0.
+    /// Number of sessions that only read; default 0.
     pub(super) readers: Option<Spanned<u32>>,
     /// Number of keys; default 16.
     pub(super) keys: Option<Spanned<u32>>,
+    /// Maximum number of steps of a transaction; default 4.
+    pub(super) max_txn_length: Option<Spanned<u32>>,
+    /// Number of writes after which a numbered key is replaced; default 16.
+    pub(super) max_writes_per_key: Option<Spanned<u32>>,
     /// Operations with their times and clients; default random operations.
     pub(super) script: Option<Spanned<Vec<Step>>>,
     /// Minimum size of each value; by default, most have a few bytes.
@@ -79,6 +84,8 @@ pub(super) struct Workload {
     /// Minimum number of acknowledged operations. A run with fewer fails. Default: five eighths of
     /// what the clients can do, at most 300, and 0 for a script.
     pub(super) min_ok: Option<Spanned<u64>>,
+    /// Time that eventually consistent nodes get before the final reads; default 10 s.
+    pub(super) convergence: Option<Spanned<HumanDuration>>,
     /// Time after the last fault within which a write to each shard must succeed; default 20 s.
     pub(super) recovery_timeout: Option<Spanned<HumanDuration>>,
     /// Maximum time that clients may wait for a write while enough members are healthy; default

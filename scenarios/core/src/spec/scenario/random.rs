@@ -155,9 +155,9 @@ fn fault(scenario: &Scenario, kind: FaultKind, rng: &mut StdRng) -> Fault {
 
 pub(super) fn target(scenario: &Scenario, is_single: bool, rng: &mut StdRng) -> Group {
     // A program need not report that it leads.
-    let has_leader = scenario.description().has_leader() && !scenario.is_of_programs();
+    let has_leader = scenario.description().has_leader() && !scenario.has_stdio_nodes();
     Group::from(match rng.random_range(0..8) {
-        0..=2 if scenario.is_of_programs() => Target::Role(LEADER_OR_ANY, None),
+        0..=2 if scenario.has_stdio_nodes() => Target::Role(LEADER_OR_ANY, None),
         0..=2 if has_leader => Target::Short("leader"),
         3 if has_leader && scenario.members() > 1 => Target::Short("follower"),
         4 if !is_single => Target::Short("majority"),

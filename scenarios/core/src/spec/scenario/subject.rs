@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use checker::Event;
 
-use super::{
-    Fault, Random, Scenario, ScenarioError, ScheduledFault, WorkloadKind, random, suite, validate,
-};
+use super::{Fault, Random, Scenario, ScenarioError, ScheduledFault, random, suite, validate};
 use crate::problem::{Located, Problem};
 use crate::spec::system::System;
+use crate::workload::WorkloadKind;
 
 /// The system and the workload for which a scenario is parsed.
 #[derive(Clone, Copy)]

@@ -6,28 +6,26 @@ mod faults;
 mod script;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use toml::Spanned;
 use toml::de::DeTable;
 
 use super::periodic::WrittenPeriodic;
-use super::{
-    Cluster, Counted, Function, Levels, Mix, Periodic, Random, Scenario, Subject, Workload,
-    WorkloadKind, file,
-};
+use super::{Cluster, Counted, Periodic, Random, Scenario, Subject, file};
 use crate::problem::{LineError, Located, Problem, deserialize, of_toml, out_of_range};
-use crate::run::statistics::Limits;
 use crate::spec::system::{Client, Named, text};
 use crate::units::{ByteSize, HumanDuration};
+use crate::workload::limits::Limits;
+use crate::workload::settings::{Levels, Mix, Setting, WorkloadSettings};
+use crate::workload::{ALL, Function, WorkloadKind};
 
 /// Maximum size of a value.
 const VALUE_BYTES_MAX: ByteSize = ByteSize(1 << 20);
-/// Default of `keys` for `lin-kv`. With few keys, more operations meet.
-const LIN_KV_KEYS: u32 = 3;
 
-/// Default of `min_ok`, unless the clients cannot do that much.
-const MIN_OK: u64 = 300;
+/// The values of `keys` that version 0.2 wrote into every file, also for workloads without keys.
+const KEYS_OF_OLD_FILES: [u32; 2] = [10, 16];
 
 pub(super) fn parse(
     subject: Subject,
@@ -62,7 +60,7 @@ fn scenario(subject: Subject, id: &str, address: &str, text: &str) -> Located<Sc
         drawn: super::Drawn::default(),
         limits: Limits::default(),
         cluster: Cluster { nodes: 0, parameters: BTreeMap::new() },
-        workload: Workload::default_of(subject.system.base().client()),
+        workload: WorkloadSettings::default_of(subject.system.base().client()),
         faults: Vec::new(),
         sections: String::new(),
         expect: BTreeMap::new(),
@@ -170,34 +168,26 @@ fn cluster(
     scenario.subject.rules.check_cluster(scenario).map_err(|(field, it)| (span_of(field), it))
 }
 
-impl WorkloadKind {
-    /// The requests that a client needs for it. A set can be kept in registers.
-    fn lacks(self, client: &Client) -> Option<&'static str> {
-        let has = |write| client.has(Function::Read) && client.has(write);
-        match self {
-            Self::Register => (!has(Function::Write)).then_some("read and write"),
-            Self::Set => (!has(Function::Add) && !has(Function::Write)).then_some("read and add"),
-            Self::Counter => (!has(Function::Cas)).then_some("read and cas"),
-            Self::TxnListAppend | Self::TxnRwRegister => {
-                (!client.has(Function::Txn)).then_some("txn")
-            }
-            _ => None,
-        }
-    }
+/// The requests of a workload that a client does not know.
+fn lacking(kind: WorkloadKind, client: &Client) -> Vec<&'static str> {
+    let unknown = kind.required(&client.abilities()).iter().filter(|it| !client.knows(it));
+    unknown.map(|message| message.function.request_type()).collect()
 }
 
-impl Workload {
+impl WorkloadSettings {
     /// The default workload for a client.
     #[must_use]
     pub fn default_of(client: &Client) -> Self {
-        let kinds = [WorkloadKind::Register, WorkloadKind::Set, WorkloadKind::TxnListAppend];
+        let first = ALL.iter().copied().find(|kind| lacking(*kind, client).is_empty());
         let share = |function, share| if client.has(function) { share } else { 0 };
-        let (delete, cas) = (share(Function::Delete, 10), share(Function::Cas, 20));
+        let (delete, cas) = (share(Function::DELETE, 10), share(Function::CAS, 20));
         Self {
-            kind: kinds.into_iter().find(|kind| kind.lacks(client).is_none()).unwrap_or(kinds[0]),
+            kind: first.unwrap_or(WorkloadKind::REGISTER),
             clients: 8,
             readers: 0,
             keys: 16,
+            max_txn_length: 4,
+            max_writes_per_key: 16,
             script: Vec::new(),
             value_bytes: 0,
             mix: Mix { get: 50, set: 40, delete, cas, scan: 0 },
@@ -207,6 +197,7 @@ impl Workload {
             ops_per_second: 2.0,
             deadline: Duration::from_secs(2),
             min_ok: 0,
+            convergence: Duration::from_secs(10),
             recovery_timeout: Duration::from_secs(20),
             availability_timeout: Duration::ZERO,
         }
@@ -227,7 +218,7 @@ fn workload(
     scenario: &Scenario,
     written: Option<Spanned<file::Workload>>,
     has_sections: bool,
-) -> Located<Workload> {
+) -> Located<WorkloadSettings> {
     let table_at = written.as_ref().map_or(0..0, Spanned::span);
     let mut written = written.map(Spanned::into_inner).unwrap_or_default();
     script::check_alone(&written)?;
@@ -236,37 +227,31 @@ fn workload(
     let chosen = scenario.subject.workload.or(stated);
     let kind = chosen.unwrap_or(default.kind);
     let kind_at = written.kind.as_ref().map_or(table_at.clone(), Spanned::span);
-    let is_of_programs = scenario.is_of_programs();
-    if is_of_programs && chosen.is_none() {
-        return Err((
-            kind_at,
-            Problem::Invalid(
-                "the scenario names no workload; add --workload, such as --workload lin-kv".into(),
+    if client.builtin.is_none() && client.run.is_none() {
+        // Nothing says which requests stdio nodes know.
+        if chosen.is_none() {
+            let why = "the scenario names no workload; add --workload, such as --workload lin-kv";
+            return Err((kind_at, Problem::Invalid(why.into())));
+        }
+        if let Some(size) = &written.value_bytes {
+            let why =
+                "needs a client that pads values, and the nodes of --bin have none; remove it";
+            return Err((size.span(), Problem::contradiction("value_bytes", why)));
+        }
+    }
+    if let requests @ [_, ..] = &lacking(kind, client)[..] {
+        let (requests, name) = (requests.join(" and "), &scenario.system().name);
+        let why = match client.builtin {
+            Some(_) => format!(
+                "{kind} needs a request {requests} that the built-in client of {name} does not have"
             ),
-        ));
-    }
-    if !is_of_programs && kind.model().is_some_and(|it| !it.promises().is_empty()) {
-        let why =
-            format!("{kind} needs nodes that speak over stdin and stdout; name them with --bin");
+            None => format!(
+                "{kind} needs {requests}, which the client of {name} does not list in `operations`"
+            ),
+        };
         return Err((kind_at, Problem::contradiction("the workload", why)));
     }
-    let kind = if is_of_programs { kind.for_programs() } else { kind };
-    if let Some(requests) = kind.lacks(client) {
-        let name = &scenario.system().name;
-        let why = format!(
-            "{kind} needs {requests}, which the client of {name} does not list in `operations`"
-        );
-        return Err((kind_at, Problem::contradiction("the workload", why)));
-    }
-    if kind != WorkloadKind::Register {
-        if scenario.subject.workload.is_some() {
-            (written.mix, written.levels) = (None, None);
-        }
-        if written.mix.is_some() || written.levels.is_some() || written.script.is_some() {
-            let why = format!("{kind} has no mix, levels or script; remove them");
-            return Err((kind_at, Problem::contradiction("the workload", why)));
-        }
-    }
+    refuse_other_settings(scenario, kind, &mut written)?;
     if let Some(size) = written.value_bytes.as_ref()
         && !(ByteSize(1)..=VALUE_BYTES_MAX).contains(size.get_ref())
     {
@@ -279,16 +264,25 @@ fn workload(
     let is_random = written.script.is_none() && !has_sections;
     let deadline =
         length_in_range(written.deadline, "deadline", (ms, 60 * second), default.deadline)?;
-    let mut workload = Workload {
+    // Files of version 0.2 have these two settings in [cluster].
+    let of_cluster = |name| u32::try_from(scenario.number(name)?).ok();
+    let mut workload = WorkloadSettings {
         kind,
         script: Vec::new(),
         clients: in_range(written.clients, "clients", 1..=1000, default.clients)?,
         readers: in_range(written.readers, "readers", 0..=999, default.readers)?,
-        keys: in_range(
-            written.keys,
-            "keys",
-            1..=10_000,
-            if kind == WorkloadKind::LinKv { LIN_KV_KEYS } else { default.keys },
+        keys: in_range(written.keys, "keys", 1..=10_000, kind.default_keys())?,
+        max_txn_length: in_range(
+            written.max_txn_length,
+            "max_txn_length",
+            1..=1000,
+            of_cluster("max_txn_length").unwrap_or(default.max_txn_length),
+        )?,
+        max_writes_per_key: in_range(
+            written.max_writes_per_key,
+            "max_writes_per_key",
+            1..=1_000_000,
+            of_cluster("max_writes_per_key").unwrap_or(default.max_writes_per_key),
         )?,
         value_bytes: written.value_bytes.map_or(0, |size| size.get_ref().0),
         mix: written.mix.map_or(Ok(default.mix), |written| mix(&written, client))?,
@@ -303,6 +297,12 @@ fn workload(
         )?,
         deadline,
         min_ok: written.min_ok.as_ref().map_or(0, |it| *it.get_ref()),
+        convergence: length_in_range(
+            written.convergence,
+            "convergence",
+            (Duration::ZERO, hour),
+            default.convergence,
+        )?,
         recovery_timeout: length_in_range(
             written.recovery_timeout,
             "recovery_timeout",
@@ -319,9 +319,7 @@ fn workload(
     workload.script = script::steps(written.script, &workload, client)?;
     let most = exercise::operations_max(&workload, Counted::Operations);
     if written.min_ok.is_none() && is_random {
-        let each = workload.ops_per_second * workload.duration.as_secs_f64();
-        let expected = (f64::from(workload.clients) * each) as u64;
-        workload.min_ok = MIN_OK.min(expected * 5 / 8);
+        workload.min_ok = workload.default_min_ok();
     }
     if workload.min_ok > most {
         let allowed = format!("0 to {most}; the clients never do more operations");
@@ -331,13 +329,56 @@ fn workload(
     Ok(workload)
 }
 
+/// Refuses the settings that the workload would not obey. If `--workload` has replaced the one of
+/// the file, they were meant for that one, and are removed.
+fn refuse_other_settings(
+    scenario: &Scenario,
+    kind: WorkloadKind,
+    written: &mut file::Workload,
+) -> Located<()> {
+    fn take_unless<T>(is_obeyed: bool, field: &mut Option<Spanned<T>>) -> Option<Range<usize>> {
+        field.take_if(|_| !is_obeyed).map(|value| value.span())
+    }
+
+    let abilities = scenario.abilities();
+    let obeys = |setting| kind.obeys(setting, &abilities);
+    written
+        .keys
+        .take_if(|keys| !obeys(Setting::Keys) && KEYS_OF_OLD_FILES.contains(keys.get_ref()));
+    written.readers.take_if(|readers| *readers.get_ref() == 0);
+
+    // No other workload can stand in for the one that a script was written for.
+    let script = take_unless(obeys(Setting::Operations), &mut written.script);
+    let others = [
+        ("keys", take_unless(obeys(Setting::Keys), &mut written.keys)),
+        ("readers", take_unless(obeys(Setting::Readers), &mut written.readers)),
+        ("mix", take_unless(obeys(Setting::Operations), &mut written.mix)),
+        ("levels", take_unless(obeys(Setting::Operations), &mut written.levels)),
+        ("max_txn_length", take_unless(obeys(Setting::TxnLength), &mut written.max_txn_length)),
+        (
+            "max_writes_per_key",
+            take_unless(obeys(Setting::WritesPerKey), &mut written.max_writes_per_key),
+        ),
+        ("convergence", take_unless(kind.is_eventual(), &mut written.convergence)),
+    ];
+    let others = others.into_iter().filter(|_| scenario.subject.workload.is_none());
+
+    match others.chain([("script", script)]).find_map(|(name, span)| Some((name, span?))) {
+        Some((name, span)) => {
+            let why = format!("does not apply to the workload {kind} on this system; remove it");
+            Err((span, Problem::contradiction(name, why)))
+        }
+        None => Ok(()),
+    }
+}
+
 /// Minimum time for faults before the quiet period.
 const ROOM_FOR_FAULTS: Duration = Duration::from_secs(5);
 
 fn random(
     written: Spanned<file::Random>,
     has_faults: bool,
-    workload: &Workload,
+    workload: &WorkloadSettings,
 ) -> Located<Random> {
     let span = written.span();
     let file::Random { faults, quiet_period } = written.into_inner();
@@ -376,18 +417,12 @@ fn nemesis(written: Spanned<WrittenPeriodic>, scenario: &Scenario) -> Located<Pe
 
 fn limits(written: Spanned<Limits>, scenario: &Scenario) -> Located<Limits> {
     let (span, limits) = (written.span(), written.into_inner());
-    let has_latencies =
-        matches!(scenario.workload.kind, WorkloadKind::Broadcast | WorkloadKind::GSet);
-    let problem = if !scenario.is_of_programs() {
-        Problem::contradiction("limits", "apply only to the nodes of --bin; remove them")
+    let problem = if limits.msgs_per_op.is_some() && scenario.system().program.is_none() {
+        Problem::contradiction("msgs_per_op", "applies only to the nodes of --bin; remove it")
     } else if let Some(share) = limits.availability.filter(|it| !(0.0..=1.0).contains(it)) {
         Problem::range("availability", share, "0 to 1")
     } else if let Some(count) = limits.msgs_per_op.filter(|it| !(0.0..=f64::MAX).contains(it)) {
         Problem::range("msgs_per_op", count, "0 or more")
-    } else if limits.median_latency.or(limits.max_latency).is_some() && !has_latencies {
-        Problem::contradiction("a latency limit", "applies only to broadcast and g-set; remove it")
-    } else if limits.max_outage.is_some() && scenario.workload.kind != WorkloadKind::LinKv {
-        Problem::contradiction("max_outage", "applies only to lin-kv; remove it")
     } else {
         return Ok(limits);
     };
@@ -402,7 +437,7 @@ fn mix(written: &Spanned<Mix>, client: &Client) -> Located<Mix> {
         return Err((written.span(), Problem::range("mix", given, allowed)));
     }
     for (share, function) in
-        [(delete, Function::Delete), (cas, Function::Cas), (scan, Function::Scan)]
+        [(delete, Function::DELETE), (cas, Function::CAS), (scan, Function::SCAN)]
     {
         if share > 0 && !client.has(function) {
             let why = format!(

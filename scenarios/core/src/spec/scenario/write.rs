@@ -2,9 +2,10 @@
 
 use std::fmt::Write;
 
-use super::{End, Levels, Random, Scenario, ScheduledFault, Start, Workload, WorkloadKind};
-use crate::run::statistics::Limits;
+use super::{End, Random, Scenario, ScheduledFault, Start};
 use crate::units::{ByteSize, HumanDuration};
+use crate::workload::limits::Limits;
+use crate::workload::settings::{Abilities, Levels, Mix, Setting, WorkloadSettings};
 
 pub(super) fn write(scenario: &Scenario) -> String {
     let mut text = String::new();
@@ -40,7 +41,7 @@ fn head(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
             writeln!(text, "{name} = {value}")?;
         }
     }
-    workload(text, &scenario.workload)?;
+    workload(text, &scenario.workload, &scenario.abilities())?;
     limits(text, scenario.limits)
 }
 
@@ -61,10 +62,24 @@ fn limits(text: &mut String, limits: Limits) -> std::fmt::Result {
         .try_for_each(|(name, value)| value.map_or(Ok(()), |it| writeln!(text, "{name} = {it}")))
 }
 
-fn workload(text: &mut String, workload: &Workload) -> std::fmt::Result {
+fn workload(
+    text: &mut String,
+    workload: &WorkloadSettings,
+    client: &Abilities,
+) -> std::fmt::Result {
     writeln!(text, "\n[workload]\nkind = \"{}\"", workload.kind)?;
-    writeln!(text, "clients = {}\nkeys = {}", workload.clients, workload.keys)?;
-    operations(text, workload)?;
+    writeln!(text, "clients = {}", workload.clients)?;
+    let counts = [
+        (Setting::Keys, "keys", workload.keys),
+        (Setting::TxnLength, "max_txn_length", workload.max_txn_length),
+        (Setting::WritesPerKey, "max_writes_per_key", workload.max_writes_per_key),
+    ];
+    for (setting, name, count) in counts {
+        if workload.kind.obeys(setting, client) {
+            writeln!(text, "{name} = {count}")?;
+        }
+    }
+    operations(text, workload, client)?;
     writeln!(text, "duration = \"{}\"", HumanDuration(workload.duration))?;
     writeln!(text, "deadline = \"{}\"", HumanDuration(workload.deadline))?;
     writeln!(text, "min_ok = {}", workload.min_ok)?;
@@ -77,12 +92,19 @@ fn workload(text: &mut String, workload: &Workload) -> std::fmt::Result {
     if workload.value_bytes > 0 {
         writeln!(text, "value_bytes = \"{}\"", ByteSize(workload.value_bytes))?;
     }
+    if workload.kind.is_eventual() {
+        writeln!(text, "convergence = \"{}\"", HumanDuration(workload.convergence))?;
+    }
     writeln!(text, "recovery_timeout = \"{}\"", HumanDuration(workload.recovery_timeout))?;
     writeln!(text, "availability_timeout = \"{}\"", HumanDuration(workload.availability_timeout))
 }
 
 /// Writes the script, or the parameters of random operations.
-fn operations(text: &mut String, workload: &Workload) -> std::fmt::Result {
+fn operations(
+    text: &mut String,
+    workload: &WorkloadSettings,
+    client: &Abilities,
+) -> std::fmt::Result {
     if !workload.script.is_empty() {
         writeln!(text, "script = [")?;
         for step in &workload.script {
@@ -90,8 +112,8 @@ fn operations(text: &mut String, workload: &Workload) -> std::fmt::Result {
         }
         return writeln!(text, "]");
     }
-    if workload.kind == WorkloadKind::Register {
-        let super::Mix { get, set, delete, cas, scan } = workload.mix;
+    if workload.kind.obeys(Setting::Operations, client) {
+        let Mix { get, set, delete, cas, scan } = workload.mix;
         let rare = [("cas", cas), ("scan", scan)].into_iter().filter(|(_, share)| *share > 0);
         let rare: String = rare.map(|(name, share)| format!(", {name} = {share}")).collect();
         writeln!(text, "mix = {{ get = {get}, set = {set}, delete = {delete}{rare} }}")?;

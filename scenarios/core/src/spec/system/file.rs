@@ -7,8 +7,11 @@ use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
 use super::{Parameter, Template};
-use crate::spec::check::Check;
+use crate::problem::listed;
 use crate::units::{ByteSize, HumanDuration};
+use crate::workload::protocol::Message;
+use crate::workload::settings::{Abilities, Levels};
+use crate::workload::{Check, Function, request_types};
 
 /// A system under one of its variants.
 #[derive(Debug, Deserialize)]
@@ -319,7 +322,16 @@ pub struct Client {
     /// A program that speaks JSON over stdin and stdout.
     pub run: Option<Template>,
     /// The requests that it knows. Default: `read` and `write`, or all of a built-in client.
-    pub operations: Option<Vec<Function>>,
+    #[serde(default, deserialize_with = "requests")]
+    pub operations: Option<Vec<&'static str>>,
+    /// The nodes that must answer the final reads. Default: all, or with `[events]` the leader.
+    pub serves: Option<Serves>,
+    /// Whether a node may lack data for a while after healing. Default: yes, unless the system has
+    /// `[events]`, or lists `linearizable` or `strict-serializable` among its promises.
+    pub stale: Option<bool>,
+    /// Whether `ops_per_second` counts from one request to the next, and not from the reply.
+    /// Default: yes.
+    pub steady_rate: Option<bool>,
     /// Default shares of the read levels, if it has levels.
     pub levels: Option<Levels>,
     /// Whether keys may be long, and have spaces and other alphabets.
@@ -338,15 +350,67 @@ pub struct Client {
     pub wait: u32,
 }
 
+/// The nodes that must answer the final reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Serves {
+    /// Every node.
+    All,
+    /// The leader of each group, or any one node if the system has no role `leader`.
+    Leader,
+}
+
+/// Reads the names of requests that some workload sends.
+fn requests<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Vec<&'static str>>, D::Error> {
+    let known = request_types();
+    let find = |name: String| {
+        known.iter().copied().find(|known| *known == name).ok_or_else(|| {
+            let message = format!("unknown operation `{name}`; allowed: {}", listed(&known));
+            serde::de::Error::custom(message)
+        })
+    };
+    Vec::deserialize(deserializer)?.into_iter().map(find).collect::<Result<_, _>>().map(Some)
+}
+
+/// The requests of the built-in clients, and the fields that they know in them.
+pub(super) const OF_BUILTIN: [&str; 5] = ["read", "write", "delete", "cas", "add"];
+const FIELDS_OF_BUILTIN: [&str; 4] = ["value", "from", "to", "element"];
+
 impl Client {
+    /// What the client can do.
+    #[must_use]
+    pub fn abilities(&self) -> Abilities {
+        let requests = match (&self.operations, self.builtin, &self.run) {
+            (Some(operations), ..) => operations.clone(),
+            (None, Some(_), _) => OF_BUILTIN.into(),
+            (None, None, Some(_)) => vec!["read", "write"],
+            // Stdio nodes are asked for any workload, but Maelstrom's stores lack these two.
+            (None, None, None) => {
+                request_types().into_iter().filter(|it| !matches!(*it, "delete" | "scan")).collect()
+            }
+        };
+        Abilities { requests, has_levels: self.levels.is_some(), has_odd_keys: self.odd_keys }
+    }
+
     /// Whether the client supports an operation.
     #[must_use]
     pub fn has(&self, function: Function) -> bool {
-        match (&self.operations, self.builtin) {
-            (Some(operations), _) => operations.contains(&function),
-            (None, Some(_)) => !matches!(function, Function::Txn | Function::Scan),
-            (None, None) => matches!(function, Function::Read | Function::Write),
-        }
+        self.abilities().has(function)
+    }
+
+    /// Whether the client can send a message.
+    #[must_use]
+    pub fn knows(&self, message: &Message) -> bool {
+        let knows_field = |field| self.builtin.is_none() || FIELDS_OF_BUILTIN.contains(field);
+        self.has(message.function) && message.fields.iter().all(knows_field)
+    }
+
+    /// Whether `ops_per_second` counts from one request to the next.
+    #[must_use]
+    pub fn has_steady_rate(&self) -> bool {
+        self.steady_rate.unwrap_or(true)
     }
 }
 
@@ -360,112 +424,6 @@ pub enum Builtin {
     Redis,
     /// ZooKeeper.
     Zookeeper,
-}
-
-/// Kind of an operation.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Function {
-    /// Returns the value of the key, or the elements of the set.
-    Read,
-    /// Sets the value of the key.
-    Write,
-    /// Removes the key.
-    Delete,
-    /// Sets the value of the key if it has a given one.
-    Cas,
-    /// Returns the keys that begin with a prefix, and their values.
-    Scan,
-    /// Adds an element to the set.
-    Add,
-    /// Runs a transaction.
-    Txn,
-    /// Returns its argument.
-    #[serde(skip)]
-    Echo,
-    /// Returns a new id.
-    #[serde(skip)]
-    Generate,
-    /// Sends a value to all nodes.
-    #[serde(skip)]
-    Broadcast,
-    /// A read after the nodes have had time to agree.
-    #[serde(skip)]
-    FinalRead,
-    /// Appends a message to a log.
-    #[serde(skip)]
-    Send,
-    /// Returns messages of some logs.
-    #[serde(skip)]
-    Poll,
-    /// A poll after the nodes have had time to agree.
-    #[serde(skip)]
-    FinalPoll,
-    /// Stores how far some logs are processed.
-    #[serde(skip)]
-    CommitOffsets,
-    /// Returns that.
-    #[serde(skip)]
-    ListCommittedOffsets,
-}
-
-impl Function {
-    /// Name of the operation in a history, and of its request.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Read => "read",
-            Self::Write => "write",
-            Self::Delete => "delete",
-            Self::Cas => "cas",
-            Self::Scan => "scan",
-            Self::Add => "add",
-            Self::Txn => "txn",
-            Self::Echo => "echo",
-            Self::Generate => "generate",
-            Self::Broadcast => "broadcast",
-            Self::FinalRead => "final-read",
-            Self::Send => "send",
-            Self::Poll => "poll",
-            Self::FinalPoll => "final-poll",
-            Self::CommitOffsets => "commit_offsets",
-            Self::ListCommittedOffsets => "list_committed_offsets",
-        }
-    }
-
-    /// Whether the operation changes nothing.
-    #[must_use]
-    pub fn is_read(self) -> bool {
-        matches!(
-            self,
-            Self::Read
-                | Self::Scan
-                | Self::FinalRead
-                | Self::Poll
-                | Self::FinalPoll
-                | Self::ListCommittedOffsets
-        )
-    }
-
-    /// Whether its completion has a result instead of the argument.
-    #[must_use]
-    pub fn has_result(self) -> bool {
-        self.is_read() || matches!(self, Self::Txn | Self::Echo | Self::Generate | Self::Send)
-    }
-}
-
-/// Relative frequencies of the read levels. They need not add up to 100.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct Levels {
-    /// Served by the leader under its lease.
-    pub lease: u32,
-    /// Served by the leader after a quorum has confirmed it.
-    pub quorum: u32,
-    /// Served by the leader without a check.
-    pub local: u32,
-    /// Served by any member, with the session's token.
-    pub replica: u32,
 }
 
 /// `[docker]`.

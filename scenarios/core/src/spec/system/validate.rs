@@ -2,9 +2,10 @@
 
 use toml::Spanned;
 
-use super::{Builtin, Description, Function, Named, Role, Takes, Template};
+use super::file::OF_BUILTIN;
+use super::{Builtin, Description, Named, Role, Takes, Template};
 use crate::problem::{Located, Problem, Span, listed, out_of_range};
-use crate::spec::check::Check;
+use crate::workload;
 
 /// Placeholders that every text has.
 const OF_CLUSTER: [&str; 7] =
@@ -82,10 +83,12 @@ fn client(system: &Description) -> Located<()> {
         return Err((span, Problem::exactly_one("[client]", &fields, "builtin, run")));
     }
     let is = |builtin| client.builtin == Some(builtin);
+    let abilities = client.abilities();
+    let foreign = abilities.requests.iter().copied().find(|it| !OF_BUILTIN.contains(it));
     let misplaced = [
         ("address", client.address.is_some() && client.run.is_some()),
         ("levels", client.levels.is_some() && client.builtin.is_some()),
-        ("txn", client.has(Function::Txn) && client.builtin.is_some()),
+        (foreign.unwrap_or_default(), foreign.is_some() && client.builtin.is_some()),
         ("serializable", client.serializable && !is(Builtin::Etcd)),
         ("sync", client.sync && !is(Builtin::Zookeeper)),
         ("sentinel", client.sentinel.is_some() && !is(Builtin::Redis)),
@@ -94,12 +97,11 @@ fn client(system: &Description) -> Located<()> {
     if let Some((field, _)) = misplaced.iter().find(|(_, is_misplaced)| *is_misplaced) {
         return invalid(span, format!("{field} does not apply to this client; remove it"));
     }
-    let has_pair = |write| client.has(Function::Read) && client.has(write);
-    if !(has_pair(Function::Write) || has_pair(Function::Add) || client.has(Function::Txn)) {
-        return invalid(
-            span,
-            "operations fit no workload; list read and write, read and add, or txn",
-        );
+    if !workload::ALL.iter().any(|kind| kind.required(&abilities).iter().all(|it| client.knows(it)))
+    {
+        let why = "operations fit no workload; list all requests of one, such as read and write, \
+                   read and add, or txn";
+        return invalid(span, why);
     }
     Ok(())
 }
@@ -151,10 +153,7 @@ fn references(system: &Description, variants: &[String]) -> Located<()> {
         among(fault, "the fault", FAULTS.into_iter().chain(system.actions.names()).collect())?;
     }
     for promise in system.promises.iter().flatten() {
-        if let Check::Register(guarantee) = promise.get_ref()
-            && system.events.is_none()
-            && !Check::WITHOUT_EVENTS.contains(guarantee)
-        {
+        if promise.get_ref().needs_events() && system.events.is_none() {
             return invalid(promise.span(), system.needs_events(*promise.get_ref()));
         }
     }

@@ -6,16 +6,19 @@ use std::collections::BTreeMap;
 
 use checker::Guarantee;
 
-use crate::spec::scenario::{Count, Counted, Function, Levels, Step, Workload};
+use crate::spec::scenario::{Count, Counted};
+use crate::workload::Function;
+use crate::workload::script::Step;
+use crate::workload::settings::{Levels, WorkloadSettings};
 
 /// Upper bound on the acknowledged operations of a type.
 ///
 /// For random operations this is a conservative estimate: over a whole workload, no client is twice
 /// as fast as its mean rate.
-pub(super) fn operations_max(workload: &Workload, what: Counted) -> u64 {
+pub(super) fn operations_max(workload: &WorkloadSettings, what: Counted) -> u64 {
     let is_counted = |function: Function| match what {
-        Counted::Writes => function != Function::Read,
-        Counted::Reads => function == Function::Read,
+        Counted::Writes => function != Function::READ,
+        Counted::Reads => function == Function::READ,
         Counted::Operations => true,
     };
     if !workload.script.is_empty() {
@@ -29,7 +32,7 @@ pub(super) fn operations_max(workload: &Workload, what: Counted) -> u64 {
 }
 
 /// Returns the reason if the clients can never complete this number of operations.
-pub(super) fn never_reached(workload: &Workload, wanted: Count) -> Option<String> {
+pub(super) fn never_reached(workload: &WorkloadSettings, wanted: Count) -> Option<String> {
     let most = operations_max(workload, wanted.what);
     (wanted.count > most).then(|| {
         let by = if workload.script.is_empty() {
@@ -46,7 +49,10 @@ pub(super) fn never_reached(workload: &Workload, wanted: Count) -> Option<String
 /// The last session of a run writes to each shard and reads every key. It shows lost writes, but
 /// not what clients see of each other's writes. A script is the result of shrinking a failing run.
 /// There, the reads of the last session count if they suffice.
-pub(super) fn why_not_exercised(workload: &Workload, guarantee: Guarantee) -> Option<&'static str> {
+pub(super) fn why_not_exercised(
+    workload: &WorkloadSettings,
+    guarantee: Guarantee,
+) -> Option<&'static str> {
     let shown = if workload.script.is_empty() {
         by_shares(workload.levels, guarantee)
     } else {
@@ -83,10 +89,10 @@ fn by_shares(levels: Levels, guarantee: Guarantee) -> bool {
 }
 
 fn by_steps(script: &[Step], guarantee: Guarantee) -> bool {
-    let is_write = |step: &Step| step.function != Function::Read;
+    let is_write = |step: &Step| step.function != Function::READ;
     // Levels do not matter here: the checker uses reads of every level that carry a token or are
     // served by the writer.
-    let is_read = |step: &Step| step.function == Function::Read;
+    let is_read = |step: &Step| step.function == Function::READ;
     let twice = |first: &dyn Fn(&Step) -> bool, then: &dyn Fn(&Step) -> bool| {
         let mut begun: BTreeMap<(u32, &str), bool> = BTreeMap::new();
         script.iter().any(|step| {

@@ -8,8 +8,8 @@ use toml::de::{DeString, DeValue};
 
 use super::exercise;
 use crate::problem::{Located, Problem, listed};
-use crate::spec::check::Check;
-use crate::spec::scenario::{Expectations, Expected, Scenario, WorkloadKind};
+use crate::spec::scenario::{Expectations, Expected, Scenario};
+use crate::workload::{Check, WorkloadKind};
 
 pub(super) fn all(scenario: &Scenario, written: &Spanned<DeValue<'_>>) -> Located<Expectations> {
     let system = scenario.system();
@@ -25,7 +25,7 @@ pub(super) fn all(scenario: &Scenario, written: &Spanned<DeValue<'_>>) -> Locate
         };
         let (owner, variant) =
             name.get_ref().split_once(':').unwrap_or((&system.name, name.get_ref()));
-        if owner == system.name && !(scenario.is_of_programs() && name.get_ref().contains(':')) {
+        if owner == system.name && !(scenario.has_stdio_nodes() && name.get_ref().contains(':')) {
             let variant = system.variant(variant);
             let variant = variant.map_err(|it| (name.span(), Problem::Invalid(it.to_string())))?;
             lines.extend(of_variant.iter().map(|(name, value)| (variant, name, value)));
@@ -37,7 +37,7 @@ pub(super) fn all(scenario: &Scenario, written: &Spanned<DeValue<'_>>) -> Locate
     for (variant, name, value) in lines {
         let Some((check, expected)) = one(scenario, name, value)? else { continue };
         let stated = all.entry(&variant.name).or_default();
-        let is_level = |it: &Check| matches!(it, Check::Isolation(_));
+        let is_level = |it: &Check| it.level().is_some();
         let why = if stated.insert(check, expected).is_some() {
             "is named twice; remove one"
         } else if stated.keys().filter(|it| is_level(it)).count() > 1 {
@@ -66,17 +66,18 @@ fn one(
         return Err((value.span(), Problem::Invalid(message)));
     };
     let (workload, checks) = (&scenario.workload, scenario.checks());
-    let problem = match (check, workload.kind) {
-        (Check::Register(_), WorkloadKind::Register) if !checks.contains(&check) => {
+    let is_register = workload.kind == WorkloadKind::REGISTER;
+    let has_levels = checks.iter().any(|other| other.level().is_some());
+    let problem = match (check.guarantee().filter(|_| is_register), workload.kind) {
+        (Some(_), _) if !checks.contains(&check) => {
             Some(Problem::Invalid(scenario.description().needs_events(check)))
         }
-        (Check::Register(guarantee), WorkloadKind::Register) => {
+        (Some(guarantee), _) => {
             let why = exercise::why_not_exercised(workload, guarantee);
             why.filter(|_| expected != Expected::Any)
                 .map(|it| Problem::contradiction(check.name(), it))
         }
-        (Check::Set, WorkloadKind::Set)
-        | (Check::Isolation(_), WorkloadKind::TxnListAppend | WorkloadKind::TxnRwRegister) => None,
+        _ if has_levels && check.level().is_some() => None,
         _ if checks.contains(&check) => None,
         _ if scenario.subject.workload.is_some() => return Ok(None),
         (_, kind) => {

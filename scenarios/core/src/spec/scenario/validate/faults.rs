@@ -11,10 +11,11 @@ use crate::problem::{Located, Problem, Span, listed, of_toml};
 use crate::spec::scenario::fault::file::{self, FaultFields, Names};
 use crate::spec::scenario::{
     Action, DiskFault, End, Fault, FaultKind, Group, LinkConditions, Scenario, ScheduledFault,
-    Start, Target, Trigger, Workload, target,
+    Start, Target, Trigger, target,
 };
 use crate::spec::system::{System, Takes};
 use crate::units::HumanDuration;
+use crate::workload::settings::WorkloadSettings;
 
 /// The actions of one `[[fault]]`, with their values.
 pub(super) type Actions<'a> = Vec<(&'static str, Spanned<DeValue<'a>>)>;
@@ -77,7 +78,7 @@ pub(super) fn all(
 /// Cluster and workload against which a fault is checked.
 struct Context<'a> {
     scenario: &'a Scenario,
-    workload: &'a Workload,
+    workload: &'a WorkloadSettings,
 }
 
 const STARTS: &str = "at, when, after";
@@ -360,7 +361,7 @@ impl ScheduledFault {
         &self,
         field: &str,
         age: Duration,
-        workload: &Workload,
+        workload: &WorkloadSettings,
     ) -> Result<(), Problem> {
         let from = match self.start {
             Start::At(at) => at,

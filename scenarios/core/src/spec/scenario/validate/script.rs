@@ -5,9 +5,12 @@ use checker::Level;
 use toml::Spanned;
 
 use crate::problem::{Located, Problem, out_of_range};
-use crate::spec::scenario::{Function, Step, Workload, file, level, odd_key};
+use crate::spec::scenario::file;
 use crate::spec::system::Client;
 use crate::units::HumanDuration;
+use crate::workload::Function;
+use crate::workload::script::{Step, level};
+use crate::workload::settings::{WorkloadSettings, odd_key};
 
 /// Maximum number of operations in a script.
 const STEPS_MAX: usize = 100_000;
@@ -34,7 +37,7 @@ pub(super) fn check_alone(written: &file::Workload) -> Located<()> {
 /// Validates the steps and sorts them by time.
 pub(super) fn steps(
     written: Option<Spanned<Vec<file::Step>>>,
-    workload: &Workload,
+    workload: &WorkloadSettings,
     client: &Client,
 ) -> Located<Vec<Step>> {
     let Some(written) = written else {
@@ -52,7 +55,7 @@ pub(super) fn steps(
     Ok(steps)
 }
 
-fn step(written: file::Step, workload: &Workload, client: &Client) -> Located<Step> {
+fn step(written: file::Step, workload: &WorkloadSettings, client: &Client) -> Located<Step> {
     let at = *written.at.get_ref();
     if at.0 >= workload.duration {
         let why = format!(
@@ -92,9 +95,9 @@ fn step(written: file::Step, workload: &Workload, client: &Client) -> Located<St
 
 fn operation(written: &file::Step) -> Located<(Function, &Spanned<String>)> {
     match (&written.get, &written.set, &written.delete) {
-        (Some(key), None, None) => Ok((Function::Read, key)),
-        (None, Some(key), None) => Ok((Function::Write, key)),
-        (None, None, Some(key)) => Ok((Function::Delete, key)),
+        (Some(key), None, None) => Ok((Function::READ, key)),
+        (None, Some(key), None) => Ok((Function::WRITE, key)),
+        (None, None, Some(key)) => Ok((Function::DELETE, key)),
         (get, set, delete) => {
             let given =
                 [("get", get.is_some()), ("set", set.is_some()), ("delete", delete.is_some())];
@@ -106,13 +109,13 @@ fn operation(written: &file::Step) -> Located<(Function, &Spanned<String>)> {
 
 fn read_level(written: &file::Step, function: Function, client: &Client) -> Located<Option<Level>> {
     match (&written.level, function) {
-        (None, Function::Read) => Ok(client.levels.map(|_| Level::Lease)),
+        (None, Function::READ) => Ok(client.levels.map(|_| Level::Lease)),
         (Some(name), _) if client.levels.is_none() => {
             let why = "does not apply: the system's client has no read levels; remove it";
             Err((name.span(), Problem::contradiction("level", why)))
         }
         (None, _) => Ok(None),
-        (Some(name), Function::Read) => match level(name.get_ref()) {
+        (Some(name), Function::READ) => match level(name.get_ref()) {
             Some(level) => Ok(Some(level)),
             None => Err(out_of_range(name, "level", "lease, quorum, local, replica")),
         },

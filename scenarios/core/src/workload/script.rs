@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use checker::Level;
 
-use crate::spec::system::Function;
+use super::operation::Function;
 use crate::units::HumanDuration;
 
 /// One operation of a script.
@@ -55,8 +55,8 @@ impl Step {
     #[must_use]
     pub fn operation(&self) -> String {
         let verb = match self.function {
-            Function::Read => "get",
-            Function::Write => "set",
+            Function::READ => "get",
+            Function::WRITE => "set",
             other => other.name(),
         };
         format!("{verb} {}", self.key)

@@ -1,0 +1,170 @@
+//! A session: one client of the workload, in a closed loop of random or scripted operations.
+//!
+//! A session invokes an operation, waits for the completion and for a think time, and continues.
+//! After an indeterminate outcome it continues as a new process, since the old operation may still
+//! take effect at any time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use checker::{EventKind, Level};
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use tokio::time::sleep;
+
+use super::record::{ClientId, RunRecorder};
+use crate::seed::stream;
+use crate::spec::scenario::Scenario;
+use crate::workload::{Client, Completion, Function, Generator, Invocation};
+
+/// Maximum time that a client with a steady rate makes up for, after a slow operation.
+const CATCH_UP_MAX: Duration = Duration::from_millis(20);
+
+/// Time after its deadline within which a client must return. A client that takes longer has a bug.
+const GRACE: Duration = Duration::from_secs(10);
+
+/// Session of one client with the system.
+pub struct Session {
+    scenario: Arc<Scenario>,
+    record: Arc<RunRecorder>,
+    client: Box<dyn Client>,
+    pub(crate) generator: Box<dyn Generator>,
+    rng: StdRng,
+    client_id: ClientId,
+}
+
+impl Session {
+    /// Creates a session.
+    #[must_use]
+    pub fn new(
+        session: u64,
+        scenario: Arc<Scenario>,
+        record: Arc<RunRecorder>,
+        client: Box<dyn Client>,
+        seed: u64,
+    ) -> Self {
+        let workload = &scenario.workload;
+        let client = Box::new(DeadlineGuard(client, workload.deadline));
+        Self {
+            client: workload.kind.adapt(client, &record.shared),
+            generator: workload.kind.generator(record.shared.clone(), workload.is_reader(session)),
+            rng: stream(seed, "session", session),
+            client_id: ClientId { session, process: session },
+            scenario,
+            record,
+        }
+    }
+
+    /// Its number.
+    pub(crate) fn number(&self) -> u64 {
+        self.client_id.session
+    }
+
+    /// Time since the workload began.
+    pub(crate) fn now(&self) -> Duration {
+        self.record.now()
+    }
+
+    /// Replaces the client by one that wraps it, outside of every deadline.
+    pub(crate) fn wrap_client(self, wrap: impl FnOnce(Box<dyn Client>) -> Box<dyn Client>) -> Self {
+        Self { client: wrap(self.client), ..self }
+    }
+
+    /// Performs operations until the workload is over: those of the script if there is one,
+    /// otherwise random ones.
+    pub async fn work(self) {
+        if self.scenario.workload.script.is_empty() {
+            self.draw_operations().await;
+        } else {
+            self.follow_script().await;
+        }
+    }
+
+    async fn follow_script(mut self) {
+        let scenario = self.scenario.clone();
+        let (end, session) = (scenario.workload.duration, self.number());
+        let script = scenario.workload.script.iter();
+        for step in script.filter(|step| u64::from(step.client) == session) {
+            sleep(step.at.saturating_sub(self.now())).await;
+            if self.now() >= end {
+                return;
+            }
+            self.perform_single(step.function, &step.key, step.level).await;
+        }
+        sleep(end.saturating_sub(self.now())).await;
+    }
+
+    async fn draw_operations(mut self) {
+        let end = self.scenario.workload.duration;
+        let is_steady = self.scenario.description().client().has_steady_rate();
+        let mut due = Duration::ZERO;
+
+        loop {
+            let mut think = self.think_time();
+            if is_steady {
+                // As in Jepsen, the rate counts from one request to the next.
+                due = (due + think).max(self.now().saturating_sub(CATCH_UP_MAX));
+                think = due.saturating_sub(self.now());
+            }
+            sleep(think.min(end.saturating_sub(self.now()))).await;
+            if self.now() >= end {
+                return;
+            }
+
+            // A skipped operation is drawn, too, so that the later ones stay the same.
+            let invocation = self.generator.next(&mut self.rng);
+            if self.now() < self.scenario.workload.skip {
+                continue;
+            }
+            self.perform(&invocation).await;
+            if let Some(invocation) = self.generator.follow_up() {
+                self.perform(&invocation).await;
+            }
+        }
+    }
+
+    /// Returns a time between zero and twice the mean, evenly distributed, so that clients are not
+    /// synchronized.
+    fn think_time(&mut self) -> Duration {
+        let mean = 1.0 / self.scenario.workload.ops_per_second;
+        Duration::from_secs_f64(self.rng.random_range(0.0..=2.0 * mean))
+    }
+
+    /// Performs a single operation on a register.
+    ///
+    /// # Panics
+    /// If the workload has no scripts.
+    pub async fn perform_single(&mut self, function: Function, key: &str, level: Option<Level>) {
+        let invocation = self.generator.scripted(function, key, level);
+        self.perform(&invocation.expect("only a workload with scripts gets one")).await;
+    }
+
+    /// Performs and records an operation. Returns its outcome and its result.
+    pub(crate) async fn perform(&mut self, invocation: &Invocation) -> Completion {
+        self.client.prepare().await;
+        self.record.invoke(self.client_id, invocation);
+        let completion = self.client.invoke(invocation).await;
+        self.generator.observe(invocation, &completion);
+        self.record.complete(self.client_id, invocation, &completion);
+
+        if completion.kind == EventKind::Info {
+            self.client_id.process += self.scenario.sessions();
+        }
+        completion
+    }
+}
+
+/// A client that panics instead of missing its deadline.
+struct DeadlineGuard(Box<dyn Client>, Duration);
+
+#[async_trait::async_trait]
+impl Client for DeadlineGuard {
+    async fn prepare(&mut self) {
+        self.0.prepare().await;
+    }
+
+    async fn invoke(&mut self, invocation: &Invocation) -> Completion {
+        let completion = tokio::time::timeout(self.1 + GRACE, self.0.invoke(invocation)).await;
+        completion.expect("a client answers at its deadline at the latest")
+    }
+}

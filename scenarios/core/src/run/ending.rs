@@ -1,0 +1,272 @@
+//! The end of every run, after the last fault has healed. It makes losses visible.
+//!
+//! 1. The system comes to rest.
+//! 2. A write to each shard, until it is `ok`, shows that the shard works again.
+//! 3. Each node that should serve is asked for all data.
+//!
+//! If the system file allows stale reads, a node may lack data that it is about to get. So the
+//! reads are repeated while something is missing. An eventually consistent workload instead gives
+//! the nodes a fixed time to converge, as in Maelstrom.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use checker::outcome::{self, Data};
+use checker::{EventKind, History, NodeEventKind, Value};
+use futures::future::join_all;
+use rand::seq::SliceRandom as _;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use super::result::Failure;
+use crate::cluster::Cluster;
+use crate::cluster::record::RunRecorder;
+use crate::cluster::session::Session;
+use crate::seed::stream;
+use crate::spec::scenario::Scenario;
+use crate::units::nanoseconds;
+use crate::workload::Invocation;
+
+/// Delay before a probe or a final read is tried again.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// Delay between two rounds of final reads.
+const ROUND_AFTER: Duration = Duration::from_secs(1);
+
+/// Time for which all nodes must agree on their data before what they lack counts as lost.
+const AGREEMENT_LASTS: Duration = Duration::from_secs(3);
+
+/// What a system adds to the end of a run.
+#[async_trait]
+pub trait Ending: Sync {
+    /// Waits until the cluster is at rest after the last fault. Returns a key of each shard that
+    /// no client uses, by the number of the shard.
+    async fn settle(&self, _record: &RunRecorder) -> Result<Vec<(u32, String)>, Failure> {
+        Ok(vec![(0, "probe".to_owned())])
+    }
+
+    /// Records the final state, after the final reads. `has_recovered` tells whether these have
+    /// succeeded. Returns what is wrong with the cluster.
+    async fn inspect(&self, _record: &RunRecorder, _has_recovered: bool) -> Vec<Failure> {
+        Vec::new()
+    }
+}
+
+/// The last phase of one run.
+pub(super) struct FinalPhase<'a> {
+    pub(super) scenario: &'a Arc<Scenario>,
+    pub(super) record: &'a Arc<RunRecorder>,
+    pub(super) cluster: &'a dyn Cluster,
+    pub(super) seed: u64,
+}
+
+/// The results of the final reads of one node, or a name of the data that it did not return.
+type Answers = Result<Vec<Value>, String>;
+
+impl FinalPhase<'_> {
+    /// Returns what has not worked in time.
+    pub(super) async fn run(&self, ending: &dyn Ending) -> Vec<Failure> {
+        let workload = &self.scenario.workload;
+        let probes = match ending.settle(self.record).await {
+            Ok(probes) => probes,
+            Err(failure) => return vec![failure],
+        };
+
+        let mut failures = Vec::new();
+        if workload.kind.data() != Data::Nothing {
+            let mut sessions = self.sessions().await;
+            self.record.note(None, NodeEventKind::other("healed", []));
+            if workload.kind.is_eventual() {
+                sleep(workload.convergence).await;
+            } else {
+                failures = self.probe(&mut sessions, &probes).await;
+            }
+
+            let probed: Vec<String> = probes.into_iter().map(|(_, key)| key).collect();
+            let unreadable = self.read_in_rounds(sessions, &probed).await;
+            // Without events, the check `answers_again` tells of this, and names the node.
+            if failures.is_empty() && self.scenario.description().events.is_some() {
+                failures.extend(unreadable.map(|what| Failure::Unreadable { what }));
+            }
+        }
+
+        failures.extend(ending.inspect(self.record, failures.is_empty()).await);
+        failures
+    }
+
+    /// A session for each node that should serve. Their order differs between seeds, so that no
+    /// node is always the last to be read.
+    async fn sessions(&self) -> Vec<Session> {
+        let mut numbers: Vec<u64> =
+            (self.scenario.workload.clients.into()..self.scenario.sessions()).collect();
+        numbers.shuffle(&mut stream(self.seed, "final reads", 0));
+
+        let ready = numbers.into_iter().map(|number| async move {
+            let mut client = self.cluster.client(number);
+            client.prepare().await;
+            Session::new(number, self.scenario.clone(), self.record.clone(), client, self.seed)
+        });
+        join_all(ready).await
+    }
+
+    /// Writes to each shard until that is `ok`. The sessions take turns, since a replica that
+    /// serves reads may refuse writes.
+    async fn probe(&self, sessions: &mut Vec<Session>, probes: &[(u32, String)]) -> Vec<Failure> {
+        let within = self.scenario.workload.recovery_timeout;
+        let give_up_at = self.record.now() + within;
+        for (shard, key) in probes.iter().cloned() {
+            let (session, within_ns) = (sessions[0].number(), nanoseconds(within));
+            self.record.note(None, NodeEventKind::Probe { shard, session, key, within_ns });
+        }
+
+        let mut failures = Vec::new();
+        for (shard, key) in probes {
+            let mut attempts = 0;
+            while let Some(error) = self.try_probe(sessions, key).await {
+                attempts += 1;
+                if self.record.now() >= give_up_at && attempts >= sessions.len() {
+                    let has_shards = self.scenario.description().sharding.is_some();
+                    let shard = has_shards.then_some(u64::from(*shard));
+                    failures.push(Failure::NotRecovered { shard, error });
+                    break;
+                }
+                sleep(RETRY_AFTER).await;
+            }
+        }
+        failures
+    }
+
+    /// Lets the first session probe once, and makes it the last. Returns the error, if any.
+    async fn try_probe(&self, sessions: &mut Vec<Session>, key: &str) -> Option<String> {
+        let probe = sessions[0].generator.probe(key)?;
+        let mut session = sessions.remove(0);
+        let (session, completion) = self
+            .on_machine_of(session.number(), async move {
+                let completion = session.perform(&probe).await;
+                (session, completion)
+            })
+            .await;
+
+        sessions.push(session);
+        (completion.kind != EventKind::Ok).then(|| completion.error.unwrap_or_default())
+    }
+
+    /// Reads all data at each node, until nothing is missing or waiting no longer helps. Returns a
+    /// name of the data that a node did not return.
+    async fn read_in_rounds(
+        &self,
+        mut sessions: Vec<Session>,
+        probed: &[String],
+    ) -> Option<String> {
+        let workload = &self.scenario.workload;
+        let has_rounds = self.scenario.description().may_be_stale() && !workload.kind.is_eventual();
+        let give_up_at = self.record.now() + workload.recovery_timeout;
+        let mut agreement: Option<(Vec<Value>, Duration)> = None;
+
+        loop {
+            let rounds = sessions.into_iter().map(|mut session| {
+                let (probed, patience) = (probed.to_vec(), workload.recovery_timeout);
+                self.on_machine_of(session.number(), async move {
+                    let answers = read_all(&mut session, &probed, patience).await;
+                    (session, answers)
+                })
+            });
+            let answers: Vec<Answers>;
+            (sessions, answers) = join_all(rounds).await.into_iter().unzip();
+
+            let mut answers = match answers.into_iter().collect::<Result<Vec<_>, _>>() {
+                Ok(answers) => answers,
+                Err(unreadable) => return Some(unreadable),
+            };
+            let now = self.record.now();
+            if !has_rounds || now >= give_up_at || !self.is_data_missing() {
+                return None;
+            }
+
+            answers.dedup();
+            agreement = match (<[_; 1]>::try_from(answers), agreement) {
+                (Ok([data]), Some((before, since))) if data == before => Some((data, since)),
+                (Ok([data]), _) => Some((data, now)),
+                (Err(_), _) => None,
+            };
+            if agreement.as_ref().is_some_and(|(_, since)| now >= *since + AGREEMENT_LASTS) {
+                return None;
+            }
+            sleep(ROUND_AFTER).await;
+        }
+    }
+
+    fn is_data_missing(&self) -> bool {
+        // The checks report a history that contradicts itself.
+        let Ok(history) = self.record.with_history(History::from_events) else { return false };
+        outcome::no_lost_write(self.scenario.workload.kind.data(), &history, &[])
+            .is_ok_and(|verdict| verdict.is_violated())
+    }
+
+    /// Runs some work on the machine of a session's client.
+    async fn on_machine_of<T: Send + 'static>(
+        &self,
+        session: u64,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> T {
+        let (report, reported) = oneshot::channel();
+        let work = Box::pin(async move {
+            let _ = report.send(work.await); // The receiver is gone only if the run is over.
+        });
+        self.cluster.spawn(session, work).await.await.expect("a final session does not panic");
+        reported.await.expect("a final session reports")
+    }
+}
+
+/// Performs the final reads of one node. It gives up after `patience` without anything new.
+async fn read_all(session: &mut Session, probed: &[String], patience: Duration) -> Answers {
+    let mut answers = Vec::new();
+    let mut reads = session.generator.final_reads(probed);
+    let mut last_progress = session.now();
+
+    while !reads.is_empty() {
+        for read in &reads {
+            answers.push(unordered(read_one(session, read, patience).await?));
+        }
+
+        let further = session.generator.further_reads();
+        if further != reads {
+            last_progress = session.now();
+        } else if session.now() < last_progress + patience {
+            sleep(RETRY_AFTER).await;
+        } else {
+            break; // The node answers, but lacks the rest. The checks report that.
+        }
+        reads = further;
+    }
+    Ok(answers)
+}
+
+async fn read_one(
+    session: &mut Session,
+    read: &Invocation,
+    patience: Duration,
+) -> Result<Value, String> {
+    let read = Invocation { is_final: true, ..read.clone() };
+    let give_up_at = session.now() + patience;
+    loop {
+        let completion = session.perform(&read).await;
+        if completion.kind == EventKind::Ok {
+            return Ok(completion.value);
+        }
+        if session.now() >= give_up_at {
+            return Err(read.key.map_or("the data".into(), |key| format!("the key {key}")));
+        }
+        sleep(RETRY_AFTER).await;
+    }
+}
+
+/// Nodes that agree may still list the elements of a set in different orders.
+fn unordered(value: Value) -> Value {
+    let Some(elements) = value.as_list() else { return value };
+    let mut elements = elements.to_vec();
+    elements.sort_by_key(Value::as_i64);
+    elements.into_iter().collect()
+}

@@ -1,0 +1,84 @@
+//! Whether enough operations have succeeded for a run to show anything.
+
+use std::time::Duration;
+
+use checker::{Event, EventKind, NodeEvent};
+
+use super::result::Failure;
+use crate::cluster::record::Counts;
+use crate::spec::scenario::Scenario;
+use crate::units::nanoseconds;
+use crate::workload::limits::PROGRESS;
+use crate::workload::settings::Setting;
+
+/// Number of failed operations in a row that show that the system does not serve.
+const FAILED_MIN: usize = 10;
+
+/// Time without a success that counts as a stall. A shorter one may be an election on a busy
+/// machine.
+const STALL: Duration = Duration::from_secs(5);
+
+/// Checks the numbers of the operations that were `ok` during the workload.
+pub(super) fn too_few(scenario: &Scenario, counts: Counts) -> Vec<Failure> {
+    let (Counts { reads, writes }, workload) = (counts, &scenario.workload);
+    let mut failures = Vec::new();
+    if reads + writes < workload.min_ok {
+        failures.push(Failure::TooFewOk { ok: reads + writes, min_ok: workload.min_ok });
+    }
+    if scenario.checks().contains(&PROGRESS) {
+        return failures; // That check says more.
+    }
+
+    // A script chooses its operations, and some workloads read only in the end.
+    let is_random = workload.script.is_empty();
+    let needs_reads = is_random && workload.kind.obeys(Setting::Readers, &scenario.abilities());
+    if reads == 0 && (needs_reads || writes == 0) {
+        failures.push(Failure::NoOkRead);
+    }
+    if writes == 0 && (is_random || reads == 0) {
+        failures.push(Failure::NoOkWrite);
+    }
+    failures
+}
+
+/// Checks that the system has served until the first fault. If it was down anyway, the faults have
+/// tested nothing.
+pub(super) fn stall(
+    scenario: &Scenario,
+    history: &[Event],
+    events: &[NodeEvent],
+) -> Option<Failure> {
+    if scenario.workload.min_ok == 0 || !scenario.subject.rules.needs_traffic() {
+        return None;
+    }
+    let first_fault = events.iter().find(|event| event.kind.has_name("fault")).map(|it| it.time);
+    let end = first_fault.unwrap_or(nanoseconds(scenario.workload.duration));
+    let completions = history.iter().filter(|it| it.kind != EventKind::Invoke && it.time < end);
+
+    let (mut last_answer, mut failed) = (None, Vec::new());
+    for completion in completions {
+        if completion.kind == EventKind::Ok || completion.refusal.is_some() {
+            if let Some(failure) = stalled(&failed, STALL) {
+                return Some(failure);
+            }
+            last_answer = Some(completion);
+            failed.clear();
+        } else {
+            failed.push(completion);
+        }
+    }
+
+    // Without any answer before the first fault, the length does not matter.
+    stalled(&failed, if last_answer.is_some() { STALL } else { Duration::ZERO })
+}
+
+fn stalled(failed: &[&Event], at_least: Duration) -> Option<Failure> {
+    let (first, last) = (failed.first()?, failed.last()?);
+    let is_stall = failed.len() >= FAILED_MIN && last.time - first.time >= nanoseconds(at_least);
+    is_stall.then(|| Failure::Stalled {
+        from: first.time,
+        to: last.time,
+        failed: failed.len(),
+        error: last.error.clone().unwrap_or_default(),
+    })
+}

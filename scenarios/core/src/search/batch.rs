@@ -1,0 +1,107 @@
+//! Runs many seeds side by side, and keeps the runs in which something broke.
+//!
+//! The results depend on the seeds alone: reports are sorted by seed, and the speed of threads has
+//! no effect.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::thread;
+
+use crate::error::Error;
+use crate::output::run_dir::{self, Reproduction};
+use crate::run::backend::Backend;
+use crate::run::repeat;
+use crate::run::result::{RunResult, SeedReport};
+use crate::run::runner::{Batch, check_not_aborted, run_seed};
+use crate::spec::scenario::Scenario;
+
+/// Config of the runner.
+#[derive(Clone, Debug)]
+pub struct RunnerConfig {
+    /// Maximum number of seeds that run at the same time.
+    pub jobs: usize,
+    /// Directory for the runs that are kept. If `None`, no run is kept.
+    pub out: Option<PathBuf>,
+    /// Whether to keep runs in which nothing broke, too.
+    pub keep_all: bool,
+    /// Way to reproduce the result of a run.
+    pub again: Reproduction,
+}
+
+/// Number of cores: the default number of runs at the same time in virtual time.
+pub fn cores() -> usize {
+    thread::available_parallelism().map_or(1, std::num::NonZero::get)
+}
+
+/// Runs all seeds of all batches, at most `config.jobs` at the same time. Calls `done` after each
+/// seed, on its thread.
+///
+/// Returns the reports by batch, each sorted by seed.
+///
+/// # Errors
+/// If a directory cannot be written, or the program is interrupted. No partial directory remains.
+pub fn run_all(
+    backend: &dyn Backend,
+    batches: &[Batch],
+    config: &RunnerConfig,
+    done: &(dyn Fn(&Scenario, &SeedReport) + Sync),
+) -> Result<Vec<Vec<SeedReport>>, Error> {
+    let work: Vec<(usize, u64)> = batches
+        .iter()
+        .enumerate()
+        .flat_map(|(index, batch)| batch.seeds.iter().map(move |seed| (index, *seed)))
+        .collect();
+    let next = AtomicUsize::new(0);
+    let results = Mutex::new(batches.iter().map(|_| Vec::new()).collect::<Vec<Vec<SeedReport>>>());
+    let first_error: Mutex<Option<Error>> = Mutex::new(None);
+    let worker = || {
+        while let Some((batch, seed)) = work.get(next.fetch_add(1, Ordering::Relaxed)) {
+            let scenario = &batches[*batch].scenario.drawn(*seed);
+            let (mut report, result) = run_seed(backend, scenario, *seed);
+            let kept = check_not_aborted(&report).and_then(|()| {
+                if result.inputs.is_some() && report.is_worth_keeping() {
+                    let (again, second) = run_seed(backend, scenario, *seed);
+                    check_not_aborted(&again)?;
+                    report.divergence = repeat::divergence(&result, &second);
+                }
+                keep(config, scenario, &report, &result)
+            });
+            if let Err(error) = kept {
+                next.store(work.len(), Ordering::Relaxed); // The others stop, too.
+                first_error.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+                return;
+            }
+            done(scenario, &report);
+            results.lock().unwrap_or_else(PoisonError::into_inner)[*batch].push(report);
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..config.jobs.clamp(1, work.len().max(1)) {
+            scope.spawn(worker);
+        }
+    });
+    if let Some(error) = first_error.into_inner().unwrap_or_else(PoisonError::into_inner) {
+        return Err(error);
+    }
+    let mut results = results.into_inner().unwrap_or_else(PoisonError::into_inner);
+    for reports in &mut results {
+        reports.sort_by_key(|report| report.seed);
+    }
+    Ok(results)
+}
+
+fn keep(
+    config: &RunnerConfig,
+    scenario: &Scenario,
+    report: &SeedReport,
+    result: &RunResult,
+) -> Result<(), Error> {
+    match &config.out {
+        Some(out) if config.keep_all || report.is_worth_keeping() => {
+            run_dir::write(out, scenario, report, result, &config.again).map(drop)
+        }
+        Some(out) => run_dir::remove(out, scenario, report.seed),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,93 @@
+//! Which checks a run of a scenario has, and which promises of its system they leave out.
+
+use checker::maelstrom::Promise;
+use checker::outcome::Data;
+use checker::{Consistency, Guarantee};
+
+use super::Scenario;
+use crate::workload::Check;
+use crate::workload::check::{Claims, Judge};
+use crate::workload::limits::PROGRESS;
+
+impl Scenario {
+    /// The checks of a run, in the order in which they are reported.
+    #[must_use]
+    pub fn checks(&self) -> Vec<Check> {
+        let mut checks: Vec<Check> = self.judges().iter().map(|judge| judge.check).collect();
+
+        // A simulator has checks of its own for these, which see inside the nodes.
+        if self.subject.rules.needs_traffic() {
+            checks.push(Check::ONE_LEADER_PER_TERM);
+            // A script may hold just the operations that a fault must refuse.
+            checks.extend(self.workload.script.is_empty().then_some(PROGRESS));
+        }
+        checks.extend(self.limits.checks());
+        checks
+    }
+
+    /// The checks of the workload, and those of its final reads.
+    pub(crate) fn judges(&self) -> Vec<Judge> {
+        let (kind, claims) = (self.workload.kind, self.claims());
+        let mut judges = kind.checks(&claims);
+        if kind.data() == Data::Nothing {
+            return judges;
+        }
+
+        // Nothing is worse than a loss, so it is told first.
+        let own = judges.iter().position(|judge| judge.check == Guarantee::NoLostWrite);
+        let loss = own.map_or_else(|| Judge::no_lost_write(kind.data()), |own| judges.remove(own));
+        judges.insert(0, loss);
+        if !claims.has_events {
+            judges.push(Judge::of(Promise::AnswersAgain));
+        }
+        judges
+    }
+
+    pub(crate) fn claims(&self) -> Claims {
+        let system = self.description();
+        let stated = self.expect.get(self.variant).into_iter().flat_map(|stated| stated.keys());
+        let stronger =
+            |one: Consistency, other: Consistency| if other.implies(one) { other } else { one };
+        let promised = system.named_promises().filter_map(Check::level).reduce(stronger);
+
+        Claims {
+            level: stated.copied().find_map(Check::level).or(promised).unwrap_or_default(),
+            forbids_stale_reads: system.names_real_time_order(),
+            has_events: system.events.is_some(),
+            has_cas: self.workload.mix.cas > 0,
+        }
+    }
+
+    /// The promises in the system file on which a run gives no verdict.
+    #[must_use]
+    pub fn unchecked_promises(&self) -> Vec<Check> {
+        let checks = self.checks();
+        let is_checked = |promise: &Check| {
+            let covers = |check: &Check| {
+                promise.level().is_some() && check.level().is_some() && check.implies(*promise)
+            };
+            checks.contains(promise) || checks.iter().any(covers)
+        };
+        self.description().named_promises().filter(|promise| !is_checked(promise)).collect()
+    }
+
+    /// The promises in the system file, if neither they nor the scenario ask for any check of the
+    /// workload. Such a run could not fail.
+    pub(crate) fn uncheckable_promises(&self) -> Option<Vec<Check>> {
+        let promises: Vec<Check> = self.description().named_promises().collect();
+        let counts = |judge: &Judge| !judge.check.is_required() && self.is_promised(judge.check);
+        let can_fail = self.expect.contains_key(self.variant) || self.judges().iter().any(counts);
+
+        // A simulator also runs variants that promise little, to show what they break.
+        let is_refused = !promises.is_empty() && !can_fail && self.subject.rules.needs_traffic();
+        is_refused.then_some(promises)
+    }
+
+    /// Whether the system promises that a check holds, by its name or by a stronger promise.
+    pub(super) fn is_promised(&self, check: Check) -> bool {
+        let system = self.description();
+        check.is_required()
+            || system.is_promised(check)
+            || system.named_promises().any(|promise| promise.implies(check))
+    }
+}

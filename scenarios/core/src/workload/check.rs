@@ -1,0 +1,290 @@
+//! The checks of a run: their names in files and on the command line, and how each reaches its
+//! verdict.
+//!
+//! A name is valid if it has an explanation: in the checker's registry, among the limits here, or
+//! in a workload. So `explain` knows every check that a run can print.
+
+use std::cell::OnceCell;
+use std::fmt;
+use std::str::FromStr;
+
+use checker::maelstrom::Promise;
+use checker::outcome::{self, Data};
+use checker::registry::{self, Entry};
+use checker::{Consistency, Guarantee, History, Invalid, Limits, NodeEvent, Verdict};
+use clap::ValueEnum as _;
+use serde::{Deserialize, Serialize, Serializer};
+
+use super::{ALL, WorkloadKind, limits};
+use crate::problem::listed;
+
+/// The name of a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Check(&'static str);
+
+/// The checks that only show a loss of data, each in the terms of one workload.
+const OF_LOSSES: [&str; 5] =
+    ["set", "no_lost_element", "all_nodes_converge", "final_count", "keeps_writes"];
+
+impl Check {
+    /// The guarantees of registers that can be checked without node events.
+    pub const WITHOUT_EVENTS: [Guarantee; 5] = [
+        Guarantee::ReadYourWrites,
+        Guarantee::MonotonicReads,
+        Guarantee::NoLostWrite,
+        Guarantee::NoPhantom,
+        Guarantee::Linearizable,
+    ];
+
+    /// No two nodes report that they lead the same term.
+    pub const ONE_LEADER_PER_TERM: Self = Self("one_leader_per_term");
+
+    /// The check that an entry explains.
+    #[must_use]
+    pub const fn of(entry: &Entry) -> Self {
+        Self(entry.name)
+    }
+
+    /// Name in files and verdicts.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        self.0
+    }
+
+    /// The guarantee of registers, if it is one.
+    #[must_use]
+    pub fn guarantee(self) -> Option<Guarantee> {
+        Guarantee::ALL.into_iter().find(|guarantee| guarantee.name() == self.0)
+    }
+
+    /// The level of isolation, if it is one.
+    #[must_use]
+    pub fn level(self) -> Option<Consistency> {
+        Consistency::value_variants().iter().copied().find(|level| level.name() == self.0)
+    }
+
+    /// Whether it is a limit on the statistics of a run.
+    #[must_use]
+    pub fn is_limit(self) -> bool {
+        limits::EXPLANATIONS.iter().any(|entry| entry.name == self.0)
+    }
+
+    /// Whether it goes beyond Maelstrom's checks.
+    #[must_use]
+    pub fn is_strict(self) -> bool {
+        self == Guarantee::NoLostWrite
+            || Promise::ALL
+                .into_iter()
+                .any(|promise| promise.is_strict() && self.0 == promise.name())
+    }
+
+    /// Whether it can only be checked with the events of the nodes.
+    pub(crate) fn needs_events(self) -> bool {
+        self.guarantee().is_some_and(|guarantee| !Self::WITHOUT_EVENTS.contains(&guarantee))
+    }
+
+    /// Whether it must hold for every system, whatever that promises. Without it, a run would show
+    /// nothing, or would ignore a limit of the scenario.
+    #[must_use]
+    pub fn is_required(self) -> bool {
+        self.is_limit() || self.0 == Promise::AnswersAgain.name()
+    }
+
+    /// Whether a system that promises this check promises the other one, too.
+    pub(crate) fn implies(self, other: Self) -> bool {
+        match self.0 {
+            _ if other.needs_events() => false,
+            "linearizable" | "strict-serializable" => true,
+            "no_lost_write" => OF_LOSSES.contains(&other.0),
+            "set" | "counter" | "all_nodes_converge" | "final_count" => other.0 == "no_lost_write",
+            "no_phantom" => matches!(other.0, "no_invented_element" | "possible_counts"),
+            _ => self.level().is_some_and(|level| {
+                other.0 == "reads_own_writes" || other.level().is_some_and(|it| level.implies(it))
+            }),
+        }
+    }
+
+    /// Whether a scenario that allows a violation of this check allows one of the other, too,
+    /// because both report the same fault.
+    pub(crate) fn excuses(self, other: Self) -> bool {
+        match other.0 {
+            "no_lost_write" => OF_LOSSES.contains(&self.0) || self.0 == "counter",
+            "keeps_writes" => self.0 == "no_lost_write",
+            "truthful_errors" => self.0 == "linearizable",
+            _ => false,
+        }
+    }
+}
+
+/// The explanations of all checks.
+pub fn explanations() -> impl Iterator<Item = &'static Entry> {
+    let of_workloads = ALL.iter().flat_map(|kind| kind.explanations());
+    registry::all().chain(of_workloads).chain(&limits::EXPLANATIONS)
+}
+
+/// Explains a check, an anomaly, a model or a workload.
+#[must_use]
+pub fn explain(name: &str) -> Option<String> {
+    let of_workload =
+        WorkloadKind::find(name).map(|it| format!("Workload {it}: {}.", it.summary()));
+    let of_check = find(name).map(Entry::text).or_else(|| registry::explain(name));
+    [of_check, of_workload].into_iter().flatten().reduce(|one, other| one + "\n\n" + &other)
+}
+
+/// Accepts the name in snake_case or kebab-case.
+fn find(name: &str) -> Option<&'static Entry> {
+    explanations().find(|entry| entry.name.replace('-', "_") == name.replace('-', "_"))
+}
+
+impl From<Guarantee> for Check {
+    fn from(guarantee: Guarantee) -> Self {
+        Self(guarantee.name())
+    }
+}
+
+impl From<Promise> for Check {
+    fn from(promise: Promise) -> Self {
+        Self(promise.name())
+    }
+}
+
+impl From<Consistency> for Check {
+    fn from(level: Consistency) -> Self {
+        Self(level.name())
+    }
+}
+
+impl PartialEq<Guarantee> for Check {
+    fn eq(&self, guarantee: &Guarantee) -> bool {
+        self.0 == guarantee.name()
+    }
+}
+
+impl fmt::Display for Check {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.0)
+    }
+}
+
+impl FromStr for Check {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        find(name).map(Self::of).ok_or_else(|| {
+            let known = listed(explanations().map(|entry| entry.name));
+            format!("unknown guarantee \"{name}\"; the guarantees are {known}")
+        })
+    }
+}
+
+impl<'de> Deserialize<'de> for Check {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+    }
+}
+
+impl Serialize for Check {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.0)
+    }
+}
+
+/// What a system claims and records. It decides which checks of a workload apply.
+#[derive(Clone, Copy, Debug)]
+pub struct Claims {
+    /// The isolation level of transactions.
+    pub level: Consistency,
+    /// Whether the system file names `linearizable` or `strict-serializable` as a promise.
+    pub forbids_stale_reads: bool,
+    /// Whether the nodes record events.
+    pub has_events: bool,
+    /// Whether the clients use compare-and-set.
+    pub has_cas: bool,
+}
+
+/// What a run has recorded.
+pub struct Recorded<'a> {
+    /// The operations of the clients.
+    pub history: &'a History,
+    /// The faults, and the events of the nodes.
+    pub events: &'a [NodeEvent],
+    /// The limits of a search.
+    pub limits: Limits,
+    /// The guarantees of registers that the run checks, and their verdicts once one was needed.
+    /// They share indexes of the history, so they are checked together.
+    guarantees: Vec<Guarantee>,
+    verdicts: OnceCell<Vec<(Guarantee, Verdict)>>,
+}
+
+impl<'a> Recorded<'a> {
+    pub(crate) fn new(history: &'a History, events: &'a [NodeEvent], judges: &[Judge]) -> Self {
+        Self {
+            history,
+            events,
+            limits: Limits { is_verdict_enough: true, ..Limits::default() },
+            guarantees: judges.iter().filter_map(|judge| judge.check.guarantee()).collect(),
+            verdicts: OnceCell::new(),
+        }
+    }
+
+    /// The verdict on a guarantee of registers that is among the checks of the run.
+    pub(super) fn verdict(&self, guarantee: Guarantee) -> Verdict {
+        let verdicts = self.verdicts.get_or_init(|| {
+            checker::check_all(self.history, self.events, &self.guarantees, &self.limits)
+        });
+        let found = verdicts.iter().find(|(checked, _)| *checked == guarantee);
+        found.expect("the run has a judge of this name").1.clone()
+    }
+
+    /// The verdict of one of the checker's checks.
+    pub(super) fn check(&self, check: &dyn checker::Check) -> Result<Verdict, Invalid> {
+        Ok(check.check_within(self.history, &self.limits)?.verdict)
+    }
+}
+
+type Decide = dyn Fn(&Recorded<'_>) -> Result<Verdict, Invalid>;
+
+/// A named check, and the way to its verdict.
+pub struct Judge {
+    /// Its name.
+    pub check: Check,
+    decide: Box<Decide>,
+}
+
+impl Judge {
+    /// A check that is any function. Its error means that the history contradicts itself.
+    pub fn new(
+        check: impl Into<Check>,
+        decide: impl Fn(&Recorded<'_>) -> Result<Verdict, Invalid> + 'static,
+    ) -> Self {
+        Self { check: check.into(), decide: Box::new(decide) }
+    }
+
+    /// One of the checker's checks.
+    ///
+    /// # Panics
+    /// If its name has no explanation.
+    pub fn of(check: impl checker::Check + 'static) -> Self {
+        let entry = explanations().find(|entry| entry.name == check.name());
+        let entry = entry.expect("every check has an explanation");
+        Self::new(Check::of(entry), move |recorded| recorded.check(&check))
+    }
+
+    /// A guarantee of registers.
+    #[must_use]
+    pub fn of_registers(guarantee: Guarantee) -> Self {
+        Self::new(guarantee, move |recorded| Ok(recorded.verdict(guarantee)))
+    }
+
+    /// The check `no_lost_write` for a kind of data.
+    #[must_use]
+    pub fn no_lost_write(data: Data) -> Self {
+        Self::new(Guarantee::NoLostWrite, move |recorded| {
+            outcome::no_lost_write(data, recorded.history, recorded.events)
+        })
+    }
+
+    pub(crate) fn decide(&self, recorded: &Recorded<'_>) -> Result<Verdict, Invalid> {
+        (self.decide)(recorded)
+    }
+}

@@ -1,0 +1,176 @@
+//! The settings of a workload, and what the system's client can do.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use super::WorkloadKind;
+use super::operation::Function;
+use super::script::Step;
+
+/// Operations of the clients: random operations in closed loops, or a script.
+#[derive(Clone, Debug, PartialEq)]
+pub struct WorkloadSettings {
+    /// Kind of the operations.
+    pub kind: WorkloadKind,
+    /// Number of sessions.
+    pub clients: u32,
+    /// The first sessions only read: this many, but never all. Writes wait at a node that
+    /// is cut off, so only such a session keeps asking it.
+    pub readers: u32,
+    /// Number of keys.
+    pub keys: u32,
+    /// Maximum number of steps of a transaction.
+    pub max_txn_length: u32,
+    /// Number of writes after which a numbered key is replaced by a new one.
+    pub max_writes_per_key: u32,
+    /// Scripted operations in time order. Empty if the operations are random.
+    pub script: Vec<Step>,
+    /// Minimum size of each value in bytes.
+    pub value_bytes: u64,
+    /// Relative frequencies of the operations.
+    pub mix: Mix,
+    /// Relative frequencies of the read levels. All are 0 if the system has no levels.
+    pub levels: Levels,
+    /// Time for which the clients send requests.
+    pub duration: Duration,
+    /// Time before which the clients leave out their random operations. The later ones stay the
+    /// same.
+    pub skip: Duration,
+    /// Maximum rate of each client.
+    pub ops_per_second: f64,
+    /// Time for which a client waits for a reply.
+    pub deadline: Duration,
+    /// Minimum number of acknowledged operations. A run with fewer fails.
+    pub min_ok: u64,
+    /// Time that the nodes of an eventually consistent workload get before the final reads.
+    pub convergence: Duration,
+    /// Time after the last fault within which a write to each shard must succeed, and within which
+    /// each node must answer a final read.
+    pub recovery_timeout: Duration,
+    /// Maximum time that clients may wait for a write to a shard while enough of its members are
+    /// healthy. It also applies during faults.
+    pub availability_timeout: Duration,
+}
+
+impl WorkloadSettings {
+    /// Whether a session only reads.
+    pub(crate) fn is_reader(&self, session: u64) -> bool {
+        session < self.readers.min(self.clients - 1).into()
+    }
+
+    /// The names of the keys of registers.
+    #[must_use]
+    pub fn key_names(&self, has_odd_keys: bool) -> Vec<String> {
+        let key = |number: u32| {
+            let plain = format!("k{number}");
+            let is_plain = !has_odd_keys || self.script.iter().any(|step| step.key == plain);
+            if is_plain { plain } else { odd_key(number) }
+        };
+        (0..self.keys).map(key).collect()
+    }
+
+    /// The default of `min_ok`: five eighths of what the clients can do, and at most 300.
+    #[must_use]
+    pub fn default_min_ok(&self) -> u64 {
+        (self.operations() as u64 * 5 / 8).min(300)
+    }
+
+    /// The number of operations that the clients perform if every operation completes immediately.
+    #[must_use]
+    pub fn operations(&self) -> f64 {
+        match self.script.len() {
+            0 => f64::from(self.clients) * self.ops_per_second * self.duration.as_secs_f64(),
+            steps => steps as f64,
+        }
+    }
+}
+
+/// Relative frequencies of the operations. They need not add up to 100.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Mix {
+    /// Reads.
+    pub get: u32,
+    /// Writes.
+    pub set: u32,
+    /// Deletes.
+    pub delete: u32,
+    /// Compare-and-sets.
+    pub cas: u32,
+    /// Scans of all keys, or of those with a prefix.
+    pub scan: u32,
+}
+
+/// A key of random operations. Most are short. The others are what clients also use: capitals,
+/// spaces, other alphabets, long names.
+pub(crate) fn odd_key(number: u32) -> String {
+    match number % 8 {
+        2 => format!("K{number}"),
+        4 => format!("k {number}/%2F"),
+        5 => format!("ключ-{number}"),
+        7 => format!("k{number}-{}", "long".repeat(20)),
+        _ => format!("k{number}"),
+    }
+}
+
+/// The number in a key.
+pub(crate) fn key_number(key: &str) -> u32 {
+    let digits = key.split(|letter: char| !letter.is_ascii_digit());
+    let mut numbers = digits.filter_map(|digits| digits.parse().ok());
+    numbers.next().unwrap_or(0)
+}
+
+/// Relative frequencies of the read levels. They need not add up to 100.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Levels {
+    /// Served by the leader under its lease.
+    pub lease: u32,
+    /// Served by the leader after a quorum has confirmed it.
+    pub quorum: u32,
+    /// Served by the leader without a check.
+    pub local: u32,
+    /// Served by any member, with the session's token.
+    pub replica: u32,
+}
+
+/// A setting that only some workloads have. The others refuse it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Setting {
+    /// `keys`.
+    Keys,
+    /// `readers`.
+    Readers,
+    /// `mix`, `levels` and `script`.
+    Operations,
+    /// `max_txn_length`.
+    TxnLength,
+    /// `max_writes_per_key`.
+    WritesPerKey,
+}
+
+/// What the client of a system can do.
+#[derive(Clone, Debug)]
+pub struct Abilities {
+    /// The types of the requests that it knows.
+    pub requests: Vec<&'static str>,
+    /// Whether its reads have levels.
+    pub has_levels: bool,
+    /// Whether keys may be long, and have spaces and other alphabets.
+    pub has_odd_keys: bool,
+}
+
+impl Abilities {
+    /// Whether the client knows the request of a function.
+    #[must_use]
+    pub fn has(&self, function: Function) -> bool {
+        self.requests.contains(&function.request_type())
+    }
+
+    /// The level of a read that must not be stale.
+    #[must_use]
+    pub fn strong_level(&self) -> Option<checker::Level> {
+        self.has_levels.then_some(checker::Level::Lease)
+    }
+}

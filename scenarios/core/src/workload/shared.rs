@@ -1,0 +1,110 @@
+//! What the sessions of a run share, so that no value is written twice.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use rand::Rng as _;
+use rand::rngs::StdRng;
+
+use super::settings::{Abilities, WorkloadSettings};
+
+/// Number of keys that the exponential distribution reaches in a run of usual length.
+const HOT_KEYS: usize = 16;
+
+/// The state of a workload that all its sessions share.
+pub struct Shared {
+    /// The settings of the workload.
+    pub settings: WorkloadSettings,
+    /// What the system's client can do.
+    pub client: Abilities,
+    /// Whether the system begins with several shards.
+    is_sharded: bool,
+    last_value: AtomicI64,
+    keys: Mutex<Keys>,
+    /// The shard that last replied for each key.
+    shards: Mutex<BTreeMap<String, u32>>,
+}
+
+impl Shared {
+    pub(crate) fn new(settings: WorkloadSettings, client: Abilities, is_sharded: bool) -> Self {
+        let keys = Mutex::new(Keys::new(&settings));
+        Self { settings, client, is_sharded, last_value: 0.into(), keys, shards: Mutex::default() }
+    }
+
+    /// Returns a value that no operation has written yet.
+    pub fn next_value(&self) -> i64 {
+        self.last_value.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// The number of values so far. They are 1 to this number.
+    pub fn last_value(&self) -> i64 {
+        self.last_value.load(Ordering::Relaxed)
+    }
+
+    /// The numbered keys.
+    pub fn keys(&self) -> MutexGuard<'_, Keys> {
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The shard of a key, as far as the replies show it.
+    pub fn shard_of(&self, key: &str) -> Option<u32> {
+        let shards = self.shards.lock().unwrap_or_else(PoisonError::into_inner);
+        shards.get(key).copied().or((!self.is_sharded).then_some(0))
+    }
+
+    pub(crate) fn learn_shard(&self, key: &str, shard: u32) {
+        self.shards.lock().unwrap_or_else(PoisonError::into_inner).insert(key.to_owned(), shard);
+    }
+}
+
+/// The numbered keys of transactions, `lin-kv` and `kafka`, as in Elle: a few are in use, some of
+/// them much more than others. A key is replaced after a number of writes, so its history stays
+/// short.
+pub struct Keys {
+    /// The keys in use, each with the number of its writes so far.
+    active: Vec<(i64, i64)>,
+    /// Number of keys so far. They count from 0.
+    pub count: i64,
+    writes_max: i64,
+    /// The highest offset that was acknowledged, by key.
+    pub(super) offsets: BTreeMap<i64, i64>,
+}
+
+impl Keys {
+    fn new(settings: &WorkloadSettings) -> Self {
+        let (count, writes_max) = (settings.keys.into(), settings.max_writes_per_key.into());
+        let active = (0..count).map(|key| (key, 0)).collect();
+        Self { active, count, writes_max, offsets: BTreeMap::new() }
+    }
+
+    /// Draws a place among the keys in use. Each is half as likely as the one before. That would
+    /// leave most of many keys unused, so then every other draw is uniform.
+    pub fn draw(&self, rng: &mut StdRng) -> usize {
+        if self.active.len() > HOT_KEYS && rng.random_bool(0.5) {
+            return rng.random_range(0..self.active.len());
+        }
+        rng.random::<u64>().trailing_ones() as usize % self.active.len()
+    }
+
+    /// A new key that no session will draw.
+    pub fn unused(&mut self) -> i64 {
+        self.count += 1;
+        self.count - 1
+    }
+
+    /// The key in a place, and its last value. That is 0 if it has none.
+    pub fn at(&self, place: usize) -> (i64, i64) {
+        self.active[place]
+    }
+
+    /// The key in a place, and a new value for it. The values of each key count from 1.
+    pub fn write(&mut self, place: usize) -> (i64, i64) {
+        if self.active[place].1 >= self.writes_max {
+            self.active[place] = (self.count, 0);
+            self.count += 1;
+        }
+        self.active[place].1 += 1;
+        self.active[place]
+    }
+}
