@@ -129,7 +129,16 @@ fn json_is_for_machines() {
 fn an_unknown_guarantee_is_answered_with_the_allowed_ones() {
     let output = checker(&["check", "history.jsonl", "--guarantee", "serializable"]);
     assert_eq!(code(&output), Some(2));
-    assert!(text(&output.stderr).contains("the guarantees are read_your_writes, "), "{output:?}");
+    assert!(text(&output.stderr).contains("`splitbrain explain` lists"), "{output:?}");
+}
+
+#[test]
+fn every_name_that_a_run_prints_is_explained() {
+    let checks = testbed::workload::check::explanations().map(|entry| entry.name);
+    let workloads = testbed::workload::ALL.iter().map(|kind| kind.name());
+    for name in checks.chain(workloads).chain(["G-single", "lost", "list-append"]) {
+        assert_eq!(code(&checker(&["explain", name])), Some(0), "{name}");
+    }
 }
 
 #[test]
@@ -328,7 +337,7 @@ fn every_guarantee_is_explained() {
 
 #[test]
 fn unknown_guarantee_is_not_explained() {
-    let output = checker(&["explain", "serializable"]);
+    let output = checker(&["explain", "tidiness"]);
     assert_eq!(code(&output), Some(2));
     assert!(text(&output.stderr).contains("the guarantees are read_your_writes, "), "{output:?}");
 }

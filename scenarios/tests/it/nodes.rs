@@ -172,7 +172,7 @@ fn examples_pass_the_common_suite() {
         .assert(0, &[]);
     }
     site.line("run leader-killed --bin ./broadcast.py -w broadcast --seed 1")
-        .assert(1, &["no node has reported that it leads"]);
+        .assert(3, &["no node has reported that it leads"]);
 }
 
 #[test]

@@ -240,7 +240,7 @@ fn client_that_does_not_work_is_reported_with_its_log() {
         ("no-such-client", &["a program is missing"][..]),
         ("echo oops >&2; exit 7", &["exit code 7", "| oops"]),
         ("echo hello; sleep 600", &["`hello`", "print only replies on stdout"]),
-        (r#"while read _; do echo {\"type\":\"init_ok\"}; done"#, &["_ok or error"]),
+        (r#"while read _; do echo {\"type\":\"init_ok\"}; done"#, &["write_ok, or error"]),
     ] {
         is_not_tested(&format!("{SERVER}[client]\nrun = '{run}'"), parts);
     }
@@ -303,7 +303,7 @@ fn operation_that_never_works_is_reported() {
     );
     let site =
         site(&format!("promises = []\n{SERVER}{client}operations = ['read', 'write', 'cas']"), "");
-    site.run(&[&RUN[..], &["--rate-factor", "100"]].concat()).assert(2, &["no `cas`", "typo"]);
+    site.run(&[&RUN[..], &["--rate-factor", "100"]].concat()).assert(1, &["progress", "no cas", "typo"]);
 }
 
 #[test]

@@ -78,7 +78,7 @@ fn a_right_backend_passes_simple_scenarios() {
         let (report, result) =
             run_seed(&FakeBackend(Flaw::Nothing), &Arc::new(scenario.clone()), 3);
         assert_eq!(report.failures, [], "{}", scenario.id);
-        assert_eq!(report.verdicts.len(), Guarantee::ALL.len());
+        assert!(Guarantee::ALL.into_iter().all(|it| report.verdict(it).is_some()));
         for (guarantee, verdict) in &report.verdicts {
             assert!(verdict.holds(), "{}: {guarantee} {verdict}", scenario.id);
         }

@@ -111,8 +111,8 @@ def read_updates(request):
 
 def proxy(request):
     def on_reply(body):
-        if bug == "denies" and body["type"] == "read_ok" and random.random() < 0.2:
-            body = {"type": "error", "code": 20}
+        if bug == "denies" and body.get("code") == 22:
+            body = {"type": "error", "code": 20}  # The key exists, with another value.
         node.reply(request, **body)
 
     if bug == "stays-down" and node.was_restarted:
