@@ -15,16 +15,23 @@
 //! | file | content |
 //! |---|---|
 //! | `cluster.rs` | the scheduler as a [`Cluster`](testbed::cluster::Cluster), with its clients and its clock |
-//! | `scheduler.rs` | the queue, and the lifecycle of the nodes |
+//! | `scheduler.rs` | the events of a run, and the lifecycle of the nodes |
+//! | `node.rs`, `groups.rs` | the state of a node, and whether it hangs; who leads, and who is retired |
 //! | `routing.rs` | what a line on stdout means, and what is wrong with it |
 //! | `json.rs` | values, with integers of any size |
-//! | `network.rs`, `services.rs` | latency and faults of links; `lin-kv`, `seq-kv`, `lww-kv`, `lin-tso` |
+//! | `network.rs`, `services.rs` | addresses and links; `lin-kv`, `seq-kv`, `lww-kv`, `lin-tso` |
 //! | `process.rs`, `tracee.rs` | a node in real time; in virtual time |
 //! | `transcript.rs` | the record of messages and stderr, within a limit of memory |
+//! | `course.rs` | the action `move` of the course, on top of the cluster |
+//!
+//! The queue, the links and the clocks are those of the crate [`world`].
 
 mod cluster;
+mod course;
+mod groups;
 mod json;
 mod network;
+mod node;
 mod process;
 mod routing;
 mod scheduler;
@@ -192,14 +199,16 @@ impl Backend for Stdio {
     }
 
     fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {
-        let (nodes, has_groups) = (scenario.cluster.nodes, scenario.has_groups());
-        Some(match scenario.actions().count() {
-            _ if nodes > NODES_MAX => format!("it has more than {NODES_MAX} nodes"),
-            _ if has_groups && nodes % 2 == 1 => "two groups need an even number of nodes".into(),
-            1.. if !has_groups => "`move` needs `groups = 2` in [cluster]".into(),
-            2.. => "the keys can move only once".into(),
-            _ => return None,
-        })
+        let nodes = scenario.cluster.nodes;
+        if nodes > NODES_MAX {
+            return Some(format!("it has more than {NODES_MAX} nodes"));
+        }
+
+        let groups = groups::count(scenario);
+        if !usize::from(nodes).is_multiple_of(groups) {
+            return Some(format!("{nodes} nodes do not make {groups} groups of equal size"));
+        }
+        course::unsupported(scenario).map(str::to_owned)
     }
 
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
@@ -244,7 +253,7 @@ fn clean_up(dir: &Path) -> String {
 }
 
 async fn run(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> RunResult {
-    let cluster = Arc::new(StdioCluster::new(backend, scenario.clone(), dir, seed));
+    let cluster = Arc::new(StdioCluster::new(backend, scenario.clone(), course::ROLES, dir, seed));
     let mut driver = std::pin::pin!(cluster.drive());
     tokio::select! {
         biased;
@@ -259,7 +268,7 @@ async fn run(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> 
     }
     let mut run = Run::begin(scenario, cluster.clone(), seed);
     let phases = async {
-        run.workload(cluster.clone()).await;
+        run.workload(Arc::new(course::Operator(cluster.clone()))).await;
         run.final_checks(&*cluster).await;
     };
     let failure = tokio::select! {

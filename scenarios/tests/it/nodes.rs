@@ -4,6 +4,7 @@
 //! explanation. A node that misbehaves gets one clear message. No process survives a run.
 
 mod bad_input;
+mod groups;
 mod maelstrom;
 mod virtual_time;
 

@@ -10,25 +10,24 @@ use std::task::Poll;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use checker::NodeEvent;
+use checker::{NodeEvent, NodeEventKind};
 use rand::Rng as _;
 use rand::rngs::StdRng;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::network::Address;
+use super::network::{Address, Packet};
 use super::routing::Reply;
-use super::scheduler::{Packet, Scheduler};
+use super::scheduler::Scheduler;
 use super::{Fatal, Stdio};
 use crate::real::{INTERRUPTED, lock};
 use testbed::cluster::{
     Cluster, Endpoint, ResolvedFault, Roles, Shard, Unsupported, wait_for_stop,
 };
-use testbed::nemesis::{Actions, FaultResult, Nemesis};
 use testbed::run::result::{Failure, RunResult};
 use testbed::seed::stream;
-use testbed::spec::scenario::{Action, DiskFault, LinkConditions, Scenario, Target};
+use testbed::spec::scenario::{DiskFault, LinkConditions, Scenario, Target};
 use testbed::spec::system::LEADER_OR_ANY;
 use testbed::units::{HumanDuration, nanoseconds};
 use testbed::workload::protocol;
@@ -40,22 +39,31 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Time for which a leader has the role `new_leader`. The nemesis asks more often.
 const NEW_FOR: Duration = Duration::from_millis(20);
 
-/// Time for which the operator waits for a reply to `move`, and its pause after an error.
-const MOVE_DEADLINE: Duration = Duration::from_secs(1);
-const MOVE_RETRY_AFTER: Duration = Duration::from_millis(100);
+/// A role that stands for the leader of one group.
+pub(super) struct LeaderRole {
+    pub(super) name: &'static str,
+    pub(super) group: usize,
+}
 
 #[derive(Clone)]
 pub(super) struct StdioCluster {
     scheduler: Arc<Mutex<Scheduler>>,
     scenario: Arc<Scenario>,
+    leader_roles: &'static [LeaderRole],
     began: Instant,
     seed: u64,
 }
 
 impl StdioCluster {
-    pub(super) fn new(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> Self {
+    pub(super) fn new(
+        backend: Stdio,
+        scenario: Arc<Scenario>,
+        leader_roles: &'static [LeaderRole],
+        dir: &Path,
+        seed: u64,
+    ) -> Self {
         let scheduler = Arc::new(Mutex::new(Scheduler::new(backend, scenario.clone(), dir, seed)));
-        Self { scheduler, scenario, began: Instant::now(), seed }
+        Self { scheduler, scenario, leader_roles, began: Instant::now(), seed }
     }
 
     /// Returns the scheduler at the current time, in order to change it.
@@ -115,7 +123,23 @@ impl StdioCluster {
         result
     }
 
-    /// The client that asks for a move. The one before it sends `init`.
+    /// The nodes of a group.
+    pub(super) fn members(&self, group: usize) -> Vec<u64> {
+        lock(&self.scheduler).groups.members(group).to_vec()
+    }
+
+    /// Sends a node the request of an action, unless the node is down. Only the last request gets
+    /// its reply.
+    pub(super) fn ask(&self, node: u64, mut request: Value) -> Option<oneshot::Receiver<Reply>> {
+        Session { cluster: self.clone(), client: self.operator(), node }.send(&mut request)
+    }
+
+    /// Kills a node for good. Its clients turn to another.
+    pub(super) fn retire(&self, node: u64, successor: u64) {
+        self.scheduler().retire(node, successor);
+    }
+
+    /// The client that sends the requests of actions. The one before it sends `init`.
     fn operator(&self) -> u64 {
         self.scenario.sessions() + 1
     }
@@ -140,8 +164,8 @@ impl StdioCluster {
                 return Ok(());
             }
             ResolvedFault::Network { from, to, conditions } => {
-                let link = scheduler.network.link(Address::Node(from), Address::Node(to));
-                link.conditions = if is_active { conditions } else { LinkConditions::default() };
+                let conditions = if is_active { conditions } else { LinkConditions::default() };
+                scheduler.network.set_conditions(from, to, conditions);
                 return Ok(());
             }
             ResolvedFault::Kill(Endpoint::Node(id)) if is_active => {
@@ -156,8 +180,8 @@ impl StdioCluster {
                 id
             }
             ResolvedFault::Kill(Endpoint::Node(id)) | ResolvedFault::Stop(id) => {
-                if !scheduler.is_retired(id) && scheduler.node(id).process.is_none() {
-                    scheduler.note(id, "restarted", None);
+                if !scheduler.groups.is_retired(id) && scheduler.node(id).process.is_none() {
+                    scheduler.note(id, NodeEventKind::other("restarted", []));
                     scheduler.start(id);
                 }
                 id
@@ -169,15 +193,14 @@ impl StdioCluster {
                 id
             }
             ResolvedFault::Suspend(id) => {
-                scheduler.node(id).clock.jump(now, Duration::ZERO);
-                scheduler.node(id).clock.is_stopped = is_active;
+                scheduler.node(id).clock.set_stopped(now, is_active);
                 id
             }
             ResolvedFault::Clock { node: id, offset, drift_ppm } => {
                 let (offset, drift_ppm) =
                     if is_active { (offset, drift_ppm) } else { Default::default() };
                 scheduler.node(id).clock.jump(now, offset);
-                scheduler.node(id).clock.drift_ppm = drift_ppm;
+                scheduler.node(id).clock.set_drift(now, drift_ppm);
                 id
             }
             ResolvedFault::Kill(Endpoint::Service(_) | Endpoint::Clients)
@@ -209,23 +232,25 @@ impl Cluster for StdioCluster {
     }
 
     async fn roles(&self, wanted: &[Target]) -> Roles {
-        let [first, second] = self.scheduler().leaders.map(|(leader, _)| leader);
-        let (leader, members) = (
-            if self.scheduler().has_moved { second } else { first },
-            self.scenario.nodes().collect(),
-        );
-        let is_new = self.now() <= self.scheduler().elected + NEW_FOR;
-        let any =
-            stream(self.seed, "any", nanoseconds(self.now())).random_range(self.scenario.nodes());
-        let holders = wanted.iter().filter_map(|target| match target {
-            Target::Role(LEADER_OR_ANY, _) => {
-                Some((*target, BTreeSet::from([leader.unwrap_or(any)])))
-            }
-            Target::Role("second_leader", _) => Some((*target, BTreeSet::from([second?]))),
-            Target::Role(..) => Some((*target, BTreeSet::from([leader.filter(|_| is_new)?]))),
+        let scheduler = self.scheduler();
+        let groups = &scheduler.groups;
+        let now = self.now();
+        let leader = groups.first_leader();
+        let any = stream(self.seed, "any", nanoseconds(now)).random_range(self.scenario.nodes());
+
+        let holder = |name| match self.leader_roles.iter().find(|role| role.name == name) {
+            Some(role) => groups.leader(role.group),
+            None if name == LEADER_OR_ANY => leader.or(Some(any)),
+            // The only other role is `new_leader`.
+            None => leader.filter(|_| now <= groups.elected_at() + NEW_FOR),
+        };
+        let named = wanted.iter().filter_map(|target| match target {
+            Target::Role(name, _) => Some((*target, BTreeSet::from([holder(*name)?]))),
             _ => None,
         });
-        Roles { shards: [(0, Shard { leader, members })].into(), named: holders.collect() }
+
+        let members = self.scenario.nodes().collect();
+        Roles { shards: [(0, Shard { leader, members })].into(), named: named.collect() }
     }
 
     /// The sessions are bound to the nodes in turn. So are those of the final reads.
@@ -256,49 +281,6 @@ impl Cluster for StdioCluster {
 
     async fn exited(&self) -> BTreeMap<u64, String> {
         BTreeMap::new() // Such a node ends the run at once.
-    }
-}
-
-#[async_trait]
-impl Actions for StdioCluster {
-    /// Performs `move`: asks the nodes in turn until one confirms it, and then stops the first
-    /// group.
-    async fn perform(
-        &self,
-        nemesis: &Nemesis,
-        _: usize,
-        actions: Vec<Action<Endpoint>>,
-    ) -> FaultResult {
-        let first = actions[0].target.and_then(Endpoint::node).expect("it takes one node");
-        let mut last = "no node was up".to_owned();
-        for node in self.scenario.nodes().cycle().skip_while(|id| *id != first) {
-            if nemesis.time_left().is_zero() {
-                break;
-            }
-            let operator = Session { cluster: self.clone(), client: self.operator(), node };
-            let Some(replied) = operator.send(&mut json!({ "type": "move" })) else {
-                sleep(MOVE_RETRY_AFTER).await;
-                continue;
-            };
-            let Ok(Ok(reply)) = timeout(MOVE_DEADLINE, replied).await else {
-                last = format!("n{node} was asked last, and did not reply");
-                continue;
-            };
-            if protocol::field(&reply.body, "type").and_then(checker::Value::as_str)
-                == Some("move_ok")
-            {
-                let mut scheduler = self.scheduler();
-                scheduler.has_moved = true;
-                for id in self.scenario.nodes().take(scheduler.group_size() as usize) {
-                    scheduler.kill(id);
-                    scheduler.note(id, "stopped for good", None);
-                }
-                return FaultResult::Fired;
-            }
-            last = format!("the last reply, of n{node}, is {}", reply.text);
-            sleep(MOVE_RETRY_AFTER).await;
-        }
-        FaultResult::Failed(format!("no node replied move_ok before the workload ended; {last}"))
     }
 }
 
@@ -355,12 +337,10 @@ impl Session {
 
 #[async_trait]
 impl Client for Session {
-    /// After a move, the clients of the first group turn to the second.
+    /// The clients of a retired node turn to its successor.
     async fn prepare(&mut self) {
         let scheduler = lock(&self.cluster.scheduler);
-        if scheduler.is_retired(self.node) {
-            self.node += scheduler.group_size();
-        }
+        self.node = scheduler.groups.successor(self.node).unwrap_or(self.node);
     }
 
     async fn invoke(&mut self, invocation: &Invocation) -> Completion {

@@ -1,29 +1,21 @@
-//! The links between nodes, services and clients: how long a message takes, and whether it arrives.
+//! The addresses of nodes, services and clients, and the links between them.
 //!
-//! Latency applies to nodes and services, never to clients. Faults apply to the links between
-//! nodes. What is drawn for a message depends only on the seed, its link and its time. So a run
-//! keeps the rest of its course if some messages are left out, as in shrinking.
+//! Latency applies to nodes and services, never to clients. [`world::Link`] is the model of a link.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
-use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::Rng as _;
+use world::{Arrivals, Conditions, Latency, Link};
 
 use super::services;
 use testbed::cluster::messages::{Loss, Party};
 use testbed::seed::stream;
 use testbed::spec::scenario::{LinkConditions, Scenario};
 use testbed::spec::system::text;
-use testbed::units::{HumanDuration, nanoseconds};
-
-/// The microseconds that a message takes in virtual time besides its latency. They stand for the
-/// pipes and the computing. Without them, no two operations would overlap.
-const HOP_US: std::ops::RangeInclusive<u64> = 50..=300;
-
-/// Maximum time for which `reorder` holds a message back, besides the latency.
-const REORDER_MAX: Duration = Duration::from_millis(200);
+use testbed::units::HumanDuration;
 
 /// Sender or receiver of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,21 +57,20 @@ impl fmt::Display for Address {
     }
 }
 
-/// One direction of a link.
-pub(super) struct Link {
-    pub(super) is_cut: bool,
-    pub(super) conditions: LinkConditions,
-    /// Time at which its last message arrives.
-    busy_until: Duration,
-    /// The seed of the link, and the stream for the time of its last message.
-    seed: u64,
-    rng: Option<(Duration, SmallRng)>,
+/// A message on its way.
+#[derive(Clone)]
+pub(super) struct Packet {
+    /// The real sender. It differs from `src` if a node passes on the request of a client.
+    pub(super) from: Address,
+    pub(super) src: Address,
+    pub(super) dest: Address,
+    pub(super) body: Arc<str>,
 }
 
+/// All links. Each is created at its first use.
 pub(super) struct Network {
     links: BTreeMap<(Address, Address), Link>,
-    latency: Duration,
-    distribution: String,
+    latency: Latency,
     is_virtual: bool,
     seed: u64,
 }
@@ -87,68 +78,38 @@ pub(super) struct Network {
 impl Network {
     pub(super) fn new(scenario: &Scenario, is_virtual: bool, seed: u64) -> Self {
         let parameter = |name| scenario.parameter(name).map(text).unwrap_or_default();
-        let latency = parameter("latency").parse::<HumanDuration>().unwrap_or_default().0;
-        Self {
-            links: BTreeMap::new(),
-            latency,
-            distribution: parameter("latency_dist"),
-            is_virtual,
-            seed,
-        }
+        let mean = parameter("latency").parse::<HumanDuration>().unwrap_or_default().0;
+        let latency = match parameter("latency_dist").as_str() {
+            "uniform" => Latency::Uniform(mean),
+            "exponential" => Latency::Exponential(mean),
+            _ => Latency::Constant(mean),
+        };
+        Self { links: BTreeMap::new(), latency, is_virtual, seed }
     }
 
     pub(super) fn link(&mut self, from: Address, to: Address) -> &mut Link {
-        self.links.entry((from, to)).or_insert_with(|| Link {
-            is_cut: false,
-            conditions: LinkConditions::default(),
-            busy_until: Duration::ZERO,
-            seed: stream(self.seed, &format!("link {from} {to}"), 0).random(),
-            rng: None,
+        self.links.entry((from, to)).or_insert_with(|| {
+            let seed = stream(self.seed, &format!("link {from} {to}"), 0).random();
+            let latency = match from {
+                Address::Client(_) => Latency::Constant(Duration::ZERO),
+                Address::Node(_) | Address::Service(_) => self.latency,
+            };
+            Link::new(seed, latency, self.is_virtual)
         })
     }
 
-    /// The time at which a message arrives that is sent now, and that of its copy, if it has one.
-    pub(super) fn arrivals(
-        &mut self,
-        from: Address,
-        to: Address,
-        now: Duration,
-    ) -> Result<(Duration, Option<Duration>), Loss> {
-        let (mean, is_virtual) = (
-            if matches!(from, Address::Client(_)) { Duration::ZERO } else { self.latency },
-            self.is_virtual,
-        );
-        let (is_constant, is_uniform) =
-            (self.distribution == "constant", self.distribution == "uniform");
-        let Link { is_cut, conditions, busy_until, seed, rng } = self.link(from, to);
-        rng.take_if(|(time, _)| *time != now);
-        let (_, rng) =
-            rng.get_or_insert_with(|| (now, SmallRng::seed_from_u64(*seed ^ nanoseconds(now))));
-        let LinkConditions { loss, duplicate, reorder, delay } = *conditions;
-        let happens = |share: f64, rng: &mut SmallRng| share > 0.0 && rng.random_bool(share);
-        if *is_cut || happens(loss, rng) {
-            return Err(if *is_cut { Loss::Partition } else { Loss::Network });
-        }
-        // Whole microseconds, which no mathematical library rounds differently.
-        let share = |of: Duration, share: f64| {
-            Duration::from_micros((of.as_micros() as f64 * share) as u64)
-        };
-        let mut arrival = |rng: &mut SmallRng| {
-            let hop = Duration::from_micros(if is_virtual { rng.random_range(HOP_US) } else { 0 });
-            // Only a latency that varies, and `reorder`, change the order of a link.
-            *busy_until = (*busy_until).max(now + hop + share(delay, rng.random()));
-            let factor = match rng.random::<f64>() {
-                _ if is_constant => 1.0,
-                uniform if is_uniform => 2.0 * uniform,
-                uniform => -(1.0 - uniform).ln(),
-            };
-            let held = if happens(reorder, rng) {
-                share(REORDER_MAX + mean, rng.random())
-            } else {
-                Duration::ZERO
-            };
-            *busy_until + share(mean, factor) + held
-        };
-        Ok((arrival(rng), happens(duplicate, rng).then(|| arrival(rng))))
+    /// Replaces the conditions of the link from one node to another.
+    pub(super) fn set_conditions(&mut self, from: u64, to: u64, conditions: LinkConditions) {
+        let LinkConditions { loss, duplicate, reorder, delay } = conditions;
+        let link = self.link(Address::Node(from), Address::Node(to));
+        link.conditions = Conditions { loss, duplicate, reorder, delay };
+    }
+
+    /// The times at which a packet arrives that is sent now.
+    pub(super) fn send(&mut self, packet: &Packet, now: Duration) -> Result<Arrivals, Loss> {
+        self.link(packet.from, packet.dest).send(now).map_err(|loss| match loss {
+            world::Loss::Cut => Loss::Partition,
+            world::Loss::Random => Loss::Network,
+        })
     }
 }

@@ -8,15 +8,17 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use checker::text::{printable, seconds, shortened};
-use checker::{NodeEvent, NodeEventKind};
-use serde_json::{Value, json};
-use tokio::sync::oneshot;
+use checker::{NodeEvent, NodeEventKind, Value};
+use serde_json::json;
+use world::{Arrivals, Queue};
 
-use super::network::{Address, Network};
-use super::routing::Reply;
+use super::groups::{self, Groups};
+use super::network::{Address, Network, Packet};
+use super::node::{Node, Running, WATCH_INTERVAL, unfinished};
+use super::routing::{self, Message, Reply, Requests};
 use super::services::Services;
 use super::transcript::Transcript;
-use super::{Fatal, Instance, Start, State, Stdio, Streams};
+use super::{Fatal, Start, State, Stdio};
 use crate::real::process::ending;
 use testbed::cluster::messages::Loss;
 use testbed::run::repeat::Inputs;
@@ -24,10 +26,8 @@ use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::Scenario;
 use testbed::spec::system::text;
 use testbed::units::{ByteSize, nanoseconds};
+use testbed::workload::protocol::field;
 use testbed::workload::topology;
-
-/// Poll interval for hung nodes and oversized directories.
-const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Time for the reply to `init`. A large cluster has a second for each node.
 const INIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,9 +35,6 @@ const INIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for which a node may leave its input unread, and the same at the end of a run.
 const UNREAD_TIMEOUT: Duration = Duration::from_secs(10);
 const DEAF_AT_END_MAX: Duration = Duration::from_secs(5);
-
-/// Time for which a line on stdout may stay unfinished without growing.
-const UNFINISHED_MAX: Duration = Duration::from_secs(2);
 
 /// Maximum bytes of a line on stdout, and of one on stderr before it is broken.
 const LINE_MAX: usize = 32 << 20;
@@ -47,6 +44,9 @@ const STDERR_LINE_MAX: usize = 64 << 10;
 /// services.
 const BACKLOG_MAX: usize = 256 << 20;
 const MESSAGE_OVERHEAD: usize = 300;
+
+/// Maximum bytes of all replies to clients. The history keeps them in memory.
+const REPLY_BYTES_MAX: usize = 1 << 30;
 
 /// In virtual time a node may send one message in this time on average, and this many more at once.
 /// A faster one would keep the run busy for hours.
@@ -64,14 +64,7 @@ pub(super) struct Scheduler {
     pub(super) nodes: BTreeMap<u64, Node>,
     pub(super) network: Network,
     pub(super) clients: BTreeMap<u64, Requests>,
-    pub(super) reply_bytes: usize,
-    /// Of each group: the node that has last reported to lead, unless it is down or has stepped
-    /// down, and the highest term so far.
-    pub(super) leaders: [(Option<u64>, u64); 2],
-    /// Whether the first of two groups is stopped permanently.
-    pub(super) has_moved: bool,
-    /// The time at which a node has last begun to lead.
-    pub(super) elected: Duration,
+    pub(super) groups: Groups,
     pub(super) transcript: Transcript,
     pub(super) events: Vec<NodeEvent>,
     pub(super) stamps: u64,
@@ -80,102 +73,16 @@ pub(super) struct Scheduler {
     /// The task that advances the scheduler.
     pub(super) waker: Waker,
     services: Services,
-    queue: BTreeMap<(Duration, u64), Event>,
-    /// Numbers of events, and of starts of nodes, so far.
-    scheduled: u64,
+    queue: Queue<Event>,
+    /// Number of messages that nodes were given. It is the `id` of the last one.
+    delivered: u64,
+    /// Number of starts of nodes so far.
     starts: u32,
     in_flight_bytes: usize,
+    reply_bytes: usize,
     inputs: Option<Inputs>,
     dir: PathBuf,
     seed: u64,
-}
-
-#[derive(Default)]
-pub(super) struct Node {
-    pub(super) process: Option<Running>,
-    pub(super) is_paused: bool,
-    pub(super) clock: Clock,
-    /// Set while it says that it leads, with the term that it has named.
-    pub(super) claim: Option<Option<u64>>,
-}
-
-/// A node from its start to its end.
-pub(super) struct Running {
-    pub(super) instance: Box<dyn Instance>,
-    /// The requests that set it up and have no reply yet. The first has been sent.
-    pub(super) setup: VecDeque<Value>,
-    /// Whether it was asked to stop.
-    pub(super) may_end: bool,
-    /// Whether it has sent something to another node, so that it may wait for an answer.
-    pub(super) has_spoken: bool,
-    streams: Streams,
-    /// Input that waits until it is set up.
-    held: Vec<u8>,
-    /// Its entry in the queue, if it has one.
-    turn: Option<(Duration, u64)>,
-    /// Number of bytes that it was given, and that it had read at the last poll.
-    given: u64,
-    read: u64,
-    /// Length of its unfinished line at the last poll.
-    unfinished: usize,
-    /// Time for which it has not been set up, has not read, and has not finished its line.
-    waits: [Duration; 3],
-    /// The time until which its messages have used up its rate.
-    sent_until: Duration,
-}
-
-/// The requests of a client.
-#[derive(Default)]
-pub(super) struct Requests {
-    /// The node that it asks, if it is a session.
-    pub(super) node: Option<u64>,
-    /// The `msg_id` of the last one.
-    pub(super) last: u64,
-    pub(super) reply: Option<oneshot::Sender<Reply>>,
-}
-
-/// The clock of a node's machine. It outlasts a restart.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Clock {
-    /// The time of the run at its last change, and what it showed then.
-    since: (Duration, Duration),
-    pub(super) drift_ppm: i64,
-    pub(super) is_stopped: bool,
-}
-
-impl Clock {
-    fn rate(self) -> u128 {
-        if self.is_stopped { 0 } else { (1_000_000 + self.drift_ppm).unsigned_abs().into() }
-    }
-
-    fn at(self, now: Duration) -> Duration {
-        self.since.1
-            + Duration::from_nanos(
-                (now.saturating_sub(self.since.0).as_nanos() * self.rate() / 1_000_000) as u64,
-            )
-    }
-
-    /// The time of the run at which it shows a time, if it ever does.
-    fn when(self, time: Duration) -> Option<Duration> {
-        let ahead = time.saturating_sub(self.since.1).as_nanos() * 1_000_000;
-        (self.rate() > 0)
-            .then(|| self.since.0 + Duration::from_nanos(ahead.div_ceil(self.rate()) as u64))
-    }
-
-    /// Lets it jump forward. Call this before a change of its rate.
-    pub(super) fn jump(&mut self, now: Duration, by: Duration) {
-        self.since = (now, self.at(now) + by);
-    }
-}
-
-/// A message on its way.
-#[derive(Clone)]
-pub(super) struct Packet {
-    /// The real sender. It differs from `src` if a node passes on the request of a client.
-    pub(super) from: Address,
-    pub(super) src: Address,
-    pub(super) dest: Address,
-    pub(super) body: Arc<str>,
 }
 
 enum Event {
@@ -187,26 +94,27 @@ enum Event {
 
 impl Scheduler {
     pub(super) fn new(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> Self {
+        let mut queue = Queue::default();
+        queue.schedule(WATCH_INTERVAL, Event::Watch);
+
         Self {
             backend,
             now: Duration::ZERO,
             nodes: scenario.nodes().map(|id| (id, Node::default())).collect(),
             network: Network::new(&scenario, backend.is_virtual, seed),
             clients: BTreeMap::new(),
-            reply_bytes: 0,
-            leaders: [(None, 0); 2],
-            has_moved: false,
-            elected: Duration::ZERO,
+            groups: Groups::new(scenario.nodes(), groups::count(&scenario)),
             transcript: Transcript::default(),
             events: Vec::new(),
             stamps: 0,
             failure: None,
             waker: Waker::noop().clone(),
             services: Services::new(seed),
-            queue: [((WATCH_INTERVAL, 0), Event::Watch)].into(),
-            scheduled: 0,
+            queue,
+            delivered: 0,
             starts: 0,
             in_flight_bytes: 0,
+            reply_bytes: 0,
             inputs: None,
             dir: dir.to_owned(),
             seed,
@@ -218,21 +126,6 @@ impl Scheduler {
         self.nodes.get_mut(&id).expect("the node exists")
     }
 
-    /// Number of nodes in a group.
-    pub(super) fn group_size(&self) -> u64 {
-        self.nodes.len() as u64 / self.scenario.number("groups").unwrap_or(1).unsigned_abs()
-    }
-
-    /// The group of a node, from 0.
-    pub(super) fn group_of(&self, id: u64) -> usize {
-        usize::from(id >= self.scenario.nodes().start() + self.group_size())
-    }
-
-    /// Whether a node is stopped permanently.
-    pub(super) fn is_retired(&self, id: u64) -> bool {
-        self.has_moved && self.group_of(id) == 0
-    }
-
     /// Handles all events until a time. Returns the time of the next one.
     pub(super) fn advance(&mut self, until: Duration) -> Duration {
         // Real nodes may have output at any time. What it causes is passed on in the same call.
@@ -240,18 +133,18 @@ impl Scheduler {
             self.now = until;
             self.scenario.nodes().for_each(|id| self.turn(id));
         }
-        let known = self.scheduled;
-        while let Some(entry) =
-            self.queue.first_entry().filter(|it| it.key().0 <= until && self.failure.is_none())
-        {
+
+        let known = self.queue.scheduled();
+        while self.failure.is_none() {
             // Real nodes can answer each other without end while the clock stands.
             if !self.backend.is_virtual
-                && entry.key().1 > known
-                && matches!(entry.get(), Event::Arrival(..))
+                && let Some((ticket, Event::Arrival(..))) = self.queue.first()
+                && ticket.number >= known
             {
                 break;
             }
-            let ((time, _), event) = entry.remove_entry();
+
+            let Some((time, event)) = self.queue.pop_until(until) else { break };
             self.now = self.now.max(time);
             match event {
                 Event::Arrival(packet, index) => self.arrive(packet, index),
@@ -259,23 +152,22 @@ impl Scheduler {
                 Event::Watch => self.watch(),
             }
         }
-        self.now = self.now.max(until);
-        self.queue.first_key_value().map_or(until, |((time, _), _)| *time)
-    }
 
-    fn schedule(&mut self, time: Duration, event: Event) -> (Duration, u64) {
-        self.scheduled += 1;
-        self.queue.insert((time, self.scheduled), event);
-        (time, self.scheduled)
+        self.now = self.now.max(until);
+        self.queue.first().map_or(until, |(ticket, _)| ticket.time)
     }
 
     /// Gives a node a turn at a time, unless it has an earlier one.
     pub(super) fn wake(&mut self, id: u64, time: Duration) {
-        let Some(running) = &mut self.node(id).process else { return };
-        if running.turn.is_none_or(|(known, _)| time < known) {
-            running.turn.take().and_then(|old| self.queue.remove(&old));
-            let turn = self.schedule(time, Event::Turn(id));
-            self.node(id).process.iter_mut().for_each(|it| it.turn = Some(turn));
+        let node = self.nodes.get_mut(&id).expect("the node exists");
+        let Some(running) = &mut node.process else { return };
+        if running.turn.is_some_and(|turn| turn.time <= time) {
+            return;
+        }
+
+        let earlier = self.queue.schedule(time, Event::Turn(id));
+        if let Some(later) = running.turn.replace(earlier) {
+            self.queue.remove(later);
         }
     }
 
@@ -297,11 +189,38 @@ impl Scheduler {
     }
 
     /// Records an event of a node.
-    pub(super) fn note(&mut self, id: u64, kind: &str, term: Option<u64>) {
+    pub(super) fn note(&mut self, id: u64, kind: NodeEventKind) {
         self.stamps += 1;
-        let kind = NodeEventKind::other(kind, term.map(|it| ("term", it.into())));
-        let (index, time, node) = (self.stamps, nanoseconds(self.now), Some(id));
-        self.events.push(NodeEvent { index, time, node, incarnation: 0, sequence: 0, kind });
+        self.events.push(NodeEvent {
+            index: self.stamps,
+            time: nanoseconds(self.now),
+            node: Some(id),
+            incarnation: 0,
+            sequence: 0,
+            kind,
+        });
+    }
+
+    /// Records the new role of a node. Each of several groups counts its own terms, so the event
+    /// then names the group, as the checker's `shard`.
+    fn note_role(&mut self, id: u64, role: &str, term: Option<u64>) {
+        let group = (self.groups.count() > 1).then(|| self.groups.group_of(id) as u64);
+        let fields = [("term", term), ("shard", group)];
+        let fields = fields.into_iter().filter_map(|(name, value)| Some((name, value?.into())));
+        self.note(id, NodeEventKind::other(role, fields));
+    }
+
+    fn step_down(&mut self, id: u64) {
+        if self.groups.step_down(id) {
+            self.note_role(id, "follower", None);
+        }
+    }
+
+    /// Kills a node for good. Its clients turn to another.
+    pub(super) fn retire(&mut self, id: u64, successor: u64) {
+        self.groups.retire(id, successor);
+        self.kill(id);
+        self.note(id, NodeEventKind::other("stopped for good", []));
     }
 
     /// Starts a node that is down, and sends it `init`.
@@ -312,9 +231,11 @@ impl Scheduler {
         let _ = std::fs::create_dir(&dir); // It exists after a restart.
         let names: Vec<String> = scenario.nodes().map(|id| format!("n{id}")).collect();
         let mut variables = Vec::new();
-        if scenario.has_groups() {
-            let groups = json!(names.split_at(names.len() / 2));
-            variables.push(("SPLITBRAIN_GROUPS".to_owned(), groups.to_string()));
+        if self.groups.count() > 1 {
+            let names_in = |group| self.groups.members(group).iter().map(|id| format!("n{id}"));
+            let groups: Vec<Vec<String>> =
+                (0..self.groups.count()).map(|group| names_in(group).collect()).collect();
+            variables.push(("SPLITBRAIN_GROUPS".to_owned(), json!(groups).to_string()));
         }
         let start = Start {
             program,
@@ -337,29 +258,16 @@ impl Scheduler {
                 json!({ "type": "topology", "topology": topology(&topology_name, &names) }),
             );
         }
-        self.node(id).process = Some(Running {
-            instance,
-            setup,
-            may_end: false,
-            has_spoken: false,
-            streams: Streams::default(),
-            held: Vec::new(),
-            turn: None,
-            given: 0,
-            read: 0,
-            unfinished: 0,
-            waits: [Duration::ZERO; 3],
-            sent_until: Duration::ZERO,
-        });
+        self.node(id).process = Some(Running::new(instance, setup));
         self.set_up(id);
     }
 
     /// Sends a node the next request of its setup, or else the input that has waited for its end.
-    pub(super) fn set_up(&mut self, id: u64) {
+    fn set_up(&mut self, id: u64) {
         let Some(running) = &mut self.nodes.get_mut(&id).expect("the node exists").process else {
             return;
         };
-        running.waits[0] = Duration::ZERO;
+        running.stalls.setup = Duration::ZERO;
         match running.setup.front_mut() {
             Some(request) => {
                 let client = self.clients.entry(self.scenario.sessions()).or_default();
@@ -385,7 +293,7 @@ impl Scheduler {
         let Some(mut running) = self.node(id).process.take() else { return };
         running.streams.stderr.extend(running.streams.stderr.last().map(|_| b'\n'));
         self.take_stderr(id, &mut running.streams.stderr);
-        running.turn.and_then(|turn| self.queue.remove(&turn));
+        running.turn.and_then(|turn| self.queue.remove(turn));
         running.instance.add_inputs(&mut self.inputs);
         self.node(id).is_paused = false;
         self.step_down(id);
@@ -395,7 +303,7 @@ impl Scheduler {
     fn turn(&mut self, id: u64) {
         let node = self.nodes.get_mut(&id).expect("the node exists");
         let Some(running) = &mut node.process else { return };
-        running.turn.take().and_then(|turn| self.queue.remove(&turn));
+        running.turn.take().and_then(|turn| self.queue.remove(turn));
         if node.is_paused {
             return;
         }
@@ -413,9 +321,9 @@ impl Scheduler {
         let complete = memchr::memrchr(b'\n', &stdout[known..]).map_or(0, |it| known + it + 1);
         for line in stdout[..complete].split(|byte| *byte == b'\n') {
             if self.failure.is_none()
-                && let Err(what) = self.route(id, line)
+                && let Err(why) = self.route(id, line)
             {
-                self.fail(id, Fatal::Misbehaved("a wrong message", what));
+                self.fail(id, Fatal::Misbehaved("a wrong message", routing::complaint(line, &why)));
             }
         }
         stdout.drain(..complete);
@@ -448,6 +356,76 @@ impl Scheduler {
         }
     }
 
+    /// Acts on a line that a node has printed. An error says what is wrong with the line.
+    fn route(&mut self, id: u64, line: &[u8]) -> Result<(), String> {
+        if line.trim_ascii().is_empty() {
+            return Ok(());
+        }
+
+        match routing::interpret(id, line, &self.scenario, &self.clients)? {
+            Message::Leader { term } => {
+                if self.groups.claim(id, term, self.now) {
+                    self.note_role(id, "leader", term);
+                }
+            }
+            Message::Follower => self.step_down(id),
+            Message::ToClient { client, body } => self.reply(id, client, body)?,
+            Message::ToServer(packet) => {
+                if let Some(running) = &mut self.node(id).process {
+                    running.has_spoken |= matches!(packet.dest, Address::Node(_));
+                }
+                self.send(packet);
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a client the reply of a node. A late reply, and a second one, are dropped.
+    fn reply(&mut self, id: u64, client: u64, body: &str) -> Result<(), String> {
+        if self.backend.log.sent {
+            self.log(format_args!("sent n{id} -> c{client}: {body}"));
+        }
+        if self.backend.log.received {
+            self.log(format_args!("received n{id} -> c{client}: {body}"));
+        }
+
+        self.reply_bytes += body.len();
+        if self.reply_bytes > REPLY_BYTES_MAX {
+            let why = "The replies to clients exceed 1 GiB in total. Look for a list that grows \
+                       without bound";
+            return Err(why.to_owned());
+        }
+        if self.network.link(Address::Node(id), Address::Client(client)).is_cut {
+            return Ok(());
+        }
+
+        let reply = Reply::parse(id, body)?;
+        let requests = self.clients.get_mut(&client).expect("the client exists");
+        let answered = reply.answered(client, requests)?;
+        if requests.node.is_none() {
+            return self.continue_setup(&reply, answered);
+        }
+        if let Some(waiting) = requests.reply.take_if(|_| answered == requests.last) {
+            let _ = waiting.send(reply); // The client may have given up.
+        }
+        Ok(())
+    }
+
+    /// Takes a reply to the request of a setup that has this `msg_id`.
+    fn continue_setup(&mut self, reply: &Reply, answered: u64) -> Result<(), String> {
+        let Some(running) = &mut self.node(reply.node).process else { return Ok(()) };
+        let Some(request) = running.setup.pop_front_if(|open| open["msg_id"] == answered) else {
+            return Ok(());
+        };
+
+        let kind = request["type"].as_str().unwrap_or_default();
+        if field(&reply.body, "type").and_then(Value::as_str) != Some(&format!("{kind}_ok")) {
+            return Err(format!("The reply to {kind} must have the type {kind}_ok"));
+        }
+        self.set_up(reply.node);
+        Ok(())
+    }
+
     /// Records the complete lines in a buffer, and removes them.
     fn take_stderr(&mut self, id: u64, bytes: &mut Vec<u8>) {
         let complete = memchr::memrchr(b'\n', bytes).map_or(0, |it| it + 1);
@@ -465,7 +443,7 @@ impl Scheduler {
         bytes.drain(..complete);
     }
 
-    pub(super) fn log(&self, text: std::fmt::Arguments<'_>) {
+    fn log(&self, text: std::fmt::Arguments<'_>) {
         let line = format!(
             "{:>10} {}\n",
             seconds(self.transcript.time(self.now)),
@@ -484,13 +462,13 @@ impl Scheduler {
             self.transcript.count();
         }
         let index = self.transcript.send((from, dest), &packet.body, self.now);
-        match self.network.arrivals(from, dest, self.now) {
-            Ok((time, again)) => {
-                let copy = again
+        match self.network.send(&packet, self.now) {
+            Ok(Arrivals { original, copy }) => {
+                let copy = copy
                     .map(|time| (time, self.transcript.send((from, dest), &packet.body, self.now)));
-                for (time, index) in [(time, index)].into_iter().chain(copy) {
+                for (time, index) in [(original, index)].into_iter().chain(copy) {
                     self.in_flight_bytes += packet.body.len() + MESSAGE_OVERHEAD;
-                    self.schedule(time, Event::Arrival(packet.clone(), index));
+                    self.queue.schedule(time, Event::Arrival(packet.clone(), index));
                 }
             }
             Err(loss) => {
@@ -512,8 +490,9 @@ impl Scheduler {
     fn storm(&mut self, packet: &Packet) {
         let Address::Node(id) = packet.from else { return };
         let what = format!(
-            "takes part in a storm of messages, such as this one to {}:\n  {}\nLook for a message that is passed on although it is \
-             known, a reply to a reply, or a loop that sends without waiting",
+            "takes part in a storm of messages, such as this one to {}:\n  {}\nLook for a message \
+             that is passed on although it is known, a reply to a reply, or a loop that sends \
+             without waiting",
             packet.dest,
             shortened(&packet.body, 120)
         );
@@ -540,10 +519,10 @@ impl Scheduler {
             _ if lost.is_some() => {}
             (Address::Node(id), Address::Service(name)) => self.serve(id, name, body),
             (_, Address::Node(id)) => {
-                self.scheduled += 1;
+                self.delivered += 1;
                 let line = format!(
                     "{{\"id\":{},\"src\":\"{src}\",\"dest\":\"{dest}\",\"body\":{body}}}\n",
-                    self.scheduled
+                    self.delivered
                 );
                 let is_setup = from == Address::Client(self.scenario.sessions());
                 let Node { process: Some(running), is_paused, .. } = self.node(id) else { return };
@@ -583,7 +562,7 @@ impl Scheduler {
     }
 
     fn watch(&mut self) {
-        self.schedule(self.now + WATCH_INTERVAL, Event::Watch);
+        self.queue.schedule(self.now + WATCH_INTERVAL, Event::Watch);
         let most = self
             .scenario
             .parameter("max_dir_size")
@@ -608,40 +587,7 @@ impl Scheduler {
         let Node { process: Some(running), is_paused: false, .. } = self.node(id) else {
             return None;
         };
-        let read = running
-            .given
-            .saturating_sub(running.streams.stdin.len() as u64 + running.instance.unread());
-        let line = &running.streams.stdout;
-        let is_waiting = [
-            !running.setup.is_empty(),
-            read < running.given && read == running.read,
-            !line.trim_ascii().is_empty() && line.len() == running.unfinished,
-        ];
-        (running.read, running.unfinished) = (read, line.len());
-        for (wait, is_waiting) in running.waits.iter_mut().zip(is_waiting) {
-            *wait = if is_waiting { *wait + WATCH_INTERVAL } else { Duration::ZERO };
-        }
-        let what = match (running.waits, running.setup.front()) {
-            _ if running.may_end => return None,
-            ([_, _, wait], _) if wait >= UNFINISHED_MAX => return Some(unfinished(line)),
-            ([wait, ..], Some(request)) if wait >= init_timeout => {
-                let (kind, seconds) = (request["type"].as_str()?, wait.as_secs());
-                let why = if read < running.given {
-                    "It has not read the request; read stdin line by line".to_owned()
-                } else {
-                    format!(
-                        "It has read the request; reply with {kind}_ok and in_reply_to, and flush stdout after each message"
-                    )
-                };
-                format!("has not answered {kind} in {seconds} s. {why}")
-            }
-            ([_, wait, _], None) if wait >= unread_timeout => format!(
-                "has not read its input for {} s. Look for a deadlock, or a loop that waits for a reply which only it could read",
-                wait.as_secs()
-            ),
-            _ => return None,
-        };
-        Some(Fatal::Misbehaved("a node hangs", what))
+        running.check_for_hang(init_timeout, unread_timeout)
     }
 
     /// Kills all nodes, and adds what was recorded to the result of the run.
@@ -661,21 +607,14 @@ impl Scheduler {
         let has_leader = result.events.iter().any(|it| it.kind.has_name("leader"));
         for failure in result.failures.iter_mut().filter(|_| !has_leader) {
             if let Failure::NoTarget { why, .. } = failure {
-                *why = "no node has reported that it leads; a leader sends the body {\"type\":\"leader\"} to \"splitbrain\"".to_owned();
+                *why = "no node has reported that it leads; a leader sends the body \
+                        {\"type\":\"leader\"} to \"splitbrain\""
+                    .to_owned();
             }
         }
         result.inputs = self.inputs.take();
         std::mem::take(&mut self.transcript).finish(result);
     }
-}
-
-fn unfinished(line: &[u8]) -> Fatal {
-    let shown = shortened(&String::from_utf8_lossy(&line[..line.len().min(1000)]), 200);
-    let what = format!(
-        "has printed an unterminated line:\n  {shown}\nEnd each message with a newline, and flush \
-         stdout"
-    );
-    Fatal::Misbehaved("a wrong message", what)
 }
 
 /// The bytes of all files in a directory.

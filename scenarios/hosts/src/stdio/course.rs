@@ -1,0 +1,79 @@
+//! What stage 6 of the course adds to the nodes: the action `move` and the role `second_leader`.
+//! `systems/stdio.toml` declares both. The scheduler and the cluster know neither.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use serde_json::json;
+use tokio::time::{sleep, timeout};
+
+use super::cluster::{LeaderRole, StdioCluster};
+use super::groups;
+use testbed::cluster::Endpoint;
+use testbed::nemesis::{Actions, FaultResult, Nemesis};
+use testbed::spec::scenario::{Action, Scenario};
+use testbed::workload::protocol::field;
+
+/// The group that the keys leave, and the one that takes them.
+const SOURCE: usize = 0;
+const TARGET: usize = 1;
+
+pub(super) const ROLES: &[LeaderRole] = &[LeaderRole { name: "second_leader", group: TARGET }];
+
+/// Time for which the operator waits for a reply to `move`, and its pause after an error.
+const DEADLINE: Duration = Duration::from_secs(1);
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// Reason why the moves of a scenario are impossible, if they are.
+pub(super) fn unsupported(scenario: &Scenario) -> Option<&'static str> {
+    match scenario.actions().count() {
+        1.. if groups::count(scenario) != 2 => Some("`move` needs `groups = 2` in [cluster]"),
+        2.. => Some("the keys can move only once"),
+        _ => None,
+    }
+}
+
+/// Performs `move`: asks the nodes in turn until one confirms it, and then retires the first group.
+pub(super) struct Operator(pub(super) Arc<StdioCluster>);
+
+#[async_trait]
+impl Actions for Operator {
+    async fn perform(
+        &self,
+        nemesis: &Nemesis,
+        _: usize,
+        actions: Vec<Action<Endpoint>>,
+    ) -> FaultResult {
+        let Self(cluster) = self;
+        let sources = cluster.members(SOURCE);
+        let targets = cluster.members(TARGET);
+        let first = actions[0].target.and_then(Endpoint::node).expect("it takes one node");
+
+        let mut last = "no node was up".to_owned();
+        for &node in sources.iter().chain(&targets).cycle().skip_while(|id| **id != first) {
+            if nemesis.time_left().is_zero() {
+                break;
+            }
+
+            let Some(replied) = cluster.ask(node, json!({ "type": "move" })) else {
+                sleep(RETRY_AFTER).await;
+                continue;
+            };
+            let Ok(Ok(reply)) = timeout(DEADLINE, replied).await else {
+                last = format!("n{node} was asked last, and did not reply");
+                continue;
+            };
+
+            if field(&reply.body, "type").and_then(checker::Value::as_str) == Some("move_ok") {
+                for (source, target) in sources.iter().zip(&targets) {
+                    cluster.retire(*source, *target);
+                }
+                return FaultResult::Fired;
+            }
+            last = format!("the last reply, of n{node}, is {}", reply.text);
+            sleep(RETRY_AFTER).await;
+        }
+        FaultResult::Failed(format!("no node replied move_ok before the workload ended; {last}"))
+    }
+}
