@@ -6,7 +6,7 @@
 //! draws from a stream. So a further call, such as a debug print, changes no later choice.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::hash::{Hash, Hasher as _};
 use std::io::{self, PipeReader, PipeWriter, Write as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::process::ExitStatusExt as _;
@@ -18,9 +18,10 @@ use std::time::Duration;
 use nix::libc;
 use nix::sys::ptrace;
 use nix::unistd::Pid;
-use rand::rngs::StdRng;
 use rand::{RngCore as _, SeedableRng as _};
+use rand_chacha::ChaCha12Rng;
 use rustix::process::{PidfdFlags, pidfd_open};
+use siphasher::sip::SipHasher13;
 
 use crate::calls::{Clock, MILLISECOND, Timer};
 use crate::launch::{self, Isolation, probe};
@@ -69,7 +70,7 @@ pub struct Tracee {
     has_started: bool,
     ended: Option<ExitStatus>,
     seed: u64,
-    random: StdRng,
+    random: ChaCha12Rng,
     created: u64,
     stops: u32,
     busy_runs: u32,
@@ -116,7 +117,7 @@ impl Tracee {
             has_started: false,
             ended: None,
             seed: command.seed,
-            random: StdRng::seed_from_u64(command.seed),
+            random: ChaCha12Rng::seed_from_u64(command.seed),
             created: 0,
             stops: 0,
             busy_runs: 0,
@@ -211,7 +212,7 @@ impl Tracee {
 
     /// A number that depends only on the seed and on a key.
     pub(crate) fn draw(&self, key: impl Hash) -> u64 {
-        let mut hasher = DefaultHasher::new();
+        let mut hasher = SipHasher13::new();
         (self.seed, key).hash(&mut hasher);
         hasher.finish()
     }

@@ -5,7 +5,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 /// Returns the random stream of a seed for a purpose. `index` distinguishes several users with the
-/// same purpose.
+/// same purpose. The generator is ChaCha with 12 rounds.
 #[must_use]
 pub fn stream(seed: u64, purpose: &str, index: u64) -> StdRng {
     // FNV-1a (Fowler, Noll, Vo), 64 bits. The generator mixes the hash further.
@@ -30,5 +30,14 @@ mod tests {
         assert_ne!(draw(1, "session", 2), draw(2, "session", 2));
         assert_ne!(draw(1, "session", 2), draw(1, "session", 3));
         assert_ne!(draw(1, "session", 2), draw(1, "fault", 2));
+    }
+
+    /// `rand` may give `StdRng` another algorithm in any release, and then every kept seed would
+    /// name another run. If this fails, return `ChaCha12Rng` from `stream`.
+    #[test]
+    fn streams_are_chacha12() {
+        let mut ours = StdRng::seed_from_u64(7);
+        let mut named = rand_chacha::ChaCha12Rng::seed_from_u64(7);
+        assert_eq!(ours.random::<[u64; 4]>(), named.random::<[u64; 4]>());
     }
 }

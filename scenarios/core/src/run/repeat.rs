@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::hash::{Hash, Hasher as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -11,6 +11,7 @@ use checker::Event;
 use checker::text::{seconds, shortened};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use siphasher::sip::SipHasher13;
 
 use crate::cluster::messages::Message;
 use crate::run::result::RunResult;
@@ -44,8 +45,10 @@ pub(crate) struct Fingerprint {
     files: BTreeMap<String, String>,
 }
 
+/// The SipHash-1-3 of a value, in hexadecimal. Names of files contain it, so the algorithm is named:
+/// that of the standard library may change with the compiler.
 pub fn hash(value: impl Hash) -> String {
-    let mut hasher = DefaultHasher::new();
+    let mut hasher = SipHasher13::new();
     value.hash(&mut hasher);
     format!("{:016x}", hasher.finish())
 }
