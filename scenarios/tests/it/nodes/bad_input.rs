@@ -82,7 +82,7 @@ fn wrong_commands_say_what_to_do() {
         ("test --bin ./windows.py", "Windows line endings"),
         ("test --bin ./lost.py", "/no/python, which does not exist"),
         ("test --bin ./raft.py --time-limit 0", "--time-limit"),
-        ("test --bin ./raft.py --rate 0", "--rate must be from"),
+        ("test --bin ./raft.py --rate 100000000", "--rate must be 0, or from"),
         ("test --bin ./raft.py --max-latency 5", "only to broadcast and g-set"),
         ("test --bin ./raft.py --nemesis clock --real-time", "only in virtual time"),
         (
