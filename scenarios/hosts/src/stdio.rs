@@ -16,7 +16,8 @@
 //! |---|---|
 //! | `cluster.rs` | the scheduler as a [`Cluster`](testbed::cluster::Cluster), with its clients and its clock |
 //! | `scheduler.rs` | the events of a run, and the lifecycle of the nodes |
-//! | `node.rs`, `groups.rs` | the state of a node, and whether it hangs; who leads, and who is retired |
+//! | `node.rs` | the state of a node, and whether it hangs |
+//! | `groups.rs` | the groups of nodes, their leaders, and the retired nodes |
 //! | `routing.rs` | what a line on stdout means, and what is wrong with it |
 //! | `json.rs` | values, with integers of any size |
 //! | `network.rs`, `services.rs` | addresses and links; `lin-kv`, `seq-kv`, `lww-kv`, `lin-tso` |

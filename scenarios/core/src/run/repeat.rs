@@ -45,8 +45,8 @@ pub(crate) struct Fingerprint {
     files: BTreeMap<String, String>,
 }
 
-/// The SipHash-1-3 of a value, in hexadecimal. Names of files contain it, so the algorithm is named:
-/// that of the standard library may change with the compiler.
+/// The SipHash-1-3 of a value, in hexadecimal. Names of files contain it, so the algorithm is
+/// named: that of the standard library may change with the compiler.
 pub fn hash(value: impl Hash) -> String {
     let mut hasher = SipHasher13::new();
     value.hash(&mut hasher);
