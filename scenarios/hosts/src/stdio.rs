@@ -49,18 +49,18 @@ use std::task::Context;
 use std::time::Duration;
 
 use checker::text::quoted;
-use tokio::runtime::Builder;
-
-use self::cluster::StdioCluster;
-use super::real::INTERRUPTED;
-use super::real::process::Guard;
-use super::real::strays::MARK;
 use testbed::run::Run;
 use testbed::run::backend::Backend;
 use testbed::run::repeat::Inputs;
 use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::{FaultKind, Scenario};
 use testbed::spec::system::Program;
+use tokio::runtime::Builder;
+
+use self::cluster::StdioCluster;
+use super::real::INTERRUPTED;
+use super::real::process::Guard;
+use super::real::strays::MARK;
 
 /// Maximum number of nodes.
 const NODES_MAX: u16 = 200;

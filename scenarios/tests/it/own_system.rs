@@ -303,7 +303,8 @@ fn operation_that_never_works_is_reported() {
     );
     let site =
         site(&format!("promises = []\n{SERVER}{client}operations = ['read', 'write', 'cas']"), "");
-    site.run(&[&RUN[..], &["--rate-factor", "100"]].concat()).assert(1, &["progress", "no cas", "typo"]);
+    site.run(&[&RUN[..], &["--rate-factor", "100"]].concat())
+        .assert(1, &["progress", "no cas", "typo"]);
 }
 
 #[test]

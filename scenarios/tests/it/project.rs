@@ -97,9 +97,14 @@ fn assert_mistakes_lose_points(stages: &[u8]) {
         let site = solved();
         replace(&site, &file, &find, &by);
         let ended = site.line(&format!("project score {stage} --part {part} --shrink-for 0s"));
-        let reasons = shows
-            .as_deref()
-            .map_or(vec!["no_lost_write is violated", "linearizable is violated", "truthful_errors is violated"], |it| vec![it]);
+        let reasons = shows.as_deref().map_or(
+            vec![
+                "no_lost_write is violated",
+                "linearizable is violated",
+                "truthful_errors is violated",
+            ],
+            |it| vec![it],
+        );
         assert!(
             reasons.iter().any(|it| ended.after("  0/").contains(it)),
             "{find}: {}",

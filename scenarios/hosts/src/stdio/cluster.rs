@@ -14,14 +14,6 @@ use checker::{NodeEvent, NodeEventKind};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::Value;
-use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
-
-use super::network::{Address, Packet};
-use super::routing::Reply;
-use super::scheduler::Scheduler;
-use super::{Fatal, Stdio};
-use crate::real::{INTERRUPTED, lock};
 use testbed::cluster::{
     Cluster, Endpoint, ResolvedFault, Roles, Shard, Unsupported, wait_for_stop,
 };
@@ -30,8 +22,15 @@ use testbed::seed::stream;
 use testbed::spec::scenario::{DiskFault, LinkConditions, Scenario, Target};
 use testbed::spec::system::LEADER_OR_ANY;
 use testbed::units::{HumanDuration, nanoseconds};
-use testbed::workload::protocol;
-use testbed::workload::{Client, Completion, Invocation};
+use testbed::workload::{Client, Completion, Invocation, protocol};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::network::{Address, Packet};
+use super::routing::Reply;
+use super::scheduler::Scheduler;
+use super::{Fatal, Stdio};
+use crate::real::{INTERRUPTED, lock};
 
 /// Poll interval for the end of the setup.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use serde_json::json;
-use tokio::time::{sleep, timeout};
-
-use super::cluster::{LeaderRole, StdioCluster};
-use super::groups;
 use testbed::cluster::Endpoint;
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
 use testbed::spec::scenario::{Action, Scenario};
 use testbed::workload::protocol::field;
+use tokio::time::{sleep, timeout};
+
+use super::cluster::{LeaderRole, StdioCluster};
+use super::groups;
 
 /// The group that the keys leave, and the one that takes them.
 const SOURCE: usize = 0;

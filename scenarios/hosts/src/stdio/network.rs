@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::Rng as _;
-use world::{Arrivals, Conditions, Latency, Link};
-
-use super::services;
 use testbed::cluster::messages::{Loss, Party};
 use testbed::seed::stream;
 use testbed::spec::scenario::{LinkConditions, Scenario};
 use testbed::spec::system::text;
 use testbed::units::HumanDuration;
+use world::{Arrivals, Conditions, Latency, Link};
+
+use super::services;
 
 /// Sender or receiver of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -8,12 +8,12 @@ use checker::Value;
 use checker::text::shortened;
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use testbed::spec::scenario::Scenario;
+use testbed::workload::protocol::field;
 use tokio::sync::oneshot;
 
 use super::network::{Address, Packet};
 use super::{json, services};
-use testbed::spec::scenario::Scenario;
-use testbed::workload::protocol::field;
 
 /// The name to which a node reports its role.
 const RUNNER: &str = "splitbrain";

@@ -10,6 +10,14 @@ use std::time::Duration;
 use checker::text::{printable, seconds, shortened};
 use checker::{NodeEvent, NodeEventKind, Value};
 use serde_json::json;
+use testbed::cluster::messages::Loss;
+use testbed::run::repeat::Inputs;
+use testbed::run::result::{Failure, RunResult};
+use testbed::spec::scenario::Scenario;
+use testbed::spec::system::text;
+use testbed::units::{ByteSize, nanoseconds};
+use testbed::workload::protocol::field;
+use testbed::workload::topology;
 use world::{Arrivals, Queue};
 
 use super::groups::{self, Groups};
@@ -20,14 +28,6 @@ use super::services::Services;
 use super::transcript::Transcript;
 use super::{Fatal, Start, State, Stdio};
 use crate::real::process::ending;
-use testbed::cluster::messages::Loss;
-use testbed::run::repeat::Inputs;
-use testbed::run::result::{Failure, RunResult};
-use testbed::spec::scenario::Scenario;
-use testbed::spec::system::text;
-use testbed::units::{ByteSize, nanoseconds};
-use testbed::workload::protocol::field;
-use testbed::workload::topology;
 
 /// Time for the reply to `init`. A large cluster has a second for each node.
 const INIT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -10,10 +10,10 @@ use rand::rngs::StdRng;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
-
-use super::json;
 use testbed::seed::stream;
 use testbed::workload::protocol::{MALFORMED, MISMATCH, NO_SUCH_KEY, NOT_SUPPORTED};
+
+use super::json;
 
 pub(super) const NAMES: [&str; 4] = ["lin-kv", "seq-kv", "lww-kv", "lin-tso"];
 

@@ -7,13 +7,13 @@ use std::task::Context;
 use std::time::Duration;
 
 use rand::Rng as _;
+use testbed::run::repeat::Inputs;
+use testbed::seed::stream;
+use testbed::spec::system::Program;
 use tracer::{Command, Error, Isolation, Tracee};
 
 use super::{DATA_DIR, Fatal, Instance, Start, State, Streams};
 use crate::real::lock;
-use testbed::run::repeat::Inputs;
-use testbed::seed::stream;
-use testbed::spec::system::Program;
 
 /// Beginnings of the variables that runtimes and version managers need.
 const NEEDED: &str = "PATH HOME LANG LC_ TZ LD_ PYTHON PYENV VIRTUAL_ENV CONDA UV_ RUBY RBENV GEM_ BUNDLE_ \

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use checker::text::shortened;
-
-use super::network::Address;
-use crate::real::process::last_lines;
 use testbed::cluster::messages::{Message, Printed};
 use testbed::run::result::{RunResult, Traffic};
 use testbed::units::nanoseconds;
+
+use super::network::Address;
+use crate::real::process::last_lines;
 
 /// Number of messages that are recorded. Their bodies are cut once they have this many bytes.
 const MESSAGES_MAX: usize = 300_000;

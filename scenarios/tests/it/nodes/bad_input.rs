@@ -83,7 +83,6 @@ fn wrong_commands_say_what_to_do() {
         ("test --bin ./lost.py", "/no/python, which does not exist"),
         ("test --bin ./raft.py --time-limit 0", "--time-limit"),
         ("test --bin ./raft.py --rate 100000000", "--rate must be 0, or from"),
-        ("test --bin ./raft.py --max-latency 5", "only to broadcast and g-set"),
         ("test --bin ./raft.py --nemesis clock --real-time", "only in virtual time"),
         (
             "test --bin ./raft.py -w txn-rw-register --consistency-models serializable,strong-snapshot-isolation",
@@ -91,7 +90,8 @@ fn wrong_commands_say_what_to_do() {
         ),
         ("run no-faults --bin ./raft.py", "add --workload"),
         ("run no-faults --bin ./raft.py --system etcd", "remove one"),
-        ("run no-faults --system etcd -w kafka", "name them with --bin"),
+        ("run no-faults --system etcd -w kafka", "the built-in client of etcd does not have"),
+        ("run no-faults --system etcd -w g-counter", "the built-in client of etcd does not have"),
         ("replay no-faults --bin ./raft.py -w lin-kv --seed 1 --real-time", "needs virtual time"),
     ];
     for (line, part) in lines {
