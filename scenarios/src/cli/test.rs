@@ -186,7 +186,8 @@ impl Flags {
             "\n[cluster]\nnodes = {nodes}\nfirst_node = {first_node}\nlatency = \"{latency}\"\nlatency_dist = \"{latency_dist}\"\n\
              topology = \"{topology}\"\n\
              \n[workload]\nkind = \"{kind}\"\nclients = {clients}\n{counts}ops_per_second = {rate:?}\n\
-             {skip}duration = \"{time_limit}\"\ndeadline = \"{}\"\nmin_ok = 0\n\n[limits]\n",
+             {skip}duration = \"{time_limit}\"\ndeadline = \"{}\"\nmin_ok = 0\n\
+             recovery_timeout = \"10s\"\n\n[limits]\n",
             HumanDuration(deadline),
         );
         text.extend(self.availability.map(|it| format!("availability = {it:?}\n")));

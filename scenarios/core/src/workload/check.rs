@@ -237,7 +237,10 @@ impl<'a> Recorded<'a> {
     }
 
     /// The verdict of one of the checker's checks.
-    pub(super) fn check(&self, check: &dyn checker::Check) -> Result<Verdict, Invalid> {
+    ///
+    /// # Errors
+    /// If an operation does not fit the check.
+    pub fn check(&self, check: &dyn checker::Check) -> Result<Verdict, Invalid> {
         Ok(check.check_within(self.history, &self.limits)?.verdict)
     }
 }

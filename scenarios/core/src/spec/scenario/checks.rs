@@ -2,7 +2,7 @@
 
 use checker::maelstrom::Promise;
 use checker::outcome::Data;
-use checker::{Consistency, Guarantee};
+use checker::{Consistency, Guarantee, Verdict};
 
 use super::Scenario;
 use crate::workload::Check;
@@ -38,9 +38,25 @@ impl Scenario {
         let loss = own.map_or_else(|| Judge::no_lost_write(kind.data()), |own| judges.remove(own));
         judges.insert(0, loss);
         if !claims.has_events {
-            judges.push(Judge::of(Promise::AnswersAgain));
+            judges.push(self.answers_again());
         }
         judges
+    }
+
+    /// A server that refuses reads may simply be a follower. Only its file can say so.
+    fn answers_again(&self) -> Judge {
+        let client = self.description().client();
+        let may_be_intended = client.run.is_some() && client.serves.is_none();
+        Judge::new(Promise::AnswersAgain, move |recorded| {
+            let mut verdict = recorded.check(&Promise::AnswersAgain)?;
+            if let Verdict::Violated(evidence) = &mut verdict
+                && may_be_intended
+            {
+                evidence.why +=
+                    "; if only the leader serves reads, add serves = \"leader\" to [client]";
+            }
+            Ok(verdict)
+        })
     }
 
     pub(crate) fn claims(&self) -> Claims {
