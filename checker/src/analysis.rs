@@ -190,6 +190,7 @@ fn analyse(
         }
         _ if is_register => {
             check_guarantees(&mut analysis, history, events, options).map_err(invalid)?;
+            check_run(&mut analysis, history, options).map_err(invalid)?;
             return Ok(analysis);
         }
         ModelName::Register | ModelName::CasRegister | ModelName::Kv => {
@@ -222,7 +223,34 @@ fn analyse(
         let checked = check.check_within(history, &options.limits).map_err(invalid)?;
         analysis.verdicts.push(Named { guarantee: check.name().to_owned(), checked });
     }
+    check_run(&mut analysis, history, options).map_err(invalid)?;
     Ok(analysis)
+}
+
+/// Adds the other checks of a run of the test bed, so that its history gets the same verdicts here.
+/// Those of a system with versions follow from its events instead.
+fn check_run(analysis: &mut Analysis, history: &History, options: &Options) -> Result<(), Invalid> {
+    let operations = || history.operations().iter();
+    if !history.has_final_field()
+        || !options.guarantees.is_empty()
+        || operations().any(|it| it.version().is_some())
+    {
+        return Ok(());
+    }
+
+    let has_refusals = operations().any(|operation| operation.refusal().is_some());
+    let promises: &[Promise] = match analysis.model {
+        ModelName::CasRegister if has_refusals => &[Promise::TruthfulErrors],
+        ModelName::ListAppend | ModelName::RwRegister => &[Promise::ReadsOwnWrites],
+        _ => &[],
+    };
+    for promise in promises.iter().chain([&Promise::AnswersAgain]) {
+        if analysis.verdicts.iter().all(|named| named.guarantee != promise.name()) {
+            let checked = promise.check_within(history, &options.limits)?;
+            analysis.verdicts.push(Named { guarantee: promise.name().to_owned(), checked });
+        }
+    }
+    Ok(())
 }
 
 fn check_guarantees(

@@ -342,18 +342,6 @@ impl BatchSummary {
                 text,
                 "{scenario} on {label}: {outcome} ({runs}, {least}{ok_min} operations ok)"
             )?;
-            let hold =
-                self.guarantees.iter().filter(|it| it.holds == *seeds).map(|it| it.guarantee);
-            match hold.collect::<Vec<_>>() {
-                hold if hold.is_empty() => {}
-                hold if hold.len() > NAMED_MAX => {
-                    writeln!(text, "    holds: {} guarantees", hold.len())?
-                }
-                hold => writeln!(text, "    holds: {}", listed(hold))?,
-            }
-            if !self.not_checked.is_empty() {
-                writeln!(text, "    not checked by this workload: {}", listed(&self.not_checked))?;
-            }
         }
         for tally in self.guarantees.iter().filter(|it| it.is_worth_a_line()) {
             tally.write(text, self.seeds)?;
@@ -372,16 +360,35 @@ impl BatchSummary {
         if self.failed.len() > FAILED_SHOWN_MAX {
             writeln!(text, "    and {} more seeds failed", self.failed.len() - FAILED_SHOWN_MAX)?;
         }
+        if !self.repeats {
+            self.write_holding(text)?;
+        }
         match &self.replay {
             Some(replay) if self.repeats => writeln!(text, "    replay: {replay}"),
             Some(check) if self.failed.is_empty() => writeln!(text, "    evidence: {check}"),
             _ => Ok(()),
         }
     }
+
+    /// Lists what holds in every run, and the promises on which the runs say nothing.
+    fn write_holding(&self, text: &mut String) -> std::fmt::Result {
+        let holding = self.guarantees.iter().filter(|tally| tally.holds == self.seeds);
+        let holding: Vec<Check> = holding.map(|tally| tally.guarantee).collect();
+        if holding.len() > NAMED_MAX {
+            writeln!(text, "    holds: {} guarantees", holding.len())?;
+        } else if !holding.is_empty() {
+            writeln!(text, "    holds: {}", listed(holding))?;
+        }
+
+        if !self.not_checked.is_empty() {
+            writeln!(text, "    not checked by this workload: {}", listed(&self.not_checked))?;
+        }
+        Ok(())
+    }
 }
 
 /// Maximum number of guarantees that hold and are listed by name.
-const NAMED_MAX: usize = 8;
+const NAMED_MAX: usize = 12;
 /// Maximum number of failed seeds that are listed for a batch.
 const FAILED_SHOWN_MAX: usize = 3;
 

@@ -15,6 +15,9 @@ use super::protocol::{Message, list_of};
 use super::settings::{Abilities, Setting, WorkloadSettings};
 use super::{Function, Generator, Invocation, Shared, Workload};
 
+/// In `g-set`, one add in this many repeats an element.
+const AGAIN_ONE_IN: u32 = 10;
+
 const BROADCAST: Function = Function::writing("broadcast");
 
 const OF_BROADCAST: &[Message] = &[
@@ -71,7 +74,7 @@ impl Workload for Spread {
             Self::Broadcast => BROADCAST,
             Self::GSet => Function::ADD,
         };
-        Box::new(Sender { shared, add, is_reader })
+        Box::new(Sender { shared, add, is_reader, last: None })
     }
 
     fn data(&self) -> Data {
@@ -106,16 +109,23 @@ struct Sender {
     shared: Arc<Shared>,
     add: Function,
     is_reader: bool,
+    /// The value that this session has sent last.
+    last: Option<i64>,
 }
 
 impl Generator for Sender {
     fn next(&mut self, rng: &mut StdRng) -> Invocation {
-        if !self.is_reader && rng.random_bool(0.5) {
-            // As in Maelstrom, the values count from 0.
-            Invocation::new(self.add, None, self.shared.next_value() - 1)
-        } else {
-            Invocation::new(Function::READ, None, ())
+        if self.is_reader || !rng.random_bool(0.5) {
+            return Invocation::new(Function::READ, None, ());
         }
+
+        // Only an element that is added twice shows whether the nodes keep a set, or a list.
+        let again =
+            self.last.filter(|_| self.add == Function::ADD && rng.random_ratio(1, AGAIN_ONE_IN));
+        // As in Maelstrom, the values count from 0.
+        let value = again.unwrap_or_else(|| self.shared.next_value() - 1);
+        self.last = Some(value);
+        Invocation::new(self.add, None, value)
     }
 
     fn final_reads(&mut self, _: &[String]) -> Vec<Invocation> {

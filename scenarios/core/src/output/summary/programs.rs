@@ -60,11 +60,7 @@ pub(super) fn write(batch: &BatchSummary, text: &mut String) -> Result {
             lines.take(EVIDENCE_MAX).try_for_each(|line| writeln!(text, "      {line}"))?;
         }
     }
-    let hold: Vec<_> =
-        batch.guarantees.iter().filter(|it| it.holds == *seeds).map(|it| it.guarantee).collect();
-    if !hold.is_empty() {
-        writeln!(text, "    holds: {}", listed(hold))?;
-    }
+    batch.write_holding(text)?;
     if let Some((seed, statistics)) =
         batch.statistics.as_ref().filter(|_| batch.failed.len() < *seeds)
     {
