@@ -5,7 +5,9 @@
 #![cfg(not(madsim))]
 
 mod backends;
+mod cases;
 mod conformance;
+mod flaws;
 mod histories;
 mod nodes;
 mod own_system;
