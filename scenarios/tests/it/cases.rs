@@ -177,7 +177,7 @@ fn false_refusal_of_a_cas_fails_a_single_node() {
 fn outage_for_most_of_a_run_without_faults_is_inconclusive() {
     let trial = Trial {
         flaw: "outage",
-        scenario: format!("{ONE_CLIENT}duration = '8s'"),
+        scenario: format!("{ONE_CLIENT}duration = '9s'"),
         verdict: Verdict::Inconclusive,
         ..correct("register")
     };

@@ -46,7 +46,8 @@ enum Setting {
     Restart,
     /// The run is longer than an outage of the store, and has a limit on its availability.
     Limited,
-    /// The servers record their claims to lead. Nodes always report theirs.
+    /// The servers record their claims to lead. Nodes always report theirs. With events, the
+    /// workload `register` would ask for guarantees that need many more of them.
     Leaders,
 }
 
@@ -113,7 +114,7 @@ const TABLE: &[Row] = &[
     row("hides-own-writes", &["txn-rw-register", "txn-list-append"], Violates("reads_own_writes")),
     row("repeats-ids", &["unique-ids"], Violates("unique_ids")),
     row("wrong-echo", &["echo"], Violates("echo")),
-    row("usurps", REGISTERS, ViolatesAtBadNode("one_leader_per_term")).with(Setting::Leaders),
+    row("usurps", &["lin-kv"], ViolatesAtBadNode("one_leader_per_term")).with(Setting::Leaders),
     // A node that stops working.
     row("crashes", WITH_DATA, FailsAtBadNode("the planted crash")),
     row("crashes", WITHOUT_DATA, FailsAtBadNode("the planted crash")),
@@ -127,7 +128,7 @@ const CORRECT: &[Row] = &[
     row("none", WITH_DATA, Passes).with(Setting::Restart),
     row("none", &["unique-ids"], Passes).with(Setting::Restart),
     row("none", REGISTERS, Passes).with(Setting::Limited),
-    row("none", REGISTERS, Passes).with(Setting::Leaders),
+    row("none", &["lin-kv"], Passes).with(Setting::Leaders),
 ];
 
 impl Row {
@@ -137,8 +138,7 @@ impl Row {
 
     fn trial(&self, workload: &'static str, bad_node: &'static str) -> Trial {
         let system = match self.setting {
-            // The first variant is the default.
-            Setting::Leaders => SYSTEM.replace("[variant.plain]", ""),
+            Setting::Leaders => format!("{SYSTEM}\n[events]\nfile = 'events.jsonl'"),
             _ => SYSTEM.to_owned(),
         };
         let scenario = self.scenario(workload, bad_node);

@@ -29,7 +29,7 @@ pub(crate) enum Verdict {
     Violates(&'static str),
     /// The same, and the explanation names the bad node.
     ViolatesAtBadNode(&'static str),
-    /// Exit code 1, and a failure of the run names the bad node and has this text.
+    /// Exit code 1, and a failure or a violation names the bad node and has this text.
     FailsAtBadNode(&'static str),
     /// Exit code 3.
     Inconclusive,
@@ -107,7 +107,8 @@ impl Trial {
             }
             Verdict::FailsAtBadNode(text) => {
                 let is_it = |why: &str| why.contains(self.bad_node) && why.contains(text);
-                code == Some(1) && failures(batch).any(is_it)
+                let explanations = violations(batch).filter_map(|tally| tally["why"].as_str());
+                code == Some(1) && failures(batch).chain(explanations).any(is_it)
             }
             Verdict::Inconclusive => code == Some(3),
         }
