@@ -67,9 +67,8 @@ fn history_of_servers(trial: &Trial) -> Vec<Value> {
     let site = site();
     trial.run(&site, Way::Servers).unwrap_or_else(|report| panic!("{report}"));
 
-    let mut systems = std::fs::read_dir(site.path("runs/plain/scenario")).unwrap();
-    let path = systems.next().unwrap().unwrap().path().join("1/history.jsonl");
-    let history = std::fs::read_to_string(path).unwrap();
+    let path = format!("runs/plain/scenario.{}/store/1/history.jsonl", trial.workload);
+    let history = std::fs::read_to_string(site.path(&path)).unwrap();
     history.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
