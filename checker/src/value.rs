@@ -133,7 +133,7 @@ impl Value {
     }
 
     /// The value for a message: printable, and of bounded length.
-    pub(crate) fn brief(&self) -> String {
+    pub fn brief(&self) -> String {
         shortened(&self.to_string(), TEXT_MAX)
     }
 }

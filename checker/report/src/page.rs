@@ -73,7 +73,7 @@ pub fn page(run: &Run) -> String {
         }
         @if !run.verdicts().is_empty() {
             section #verdicts {
-                h2 { (headline(run)) }
+                h2 { (headline(run)) @if breaks_no_promise(run) { ", but no promise is broken" } }
                 @if !findings.is_empty() {
                     @for sentence in replaced_writers(run, &lanes) { p.cause { (sentence) } }
                 }
@@ -167,6 +167,15 @@ fn headline(run: &Run) -> String {
     }
 }
 
+/// Whether there are violations, and the system promises none of these checks.
+fn breaks_no_promise(run: &Run) -> bool {
+    let mut violated =
+        run.verdicts().iter().filter(|it| it.checked.verdict.is_violated()).peekable();
+    run.about.failures.is_empty()
+        && violated.peek().is_some()
+        && violated.all(|it| run.about.not_promised.contains(&it.guarantee))
+}
+
 fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
     let with = |wanted: fn(&Verdict) -> bool| {
         let verdicts = run.verdicts().iter().map(|it| (&it.guarantee, &it.checked.verdict));
@@ -178,10 +187,17 @@ fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
             @for note in &checked.notes { p.muted { "Note: " (note) } }
         }
         @for (number, finding) in findings.iter().enumerate() {
-            details.finding.allowed[!finding.is_violation] name="finding" data-finding=(number) open[number == 0] {
+            @let is_promised = !run.about.not_promised.contains(&finding.guarantee);
+            details.finding.allowed[!finding.is_violation || !is_promised] name="finding" data-finding=(number) open[number == 0] {
                 summary {
                     @let (heading, sentence) = finding.heading();
-                    @if finding.is_violation { (name(heading)) } @else { b { (heading) " (allowed)" } }
+                    @if !finding.is_violation {
+                        b { (heading) " (allowed)" }
+                    } @else if is_promised {
+                        (name(heading))
+                    } @else {
+                        b { (heading.replace('_', " ")) " (not promised)" }
+                    }
                     ": " span { (breakable(sentence)) }
                 }
                 @if let Some(summary) = meaning(&finding.guarantee).filter(|_| finding.is_violation) {

@@ -78,6 +78,9 @@ pub(crate) struct About {
     pub(crate) counts: Option<Counts>,
     /// Lines of statistics.
     pub(crate) statistics: Vec<String>,
+    /// The checks that the system need not pass.
+    #[serde(skip)]
+    pub(crate) not_promised: Vec<String>,
     guarantees: Vec<RunnerVerdict>,
 }
 
@@ -94,6 +97,8 @@ pub(crate) struct Counts {
 #[derive(Deserialize)]
 struct RunnerVerdict {
     guarantee: String,
+    #[serde(default)]
+    expected: String,
     #[serde(flatten)]
     verdict: Verdict,
 }
@@ -132,6 +137,8 @@ impl Run {
             && !told.is_empty()
             && path.file_stem().is_some_and(|stem| stem == "history")
         {
+            let optional = told.iter().filter(|verdict| verdict.expected == "any");
+            run.about.not_promised = optional.map(|verdict| verdict.guarantee.clone()).collect();
             adopt(analysis, told, options);
         }
         if let Some(analysis) = run.analysis.as_mut().filter(|_| run.about.inconclusive) {
@@ -267,7 +274,7 @@ impl Run {
 /// analysis adds its anomalies and notes, and the checks that only `options` ask for.
 fn adopt(analysis: &mut Analysis, told: Vec<RunnerVerdict>, options: &Options) {
     let mut own = std::mem::take(&mut analysis.verdicts);
-    for RunnerVerdict { guarantee, verdict } in told {
+    for RunnerVerdict { guarantee, verdict, .. } in told {
         let same = own.iter().position(|named| named.guarantee == guarantee);
         let checked = match same.map(|index| own.remove(index).checked) {
             Some(checked) if checked.verdict.word() == verdict.word() => {

@@ -6,7 +6,7 @@ use super::{in_all, node, time};
 use crate::{
     check::Check as _,
     error::Invalid,
-    history::{CLIENT_KILLED, History, Refusal},
+    history::{CLIENT_KILLED, History, Operation, Refusal},
     limits::Limits,
     linearizable::Registers,
     map::{Map, Set},
@@ -67,8 +67,12 @@ pub(super) fn answers_again(history: &History) -> Verdict {
     let reads =
         || history.operations().iter().filter(|it| it.is_final() && it.completion.is_some());
     let lasts: Map<_, _> = reads().map(|it| (it.node(), it)).collect();
-    let Some(last) = lasts.values().find(|it| !it.is_ok() && it.refusal() != Some(Refusal::Absent))
-    else {
+
+    // "No such key" answers a read of a key, but not one of a counter, a set or a log.
+    let is_answered = |read: &Operation| {
+        read.is_ok() || (read.refusal() == Some(Refusal::Absent) && !history.key(read).is_null())
+    };
+    let Some(last) = lasts.values().find(|read| !is_answered(read)) else {
         return Verdict::Holds;
     };
     let first = reads().find(|it| it.node() == last.node() && it.key == last.key).unwrap_or(last);
@@ -120,4 +124,26 @@ fn writes(history: &History) -> Set<(&Value, &Value)> {
         _ => None,
     });
     writes.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::{Event, EventKind, KEY_DOES_NOT_EXIST};
+
+    /// Regression: a counter that answered every final read with error 20 passed.
+    #[test]
+    fn no_such_key_answers_only_a_read_of_a_key() {
+        let verdict = |key: Option<&str>| {
+            let event = |kind| Event {
+                key: key.map(str::to_owned),
+                ..Event::new(0, kind, "final-read", "", Value::Null)
+            };
+            let refusal =
+                Event { error: Some(KEY_DOES_NOT_EXIST.to_owned()), ..event(EventKind::Fail) };
+            answers_again(&History::from_events(&[event(EventKind::Invoke), refusal]).unwrap())
+        };
+        assert!(verdict(Some("k")).holds());
+        assert!(verdict(None).is_violated());
+    }
 }

@@ -99,6 +99,44 @@ fn lost_appends_break_the_promise_no_lost_write() {
     assert_verdicts(&[trial], &[Way::Servers]);
 }
 
+/// Regression: only `linearizable` noticed a value that nobody had written.
+#[test]
+#[ignore = "long, needs Python"]
+fn invented_value_breaks_the_promise_no_phantom() {
+    let trial = Trial {
+        flaw: "invents",
+        system: format!("promises = ['no_phantom']\n{SYSTEM}"),
+        verdict: Verdict::ViolatesAtBadNode("no_invented_value"),
+        ..correct("register")
+    };
+    assert_verdicts(&[trial], &[Way::Servers]);
+}
+
+/// Regression: a system that promised everything could return an old set.
+#[test]
+#[ignore = "long, needs Python"]
+fn stale_set_passes_only_if_the_file_allows_it() {
+    let stale = || Trial { flaw: "stale", ..correct("set") };
+    let allowed = Trial { system: format!("{SYSTEM}stale = true\n"), ..stale() };
+    assert_verdicts(
+        &[Trial { verdict: Verdict::Violates("set"), ..stale() }, allowed],
+        &[Way::Servers],
+    );
+}
+
+/// Regression: `settle` was ignored without faults, and came before the last write.
+#[test]
+#[ignore = "long, needs Python"]
+fn final_reads_wait_for_settle_after_the_last_write() {
+    let system = format!("settle = '2s'\n{SYSTEM}");
+    let history = history_of_servers(&Trial { system, ..correct("set") });
+    let time = |event: Option<&Value>| event.unwrap()["time"].as_u64().unwrap();
+
+    let last_write = time(history.iter().rfind(|event| event["f"] == "add"));
+    let first_read = time(history.iter().find(|event| event["final"] == true));
+    assert!(first_read - last_write >= 2_000_000_000);
+}
+
 /// Regression: the fault was over before the first operation, and the run passed.
 #[test]
 #[ignore = "long, needs Python"]

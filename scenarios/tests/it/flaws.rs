@@ -94,6 +94,7 @@ const TABLE: &[Row] = &[
     // Reads of data that must not be there.
     row("invents", SETS, Violates("no_invented_element")),
     row("invents", REGISTERS, Violates("linearizable")),
+    row("invents", REGISTERS, Violates("no_invented_value")),
     row("invents", COUNTER, Violates("counter")),
     row("invents", EVENTUAL_COUNTERS, Violates("possible_counts")),
     row("invents", TRANSACTIONS, Violates("strict-serializable")),

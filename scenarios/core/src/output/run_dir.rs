@@ -10,7 +10,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use checker::text::quoted;
-use checker::{ModelName, Options};
+use checker::{Event, EventKind, ModelName, Options};
 use serde::Serialize;
 
 use crate::cluster::messages;
@@ -203,8 +203,12 @@ fn fill(
         fs::create_dir_all(path.parent().unwrap_or(dir))?;
         fs::write(path, bytes)?;
     }
-    let mut verdict =
-        serde_json::to_string_pretty(&VerdictFile::new(scenario, report, &again.of(report, out)))?;
+    let mut verdict = serde_json::to_string_pretty(&VerdictFile::new(
+        scenario,
+        report,
+        result,
+        &again.of(report, out),
+    ))?;
     verdict.push('\n');
     fs::write(dir.join("verdict.json"), verdict)
 }
@@ -230,6 +234,8 @@ struct VerdictFile<'a> {
     seed: u64,
     ok_reads: u64,
     ok_writes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    counts: Option<Counts>,
     failures: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     notes: Vec<String>,
@@ -247,6 +253,34 @@ struct VerdictFile<'a> {
     shrink: Option<String>,
 }
 
+/// The operations by their outcome.
+#[derive(Serialize)]
+struct Counts {
+    ok: usize,
+    fail: usize,
+    info: usize,
+}
+
+impl Counts {
+    /// Counts the operations that the summary counts, if those are not all: it leaves out the
+    /// probes and the final reads, unless Maelstrom's statistics include them.
+    fn of_workload(scenario: &Scenario, report: &SeedReport, history: &[Event]) -> Option<Self> {
+        let count = |kind| {
+            history
+                .iter()
+                .filter(|it| it.kind == kind && scenario.is_of_workload(it.process))
+                .count()
+        };
+        let counts = Self {
+            ok: count(EventKind::Ok),
+            fail: count(EventKind::Fail),
+            info: count(EventKind::Info),
+        };
+        let summarized = report.statistics.as_ref().map_or(report.ok() as usize, |it| it.ok);
+        (counts.ok == summarized).then_some(counts)
+    }
+}
+
 #[derive(Serialize)]
 struct GuaranteeVerdict<'a> {
     guarantee: Check,
@@ -256,7 +290,12 @@ struct GuaranteeVerdict<'a> {
 }
 
 impl<'a> VerdictFile<'a> {
-    fn new(scenario: &'a Scenario, report: &'a SeedReport, again: &Reproduction) -> Self {
+    fn new(
+        scenario: &'a Scenario,
+        report: &'a SeedReport,
+        result: &RunResult,
+        again: &Reproduction,
+    ) -> Self {
         let entry = |(guarantee, verdict): &'a (Check, checker::Verdict)| GuaranteeVerdict {
             guarantee: *guarantee,
             expected: scenario.expected(*guarantee).word(),
@@ -272,6 +311,7 @@ impl<'a> VerdictFile<'a> {
             seed: report.seed,
             ok_reads: report.ok_reads,
             ok_writes: report.ok_writes,
+            counts: Counts::of_workload(scenario, report, &result.history),
             failures: report.failures.iter().map(ToString::to_string).collect(),
             notes: report.notes.clone(),
             guarantees: report.verdicts.iter().map(entry).collect(),

@@ -84,6 +84,13 @@ impl FinalPhase<'_> {
                 failures = self.probe(&mut sessions, &probes).await;
             }
 
+            // The last writes, and the probes, may need this time to reach all nodes.
+            if let settle = self.scenario.description().settle.0
+                && !settle.is_zero()
+            {
+                sleep(settle).await;
+            }
+
             let probed: Vec<String> = probes.into_iter().map(|(_, key)| key).collect();
             let unreadable = self.read_in_rounds(sessions, &probed).await;
             // Without events, the check `answers_again` tells of this, and names the node.

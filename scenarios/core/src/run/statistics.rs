@@ -176,10 +176,8 @@ fn has_stable_latencies(scenario: &Scenario) -> bool {
 /// The operations that Maelstrom has, too: it has no probes, and final reads only if the workload
 /// is eventually consistent.
 fn of_workload<'h>(scenario: &Scenario, history: &'h History) -> Vec<&'h Operation> {
-    let workload = &scenario.workload;
     let is_counted = |operation: &&Operation| {
-        workload.kind.is_eventual()
-            || operation.process() % scenario.sessions() < u64::from(workload.clients)
+        scenario.workload.kind.is_eventual() || scenario.is_of_workload(operation.process())
     };
     history.operations().iter().filter(is_counted).collect()
 }

@@ -187,6 +187,11 @@ impl Scenario {
         u64::from(self.workload.clients) + u64::from(serving)
     }
 
+    /// Whether a process of the history is a client of the workload, and not of the final checks.
+    pub(crate) fn is_of_workload(&self, process: u64) -> bool {
+        process % self.sessions() < u64::from(self.workload.clients)
+    }
+
     /// What the system's client can do.
     #[must_use]
     pub fn abilities(&self) -> Abilities {

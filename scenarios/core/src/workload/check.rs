@@ -26,6 +26,9 @@ pub struct Check(&'static str);
 const OF_LOSSES: [&str; 5] =
     ["set", "no_lost_element", "all_nodes_converge", "final_count", "keeps_writes"];
 
+/// The checks that reads return nothing that no client has written.
+const OF_INVENTIONS: [&str; 3] = ["no_invented_value", "no_invented_element", "possible_counts"];
+
 impl Check {
     /// The guarantees of registers that can be checked without node events.
     pub const WITHOUT_EVENTS: [Guarantee; 5] = [
@@ -97,10 +100,19 @@ impl Check {
             "linearizable" | "strict-serializable" => true,
             "no_lost_write" => OF_LOSSES.contains(&other.0),
             "set" | "counter" | "all_nodes_converge" | "final_count" => other.0 == "no_lost_write",
-            "no_phantom" => matches!(other.0, "no_invented_element" | "possible_counts"),
-            _ => self.level().is_some_and(|level| {
-                other.0 == "reads_own_writes" || other.level().is_some_and(|it| level.implies(it))
-            }),
+            "no_phantom" => OF_INVENTIONS.contains(&other.0),
+            _ => self.level().is_some() && (other.0 == "reads_own_writes" || self.covers(other)),
+        }
+    }
+
+    /// Whether a verdict on this check is one on the promise, too.
+    pub(crate) fn covers(self, promise: Self) -> bool {
+        match (self.level(), promise.level()) {
+            (Some(checked), Some(promised)) => checked.implies(promised),
+            _ if promise.0 == "no_phantom" => {
+                matches!(self.0, "no_phantom" | "no_invented_element" | "possible_counts")
+            }
+            _ => self == promise,
         }
     }
 
@@ -194,7 +206,8 @@ impl Serialize for Check {
 pub struct Claims {
     /// The isolation level of transactions.
     pub level: Consistency,
-    /// Whether the system file names `linearizable` or `strict-serializable` as a promise.
+    /// Whether the system promises `linearizable` or `strict-serializable`, and its file does not
+    /// say that reads may be stale.
     pub forbids_stale_reads: bool,
     /// Whether the nodes record events.
     pub has_events: bool,

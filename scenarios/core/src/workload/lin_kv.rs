@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use super::check::{Claims, Judge};
 use super::protocol::{Key, Message, anything};
 use super::settings::{Abilities, Setting};
-use super::{Function, Generator, Invocation, Shared, Workload};
+use super::{Function, Generator, Invocation, Shared, Workload, register};
 
 const MESSAGES: &[Message] = &[
     Message::new(Function::READ, &[])
@@ -64,7 +64,11 @@ impl Workload for LinKv {
     }
 
     fn checks(&self, _: &Claims) -> Vec<Judge> {
-        vec![Judge::of(Registers), Judge::of(Promise::TruthfulErrors)]
+        vec![
+            Judge::of(Registers),
+            Judge::of(Promise::TruthfulErrors),
+            register::no_invented_value(),
+        ]
     }
 
     fn model(&self) -> Option<ModelName> {

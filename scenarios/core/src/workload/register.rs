@@ -1,11 +1,12 @@
 //! The workload `register`: reads, writes, deletes, compare-and-sets and scans of a few keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use checker::maelstrom::Promise;
 use checker::outcome::Data;
-use checker::{EventKind, Guarantee, Level, ModelName, Value, Version};
+use checker::registry::Entry;
+use checker::{EventKind, Guarantee, Level, ModelName, Value, Verdict, Version};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
@@ -80,15 +81,66 @@ impl Workload for Register {
         }
 
         let mut checks = Vec::from(Check::WITHOUT_EVENTS.map(Judge::of_registers));
+        checks.push(no_invented_value());
         if claims.has_cas {
             checks.push(Judge::of(Promise::TruthfulErrors));
         }
         checks
     }
 
+    fn explanations(&self) -> &'static [Entry] {
+        &[NO_INVENTED_VALUE]
+    }
+
     fn model(&self) -> Option<ModelName> {
         None
     }
+}
+
+const NO_INVENTED_VALUE: Entry = Entry {
+    name: "no_invented_value",
+    summary: "A read returns only values that a client has written to its key.",
+    definition: "For every value that a read or a scan returns, some write or compare-and-set of \
+        that value to that key had begun before the read ended. The value may be stale.",
+    source: "The garbage reads of Kingsbury and Alvaro, Elle (VLDB 2020).",
+    needs: "A history of registers that begin without values.",
+    evidence: "The read.",
+};
+
+/// Linearizability includes this, but a system that allows stale reads promises it, too.
+pub(super) fn no_invented_value() -> Judge {
+    Judge::new(Check::of(&NO_INVENTED_VALUE), |recorded| {
+        let history = recorded.history;
+        let mut first_writes = HashMap::new();
+        for write in history.operations().iter().filter(|it| matches!(it.f(), "write" | "cas")) {
+            let value = write.input().as_pair().map_or(write.input(), |(_, to)| to);
+            first_writes.entry((history.key(write), value)).or_insert(write);
+        }
+
+        for read in history.operations() {
+            let rows = match (read.f(), read.output()) {
+                ("read" | "final-read", Some(value)) if !value.is_null() => {
+                    vec![(history.key(read), value)]
+                }
+                ("scan", Some(rows)) => {
+                    rows.as_list().into_iter().flatten().filter_map(Value::as_pair).collect()
+                }
+                _ => continue,
+            };
+            let is_invented =
+                |row: &_| first_writes.get(row).is_none_or(|write| read.precedes(write));
+            if let Some((key, value)) = rows.into_iter().find(is_invented) {
+                let node = read.node().map_or("a node".to_owned(), |node| format!("n{node}"));
+                let why = format!(
+                    "{node} returned {} for the key {}, which no client had written there",
+                    value.brief(),
+                    key.brief()
+                );
+                return Ok(Verdict::Violated(history.evidence(why, [read])));
+            }
+        }
+        Ok(Verdict::Holds)
+    })
 }
 
 /// A system with events has no separate `truthful_errors`: its `linearizable` already verifies a

@@ -65,10 +65,11 @@ impl Scenario {
         let stronger =
             |one: Consistency, other: Consistency| if other.implies(one) { other } else { one };
         let promised = system.named_promises().filter_map(Check::level).reduce(stronger);
+        let promises_real_time_order = system.promises.is_none() || system.names_real_time_order();
 
         Claims {
             level: stated.copied().find_map(Check::level).or(promised).unwrap_or_default(),
-            forbids_stale_reads: system.names_real_time_order(),
+            forbids_stale_reads: promises_real_time_order && system.client().stale != Some(true),
             has_events: system.events.is_some(),
             has_cas: self.workload.mix.cas > 0,
         }
@@ -78,12 +79,7 @@ impl Scenario {
     #[must_use]
     pub fn unchecked_promises(&self) -> Vec<Check> {
         let checks = self.checks();
-        let is_checked = |promise: &Check| {
-            let covers = |check: &Check| {
-                promise.level().is_some() && check.level().is_some() && check.implies(*promise)
-            };
-            checks.contains(promise) || checks.iter().any(covers)
-        };
+        let is_checked = |promise: &Check| checks.iter().any(|check| check.covers(*promise));
         self.description().named_promises().filter(|promise| !is_checked(promise)).collect()
     }
 

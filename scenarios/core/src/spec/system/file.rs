@@ -23,7 +23,7 @@ pub struct Description {
     pub promises: Option<Vec<Spanned<Check>>>,
     /// The faults that the suite and `random` use. Default: those of networks and processes.
     pub tolerates: Option<Vec<Spanned<String>>>,
-    /// Time between the last fault and the final reads.
+    /// Time that the nodes get to catch up: after the faults, and again before the final reads.
     #[serde(default)]
     pub settle: HumanDuration,
     /// Time within which a new cluster must be ready. Default: 30 s.
@@ -356,7 +356,7 @@ pub struct Client {
 pub enum Serves {
     /// Every node.
     All,
-    /// The leader of each group, or any one node if the system has no role `leader`.
+    /// The leader of each group.
     Leader,
 }
 

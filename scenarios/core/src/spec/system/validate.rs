@@ -2,7 +2,7 @@
 
 use toml::Spanned;
 
-use super::file::OF_BUILTIN;
+use super::file::{OF_BUILTIN, Serves};
 use super::{Builtin, Description, Named, Role, Takes, Template};
 use crate::problem::{Located, Problem, Span, listed, out_of_range};
 use crate::workload;
@@ -156,6 +156,11 @@ fn references(system: &Description, variants: &[String]) -> Located<()> {
         if promise.get_ref().needs_events() && system.events.is_none() {
             return invalid(promise.span(), system.needs_events(*promise.get_ref()));
         }
+    }
+    if system.client().serves == Some(Serves::Leader) && !system.has_leader() {
+        let why =
+            "serves = \"leader\" needs the role `leader`; add it to [roles], or remove serves";
+        return invalid(system.client.span(), why);
     }
     for name in system.sharding.iter().flat_map(|it| [&it.shards, &it.members]) {
         let is_count = |it: &toml::Value| matches!(it.as_integer(), Some(1..));
