@@ -1,6 +1,6 @@
 //! The workload `register`: reads, writes, deletes, compare-and-sets and scans of a few keys.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use checker::maelstrom::Promise;
@@ -111,7 +111,7 @@ const NO_INVENTED_VALUE: Entry = Entry {
 pub(super) fn no_invented_value() -> Judge {
     Judge::new(Check::of(&NO_INVENTED_VALUE), |recorded| {
         let history = recorded.history;
-        let mut first_writes = HashMap::new();
+        let mut first_writes = BTreeMap::new();
         for write in history.operations().iter().filter(|it| matches!(it.f(), "write" | "cas")) {
             let value = write.input().as_pair().map_or(write.input(), |(_, to)| to);
             first_writes.entry((history.key(write), value)).or_insert(write);
