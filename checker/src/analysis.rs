@@ -369,7 +369,12 @@ impl Options {
                 "--guarantee",
                 (!is_register || model == ModelName::LinKv) && self.guarantees.iter().any(is_other),
             ),
-            ("--initial", !is_register && !history.reading().initial.is_null()),
+            (
+                "--initial",
+                !is_register
+                    && model != ModelName::RwRegister
+                    && !history.reading().initial.is_null(),
+            ),
             ("--consistency", !is_transactional && self.consistency.is_some()),
             ("--forbid-stale", model != ModelName::Set && self.set.forbids_stale),
             ("--total", model != ModelName::Bank && self.bank.total.is_some()),

@@ -2,8 +2,8 @@
 //! *Elle: inferring isolation anomalies from experimental observations* (VLDB 2020).
 //!
 //! ```text
-//! transactions ──▶ order of each key's versions ──▶ dependency graph ──▶ cycles ──▶ levels ruled out
-//!                   └─▶ anomalies without a cycle ───────────────────────────────────┘
+//! steps ──▶ anomalies of single reads ──▶ known dependencies ──▶ cycles ──▶ an order, or a proof
+//!                                                                           that there is none
 //! ```
 //!
 //! A transaction is an operation `txn` whose value is a list of steps, each `[f, key, value]`. Each
@@ -11,27 +11,38 @@
 //! transaction with an unknown outcome counts as committed if one of its writes was read; its own
 //! reads are unknown.
 //!
-//! Every reported anomaly is real. With lists, a read shows the whole order of the earlier
-//! versions, so few anomalies can hide. With registers the order is known only in part.
+//! The first stages take linear time, and name the anomalies that they find. For `read-uncommitted`
+//! and `read-committed` they are complete. If they find nothing that a stronger level forbids,
+//! `visibility.rs` decides `read-atomic` and `causal`, and `order.rs` all others.
 
 mod analysis;
 mod anomaly;
 mod cycles;
 mod explanation;
+mod flow;
 mod graph;
 mod list_append;
+mod order;
 mod rw_register;
 pub(crate) mod transaction;
+mod visibility;
 
 use clap::ValueEnum;
 
 pub use self::anomaly::Consistency;
-use self::{analysis::Analysis, anomaly::Kind, transaction::Datatype};
+use self::{
+    analysis::Analysis,
+    anomaly::{Cycle, Kind},
+    graph::Graph,
+    order::{Outcome, Rules},
+    transaction::Datatype,
+};
 use crate::{
     check::{Anomaly, Check, Checked},
     error::Invalid,
     history::History,
     limits::Limits,
+    verdict::{Evidence, Verdict},
 };
 
 /// Checks transactions over lists, with the steps `["append", key, element]` and
@@ -63,14 +74,7 @@ impl Check for RwRegister {
     fn examine(&self, history: &History, limits: &Limits) -> Result<Checked, Invalid> {
         let mut analysis = Analysis::new(history, Datatype::Register)?;
         rw_register::infer(&mut analysis);
-        let mut checked = conclude(analysis, self.0, limits);
-        if checked.verdict.holds() {
-            let note = "the verdict rests on the inferred version order; registers reveal only \
-                        part of that order, so list-append may find anomalies that this check \
-                        misses";
-            checked.notes.push(note.to_owned());
-        }
-        Ok(checked)
+        Ok(conclude(analysis, self.0, limits))
     }
 }
 
@@ -82,12 +86,19 @@ fn conclude(mut analysis: Analysis<'_>, level: Consistency, limits: &Limits) -> 
     let is_wanted =
         |order, cycle| !limits.is_verdict_enough || level.forbids(Kind::Cycle(order, cycle));
     for ((order, cycle), links) in cycles::find(&analysis.graph, is_wanted) {
-        found.insert(Kind::Cycle(order, cycle), explanation::evidence(&analysis, cycle, links));
+        found.insert(Kind::Cycle(order, cycle), explanation::evidence(&analysis, cycle, &links));
     }
-    // Without a cycle there is a serial order, which also orders those appends.
-    let may_hide = analysis.has_unordered_appends
-        && level.forbids(Kind::LostUpdate)
-        && found.keys().any(|kind| matches!(kind, Kind::Cycle(..)));
+    analysis.graph = Graph::new(0); // The next stage needs its memory.
+
+    let mut unknown = None;
+    if !found.keys().any(|kind| level.forbids(*kind)) {
+        limits.progress.set("searching for an order of the transactions");
+        match prove(&analysis, level, limits) {
+            Ok(violation) => found.extend(violation),
+            Err(reason) => unknown = Some(Verdict::unknown(reason)),
+        }
+    }
+
     let is_ruled_out = |level: &&Consistency| found.keys().any(|kind| level.forbids(*kind));
     let ruled_out = Consistency::value_variants().iter().filter(is_ruled_out);
     let ruled_out = ruled_out.map(Consistency::to_string).collect();
@@ -95,13 +106,66 @@ fn conclude(mut analysis: Analysis<'_>, level: Consistency, limits: &Limits) -> 
     let anomalies =
         anomalies.map(|(kind, it)| Anomaly::new(&kind.to_string(), level.forbids(kind), it));
     let mut checked = Checked { ruled_out, ..anomalies.collect::<Vec<_>>().into() };
-    if may_hide && checked.verdict.holds() {
-        let note = "the verdict rests on the inferred version order; some appends were never \
-                    read, so read each key at the end to reveal their order";
-        checked.notes.push(note.to_owned());
-    }
+    checked.verdict = unknown.unwrap_or(checked.verdict);
     if !has_invocations {
         checked.notes.push("the history has no invocations, so it has no real-time order".into());
     }
     checked
+}
+
+/// Decides a level for a history in which the first stages have found nothing that it forbids.
+/// Returns the anomaly that violates it, or the reason why there is no result.
+fn prove(
+    analysis: &Analysis<'_>,
+    level: Consistency,
+    limits: &Limits,
+) -> Result<Option<(Kind, Evidence)>, String> {
+    let (order, mildest) = level.cycles();
+    match level {
+        Consistency::ReadUncommitted | Consistency::ReadCommitted => return Ok(None),
+        Consistency::ReadAtomic | Consistency::Causal => {
+            return prove_visibility(analysis, level, limits);
+        }
+        _ => {}
+    }
+
+    let rules = Rules { has_snapshots: mildest < Cycle::G2, order };
+    match order::check(analysis, rules, limits) {
+        Outcome::Ordered => Ok(None),
+        Outcome::Unknown(reason) => Err(reason),
+        Outcome::Refuted(ids, Some(refutation)) => {
+            // Whatever the order of the writes is, there is a cycle of this kind or of a worse one.
+            let kinds: Vec<_> = refutation.cycles().into_iter().map(cycles::classify).collect();
+            let order = kinds.iter().map(|(order, _)| *order).max().unwrap_or(order);
+            let cycle = kinds.iter().map(|(_, cycle)| *cycle).max().unwrap_or(mildest);
+            let kind = Kind::Cycle(order, cycle.clamp(Cycle::GSingle, mildest));
+            Ok(Some((kind, explanation::of_refutation(analysis, &refutation, &ids))))
+        }
+        Outcome::Refuted(ids, None) => {
+            let why = format!(
+                "each order of the writes of these {} transactions gives a cycle of this kind, or of \
+                 a worse one; there are too many cases to list",
+                ids.len()
+            );
+            let evidence =
+                analysis.history.evidence(why, ids.iter().map(|id| analysis.operation(*id)));
+            Ok(Some((Kind::Cycle(order, mildest), evidence)))
+        }
+    }
+}
+
+/// The milder level comes first, so that a violation of both gets the name of the worse anomaly.
+fn prove_visibility(
+    analysis: &Analysis<'_>,
+    level: Consistency,
+    limits: &Limits,
+) -> Result<Option<(Kind, Evidence)>, String> {
+    for kind in
+        [Kind::FracturedRead, Kind::Causality].into_iter().filter(|kind| level.forbids(*kind))
+    {
+        if let Some(violation) = visibility::check(analysis, kind == Kind::Causality, limits)? {
+            return Ok(Some((kind, explanation::of_visibility(analysis, violation))));
+        }
+    }
+    Ok(None)
 }

@@ -43,6 +43,10 @@ pub struct Evidence {
     /// A cycle of dependencies between the operations among the witnesses, if that is the proof.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cycle: Vec<Dependency>,
+    /// Why writes are in the order that the cycle assumes, if no read shows that. One line each; the
+    /// steps of a case are indented.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub premises: Vec<String>,
 }
 
 /// Reason why one transaction must come before another.
@@ -169,7 +173,11 @@ impl History {
                 lines: (operation.invocation.line, last.line),
             }
         };
-        Evidence { why, events: operations.into_iter().map(witness).collect(), cycle: Vec::new() }
+        Evidence {
+            why,
+            events: operations.into_iter().map(witness).collect(),
+            ..Evidence::default()
+        }
     }
 
     /// A violation with its witnesses, in the order in which they happened.
@@ -208,6 +216,9 @@ impl fmt::Display for Evidence {
         for (number, witness) in (1..).zip(&self.events) {
             let name = if self.cycle.is_empty() { String::new() } else { format!("T{number}  ") };
             write!(f, "\n    {name}{witness}")?;
+        }
+        for premise in &self.premises {
+            write!(f, "\n    {}", printable(premise))?;
         }
         for Dependency { from, to, kind, why } in &self.cycle {
             write!(f, "\n    T{} before T{} ({kind}): {}", from + 1, to + 1, printable(why))?;
@@ -330,7 +341,7 @@ mod tests {
 
     fn violated(events: Vec<Witness>) -> Verdict {
         let why = "because".to_owned();
-        Verdict::Violated(Evidence { why, events, cycle: Vec::new() })
+        Verdict::Violated(Evidence { why, events, ..Evidence::default() })
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub fn one_leader_per_term(events: &[NodeEvent]) -> Verdict {
             seconds(event.time)
         );
         let events = [first, event].map(|event| Witness::Node(Box::new(event.clone())));
-        return Verdict::Violated(Evidence { why, events: events.into(), cycle: Vec::new() });
+        return Verdict::Violated(Evidence { why, events: events.into(), ..Evidence::default() });
     }
     Verdict::Holds
 }

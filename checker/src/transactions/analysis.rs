@@ -34,10 +34,8 @@ pub(super) struct Analysis<'h> {
     /// Whether each transaction is `ok`, or has an unknown outcome and was read from.
     pub(super) is_committed: Vec<bool>,
     pub(super) graph: Graph,
-    /// For each list: the transaction that read most of it, and what it read.
+    /// For each list whose reads agree: the transaction that read most of it, and what it read.
     pub(super) longest: Map<u32, (TransactionId, &'h [Value])>,
-    /// Whether two committed transactions have appended to one list what no read shows.
-    pub(super) has_unordered_appends: bool,
     /// The first example of each kind.
     pub(super) found: BTreeMap<Kind, Evidence>,
 }
@@ -79,7 +77,6 @@ impl<'h> Analysis<'h> {
             is_committed,
             graph,
             longest: Map::default(),
-            has_unordered_appends: false,
             found,
         })
     }
@@ -89,7 +86,11 @@ impl<'h> Analysis<'h> {
     }
 
     pub(super) fn key_name(&self, key: u32) -> String {
-        format!("key {}", shortened(&self.keys[key as usize].1.name(), 60))
+        format!("key {}", self.short_key_name(key))
+    }
+
+    pub(super) fn short_key_name(&self, key: u32) -> String {
+        shortened(&self.keys[key as usize].1.name(), 60).to_string()
     }
 
     /// Records an anomaly, unless one of its kind is known.

@@ -1,4 +1,5 @@
-//! Kinds of anomalies, and the consistency levels that forbid them. The relation is Elle's.
+//! Kinds of anomalies, and the consistency levels that forbid them. The relation is Elle's, except
+//! that `repeatable-read` forbids `internal`, and that `read-atomic` and `causal` respect sessions.
 
 use std::fmt;
 
@@ -48,6 +49,10 @@ pub(super) enum Kind {
     Internal,
     /// Two transactions read the same version of a key, and both write the key.
     LostUpdate,
+    /// A transaction misses a write of one that it has read from, or that is of its own session.
+    FracturedRead,
+    /// A transaction misses a write in its causal past.
+    Causality,
     Cycle(Order, Cycle),
 }
 
@@ -62,6 +67,8 @@ impl fmt::Display for Kind {
             Self::IncompatibleOrder => "incompatible-order",
             Self::Internal => "internal",
             Self::LostUpdate => "lost-update",
+            Self::FracturedRead => "fractured-read",
+            Self::Causality => "causality-violation",
             Self::Cycle(_, Cycle::G0) => "G0",
             Self::Cycle(_, Cycle::G1c) => "G1c",
             Self::Cycle(_, Cycle::GSingle) => "G-single",
@@ -83,7 +90,12 @@ pub enum Consistency {
     ReadUncommitted,
     /// Also forbids G1a, G1b, G1c, future reads and incompatible orders.
     ReadCommitted,
-    /// Also forbids lost updates, and all other cycles of data dependencies.
+    /// Also shows each transaction all or none of the writes of another, and those of its session.
+    ReadAtomic,
+    /// Also shows it all that those transactions have seen.
+    #[value(alias = "causal-cerone")]
+    Causal,
+    /// The same as serializable: the two differ only in reads by a predicate.
     RepeatableRead,
     /// Forbids all anomalies of data except G2.
     SnapshotIsolation,
@@ -107,6 +119,8 @@ impl Consistency {
         match self {
             Self::ReadUncommitted => "read-uncommitted",
             Self::ReadCommitted => "read-committed",
+            Self::ReadAtomic => "read-atomic",
+            Self::Causal => "causal",
             Self::RepeatableRead => "repeatable-read",
             Self::SnapshotIsolation => "snapshot-isolation",
             Self::Serializable => "serializable",
@@ -124,10 +138,11 @@ impl Consistency {
     }
 
     /// The order that the level respects, and the mildest cycle that it forbids.
-    fn cycles(self) -> (Order, Cycle) {
+    pub(super) fn cycles(self) -> (Order, Cycle) {
         match self {
             Self::ReadUncommitted => (Order::None, Cycle::G0),
             Self::ReadCommitted => (Order::None, Cycle::G1c),
+            Self::ReadAtomic | Self::Causal => (Order::Session, Cycle::G1c),
             Self::SnapshotIsolation => (Order::None, Cycle::GNonadjacent),
             Self::RepeatableRead | Self::Serializable => (Order::None, Cycle::G2),
             Self::StrongSessionSnapshotIsolation => (Order::Session, Cycle::GNonadjacent),
@@ -145,7 +160,9 @@ impl Consistency {
                 self >= Self::ReadCommitted
             }
             Kind::LostUpdate => self >= Self::RepeatableRead,
-            Kind::Internal => self >= Self::SnapshotIsolation,
+            Kind::Internal => self >= Self::ReadAtomic,
+            Kind::FracturedRead => self.implies(Self::ReadAtomic),
+            Kind::Causality => self.implies(Self::Causal),
             Kind::Cycle(needs, found) => needs <= order && found <= cycle,
         }
     }

@@ -238,7 +238,7 @@ fn simplified(walk: &[Link]) -> Vec<Link> {
     links
 }
 
-fn classify(cycle: &[Link]) -> (Order, Cycle) {
+pub(super) fn classify(cycle: &[Link]) -> (Order, Cycle) {
     let is = |kind: Kind, place: usize| cycle[place % cycle.len()].edge.kind == kind;
     let count = |kind: Kind| (0..cycle.len()).filter(|&place| is(kind, place)).count();
     let is_pair = |place: usize| is(Kind::ReadWrite, place) && is(Kind::ReadWrite, place + 1);

@@ -36,7 +36,7 @@ pub(super) struct Edge {
 }
 
 impl Edge {
-    const CONTINUATION: Self =
+    pub(super) const CONTINUATION: Self =
         Self { kind: Kind::Continuation, order: Order::None, key: 0, is_assumed: false };
 
     pub(super) fn data(kind: Kind, key: u32) -> Self {

@@ -7,13 +7,9 @@ use super::{
     analysis::Analysis,
     anomaly::Kind,
     graph::{self, Edge},
-    transaction::{Datatype, Step, TransactionId},
+    transaction::{Datatype, TransactionId},
 };
 use crate::{map::Set, value::Value};
-
-/// Maximum number of transactions with unread appends to a key that are compared with each other,
-/// and of their steps. It keeps the work linear.
-const COMPARED_MAX: usize = 32;
 
 /// The steps on one key.
 #[derive(Clone, Default)]
@@ -43,9 +39,25 @@ pub(super) fn infer(analysis: &mut Analysis<'_>) {
                 analysis.read_from(reader, key, last);
             }
         }
-        if let Some(order) = order {
-            add_dependencies(analysis, key, list, &order);
+        match order {
+            Some(order) => add_dependencies(analysis, key, list, &order),
+            None => add_order_of_each_read(analysis, key, list),
         }
+    }
+}
+
+/// The reads of a key disagree, but each still shows the order of its own elements. Without these
+/// edges, one wrong read would hide every cycle through the key.
+fn add_order_of_each_read(analysis: &mut Analysis<'_>, key: u32, list: &List<'_>) {
+    let mut pairs = Set::default();
+    for (_, seen) in &list.reads {
+        let elements: Set<&Value> = seen.iter().collect();
+        let writers: Vec<_> =
+            elements.iter().filter_map(|it| Some(analysis.write(key, it)?.by)).collect();
+        pairs.extend(writers.windows(2).map(|pair| (pair[0], pair[1])));
+    }
+    for (from, to) in pairs {
+        analysis.graph.add(from, to, Edge::data(graph::Kind::WriteWrite, key));
     }
 }
 
@@ -53,7 +65,6 @@ pub(super) fn infer(analysis: &mut Analysis<'_>) {
 fn order<'h>(analysis: &mut Analysis<'h>, key: u32, list: &List<'h>) -> Option<Set<&'h Value>> {
     let longest = list.reads.iter().rev().max_by_key(|(_, seen)| seen.len());
     let &(longest_reader, longest) = longest.unwrap_or(&(0, &[]));
-    analysis.longest.insert(key, (longest_reader, longest));
     let mut order = elements(analysis, key, longest_reader, longest);
     for &(reader, seen) in list.reads.iter().filter(|(_, seen)| !longest.starts_with(seen)) {
         elements(analysis, key, reader, seen);
@@ -63,6 +74,9 @@ fn order<'h>(analysis: &mut Analysis<'h>, key: u32, list: &List<'h>) -> Option<S
             format!("two reads of {key} disagree on element number {}: it is {one} in one, and {other} in the other", place + 1)
         });
         order = None;
+    }
+    if order.is_some() {
+        analysis.longest.insert(key, (longest_reader, longest));
     }
     order
 }
@@ -106,7 +120,6 @@ fn add_dependencies(analysis: &mut Analysis<'_>, key: u32, list: &List<'_>, orde
     unread.dedup();
     let last = writers.last().map(|(_, id)| *id);
     analysis.graph.add_all(last.as_slice(), &unread, ww);
-    order_unread(analysis, key, &unread);
     // A read of a part of a transaction's appends is G1b, and no anti-dependency.
     unread.retain(|id| Some(*id) != last);
     let mut readers_of_all = Vec::new();
@@ -135,32 +148,5 @@ fn check_own_order(analysis: &mut Analysis<'_>, key: u32, list: &List<'_>, order
             let (first, second, key) = (first.brief(), second.brief(), it.key_name(key));
             format!("a transaction appended {first} and then {second} to {key}, but a read has {second} without {first} before it")
         });
-    }
-}
-
-/// Orders the transactions whose appends to a key no read shows, where one has missed a write of
-/// another. If the other came first, the two would form a G-single.
-fn order_unread(analysis: &mut Analysis<'_>, key: u32, unread: &[TransactionId]) {
-    analysis.has_unordered_appends |= unread.len() > 1;
-    let is_short = |id: &&TransactionId| analysis.steps[**id as usize].len() <= COMPARED_MAX;
-    let compared: Vec<TransactionId> =
-        unread.iter().filter(is_short).take(COMPARED_MAX).copied().collect();
-    for (&reader, &writer) in
-        compared.iter().flat_map(|one| compared.iter().map(move |other| (one, other)))
-    {
-        let steps = |id: TransactionId, is_write| {
-            analysis.steps[id as usize].iter().filter(move |it| it.is_write == is_write)
-        };
-        let misses = |read: &Step<'_>| {
-            let first = steps(writer, true).find(|write| write.key == read.key);
-            first.is_some_and(|write| !read.seen(Datatype::List).contains(write.value))
-        };
-        if reader != writer && steps(reader, false).any(misses) {
-            analysis.graph.add(
-                reader,
-                writer,
-                Edge { is_assumed: true, ..Edge::data(graph::Kind::WriteWrite, key) },
-            );
-        }
     }
 }

@@ -6,10 +6,13 @@
 //! - a transaction read it, and then wrote the other;
 //! - a transaction read or wrote it, and a later one of the same session, or later in real time,
 //!   read or wrote the other. This counts only for the levels that respect that order.
+//!
+//! `order.rs` searches the rest of the order.
 
 use super::{
     analysis::Analysis,
     anomaly::Order,
+    flow::Version,
     graph::{Edge, Kind},
     transaction::{Step, TransactionId},
 };
@@ -17,9 +20,6 @@ use crate::{
     history::Session,
     map::{Map, Set},
 };
-
-/// A version of a key, as the transaction whose last write it is; `None` is the initial state.
-type Version = Option<TransactionId>;
 
 /// The part of a transaction on one key.
 #[derive(Clone, Copy)]
@@ -48,7 +48,7 @@ pub(super) fn infer(analysis: &mut Analysis<'_>) {
     analysis.check_steps();
     let all = analysis.steps.clone();
     for (id, steps) in (0..).zip(&all) {
-        for read in steps.iter().filter(|step| !step.is_write && !step.value.is_null()) {
+        for read in steps.iter().filter(|step| !step.is_write && !step.is_initial) {
             analysis.observe(id, read.key, read.value);
         }
     }
@@ -79,11 +79,20 @@ impl Register {
     /// Adds the steps of a committed transaction on this key.
     fn add(&mut self, analysis: &mut Analysis<'_>, id: TransactionId, steps: &[Step<'_>]) {
         let first_write = steps.iter().position(|step| step.is_write);
+        let last_write = steps.iter().rposition(|step| step.is_write);
         let mut versions: Set<Version> = Set::default();
         for (place, read) in steps.iter().enumerate().filter(|(_, step)| !step.is_write) {
-            let version = match analysis.read_from(id, read.key, read.value) {
+            let write = analysis.read_from(id, read.key, read.value);
+
+            // Even the weakest level orders two transactions if one overwrites what it has read of
+            // the other. If that goes both ways, one has overwritten an uncommitted write.
+            if let Some(write) = write.filter(|_| last_write.is_some_and(|last| place < last)) {
+                analysis.graph.add(write.by, id, Edge::data(Kind::WriteWrite, read.key));
+            }
+
+            let version = match write {
                 Some(write) if write.is_final => Some(write.by),
-                None if read.value.is_null() => None,
+                None if read.is_initial => None,
                 _ => continue,
             };
             if first_write.is_none_or(|first| place < first) && versions.insert(version) {
@@ -140,7 +149,10 @@ impl Register {
                     key,
                     is_assumed: kind == Kind::WriteWrite && order != Order::None,
                 };
-                analysis.graph.add_all(older.as_slice(), &writers, edge(Kind::WriteWrite));
+                // The reads have already given those that rest on no order of the clients.
+                if order != Order::None {
+                    analysis.graph.add_all(older.as_slice(), &writers, edge(Kind::WriteWrite));
+                }
                 analysis.graph.add_all(readers, &writers, edge(Kind::ReadWrite));
             }
         }

@@ -21,6 +21,8 @@ pub(crate) enum Datatype {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Step<'h> {
     pub(crate) is_write: bool,
+    /// Whether it is a read that returns the state before all writes.
+    pub(crate) is_initial: bool,
     /// Index in the table of keys.
     pub(crate) key: u32,
     pub(crate) value: &'h Value,
@@ -29,10 +31,10 @@ pub(crate) struct Step<'h> {
 impl<'h> Step<'h> {
     /// The writes that a read has seen: the elements of a list, or the value of a register.
     pub(crate) fn seen(&self, datatype: Datatype) -> &'h [Value] {
-        match (self.value, datatype) {
-            (Value::Null, _) => &[],
-            (_, Datatype::List) => self.value.as_list().unwrap_or_default(),
-            (_, Datatype::Register) => std::slice::from_ref(self.value),
+        match datatype {
+            _ if self.is_initial => &[],
+            Datatype::List => self.value.as_list().unwrap_or_default(),
+            Datatype::Register => std::slice::from_ref(self.value),
         }
     }
 }
@@ -45,14 +47,16 @@ pub(crate) fn parse<'h>(
     history: &'h History,
     datatype: Datatype,
 ) -> Result<(Vec<Vec<Step<'h>>>, Keys<'h>), Invalid> {
-    let mut keys = Keys::default();
-    let all = history.operations().iter().map(|operation| steps(operation, datatype, &mut keys));
+    let (mut keys, initial) = (Keys::default(), &history.reading().initial);
+    let all =
+        history.operations().iter().map(|operation| steps(operation, datatype, initial, &mut keys));
     Ok((all.collect::<Result<_, _>>()?, keys))
 }
 
 fn steps<'h>(
     operation: &'h Operation,
     datatype: Datatype,
+    initial: &Value,
     keys: &mut Keys<'h>,
 ) -> Result<Vec<Step<'h>>, Invalid> {
     // Some of Jepsen's workloads name a transaction after its steps.
@@ -75,11 +79,20 @@ fn steps<'h>(
             }
             _ => return None,
         };
-        Some(Step { is_write, key: keys.insert_full((operation.key, key)).0 as u32, value })
+        Some(Step {
+            is_write,
+            is_initial: value == initial,
+            key: keys.insert_full((operation.key, key)).0 as u32,
+            value,
+        })
     };
     let mut parse =
         |value: &'h Value| value.as_list()?.iter().map(&mut step).collect::<Option<Vec<_>>>();
     let mut invoked = parse(operation.input()).ok_or_else(|| operation.invalid_input(expected))?;
+    if invoked.iter().any(|step| step.is_write && step.is_initial) {
+        let expected = format!("unique writes, but {} is the initial value, too", initial.brief());
+        return Err(operation.invalid_input(&expected));
+    }
     let Some(output) = operation.output() else {
         invoked.retain(|step| step.is_write);
         return Ok(invoked);

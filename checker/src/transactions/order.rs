@@ -1,0 +1,152 @@
+//! The complete check of serializability and snapshot isolation: finds an order of the transactions
+//! that explains every read, or proves that there is none.
+//!
+//! A history of registers does not show in which order the writes of a key took effect, and one of
+//! lists does not show it for appends that nobody read. The question is NP-complete (Papadimitriou
+//! 1979). The method is that of Cobra (Tan, Zhao, Mu and Walfish, OSDI 2020) and PolySI (Huang et
+//! al., VLDB 2023):
+//!
+//! | file | step |
+//! |---|---|
+//! | `polygraph.rs` | the known dependencies, and the choices between the writes of each key |
+//! | `prune.rs` | make each choice whose opposite closes a cycle, to a fixed point |
+//! | `search.rs` | search the other choices |
+//! | `replay.rs` | verify an order by executing the transactions, without any of the above |
+//! | `refutation.rs` | reduce a failure to a few transactions, and go through their cases |
+//!
+//! An order that respects real time or the sessions is also one for the weaker levels, and is much
+//! easier to find. So these are tried first.
+
+mod digraph;
+mod polygraph;
+mod prune;
+mod refutation;
+mod replay;
+mod search;
+
+use std::time::Instant;
+
+use self::polygraph::{Core, Polygraph};
+pub(super) use self::refutation::Refutation;
+use super::{analysis::Analysis, anomaly::Order, flow::Flow, transaction::TransactionId};
+use crate::limits::Limits;
+
+/// Number of dead ends after which the search gives up an order that the level does not ask for.
+const OPTIONAL_CONFLICTS_MAX: u64 = 2_000;
+
+/// What a level asks of an order.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rules {
+    /// Whether a transaction reads at its begin and writes at its commit. Otherwise it does both at
+    /// one point.
+    pub(super) has_snapshots: bool,
+    /// The order of the clients that it must respect.
+    pub(super) order: Order,
+}
+
+/// The result of the check.
+pub(super) enum Outcome {
+    /// An order was found, and the replay has confirmed it.
+    Ordered,
+    /// These transactions have no order. The cases are missing if there are too many.
+    Refuted(Vec<TransactionId>, Option<Refutation>),
+    /// The reason why there is no result.
+    Unknown(String),
+}
+
+/// A point in an order.
+#[derive(Clone, Copy, Debug)]
+enum Point {
+    Begin(TransactionId),
+    Commit(TransactionId),
+}
+
+/// The resources of one attempt.
+#[derive(Clone, Copy)]
+struct Budget {
+    /// `None` if it is too far away to count.
+    deadline: Option<Instant>,
+    /// Bytes for the table of `prune.rs`.
+    memory: usize,
+    conflicts: u64,
+}
+
+impl Budget {
+    fn is_late(&self) -> bool {
+        self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
+    }
+}
+
+/// Why an attempt has found no order.
+enum Failure {
+    /// There is none, for reasons among these edges and choices.
+    Impossible(Core),
+    OutOfBudget,
+}
+
+/// Checks a history in which no read is wrong by itself: each returns the initial state, or the
+/// last write of a committed transaction, and agrees with the other steps of its own.
+pub(super) fn check(analysis: &Analysis<'_>, rules: Rules, limits: &Limits) -> Outcome {
+    let now = Instant::now();
+    let budget = Budget {
+        deadline: now.checked_add(limits.time),
+        memory: limits.memory / 4,
+        conflicts: u64::MAX,
+    };
+    let flow = Flow::new(analysis);
+
+    let strongest =
+        if analysis.history.source.has_invocations { Order::Realtime } else { Order::Session };
+    let rules = Rules { order: rules.order.min(strongest), ..rules };
+    let stronger = [Order::Realtime, Order::Session].into_iter();
+    for order in stronger.filter(|order| rules.order < *order && *order <= strongest) {
+        let deadline = Instant::now().checked_add(limits.time / 4);
+        let budget = Budget { deadline, conflicts: OPTIONAL_CONFLICTS_MAX, ..budget };
+        let mut polygraph = Polygraph::new(analysis, &flow, Rules { order, ..rules });
+        if let Ok(points) = solve(&mut polygraph, budget) {
+            drop((polygraph, flow));
+            return verified(analysis, &points, rules);
+        }
+    }
+
+    let mut polygraph = Polygraph::new(analysis, &flow, rules);
+    match solve(&mut polygraph, budget) {
+        Ok(points) => {
+            drop((polygraph, flow));
+            verified(analysis, &points, rules)
+        }
+        Err(Failure::Impossible(core)) => {
+            limits.progress.set("reducing the evidence");
+            let suspects = polygraph.transactions_of(core, &flow);
+            drop(polygraph);
+            let smallest = refutation::minimize(analysis, flow.among(&suspects), rules, budget);
+            let cases = Refutation::find(analysis, &smallest, rules, budget);
+            Outcome::Refuted(smallest.transactions, cases)
+        }
+        Err(Failure::OutOfBudget) => Outcome::Unknown(format!(
+            "the search for an order of the writes has reached its time limit of {}; raise \
+             --time-limit",
+            humantime::format_duration(limits.time)
+        )),
+    }
+}
+
+fn solve(polygraph: &mut Polygraph, budget: Budget) -> Result<Vec<Point>, Failure> {
+    polygraph.sort_by_hints()?;
+    if polygraph.has_overlaps() {
+        prune::prune(polygraph, budget)?;
+        search::search(polygraph, budget)?;
+    }
+    Ok(polygraph.points())
+}
+
+fn verified(analysis: &Analysis<'_>, points: &[Point], rules: Rules) -> Outcome {
+    match replay::replay(analysis, points, rules.order) {
+        Ok(()) => Outcome::Ordered,
+        Err((id, what)) => Outcome::Unknown(format!(
+            "an order was found, but in its replay the transaction on line {} {what}; this is a bug \
+             in the checker, please report it",
+            analysis.operation(id).invocation.line
+        )),
+    }
+}

@@ -1,0 +1,138 @@
+//! Searches the choices that pruning has left.
+//!
+//! Most of them need not be made at all: the present order of the graph already keeps the two
+//! chains apart. So the search decides only pairs that overlap, until there are none. At a dead end
+//! it goes back to the newest decision that is to blame, and remembers the combination (Prosser,
+//! *Hybrid algorithms for the constraint satisfaction problem*, 1993; Dechter, *Enhancement schemes
+//! for constraint processing*, 1990).
+
+use std::collections::BTreeSet;
+
+use super::{
+    Budget, Failure,
+    polygraph::{Choice, Core, Polygraph},
+};
+use crate::map::Map;
+
+/// Choices of the search, by their places in the order in which they were made.
+type Culprits = BTreeSet<usize>;
+
+struct Search<'p> {
+    polygraph: &'p mut Polygraph,
+    budget: Budget,
+    /// Number of the choices of pruning, which are never taken back.
+    fixed: usize,
+    /// The choices of the search in their order. Each is a guess, or follows from earlier ones.
+    trail: Map<Choice, Option<Culprits>>,
+    /// Combinations of choices that lead to a dead end, and for each choice those that have it.
+    nogoods: Vec<Vec<Choice>>,
+    nogoods_with: Map<Choice, Vec<usize>>,
+    /// Everything that any dead end has used.
+    core: Core,
+}
+
+/// Sorts the graph so that no chains overlap.
+pub(super) fn search(polygraph: &mut Polygraph, budget: Budget) -> Result<(), Failure> {
+    let mut search = Search {
+        fixed: polygraph.choices.len(),
+        polygraph,
+        budget,
+        trail: Map::default(),
+        nogoods: Vec::new(),
+        nogoods_with: Map::default(),
+        core: Core::default(),
+    };
+
+    let mut is_solved = false;
+    while !is_solved {
+        is_solved = true;
+        for index in 0..search.polygraph.rivals.len() {
+            for choice in search.polygraph.overlaps(index) {
+                is_solved = false;
+                search.separate(choice)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+impl Search<'_> {
+    /// Orders two chains, if possible as the choice says.
+    fn separate(&mut self, choice: Choice) -> Result<(), Failure> {
+        // Other choices may have moved them apart since.
+        if self.polygraph.agrees_with(choice) || self.polygraph.agrees_with(choice.opposite()) {
+            return Ok(());
+        }
+        if self.budget.is_late() {
+            return Err(Failure::OutOfBudget);
+        }
+
+        let Err(mut reasons) = self.make(choice, None) else { return Ok(()) };
+        let mut necessary = choice.opposite();
+        while let Err(more) = self.make(necessary, Some(reasons.clone())) {
+            reasons.extend(more);
+            necessary = self.back_out(&mut reasons)?.opposite();
+        }
+        Ok(())
+    }
+
+    /// Takes back the newest guess behind choices that cannot all stand, and returns it. The
+    /// culprits that remain rule it out.
+    fn back_out(&mut self, culprits: &mut Culprits) -> Result<Choice, Failure> {
+        let (place, guess) = loop {
+            let Some(place) = culprits.pop_last() else {
+                self.polygraph.undo(self.fixed);
+                return Err(Failure::Impossible(std::mem::take(&mut self.core)));
+            };
+            match self.trail.get_index(place).expect("a culprit is on the trail") {
+                (_, Some(reasons)) => culprits.extend(reasons),
+                (guess, None) => break (place, *guess),
+            }
+        };
+        if self.nogoods.len() as u64 >= self.budget.conflicts || self.budget.is_late() {
+            return Err(Failure::OutOfBudget);
+        }
+
+        let choices = culprits.iter().filter_map(|place| Some(*self.trail.get_index(*place)?.0));
+        let nogood: Vec<Choice> = choices.chain([guess]).collect();
+        for choice in &nogood {
+            self.nogoods_with.entry(*choice).or_default().push(self.nogoods.len());
+        }
+        self.nogoods.push(nogood);
+
+        self.trail.truncate(place);
+        self.polygraph.undo(self.fixed + place);
+        Ok(guess)
+    }
+
+    /// Makes a choice, or returns the earlier ones that rule it out.
+    fn make(&mut self, choice: Choice, reasons: Option<Culprits>) -> Result<(), Culprits> {
+        for &index in self.nogoods_with.get(&choice).into_iter().flatten() {
+            let others = self.nogoods[index].iter().filter(|other| **other != choice);
+            if let Some(culprits) = others.map(|other| self.trail.get_index_of(other)).collect() {
+                return Err(culprits);
+            }
+        }
+
+        let Err(cycle) = self.polygraph.choose(choice) else {
+            let known = self.trail.insert(choice, reasons);
+            assert!(known.is_none(), "a choice is made only once");
+            return Ok(());
+        };
+
+        let mut culprits = Culprits::new();
+        for edge in cycle {
+            match self.polygraph.choice_of(edge).filter(|index| *index >= self.fixed) {
+                Some(index) => {
+                    let (Choice { earlier, later }, _) = self.polygraph.choices[index];
+                    self.core.chains.extend([earlier, later]);
+                    culprits.insert(index - self.fixed);
+                }
+                None => drop(self.core.edges.insert(edge)),
+            }
+        }
+        culprits.remove(&self.trail.len()); // That is the new choice itself.
+        self.polygraph.undo(self.fixed + self.trail.len());
+        Err(culprits)
+    }
+}

@@ -1,0 +1,363 @@
+//! Read atomicity and causal consistency (Biswas and Enea, *On the complexity of checking
+//! transactional consistency*, OOPSLA 2019), checked as in AWDIT (Møldrup and Pavlogiannis, PLDI
+//! 2025).
+//!
+//! A transaction *sees* the earlier ones of its session, and those whose writes it reads. Under
+//! causal consistency it also sees all that these have seen. If it sees a writer of a key, and reads
+//! that key from another writer, the one that it sees must have committed first. A level holds if
+//! these dependencies have no cycle: any order of them is then a valid order of commits.
+
+use std::collections::VecDeque;
+
+use super::{
+    analysis::Analysis,
+    anomaly::Order,
+    cycles::Link,
+    flow::{Flow, Read},
+    graph::{Edge, Kind},
+    transaction::TransactionId,
+};
+use crate::{
+    history::Session,
+    limits::Limits,
+    map::{Map, Set},
+};
+
+/// A cycle in the order of commits.
+pub(super) struct Violation {
+    pub(super) cycle: Vec<Link>,
+    /// For each order of two writes in it that was inferred: the link, and the path on which a
+    /// reader of the second write saw the first.
+    pub(super) sightings: Vec<(Link, Vec<Link>)>,
+}
+
+/// A dependency, and the reader from which it was inferred.
+type Inferred = (Link, Option<TransactionId>);
+
+struct Visibility<'a, 'h> {
+    analysis: &'a Analysis<'h>,
+    flow: &'a Flow,
+    /// For each transaction: the links from those that it sees directly.
+    sees: Vec<Vec<Link>>,
+    /// For each transaction: the links from those that must commit before it.
+    follows: Vec<Vec<Inferred>>,
+}
+
+/// Checks a history in which no read is wrong by itself.
+///
+/// # Errors
+/// The reason why there is no result.
+pub(super) fn check(
+    analysis: &Analysis<'_>,
+    is_causal: bool,
+    limits: &Limits,
+) -> Result<Option<Violation>, String> {
+    let flow = Flow::new(analysis);
+    let count = analysis.steps.len();
+    let mut visibility = Visibility {
+        analysis,
+        flow: &flow,
+        sees: vec![Vec::new(); count],
+        follows: vec![Vec::new(); count],
+    };
+    visibility.add_sessions()?;
+    visibility.add_data();
+
+    let order = match visibility.sort() {
+        Ok(order) => order,
+        Err(cycle) => return Ok(Some(visibility.explain(&cycle))),
+    };
+    let seen_writers = if is_causal {
+        visibility.seen_in_the_past(&order, limits)?
+    } else {
+        visibility.seen_directly()
+    };
+
+    for (writer, read) in seen_writers {
+        let Read { key, reader, version } = read;
+        let Some(version) = version else {
+            // Nothing comes before the initial state.
+            let mut cycle = visibility.path(writer, reader);
+            cycle.push(Link { from: reader, to: writer, edge: Edge::data(Kind::ReadWrite, key) });
+            return Ok(Some(Violation { cycle, sightings: Vec::new() }));
+        };
+        let edge = Edge { is_assumed: true, ..Edge::data(Kind::WriteWrite, key) };
+        visibility.follows[version as usize]
+            .push((Link { from: writer, to: version, edge }, Some(reader)));
+    }
+    Ok(visibility.sort().err().map(|cycle| visibility.explain(&cycle)))
+}
+
+impl Visibility<'_, '_> {
+    fn see(&mut self, link: Link) {
+        self.sees[link.to as usize].push(link);
+        self.follows[link.to as usize].push((link, None));
+    }
+
+    fn add_sessions(&mut self) -> Result<(), String> {
+        let edge = Edge { order: Order::Session, ..Edge::data(Kind::Client, 0) };
+        let mut last_ok: Map<Session, TransactionId> = Map::default();
+        for &id in &self.flow.transactions {
+            let operation = self.analysis.operation(id);
+            if let Some(&last) = last_ok.get(&operation.session()) {
+                if !self.analysis.operation(last).precedes(operation) {
+                    return Err(format!(
+                        "{} has two transactions open on line {}, so it has no order of its own",
+                        operation.session(),
+                        operation.invocation.line
+                    ));
+                }
+                self.see(Link { from: last, to: id, edge });
+            }
+            if operation.is_ok() {
+                last_ok.insert(operation.session(), id);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the writers of all that each transaction has read, and the order of each list.
+    fn add_data(&mut self) {
+        let analysis = self.analysis;
+        for &id in &self.flow.transactions {
+            let mut writers = Set::from_iter([id]);
+            for read in analysis.steps[id as usize].iter().filter(|step| !step.is_write) {
+                let writes = read
+                    .seen(analysis.datatype)
+                    .iter()
+                    .filter_map(|value| analysis.write(read.key, value));
+                for write in writes.filter(|write| writers.insert(write.by)) {
+                    self.see(Link {
+                        from: write.by,
+                        to: id,
+                        edge: Edge::data(Kind::WriteRead, read.key),
+                    });
+                }
+            }
+        }
+
+        for of_key in self.flow.keys() {
+            let Some(&(key, last)) = of_key.shown.last() else { continue };
+            let shown: Set<TransactionId> = of_key.shown.iter().map(|(_, id)| *id).collect();
+            let unread = of_key.writes.iter().filter(|(_, id)| !shown.contains(id));
+            let pairs = of_key.shown.windows(2).map(|pair| (pair[0].1, pair[1].1));
+            for (from, to) in pairs.chain(unread.map(|(_, id)| (last, *id))) {
+                let edge = Edge::data(Kind::WriteWrite, key);
+                self.follows[to as usize].push((Link { from, to, edge }, None));
+            }
+        }
+    }
+
+    /// For each read, the other writers of its key that the reader sees directly. Of its session,
+    /// the last one is enough.
+    fn seen_directly(&self) -> Vec<(TransactionId, Read)> {
+        let mut seen = Vec::new();
+        for of_key in self.flow.keys() {
+            let mut by_session: Map<Session, Vec<TransactionId>> = Map::default();
+            for &(_, id) in
+                of_key.writes.iter().filter(|(_, id)| self.analysis.operation(*id).is_ok())
+            {
+                by_session.entry(self.analysis.operation(id).session()).or_default().push(id);
+            }
+
+            for read in of_key.reads {
+                let own = by_session.get(&self.analysis.operation(read.reader).session());
+                let last_own =
+                    own.and_then(|ids| ids[..ids.partition_point(|id| *id < read.reader)].last());
+                let sources = self.sees[read.reader as usize].iter().map(|link| link.from);
+                let writers =
+                    sources.filter(|id| of_key.writes.binary_search(&(of_key.key, *id)).is_ok());
+                let others =
+                    writers.chain(last_own.copied()).filter(|id| Some(*id) != read.version);
+                seen.extend(others.map(|id| (id, *read)));
+            }
+        }
+        seen
+    }
+
+    /// For each read, the other writers of its key in the causal past of the reader. Of each line
+    /// of transactions the last one is enough, and none that the returned write has seen itself.
+    fn seen_in_the_past(
+        &self,
+        order: &[TransactionId],
+        limits: &Limits,
+    ) -> Result<Vec<(TransactionId, Read)>, String> {
+        let pasts = Pasts::new(self, order, limits)?;
+        let mut seen = Vec::new();
+        for of_key in self.flow.keys() {
+            let mut writers: Vec<_> =
+                of_key.writes.iter().map(|(_, id)| (pasts.places[*id as usize], *id)).collect();
+            writers.sort_unstable();
+            let by_line: Vec<_> =
+                writers.chunk_by(|(one, _), (other, _)| one.0 == other.0).collect();
+
+            for read in of_key.reads {
+                for line in &by_line {
+                    let count = line.partition_point(|(_, id)| pasts.has_seen(read.reader, *id));
+                    let Some(&(_, last)) = line[..count].last() else { continue };
+                    if read
+                        .version
+                        .is_none_or(|version| version != last && !pasts.has_seen(version, last))
+                    {
+                        seen.push((last, *read));
+                    }
+                }
+            }
+        }
+        Ok(seen)
+    }
+
+    /// Sorts the transactions by `follows`, or finds a short cycle.
+    fn sort(&self) -> Result<Vec<TransactionId>, Vec<Inferred>> {
+        #[derive(Clone, Copy, PartialEq)]
+        enum State {
+            New,
+            Open,
+            Placed,
+        }
+
+        let mut states = vec![State::New; self.follows.len()];
+        let mut order = Vec::new();
+        for &root in &self.flow.transactions {
+            let mut stack = vec![(root, 0)];
+            while let Some((id, done)) =
+                stack.pop().filter(|(id, _)| states[*id as usize] != State::Placed)
+            {
+                states[id as usize] = State::Open;
+                let Some(&(link, reader)) = self.follows[id as usize].get(done) else {
+                    states[id as usize] = State::Placed;
+                    order.push(id);
+                    continue;
+                };
+
+                stack.push((id, done + 1));
+                match states[link.from as usize] {
+                    State::New => stack.push((link.from, 0)),
+                    State::Open => {
+                        let mut cycle = shortest_path(link.to, link.from, |id| {
+                            self.follows[id as usize].clone()
+                        });
+                        cycle.push((link, reader));
+                        return Err(cycle);
+                    }
+                    State::Placed => {}
+                }
+            }
+        }
+        Ok(order)
+    }
+
+    /// How one transaction has come to see another.
+    fn path(&self, seen: TransactionId, by: TransactionId) -> Vec<Link> {
+        let into =
+            |id: TransactionId| self.sees[id as usize].iter().map(|link| (*link, None)).collect();
+        let mut path: Vec<Link> = Vec::new();
+        for (link, _) in shortest_path(seen, by, into) {
+            match path.last_mut() {
+                Some(last) if [last.edge.kind, link.edge.kind] == [Kind::Client; 2] => {
+                    last.to = link.to
+                }
+                _ => path.push(link),
+            }
+        }
+        path
+    }
+
+    fn explain(&self, cycle: &[Inferred]) -> Violation {
+        let sighting = |(link, reader): &Inferred| Some((*link, self.path(link.from, (*reader)?)));
+        Violation {
+            cycle: cycle.iter().map(|(link, _)| *link).collect(),
+            sightings: cycle.iter().filter_map(sighting).collect(),
+        }
+    }
+}
+
+/// Finds a path that is known to exist, from the links into each transaction.
+fn shortest_path(
+    from: TransactionId,
+    to: TransactionId,
+    into: impl Fn(TransactionId) -> Vec<Inferred>,
+) -> Vec<Inferred> {
+    let mut onwards: Map<TransactionId, Inferred> = Map::default();
+    let mut queue = VecDeque::from([to]);
+    while !onwards.contains_key(&from) {
+        for (link, reader) in into(queue.pop_front().expect("there is a path")) {
+            if link.from != to && !onwards.contains_key(&link.from) {
+                onwards.insert(link.from, (link, reader));
+                queue.push_back(link.from);
+            }
+        }
+    }
+    std::iter::successors(onwards.get(&from), |(link, _)| onwards.get(&link.to)).copied().collect()
+}
+
+/// The causal past of each transaction, as a vector clock. Its entries belong to *lines*: sequences
+/// in which each transaction has seen the one before. A line continues beyond the end of a session,
+/// so there are few of them, even if clients often reconnect.
+struct Pasts {
+    /// The line of each transaction, and its place there.
+    places: Vec<(u32, u32)>,
+    /// For each transaction: how many of each line it has seen. Zeros at the end are left out.
+    clocks: Vec<Vec<u32>>,
+}
+
+impl Pasts {
+    fn new(
+        visibility: &Visibility<'_, '_>,
+        order: &[TransactionId],
+        limits: &Limits,
+    ) -> Result<Self, String> {
+        let count = visibility.sees.len();
+        let mut pasts = Self { places: vec![(0, 0); count], clocks: vec![Vec::new(); count] };
+        let mut is_continued = vec![false; count];
+        for link in visibility.sees.iter().flatten().filter(|link| link.edge.kind == Kind::Client) {
+            is_continued[link.from as usize] = true;
+        }
+
+        // The length of each line, and its last transaction.
+        let mut lines: Vec<(u32, TransactionId)> = Vec::new();
+        let mut bytes = 0;
+        for &id in order {
+            let links = &visibility.sees[id as usize];
+            let clock = pasts.merged(links);
+            bytes += size_of_val(&*clock);
+            if bytes > limits.memory {
+                return Err("the causal pasts of the transactions exceed the memory limit; raise --memory-limit".to_owned());
+            }
+
+            // A line is kept free for the next transaction of its session.
+            let of_session =
+                links.iter().find(|link| link.edge.kind == Kind::Client).map(|link| link.from);
+            let may_extend = |(seen, &(length, last)): (&u32, &(u32, TransactionId))| {
+                *seen == length
+                    && of_session.map_or(!is_continued[last as usize], |before| before == last)
+            };
+            let line = clock.iter().zip(&lines).position(may_extend).unwrap_or(lines.len());
+            lines.resize(lines.len().max(line + 1), (0, id));
+            pasts.places[id as usize] = (line as u32, lines[line].0);
+            lines[line] = (lines[line].0 + 1, id);
+            pasts.clocks[id as usize] = clock;
+        }
+        Ok(pasts)
+    }
+
+    /// The clock of a transaction that sees the sources of these links.
+    fn merged(&self, links: &[Link]) -> Vec<u32> {
+        let mut merged: Vec<u32> = Vec::new();
+        for link in links {
+            let (clock, (line, place)) =
+                (&self.clocks[link.from as usize], self.places[link.from as usize]);
+            merged.resize(merged.len().max(clock.len()).max(line as usize + 1), 0);
+            for (own, other) in merged.iter_mut().zip(clock) {
+                *own = (*own).max(*other);
+            }
+            merged[line as usize] = merged[line as usize].max(place + 1);
+        }
+        merged
+    }
+
+    fn has_seen(&self, id: TransactionId, other: TransactionId) -> bool {
+        let (line, place) = self.places[other as usize];
+        self.clocks[id as usize].get(line as usize).is_some_and(|seen| *seen > place)
+    }
+}
