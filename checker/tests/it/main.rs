@@ -3,7 +3,10 @@
 
 mod browser;
 mod brute_force;
+mod database;
 mod garbage;
+mod invariants;
+mod isolation;
 mod known;
 mod maelstrom;
 mod outcome;

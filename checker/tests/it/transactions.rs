@@ -1,46 +1,24 @@
-//! The checks of transactions agree with a brute-force search of all serial orders, and raise no
-//! false alarm on simulated databases of the weaker levels.
+//! The checks of transactions decide histories of simulated databases that are too long for the
+//! oracle in `isolation.rs`.
 
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use splitbrain_checker::{
-    Check, Consistency, Event, EventKind, History, ListAppend, Operation, RwRegister, Value,
-    Verdict,
+    Check, Consistency, Event, EventKind, History, ListAppend, RwRegister, Value, Verdict,
 };
 
-use crate::simulation::{Simulation, execute};
+use crate::{
+    database::{Keys, Order, Planted, Store, Workload},
+    simulation::{Simulation, execute},
+};
 
-type Relation = fn(&Operation, &Operation) -> bool;
 type Database = BTreeMap<Value, Vec<Value>>;
 
 fn check(events: &[Event], write: &str, level: Consistency) -> Verdict {
     let history = History::from_events(events).unwrap();
     let check: &dyn Check = if write == "append" { &ListAppend(level) } else { &RwRegister(level) };
     check.check(&history).unwrap()
-}
-
-/// Whether the transactions have a serial order that respects `must_precede`.
-fn is_serial(
-    left: &[&Operation],
-    database: &Database,
-    write: &str,
-    must_precede: Relation,
-) -> bool {
-    left.iter().all(|it| !it.is_ok())
-        || left.iter().enumerate().any(|(at, next)| {
-            let mut database = database.clone();
-            let steps = next.input().as_list().unwrap().iter();
-            let result: Value = steps.map(|step| execute(&mut database, step, write)).collect();
-            !left.iter().any(|other| must_precede(other, next))
-                && next.output().is_none_or(|output| *output == result)
-                && is_serial(
-                    &[&left[..at], &left[at + 1..]].concat(),
-                    &database,
-                    write,
-                    must_precede,
-                )
-        })
 }
 
 /// Runs the transactions of a history again, so that each reads the state of some time ago and
@@ -88,6 +66,15 @@ fn history(operations: usize) -> impl Strategy<Value = (Vec<Event>, &'static str
     )
 }
 
+/// Whether the verdict is `holds`, or `unknown` for a history in which no read has returned.
+fn is_accepted(verdict: &Verdict, events: &[Event]) -> bool {
+    let completions = events.iter().filter(|event| event.kind == EventKind::Ok);
+    let mut steps = completions.flat_map(|event| event.value.as_list().unwrap());
+    let has_read = steps.any(|step| step.as_list().unwrap()[0].as_str() == Some("r"));
+
+    verdict.holds() || (verdict.is_unknown() && !has_read)
+}
+
 fn lags() -> impl Strategy<Value = Vec<usize>> {
     prop::collection::vec(0..3usize, 1..8)
 }
@@ -96,27 +83,9 @@ proptest! {
     #![proptest_config(crate::brute_force::config(1_000))]
 
     #[test]
-    fn verdicts_agree_with_brute_force((mut events, write) in history(6), lags in lags(), first_wins: bool) {
-        with_snapshots(&mut events, write, &lags, first_wins);
-        let history = History::from_events(&events).unwrap();
-        let live: Vec<&Operation> = history.operations().iter().filter(|it| !it.is_failed()).collect();
-        let levels: [(_, Relation); 3] = [
-            (Consistency::Serializable, |_, _| false),
-            (Consistency::StrongSessionSerializable, |a, b| a.process() == b.process() && a.precedes(b)),
-            (Consistency::StrictSerializable, Operation::precedes),
-        ];
-        for (level, must_precede) in levels {
-            let (verdict, expected) = (check(&events, write, level), is_serial(&live, &Database::new(), write, must_precede));
-            prop_assert!(!(expected && verdict.is_violated()), "{level}: {verdict}");
-            // Only lists show enough of the order to find every anomaly.
-            prop_assert!(expected || write != "append" || !verdict.holds(), "{level} is missed");
-        }
-    }
-
-    #[test]
     fn databases_keep_their_own_level((mut events, write) in history(60), lags in lags()) {
         let verdict = check(&events, write, Consistency::StrictSerializable);
-        prop_assert!(!verdict.is_violated(), "{verdict}");
+        prop_assert!(is_accepted(&verdict, &events), "{verdict}");
         let levels = [
             (Consistency::ReadCommitted, &lags[..], false),
             (Consistency::StrongSnapshotIsolation, &[0], true),
@@ -126,7 +95,7 @@ proptest! {
             let original = events.clone();
             with_snapshots(&mut events, write, lags, first_wins);
             let verdict = check(&events, write, level);
-            prop_assert!(!verdict.is_violated(), "{level}: {verdict}");
+            prop_assert!(is_accepted(&verdict, &events), "{level}: {verdict}");
             events = original;
         }
     }
@@ -147,4 +116,66 @@ fn many_lost_appends_are_found_with_a_cycle_of_two() {
     assert_eq!(check(&events, "append", Consistency::Serializable), Verdict::Holds);
     let verdict = check(&events, "append", Consistency::StrictSerializable);
     assert!(matches!(&verdict, Verdict::Violated(it) if it.cycle.len() == 2), "{verdict}");
+}
+
+/// A history of each store and each distribution of keys.
+fn workloads(order: Order, planted: Option<Planted>) -> impl Iterator<Item = Workload> {
+    [Store::Serializable, Store::SnapshotIsolation].into_iter().flat_map(move |store| {
+        [Keys::Uniform, Keys::Zipf].map(|keys| Workload {
+            seed: 1,
+            transactions: 500,
+            store,
+            keys,
+            order,
+            planted,
+        })
+    })
+}
+
+/// The variants of a store's level: plain, with sessions, and with real time.
+fn levels_of(store: Store) -> [Consistency; 3] {
+    match store {
+        Store::Serializable => [
+            Consistency::Serializable,
+            Consistency::StrongSessionSerializable,
+            Consistency::StrictSerializable,
+        ],
+        Store::SnapshotIsolation => [
+            Consistency::SnapshotIsolation,
+            Consistency::StrongSessionSnapshotIsolation,
+            Consistency::StrongSnapshotIsolation,
+        ],
+    }
+}
+
+#[test]
+fn long_histories_of_registers_hold_at_exactly_the_levels_of_their_store() {
+    let expectations = [
+        (Order::RealTime, ["holds", "holds", "holds"]),
+        (Order::Grouped, ["holds", "holds", "holds"]),
+        (Order::StaleAcrossSessions, ["holds", "holds", "violated"]),
+        (Order::Stale, ["holds", "violated", "violated"]),
+    ];
+    for (order, expected) in expectations {
+        for workload in workloads(order, None) {
+            let events = workload.events();
+            let verdicts = levels_of(workload.store).map(|level| check(&events, "w", level));
+            assert_eq!(verdicts.each_ref().map(Verdict::word), expected, "{workload:?}");
+        }
+    }
+}
+
+#[test]
+fn one_violation_in_a_long_history_of_registers_is_found() {
+    for planted in [Planted::WriteSkew, Planted::LongFork, Planted::Causality] {
+        for workload in workloads(Order::Grouped, Some(planted)) {
+            let [level, ..] = levels_of(workload.store);
+            let verdict = check(&workload.events(), "w", level);
+
+            let is_allowed =
+                planted == Planted::WriteSkew && workload.store == Store::SnapshotIsolation;
+            let expected = if is_allowed { "holds" } else { "violated" };
+            assert_eq!(verdict.word(), expected, "{workload:?}: {verdict}");
+        }
+    }
 }
