@@ -129,7 +129,11 @@ pub(super) fn of_refutation(
     let members = Members::new(analysis, &refutation.cycles().concat(), ids);
     let mut premises = Vec::new();
     let cycle = members.go_through(refutation, "", &mut premises);
-    members.evidence(meaning(classify(cycle).1), cycle, premises)
+    let meaning = match refutation {
+        Refutation::Cycle(links) => meaning(classify(links).1),
+        Refutation::Cases { .. } => "every other order of the writes gives a cycle, too",
+    };
+    members.evidence(meaning, cycle, premises)
 }
 
 /// The evidence that a transaction has missed a write that it had to see.
