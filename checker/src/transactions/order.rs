@@ -26,13 +26,20 @@ mod search;
 
 use std::time::Instant;
 
-use self::polygraph::{Core, Polygraph};
 pub(super) use self::refutation::Refutation;
+use self::{
+    polygraph::{Core, Polygraph},
+    prune::Pruning,
+    search::search,
+};
 use super::{analysis::Analysis, anomaly::Order, flow::Flow, transaction::TransactionId};
 use crate::limits::Limits;
 
-/// Number of dead ends after which the search gives up an order that the level does not ask for.
-const OPTIONAL_CONFLICTS_MAX: u64 = 2_000;
+/// Number of dead ends after which a short search gives up.
+const FEW_CONFLICTS: u64 = 1_000;
+
+/// A round of pruning that adds at most this share of the forced choices has found few.
+const FEW_CHOICES: f64 = 0.1;
 
 /// What a level asks of an order.
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +108,7 @@ pub(super) fn check(analysis: &Analysis<'_>, rules: Rules, limits: &Limits) -> O
     let stronger = [Order::Realtime, Order::Session].into_iter();
     for order in stronger.filter(|order| rules.order < *order && *order <= strongest) {
         let deadline = Instant::now().checked_add(limits.time / 4);
-        let budget = Budget { deadline, conflicts: OPTIONAL_CONFLICTS_MAX, ..budget };
+        let budget = Budget { deadline, conflicts: FEW_CONFLICTS, ..budget };
         let mut polygraph = Polygraph::new(analysis, &flow, Rules { order, ..rules });
         if let Ok(points) = solve(&mut polygraph, budget) {
             drop((polygraph, flow));
@@ -133,9 +140,20 @@ pub(super) fn check(analysis: &Analysis<'_>, rules: Rules, limits: &Limits) -> O
 
 fn solve(polygraph: &mut Polygraph, budget: Budget) -> Result<Vec<Point>, Failure> {
     polygraph.sort_by_hints()?;
-    if polygraph.has_overlaps() {
-        prune::prune(polygraph, budget)?;
-        search::search(polygraph, budget)?;
+    if !polygraph.has_overlaps() {
+        return Ok(polygraph.points());
+    }
+
+    // The first rounds of pruning find nearly all forced choices, and the last ones cost as much.
+    // So a short search comes between them. Mostly it succeeds.
+    let mut pruning = Pruning::new(polygraph, budget);
+    pruning.run(polygraph, FEW_CHOICES, budget)?;
+    match search(polygraph, Budget { conflicts: budget.conflicts.min(FEW_CONFLICTS), ..budget }) {
+        Err(Failure::OutOfBudget) if budget.conflicts > FEW_CONFLICTS => {
+            pruning.run(polygraph, 0.0, budget)?;
+            search(polygraph, budget)?;
+        }
+        result => result?,
     }
     Ok(polygraph.points())
 }

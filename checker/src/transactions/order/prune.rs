@@ -14,27 +14,46 @@ use crate::map::Set;
 /// Maximum size of the table in bytes. A larger one would cost more time than it saves the search.
 const TABLE_BYTES_MAX: usize = 128 << 20;
 
-pub(super) fn prune(polygraph: &mut Polygraph, budget: Budget) -> Result<(), Failure> {
-    let mut made: Set<Choice> = Set::default();
-    let mut ancestors = Ancestors::new(polygraph, budget.memory.min(TABLE_BYTES_MAX));
-    loop {
-        let count = made.len();
-        ancestors.compute(polygraph);
-        for index in 0..polygraph.rivals.len() {
-            if budget.is_late() {
-                return Err(Failure::OutOfBudget);
-            }
-            polygraph.sort_rivals(index);
-            for choice in ancestors.forced_among(polygraph, &polygraph.rivals[index]) {
-                if made.insert(choice) {
-                    polygraph.force(choice);
+/// The state between two rounds.
+pub(super) struct Pruning {
+    made: Set<Choice>,
+    ancestors: Ancestors,
+}
+
+impl Pruning {
+    pub(super) fn new(polygraph: &Polygraph, budget: Budget) -> Self {
+        let ancestors = Ancestors::new(polygraph, budget.memory.min(TABLE_BYTES_MAX));
+        Self { made: Set::default(), ancestors }
+    }
+
+    /// Runs rounds until no chains overlap, or until a round adds at most this share of all forced
+    /// choices. A share of 0 gives the fixed point.
+    pub(super) fn run(
+        &mut self,
+        polygraph: &mut Polygraph,
+        share: f64,
+        budget: Budget,
+    ) -> Result<(), Failure> {
+        loop {
+            let before = self.made.len();
+            self.ancestors.compute(polygraph);
+            for index in 0..polygraph.rivals.len() {
+                if budget.is_late() {
+                    return Err(Failure::OutOfBudget);
+                }
+                polygraph.sort_rivals(index);
+                for choice in self.ancestors.forced_among(polygraph, &polygraph.rivals[index]) {
+                    if self.made.insert(choice) {
+                        polygraph.force(choice);
+                    }
                 }
             }
-        }
 
-        polygraph.sort_by_hints()?;
-        if made.len() == count || !polygraph.has_overlaps() {
-            return Ok(());
+            polygraph.sort_by_hints()?;
+            let added = self.made.len() - before;
+            if added as f64 <= share * self.made.len() as f64 || !polygraph.has_overlaps() {
+                return Ok(());
+            }
         }
     }
 }

@@ -31,7 +31,7 @@ struct Search<'p> {
     core: Core,
 }
 
-/// Sorts the graph so that no chains overlap.
+/// Sorts the graph so that no chains overlap. After a failure it has only the edges of before.
 pub(super) fn search(polygraph: &mut Polygraph, budget: Budget) -> Result<(), Failure> {
     let mut search = Search {
         fixed: polygraph.choices.len(),
@@ -43,20 +43,28 @@ pub(super) fn search(polygraph: &mut Polygraph, budget: Budget) -> Result<(), Fa
         core: Core::default(),
     };
 
-    let mut is_solved = false;
-    while !is_solved {
-        is_solved = true;
-        for index in 0..search.polygraph.rivals.len() {
-            for choice in search.polygraph.overlaps(index) {
-                is_solved = false;
-                search.separate(choice)?;
-            }
-        }
+    let result = search.run();
+    if result.is_err() {
+        search.polygraph.undo(search.fixed);
     }
-    Ok(())
+    result
 }
 
 impl Search<'_> {
+    fn run(&mut self) -> Result<(), Failure> {
+        let mut is_solved = false;
+        while !is_solved {
+            is_solved = true;
+            for index in 0..self.polygraph.rivals.len() {
+                for choice in self.polygraph.overlaps(index) {
+                    is_solved = false;
+                    self.separate(choice)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Orders two chains, if possible as the choice says.
     fn separate(&mut self, choice: Choice) -> Result<(), Failure> {
         // Other choices may have moved them apart since.
@@ -81,7 +89,6 @@ impl Search<'_> {
     fn back_out(&mut self, culprits: &mut Culprits) -> Result<Choice, Failure> {
         let (place, guess) = loop {
             let Some(place) = culprits.pop_last() else {
-                self.polygraph.undo(self.fixed);
                 return Err(Failure::Impossible(std::mem::take(&mut self.core)));
             };
             match self.trail.get_index(place).expect("a culprit is on the trail") {
