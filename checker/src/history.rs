@@ -12,6 +12,7 @@ mod operation;
 mod reading;
 mod recorder;
 mod registers;
+mod sharing;
 
 use std::sync::Arc;
 

@@ -3,10 +3,13 @@
 //! `serde_json::Value` does not fit: it has no order, no keywords and only strings as the keys of
 //! maps, and it is three times as large.
 
+mod list;
+
 use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+pub use self::list::List;
 use crate::{map::Set, text::shortened};
 
 /// Maximum number of characters of a value in a message.
@@ -29,10 +32,13 @@ pub enum Value {
     /// A keyword of EDN, without its colon. JSON gets it as a string.
     Keyword(Arc<str>),
     /// An array, a vector, a list, or a sorted set.
-    List(Arc<[Self]>),
+    List(List<Self>),
     /// An object or a map, sorted by key.
     Map(Arc<[(Self, Self)]>),
 }
+
+// A large history consists mostly of values.
+const _: () = assert!(size_of::<Value>() <= 24);
 
 impl Value {
     /// Creates a map. The order of the entries makes no difference.

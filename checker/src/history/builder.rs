@@ -4,7 +4,7 @@ use std::{borrow::Cow, sync::Arc};
 
 use super::{
     Access, Details, Event, EventKind, KeyId, Mark, NEVER, Nemesis, Operation, Position, Refusal,
-    ValueId,
+    ValueId, sharing,
 };
 use crate::{
     error::Problem,
@@ -197,6 +197,12 @@ impl Builder {
     }
 
     fn invoke(&mut self, event: ClientEvent<'_>) -> usize {
+        if self.operations.len().is_multiple_of(sharing::BATCH)
+            && let Some(batch) = self.operations.rchunks_mut(sharing::BATCH).next()
+        {
+            sharing::share_steps(batch);
+        }
+
         let f = self.functions.get(event.f).cloned().unwrap_or_else(|| {
             let f: Arc<str> = event.f.into();
             self.functions.insert(f.clone());
