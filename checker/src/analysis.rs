@@ -1,5 +1,7 @@
 //! Selects the checks for a history and runs them. The command line and the report both use this.
 
+use std::sync::{self, Arc, PoisonError};
+
 use clap::ValueEnum;
 use serde::Serialize;
 
@@ -76,6 +78,24 @@ pub struct Options {
     pub bank: Bank,
     /// Limits of a search.
     pub limits: Limits,
+    /// Where the verdicts are kept as they are reached.
+    pub interim: Interim,
+}
+
+/// The verdicts that an analysis has reached so far. Clones share them, so another thread can
+/// report them if the analysis does not end within its limits.
+#[derive(Clone, Debug, Default)]
+pub struct Interim(Arc<sync::Mutex<Vec<Named>>>);
+
+impl Interim {
+    /// The verdicts of the latest analysis, in the order in which they were reached.
+    pub fn verdicts(&self) -> Vec<Named> {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> sync::MutexGuard<'_, Vec<Named>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// The verdicts on a history, and the interpretation under which they were reached.
@@ -115,8 +135,14 @@ impl Analysis {
         events: Option<&[NodeEvent]>,
         options: &Options,
     ) -> Result<Self, Error> {
+        options.interim.lock().clear();
+        let Some(alternative) = history.alternative() else {
+            return analyse(history, events, options);
+        };
+
+        // No verdict is certain before both readings have been checked.
+        let options = &Options { interim: Interim::default(), ..options.clone() };
         let analysis = analyse(history, events, options);
-        let Some(alternative) = history.alternative() else { return analysis };
         let words =
             |it: &Self| it.verdicts.iter().map(|it| it.checked.verdict.word()).collect::<Vec<_>>();
         match (analysis, analyse(&alternative, events, options)) {
@@ -128,6 +154,12 @@ impl Analysis {
             (Err(_), Ok(split)) => Ok(split),
             (analysis, _) => analysis,
         }
+    }
+
+    fn add(&mut self, guarantee: &str, checked: Checked, options: &Options) {
+        let named = Named { guarantee: guarantee.to_owned(), checked };
+        options.interim.lock().push(named.clone());
+        self.verdicts.push(named);
     }
 
     /// Finds the longest order of the key whose operations prove that the history is not
@@ -215,13 +247,13 @@ fn analyse(
     {
         let verdict = outcome::no_lost_write(data, history, events.unwrap_or_default());
         let checked = verdict.map_err(invalid)?.into();
-        analysis.verdicts.push(Named { guarantee: Guarantee::NoLostWrite.to_string(), checked });
+        analysis.add(Guarantee::NoLostWrite.name(), checked, options);
     }
 
     for check in check.into_iter().chain(promises) {
         options.limits.progress.set(format!("checking {}", check.name()));
         let checked = check.check_within(history, &options.limits).map_err(invalid)?;
-        analysis.verdicts.push(Named { guarantee: check.name().to_owned(), checked });
+        analysis.add(check.name(), checked, options);
     }
     check_run(&mut analysis, history, options).map_err(invalid)?;
     Ok(analysis)
@@ -247,7 +279,7 @@ fn check_run(analysis: &mut Analysis, history: &History, options: &Options) -> R
     for promise in promises.iter().chain([&Promise::AnswersAgain]) {
         if analysis.verdicts.iter().all(|named| named.guarantee != promise.name()) {
             let checked = promise.check_within(history, &options.limits)?;
-            analysis.verdicts.push(Named { guarantee: promise.name().to_owned(), checked });
+            analysis.add(promise.name(), checked, options);
         }
     }
     Ok(())
@@ -285,11 +317,10 @@ fn check_guarantees(
         guarantees.insert(0, Guarantee::NoLostWrite);
     }
 
-    let verdicts = check_valid(history, events.unwrap_or_default(), &guarantees, &options.limits);
-    let named = verdicts
-        .into_iter()
-        .map(|(it, verdict)| Named { guarantee: it.to_string(), checked: verdict.into() });
-    analysis.verdicts = named.collect();
+    let add = |guarantee: Guarantee, verdict: &Verdict| {
+        analysis.add(guarantee.name(), verdict.clone().into(), options);
+    };
+    check_valid(history, events.unwrap_or_default(), &guarantees, &options.limits, add);
     analysis.not_checked =
         Guarantee::ALL.into_iter().filter(|it| !guarantees.contains(it)).collect();
     Ok(())

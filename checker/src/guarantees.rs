@@ -35,15 +35,17 @@ pub fn check_all(
     if let Err(invalid) = history.validate_registers() {
         return guarantees.iter().map(|&it| (it, Verdict::unknown(invalid.to_string()))).collect();
     }
-    check_valid(history, events, guarantees, limits)
+    check_valid(history, events, guarantees, limits, |_, _| {})
 }
 
-/// As [`check_all`], for a history that is known to be one of registers.
+/// As [`check_all`], for a history that is known to be one of registers. Each verdict is
+/// passed to `on_verdict` as soon as it is reached.
 pub(crate) fn check_valid(
     history: &History,
     events: &[NodeEvent],
     guarantees: &[Guarantee],
     limits: &Limits,
+    mut on_verdict: impl FnMut(Guarantee, &Verdict),
 ) -> Vec<(Guarantee, Verdict)> {
     let (recorded, registers) = (history, history.registers());
     let history = &*registers;
@@ -86,9 +88,11 @@ pub(crate) fn check_valid(
             Guarantee::Linearizable => linearizable.clone(),
         }
     };
-    let verdict = |guarantee| {
+    let mut verdict = |guarantee| {
         let verdict = check(guarantee);
-        recorded.overrule(&verdict).unwrap_or(verdict)
+        let verdict = recorded.overrule(&verdict).unwrap_or(verdict);
+        on_verdict(guarantee, &verdict);
+        verdict
     };
     guarantees.iter().map(|&guarantee| (guarantee, verdict(guarantee))).collect()
 }

@@ -1,12 +1,18 @@
 //! Limits on the cost of a search. Beyond them the verdict is `unknown`.
+//!
+//! The library stops only its searches, since everything else is about linear in the history. To
+//! bound a whole check, a program watches it from another thread, as `splitbrain check` does: it
+//! sets [`Limits::reached`], and ends the process if the check goes on.
 
 use std::{
     fmt,
     num::NonZero,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     thread,
     time::Duration,
 };
+
+use bytesize::ByteSize;
 
 /// Limits of the search for a linearization. All other checks take about linear time.
 #[derive(Clone, Debug)]
@@ -22,6 +28,28 @@ pub struct Limits {
     pub is_verdict_enough: bool,
     /// Where the check reports what it is doing.
     pub progress: Progress,
+    /// The limit that the check as a whole has reached. Clones share it, so another thread can set
+    /// it. A search then stops, even if it has not used up the limit by itself.
+    pub reached: Arc<OnceLock<Limit>>,
+}
+
+/// One of the limits.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Limit {
+    /// [`Limits::time`].
+    Time,
+    /// [`Limits::memory`].
+    Memory,
+}
+
+impl Limit {
+    /// The flag that sets the limit.
+    pub fn flag(self) -> &'static str {
+        match self {
+            Self::Time => "--time-limit",
+            Self::Memory => "--memory-limit",
+        }
+    }
 }
 
 impl Default for Limits {
@@ -33,11 +61,20 @@ impl Default for Limits {
             threads: None,
             is_verdict_enough: false,
             progress: Progress::default(),
+            reached: Arc::default(),
         }
     }
 }
 
 impl Limits {
+    /// Names a limit with its value, such as "time limit of 30s".
+    pub fn describe(&self, limit: Limit) -> String {
+        match limit {
+            Limit::Time => format!("time limit of {}", humantime::format_duration(self.time)),
+            Limit::Memory => format!("memory limit of {}", ByteSize(self.memory as u64)),
+        }
+    }
+
     pub(crate) fn threads(&self) -> usize {
         self.threads.or_else(|| thread::available_parallelism().ok()).map_or(1, NonZero::get)
     }

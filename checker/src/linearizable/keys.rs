@@ -12,15 +12,18 @@ use std::{
     time::Instant,
 };
 
-use bytesize::ByteSize;
-
 use super::{
     minimise,
     model::Model,
     problem::{Entry, Need, Problem},
     search::{Decision, Meter, Search, Stop},
 };
-use crate::{history::History, limits::Limits, text::counted, verdict::Verdict};
+use crate::{
+    history::History,
+    limits::{Limit, Limits},
+    text::counted,
+    verdict::Verdict,
+};
 
 /// With fewer entries than this, the first round is over before a thread has started.
 const PARALLEL_ENTRIES_MIN: usize = 1_000;
@@ -70,7 +73,8 @@ pub(super) fn decide<M: Model>(
         for key in &mut keys {
             if let Ok(Some(Decision::Refuted(refuted))) = &mut key.result {
                 limits.progress.set("found a violation; reducing its evidence");
-                let mut meter = Meter::new(deadline, limits.memory, &|| false);
+                let is_cancelled = || limits.reached.get().is_some();
+                let mut meter = Meter::new(deadline, limits.memory, &is_cancelled);
                 let refuted = std::mem::take(refuted);
                 return Verdict::Violated(minimise::evidence(
                     history,
@@ -82,20 +86,21 @@ pub(super) fn decide<M: Model>(
         }
     }
     let Some(first) = keys.first() else { return Verdict::Holds };
-    let (limit, flag) = match first.result {
-        Err(Stop::Memory) => {
-            (format!("memory limit of {}", ByteSize(limits.memory as u64)), "memory")
-        }
-        _ => (format!("time limit of {}", humantime::format_duration(limits.time)), "time"),
+    let limit = match (&first.result, limits.reached.get()) {
+        (Err(Stop::Memory), _) => Limit::Memory,
+        (Err(Stop::Cancelled), Some(reached)) => *reached,
+        _ => Limit::Time,
     };
     let others = match keys.len() - 1 {
         0 => String::new(),
         more => format!(", and has not decided {}", counted(more, "other key")),
     };
     Verdict::unknown(format!(
-        "the search reached its {limit}: it found {}{others}; raise the limit (--{flag}-limit), or \
-         record fewer operations on each key",
+        "the search reached its {}: it found {}{others}; raise the limit ({}), or record fewer \
+         operations on each key",
+        limits.describe(limit),
         first.progress(history),
+        limit.flag(),
     ))
 }
 
@@ -112,7 +117,8 @@ fn round<M: Model>(
     let work = || {
         let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
         while let Some((index, key)) = next() {
-            let is_cancelled = || first_refuted.load(Ordering::Relaxed) < index;
+            let is_cancelled =
+                || first_refuted.load(Ordering::Relaxed) < index || limits.reached.get().is_some();
             let mut meter = Meter::new(deadline, limits.memory / threads, &is_cancelled);
             key.result = key.search.round(&key.problem, &key.problem.entries, &mut meter);
             if matches!(key.result, Ok(Some(Decision::Refuted(_)))) {

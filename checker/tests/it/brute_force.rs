@@ -5,6 +5,8 @@
 //! that are right, wrong or missing. The oracle is independent of the checker: it tries all orders
 //! of all subsets of the open operations.
 
+use std::sync::{Arc, OnceLock};
+
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
@@ -12,6 +14,7 @@ use splitbrain_checker::{
     Check, Effect, Event, EventKind, Guarantee, History, Invalid, Kv, Limits, Linearizable, Model,
     Mutex, Operation, Reading, Registers, Value, Verdict, Witness, check_all,
     history::{FailedCas, NilRead},
+    limits::Limit,
 };
 
 use crate::simulation::{Simulation, plant_shortage};
@@ -304,7 +307,13 @@ fn search_beyond_its_limits_is_unknown_and_says_how_far_it_came() {
         History::from_events(&simulation.registers(5, &["read", "write", "cas"])).unwrap();
     let no_time = Limits { time: std::time::Duration::ZERO, ..Limits::default() };
     let no_memory = Limits { memory: 1_000, ..Limits::default() };
-    for (limits, flag) in [(no_time, "--time-limit"), (no_memory, "--memory-limit")] {
+    let stopped = |limit| Limits { reached: Arc::new(OnceLock::from(limit)), ..Limits::default() };
+    for (limits, flag) in [
+        (no_time, "--time-limit"),
+        (no_memory, "--memory-limit"),
+        (stopped(Limit::Time), "--time-limit"),
+        (stopped(Limit::Memory), "--memory-limit"),
+    ] {
         let verdict = Registers.check_within(&history, &limits).unwrap().verdict;
         let text = verdict.to_string();
         assert!(

@@ -6,34 +6,30 @@
 
 mod flags;
 mod output;
+mod watchdog;
 
 use std::{
     fs,
     io::{self, Read},
     path::{Path, PathBuf},
     process::ExitCode,
-    sync::mpsc::{self, RecvTimeoutError},
-    thread,
-    time::{Duration, Instant},
 };
 
 use ::report::{self, Run};
 use anyhow::Context;
 use checker::{
-    Analysis, Error, History, Verdict, format, limits::Progress, node_events, text::printable,
+    Analysis, Error, History, Verdict, analysis::Named, format, node_events, text::printable,
 };
 use clap::ValueEnum;
 use testbed::output::summary::Outcome;
 
 pub(super) use self::flags::Command;
 use self::flags::{Format, Input, flag};
+use self::watchdog::watch;
 use super::junit::{Case, Junit};
 use super::print;
 
 const EXIT_USAGE: u8 = 2;
-
-/// Time between two lines of progress, and before the first.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn run(command: Command) -> ExitCode {
     let done = match command {
@@ -70,74 +66,117 @@ fn open(path: &Path) -> Result<Box<dyn Read>, Error> {
     Ok(Box::new(file))
 }
 
-/// Runs some work, and shows its stage periodically.
-fn with_progress<T>(progress: &Progress, work: impl FnOnce() -> T) -> T {
-    let (start, (running, ended)) = (Instant::now(), mpsc::channel::<()>());
-    thread::scope(|scope| {
-        scope.spawn(move || {
-            while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                eprintln!("[{} s] {}", start.elapsed().as_secs(), printable(&progress.to_string()));
-            }
-        });
-        let _running = running;
-        work()
-    })
+/// The results of `check`, which it prints one history after the other.
+struct Results<'a> {
+    is_json: bool,
+    junit: &'a Junit,
+    cases: Vec<Case>,
+}
+
+impl Results<'_> {
+    /// Prints the verdicts on a history. `text` and `json` are their two forms.
+    fn add(&mut self, name: &str, verdicts: &[Named], text: String, json: &str) {
+        match (self.is_json, self.cases.is_empty()) {
+            (true, _) => print(json),
+            (false, true) => print(&text),
+            (false, false) => print(&format!("\n{text}")),
+        }
+
+        let first = |has_verdict: fn(&Verdict) -> bool| {
+            let found = verdicts.iter().find(|named| has_verdict(&named.checked.verdict))?;
+            Some(format!("{} {}", found.guarantee, found.checked.verdict))
+        };
+        let (outcome, reason) = match (first(Verdict::is_violated), first(Verdict::is_unknown)) {
+            (Some(reason), _) => (Outcome::NotAsExpected, reason),
+            (None, Some(reason)) => (Outcome::Unknown, reason),
+            (None, None) => (Outcome::AsExpected, String::new()),
+        };
+        self.add_case(name, outcome, reason, text);
+    }
+
+    /// Prints the verdicts that a check reached before it was given up, and why there are no more.
+    fn add_unfinished(&mut self, name: &str, reached: Vec<Named>, reason: String) {
+        let verdicts = with_unknown_rest(reached, reason);
+        let text = output::unfinished_text(name, &verdicts);
+        self.add(name, &verdicts, text, &output::unfinished_json(name, &verdicts));
+    }
+
+    fn add_error(&mut self, name: &str, error: &anyhow::Error) {
+        failed(error);
+        self.add_case(name, Outcome::Broken, format!("{error:#}"), format!("{error:#}"));
+    }
+
+    fn add_case(&mut self, name: &str, outcome: Outcome, reason: String, output: String) {
+        let class = "check".to_owned();
+        let name = name.to_owned();
+        self.cases.push(Case { class, name, outcome: Some(outcome), reason, output });
+    }
+
+    /// Writes the JUnit report, and returns the exit code.
+    fn finish(&self) -> anyhow::Result<u8> {
+        self.junit.write(&self.cases)?;
+        let worst = [Outcome::Broken, Outcome::NotAsExpected, Outcome::Unknown]
+            .into_iter()
+            .find(|outcome| self.cases.iter().any(|case| case.outcome == Some(*outcome)));
+        Ok(worst.map_or(0, Outcome::exit_code))
+    }
+}
+
+/// Adds one verdict `unknown` for all checks that have none. Their names may not be known yet,
+/// since they depend on the model.
+fn with_unknown_rest(mut verdicts: Vec<Named>, reason: String) -> Vec<Named> {
+    let guarantee = if verdicts.is_empty() { "all_checks" } else { "other_checks" }.to_owned();
+    verdicts.push(Named { guarantee, checked: Verdict::unknown(reason).into() });
+    verdicts
 }
 
 fn check_each(paths: &[PathBuf], input: &Input, json: bool, junit: &Junit) -> anyhow::Result<u8> {
     junit.begin()?;
-    let options = input.options();
-    let check = |number: usize, path: &Path| -> anyhow::Result<(Outcome, String, String)> {
-        let name = path.display().to_string();
-        options.limits.progress.set(format!("reading {name}"));
-        let history = History::parse(open(path)?, &name, &input.reading())?;
+    let mut results = Results { is_json: json, junit, cases: Vec::new() };
 
-        let events = input
-            .events
-            .clone()
-            .or_else(|| node_events::beside(path))
-            .map(|it| node_events::read(&it))
-            .transpose()?;
-        let analysis = Analysis::new(&history, events.as_deref(), &options)?;
-        let is_default = options.guarantees.is_empty();
-        let text = if json && !junit.is_requested() {
-            String::new()
-        } else {
-            output::text(&name, &history, events.as_deref(), &analysis, is_default)
-        };
-        if json {
-            print(&output::json(&name, &history, &analysis));
-        } else {
-            print(&format!("{}{text}", if number > 0 { "\n" } else { "" }));
-        }
-        if number + 1 == paths.len() {
-            std::mem::forget(history); // The process ends, which frees it faster.
-        }
-        let first = |is_it: fn(&Verdict) -> bool| {
-            let found = analysis.verdicts.iter().find(|it| is_it(&it.checked.verdict))?;
-            Some(format!("{} {}", found.guarantee, found.checked.verdict))
-        };
-        Ok(match (first(Verdict::is_violated), first(Verdict::is_unknown)) {
-            (Some(reason), _) => (Outcome::NotAsExpected, reason, text),
-            (None, Some(reason)) => (Outcome::Unknown, reason, text),
-            (None, None) => (Outcome::AsExpected, String::new(), text),
-        })
-    };
-    let case = |(number, path): (usize, &PathBuf)| {
-        let (outcome, reason, output) = check(number, path).unwrap_or_else(|error| {
-            failed(&error);
-            (Outcome::Broken, format!("{error:#}"), format!("{error:#}"))
-        });
+    for (number, path) in paths.iter().enumerate() {
         let name = path.display().to_string();
-        Case { class: "check".to_owned(), name, outcome: Some(outcome), reason, output }
-    };
-    let cases: Vec<Case> =
-        with_progress(&options.limits.progress, || paths.iter().enumerate().map(case).collect());
-    junit.write(&cases)?;
-    let worst = [Outcome::Broken, Outcome::NotAsExpected, Outcome::Unknown]
-        .into_iter()
-        .find(|outcome| cases.iter().any(|case| case.outcome == Some(*outcome)));
-    Ok(worst.map_or(0, Outcome::exit_code))
+        let later = &paths[number + 1..];
+        let options = input.options();
+
+        let check = || -> anyhow::Result<_> {
+            let history = History::parse(open(path)?, &name, &input.reading())?;
+            let events = input.events.clone().or_else(|| node_events::beside(path));
+            let events = events.map(|path| node_events::read(&path)).transpose()?;
+
+            options.limits.progress.set(format!("checking {name}"));
+            let analysis = Analysis::new(&history, events.as_deref(), &options)?;
+            Ok((history, events, analysis))
+        };
+        // Only the end of the process stops a check for sure, so no later history is checked.
+        let give_up = |reason| {
+            results.add_unfinished(&name, options.interim.verdicts(), reason);
+            for path in later {
+                let reason = format!(
+                    "the command ended at a limit while it checked {}; check this history \
+                     without that one",
+                    printable(&name)
+                );
+                results.add_unfinished(&path.display().to_string(), Vec::new(), reason);
+            }
+            results.finish().unwrap_or_else(|error| failed(&error))
+        };
+
+        options.limits.progress.set(format!("reading {name}"));
+        match watch(&options.limits, check, give_up) {
+            Ok((history, events, analysis)) => {
+                let is_default = options.guarantees.is_empty();
+                let text = output::text(&name, &history, events.as_deref(), &analysis, is_default);
+                let json = output::json(&name, &history, &analysis);
+                results.add(&name, &analysis.verdicts, text, &json);
+                if later.is_empty() {
+                    std::mem::forget(history); // The process ends, which frees it faster.
+                }
+            }
+            Err(error) => results.add_error(&name, &error),
+        }
+    }
+    results.finish()
 }
 
 fn write_report(
@@ -147,14 +186,40 @@ fn write_report(
     format: Format,
 ) -> anyhow::Result<u8> {
     let options = input.options();
+    let make = || -> anyhow::Result<_> {
+        let run = Run::read(history, input.events.as_deref(), &input.reading(), &options)?;
+        let run = run.with_flags(&input.flags());
+
+        options.limits.progress.set("drawing the report");
+        let (content, name) = render(&run, format, history)?;
+        Ok((run, content, name))
+    };
+    let give_up = |reason| {
+        let verdicts = with_unknown_rest(options.interim.verdicts(), reason);
+        eprint!("{}", output::unfinished_text(&history.display().to_string(), &verdicts));
+        eprintln!("error: no report was written");
+        Outcome::Unknown.exit_code()
+    };
+
     options.limits.progress.set(format!("reading {}", history.display()));
-    let read = || Run::read(history, input.events.as_deref(), &input.reading(), &options);
-    let run = with_progress(&options.limits.progress, read)?.with_flags(&input.flags());
-    let (content, name) = match format {
-        Format::Html => (report::page(&run), "report.html"),
-        Format::ChromeTrace => (report::trace(&run), "trace.json"),
+    let (run, content, name) = watch(&options.limits, make, give_up)?;
+
+    let output = output.unwrap_or_else(|| name.into());
+    write_file(&output, content.as_bytes(), history)?;
+    for error in run.errors() {
+        eprintln!("warning: {error}; the report shows the valid lines");
+    }
+    print(&format!("{}\n", printable(&output.display().to_string())));
+    Ok(0)
+}
+
+/// The content of a report, and the default name of its file.
+fn render(run: &Run, format: Format, history: &Path) -> anyhow::Result<(String, &'static str)> {
+    Ok(match format {
+        Format::Html => (report::page(run), "report.html"),
+        Format::ChromeTrace => (report::trace(run), "trace.json"),
         Format::Svg => {
-            let diagram = report::diagram_svg(&run).with_context(|| {
+            let diagram = report::diagram_svg(run).with_context(|| {
                 format!(
                     "{} has no diagram: that needs a cycle of transactions, or a violation and a \
                      messages.jsonl next to the history",
@@ -163,14 +228,7 @@ fn write_report(
             })?;
             (diagram, "messages.svg")
         }
-    };
-    let output = output.unwrap_or_else(|| name.into());
-    write_file(&output, content.as_bytes(), history)?;
-    for error in run.errors() {
-        eprintln!("warning: {error}; the report shows the valid lines");
-    }
-    print(&format!("{}\n", printable(&output.display().to_string())));
-    Ok(0)
+    })
 }
 
 /// Writes a result, but never over the history that it was made from.

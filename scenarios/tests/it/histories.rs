@@ -4,6 +4,7 @@
 mod corpora;
 mod documentation;
 mod formats;
+mod limits;
 
 use std::{
     fs,

@@ -14,7 +14,7 @@ pub(in crate::linearizable) enum Stop {
     Steps,
     Time,
     Memory,
-    /// Another key has given the verdict.
+    /// Another key has given the verdict, or the check as a whole has reached a limit.
     Cancelled,
 }
 

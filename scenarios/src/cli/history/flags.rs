@@ -31,9 +31,9 @@ pub(crate) enum Command {
     },
     /// Write an HTML report of a history, with verdicts, a timeline, rates and latencies.
     ///
-    /// The report is one self-contained file. Exits with 0 if it was written, and with 2 if the
-    /// history cannot be read. For an invalid history, the report shows the error and the valid
-    /// lines.
+    /// The report is one self-contained file. Exits with 0 if it was written, with 2 if the history
+    /// cannot be read, and with 3 if a limit is reached before the report is written. For an
+    /// invalid history, the report shows the error and the valid lines.
     Report {
         /// History file; node events and messages in the same directory are read too.
         history: PathBuf,
@@ -111,11 +111,11 @@ pub(crate) struct Input {
     #[arg(long, help_heading = "Sets and banks")]
     allow_negative: bool,
 
-    /// Stop a search with `unknown` after this time, such as 500ms, 30s or 10m.
+    /// Give up a history with `unknown` after this time, such as 500ms, 30s or 10m.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "60s", help_heading = "Limits")]
     time_limit: Duration,
-    /// Stop a search with `unknown` above this much memory, such as 200MB or 8GiB.
-    #[arg(long, value_name = "SIZE", value_parser = size, default_value = "1GiB", help_heading = "Limits")]
+    /// Give up with `unknown` if the program needs more memory, such as 200MB or 8GiB.
+    #[arg(long, value_name = "SIZE", value_parser = size, default_value = "4GiB", help_heading = "Limits")]
     memory_limit: ByteSize,
     /// Search this many keys in parallel [default: the number of cores].
     #[arg(long, value_name = "N", help_heading = "Limits")]
@@ -152,6 +152,7 @@ impl Input {
                 threads: self.threads,
                 ..Limits::default()
             },
+            ..Options::default()
         }
     }
 

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use anyhow::Context as _;
 use checker::{
     Analysis, History, NodeEvent, Operation,
+    analysis::Named,
     registry::Entry,
     text::{counted, printable},
 };
@@ -38,7 +39,22 @@ pub(crate) fn text(
     let inferred = if analysis.model_inferred { ", inferred from the operations" } else { "" };
     lines.push(format!("model: {}{inferred}", analysis.model));
     lines.extend(analysis.reading.iter().map(|line| format!("reading: {line}")));
-    for named in &analysis.verdicts {
+    lines.extend(verdict_lines(&analysis.verdicts));
+    if names_unchecked && !analysis.not_checked.is_empty() {
+        let names: Vec<&str> = analysis.not_checked.iter().map(|it| it.name()).collect();
+        lines.push(format!("not checked: {}; select them with --guarantee", names.join(", ")));
+    }
+    lines.join("\n") + "\n"
+}
+
+/// The verdicts of a check that was given up, as human-readable text.
+pub(crate) fn unfinished_text(name: &str, verdicts: &[Named]) -> String {
+    format!("{}: not finished\n{}\n", printable(name), verdict_lines(verdicts).join("\n"))
+}
+
+fn verdict_lines(verdicts: &[Named]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for named in verdicts {
         let checked = &named.checked;
         lines.push(format!("{:<24} {}", named.guarantee, checked.verdict));
         for (number, anomaly) in checked.other_anomalies().iter().enumerate() {
@@ -55,11 +71,7 @@ pub(crate) fn text(
         }
         lines.extend(checked.notes.iter().map(|note| format!("note: {note}")));
     }
-    if names_unchecked && !analysis.not_checked.is_empty() {
-        let names: Vec<&str> = analysis.not_checked.iter().map(|it| it.name()).collect();
-        lines.push(format!("not checked: {}; select them with --guarantee", names.join(", ")));
-    }
-    lines.join("\n") + "\n"
+    lines
 }
 
 /// The verdicts for programs, as one line.
@@ -71,8 +83,25 @@ pub(crate) fn json(name: &str, history: &History, analysis: &Analysis) -> String
         #[serde(flatten)]
         analysis: &'a Analysis,
     }
-    let output = Output { history: name, format: history.format(), analysis };
-    let json = serde_json::to_string(&output).expect("every field has a text form");
+    json_line(&Output { history: name, format: history.format(), analysis })
+}
+
+/// The verdicts of a check that was given up, for programs. It has the fields of [`json`], of which
+/// those that may need the whole history are empty.
+pub(crate) fn unfinished_json(name: &str, verdicts: &[Named]) -> String {
+    json_line(&serde_json::json!({
+        "history": name,
+        "format": null,
+        "model": null,
+        "model_inferred": false,
+        "reading": [],
+        "verdicts": verdicts,
+        "not_checked": [],
+    }))
+}
+
+fn json_line(output: &impl Serialize) -> String {
+    let json = serde_json::to_string(output).expect("every field has a text form");
     // JSON allows some characters unescaped that control a terminal.
     let mut safe = String::with_capacity(json.len() + 1);
     for c in json.chars() {
