@@ -4,7 +4,8 @@ use std::{borrow::Cow, sync::Arc};
 
 use super::{
     Access, Details, Event, EventKind, KeyId, Mark, NEVER, Nemesis, Operation, Position, Refusal,
-    ValueId, sharing,
+    ValueId,
+    sharing::{self, Sharing},
 };
 use crate::{
     error::Problem,
@@ -130,6 +131,7 @@ pub(crate) struct Builder {
     pub(super) disorder: Option<u32>,
     pub(super) functions: Set<Arc<str>>,
     processes: Map<u64, ProcessState>,
+    sharing: Sharing,
     index_max: Option<u64>,
     events: Position,
     /// The latest start of the operations that have ended, in nanoseconds.
@@ -196,12 +198,13 @@ impl Builder {
         Ok(())
     }
 
-    fn invoke(&mut self, event: ClientEvent<'_>) -> usize {
+    fn invoke(&mut self, mut event: ClientEvent<'_>) -> usize {
         if self.operations.len().is_multiple_of(sharing::BATCH)
             && let Some(batch) = self.operations.rchunks_mut(sharing::BATCH).next()
         {
-            sharing::share_steps(batch);
+            self.sharing.end_batch(batch);
         }
+        self.sharing.share_input(&mut event.value);
 
         let f = self.functions.get(event.f).cloned().unwrap_or_else(|| {
             let f: Arc<str> = event.f.into();
@@ -278,6 +281,7 @@ impl Builder {
         }
         operation.outcome = event.kind;
         operation.output = event.value;
+        sharing::share_output(&mut operation.output, &operation.input);
         operation.completion = Some(event.mark);
         Ok(())
     }

@@ -1,9 +1,8 @@
 //! Lets the equal parts of transactions share their memory. No value changes.
 //!
 //! A completion repeats the steps of its invocation, and each read of a list repeats the reads
-//! before it. Without sharing, these copies are two thirds of a history. They are close to each
-//! other, so the operations are handled in batches while the history is read: the tables stay
-//! small, and the next batch reuses the memory that was freed.
+//! before it. Without sharing, these copies are two thirds of a history. They are dropped while the
+//! history is read, so that the next events reuse their memory.
 
 use super::Operation;
 use crate::{
@@ -11,77 +10,102 @@ use crate::{
     value::{List, Value},
 };
 
-/// Number of operations in a batch.
+/// Number of operations that share with each other. Equal parts are mostly close together, and
+/// small tables are fast.
 pub(super) const BATCH: usize = 1024;
 
-/// The values of a batch that others can share.
+/// The parts of the invocations in the present batch.
 #[derive(Default)]
-struct Shared {
-    /// The longest list that was read from each key.
-    longest: Map<Value, List<Value>>,
-    /// The names of steps, and their keys.
+pub(super) struct Sharing {
+    /// The names of steps, and the keys that are text.
     names: Set<Value>,
-    steps: Set<Value>,
+    /// The step that asks for the value of each key.
+    requests: Map<Value, Value>,
 }
 
-/// Replaces the steps of the transactions among these operations by shared ones.
-pub(super) fn share_steps(operations: &mut [Operation]) {
-    let mut shared = Shared::default();
-
-    // The latest read of a key is its longest, as a rule.
-    for operation in operations.iter_mut().rev() {
-        if !operation.input.is_transaction() {
-            continue;
-        }
-        for transaction in [&mut operation.output, &mut operation.input] {
-            for step in elements_mut(transaction).into_iter().flatten() {
-                shared.share_step(step);
-            }
-        }
-        if operation.output == operation.input {
-            operation.output = operation.input.clone();
-        }
-    }
+/// What the rest of a batch has read from a list.
+struct LaterReads {
+    longest: List<Value>,
+    next_step: Value,
 }
 
-fn elements_mut(value: &mut Value) -> Option<&mut [Value]> {
-    match value {
-        Value::List(list) => list.get_mut(),
-        _ => None,
-    }
-}
-
-impl Shared {
-    fn share_step(&mut self, step: &mut Value) {
-        if let Some(known) = self.steps.get(step) {
-            *step = known.clone();
+impl Sharing {
+    /// Lets an invocation share with the earlier ones.
+    pub(super) fn share_input(&mut self, input: &mut Value) {
+        if !input.is_transaction() {
             return;
         }
-
-        if let Some([f, key, value]) = elements_mut(step) {
+        for step in elements_mut(input) {
+            let [f, key, value] = elements_mut(step) else { continue };
             self.share_name(f);
             self.share_name(key);
-            if let Value::List(read) = value {
-                self.share_read(key, read);
+
+            if value.is_null() {
+                let known = self.requests.entry(key.clone()).or_insert_with(|| step.clone());
+                share(step, known);
             }
         }
-        self.steps.insert(step.clone());
     }
 
     fn share_name(&mut self, name: &mut Value) {
-        if name.as_str().is_some() {
-            let (index, _) = self.names.insert_full(name.clone());
-            *name = self.names[index].clone();
+        if name.as_str().is_none() {
+            return;
+        }
+        match self.names.get(name) {
+            Some(known) => *name = known.clone(),
+            None => drop(self.names.insert(name.clone())),
         }
     }
 
-    fn share_read(&mut self, key: &Value, read: &mut List<Value>) {
-        let longest = self.longest.entry(key.clone()).or_insert_with(|| read.clone());
-        match longest.prefix(read.len()) {
-            Some(prefix) if prefix == *read => *read = prefix,
-            Some(_) => {}
-            None => *longest = read.clone(),
+    /// Lets the reads of each list use the memory of the longest, and begins the next batch.
+    pub(super) fn end_batch(&mut self, batch: &mut [Operation]) {
+        self.names.clear();
+        self.requests.clear();
+
+        // Later reads are longer as a rule, so the batch is gone through from its end.
+        let mut later_reads: Map<Value, LaterReads> = Map::default();
+        let transactions = batch.iter_mut().rev().filter(|operation| operation.f() == "txn");
+        for step in transactions.flat_map(|operation| elements_mut(&mut operation.output)) {
+            let [_, key, Value::List(read)] = elements_mut(step) else { continue };
+            let later = later_reads
+                .entry(key.clone())
+                .or_insert_with(|| LaterReads { longest: read.clone(), next_step: Value::Null });
+            match later.longest.prefix(read.len()) {
+                Some(prefix) if prefix == *read => *read = prefix,
+                Some(_) => {}
+                None => later.longest = read.clone(),
+            }
+
+            share(step, &later.next_step);
+            later.next_step = step.clone();
         }
+    }
+}
+
+/// Lets a completion share with its invocation: as a whole, or else element by element.
+pub(super) fn share_output(output: &mut Value, input: &Value) {
+    if share(output, input) {
+        return;
+    }
+    for (element, known) in elements_mut(output).iter_mut().zip(input.as_list().unwrap_or(&[])) {
+        share_output(element, known);
+    }
+}
+
+/// Replaces a value by a known one if they are equal, and returns whether they are.
+fn share(value: &mut Value, known: &Value) -> bool {
+    let is_equal = value == known;
+    if is_equal {
+        *value = known.clone();
+    }
+    is_equal
+}
+
+/// The elements of a list that is not shared yet; none for any other value.
+fn elements_mut(value: &mut Value) -> &mut [Value] {
+    match value {
+        Value::List(list) => list.get_mut().unwrap_or_default(),
+        _ => &mut [],
     }
 }
 
