@@ -28,7 +28,7 @@ pub(super) fn has_appends(history: &History) -> bool {
 pub(super) fn of_lists(history: &History, scope: Scope) -> Result<Losses<'_>, Invalid> {
     let (transactions, keys) = transaction::parse(history, Datatype::List)?;
     let mut lists: Vec<Collection<'_>> = keys.iter().map(|_| Collection::default()).collect();
-    for (operation, steps) in history.operations().iter().zip(&transactions) {
+    for (operation, steps) in history.operations().iter().zip(transactions.iter()) {
         for step in steps.iter().filter(|_| operation.is_ok()) {
             let list = &mut lists[step.key as usize];
             if step.is_write {
@@ -115,7 +115,7 @@ impl<'h> Register<'h> {
 pub(super) fn of_registers(history: &History, scope: Scope) -> Result<Losses<'_>, Invalid> {
     let (transactions, keys) = transaction::parse(history, Datatype::Register)?;
     let mut registers: Vec<Register<'_>> = keys.iter().map(|_| Register::default()).collect();
-    for (operation, steps) in history.operations().iter().zip(&transactions) {
+    for (operation, steps) in history.operations().iter().zip(transactions.iter()) {
         for (index, step) in steps.iter().enumerate().filter(|_| !operation.is_failed()) {
             let register = &mut registers[step.key as usize];
             if !step.is_write {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::{
     anomaly::{Kind, Order},
     graph::{self, Edge, Graph},
-    transaction::{self, Datatype, Keys, Step, TransactionId},
+    transaction::{self, Datatype, Keys, Step, Steps, TransactionId},
 };
 use crate::{
     error::Invalid,
@@ -28,9 +28,10 @@ pub(super) struct Write {
 pub(super) struct Analysis<'h> {
     pub(super) history: &'h History,
     pub(super) datatype: Datatype,
-    pub(super) steps: Vec<Vec<Step<'h>>>,
+    pub(super) steps: Steps<'h>,
     pub(super) keys: Keys<'h>,
-    writes: Map<(u32, &'h Value), Write>,
+    /// The writes of each key. In one table for all keys, most lookups would miss the cache.
+    writes: Vec<Map<&'h Value, Write>>,
     /// Whether each transaction is `ok`, or has an unknown outcome and was read from.
     pub(super) is_committed: Vec<bool>,
     pub(super) graph: Graph,
@@ -44,16 +45,17 @@ impl<'h> Analysis<'h> {
     pub(super) fn new(history: &'h History, datatype: Datatype) -> Result<Self, Invalid> {
         let (steps, keys) = transaction::parse(history, datatype)?;
         let operations = history.operations();
-        let mut writes: Map<(u32, &Value), Write> = Map::default();
+        let mut writes: Vec<Map<&Value, Write>> = vec![Map::default(); keys.len()];
         let mut written_by = vec![TransactionId::MAX; keys.len()];
-        for (by, (operation, steps)) in (0..).zip(operations.iter().zip(&steps)) {
+        for (by, (operation, steps)) in (0..).zip(operations.iter().zip(steps.iter())) {
             for step in steps.iter().rev().filter(|step| step.is_write) {
                 let is_final = std::mem::replace(&mut written_by[step.key as usize], by) != by;
                 let write = Write { by, is_final };
-                let known = writes.insert((step.key, step.value), write);
+                let of_key = &mut writes[step.key as usize];
+                let known = of_key.insert(step.value, write);
                 // A failed transaction may be tried again with the same values.
                 match known.filter(|known| !operations[known.by as usize].is_failed()) {
-                    Some(known) if operation.is_failed() => writes[&(step.key, step.value)] = known,
+                    Some(known) if operation.is_failed() => of_key[step.value] = known,
                     Some(known) => {
                         let (value, line) =
                             (step.value.brief(), operations[known.by as usize].invocation.line);
@@ -109,14 +111,15 @@ impl<'h> Analysis<'h> {
 
     /// The write of a value, unless there is none or it failed.
     pub(super) fn write(&self, key: u32, value: &Value) -> Option<Write> {
-        self.writes.get(&(key, value)).copied().filter(|it| !self.operation(it.by).is_failed())
+        let write = self.writes[key as usize].get(value).copied();
+        write.filter(|write| !self.operation(write.by).is_failed())
     }
 
     /// Notes that a transaction read a value.
     pub(super) fn observe(&mut self, reader: TransactionId, key: u32, value: &Value) {
         let read =
             |it: &Self| format!("a transaction read {} in {}", value.brief(), it.key_name(key));
-        match self.writes.get(&(key, value)).copied() {
+        match self.writes[key as usize].get(value).copied() {
             None => self.report(Kind::GarbageRead, &[reader], |it| {
                 format!("{}, which no transaction wrote", read(it))
             }),
@@ -152,7 +155,7 @@ impl<'h> Analysis<'h> {
         // The first transaction that read a version and then wrote its key.
         let mut updates: Map<(u32, &[Value]), TransactionId> = Map::default();
         for id in 0..self.steps.len() as TransactionId {
-            let mut steps = self.steps[id as usize].clone();
+            let mut steps = self.steps[id as usize].to_vec();
             steps.sort_by_key(|step| step.key);
             for steps in steps.chunk_by(|a, b| a.key == b.key) {
                 self.check_own_reads(id, steps);
@@ -208,6 +211,21 @@ impl<'h> Analysis<'h> {
         }
     }
 
+    /// The place of the first of `ids` that began after the one at `place` had ended; their number
+    /// if there is none. They must be in the order of their invocations.
+    pub(super) fn first_after(&self, ids: &[TransactionId], place: usize) -> usize {
+        let ended = self.operation(ids[place]);
+        let is_concurrent = |later: &TransactionId| !ended.precedes(self.operation(*later));
+
+        // It is mostly near, and a binary search of all would jump through the whole history.
+        let later = &ids[place..];
+        let mut bound = 1;
+        while later.get(bound).is_some_and(is_concurrent) {
+            bound *= 2;
+        }
+        place + later[..bound.min(later.len())].partition_point(is_concurrent)
+    }
+
     /// Adds the order of each session, and that of real time.
     pub(super) fn add_client_orders(&mut self) {
         let committed: Vec<TransactionId> =
@@ -219,10 +237,8 @@ impl<'h> Analysis<'h> {
         let all = self.history.source.has_invocations.then_some((Order::Realtime, &committed));
         for (order, ids) in sessions.values().map(|ids| (Order::Session, ids)).chain(all) {
             let junctions = self.graph.chain(ids.iter().copied());
-            for &id in ids {
-                let ended = self.operation(id);
-                let next = ids.partition_point(|later| !ended.precedes(self.operation(*later)));
-                if let Some(&junction) = junctions.get(next) {
+            for (place, &id) in ids.iter().enumerate() {
+                if let Some(&junction) = junctions.get(self.first_after(ids, place)) {
                     self.graph.add(
                         id,
                         junction,

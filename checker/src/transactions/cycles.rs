@@ -8,7 +8,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use petgraph::{algo::kosaraju_scc, graph::DiGraph, visit::EdgeRef};
+use petgraph::{
+    graph::DiGraph,
+    visit::{Dfs, DfsPostOrder, EdgeRef, Reversed, VisitMap},
+};
 
 use super::{
     anomaly::{Cycle, Order},
@@ -67,10 +70,30 @@ fn may_use(cycle: Cycle, edge: Edge) -> bool {
 }
 
 /// The strongly connected component of each node. Edges never lead to one with a higher number.
+///
+/// This is Kosaraju's algorithm. That of `petgraph` allocates a list for each component, which for
+/// a graph without cycles takes almost as much memory as the graph.
 fn components<E>(graph: &DiGraph<(), E>) -> Vec<u32> {
+    let mut finished = Vec::with_capacity(graph.node_count());
+    let mut backward = DfsPostOrder::empty(graph);
+    for root in graph.node_indices() {
+        if !backward.discovered.is_visited(&root) {
+            backward.move_to(root);
+            finished.extend(std::iter::from_fn(|| backward.next(Reversed(graph))));
+        }
+    }
+
     let mut component = vec![0; graph.node_count()];
-    for (number, nodes) in (0..).zip(kosaraju_scc(graph)) {
-        nodes.into_iter().for_each(|node| component[node.index()] = number);
+    let mut forward = Dfs::empty(graph);
+    let mut number = 0;
+    for root in finished.into_iter().rev() {
+        if !forward.discovered.is_visited(&root) {
+            forward.move_to(root);
+            while let Some(node) = forward.next(graph) {
+                component[node.index()] = number;
+            }
+            number += 1;
+        }
     }
     component
 }

@@ -7,41 +7,58 @@ use super::{
     analysis::Analysis,
     anomaly::Kind,
     graph::{self, Edge},
-    transaction::{Datatype, TransactionId},
+    transaction::{Datatype, Step, TransactionId},
 };
 use crate::{map::Set, value::Value};
 
 /// The steps on one key.
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct List<'h> {
     reads: Vec<(TransactionId, &'h [Value])>,
     appends: Vec<(TransactionId, &'h Value)>,
 }
 
-pub(super) fn infer(analysis: &mut Analysis<'_>) {
-    analysis.check_steps();
-    let mut lists = vec![List::default(); analysis.keys.len()];
-    for (id, steps) in (0..).zip(&analysis.steps) {
-        for step in steps {
-            let list = &mut lists[step.key as usize];
+impl<'h> List<'h> {
+    fn new(steps: &[(TransactionId, Step<'h>)]) -> Self {
+        let mut list = Self::default();
+        for (id, step) in steps {
             if step.is_write {
-                list.appends.push((id, step.value));
+                list.appends.push((*id, step.value));
             } else {
-                list.reads.push((id, step.seen(Datatype::List)));
+                list.reads.push((*id, step.seen(Datatype::List)));
             }
         }
+        list
     }
+}
+
+pub(super) fn infer(analysis: &mut Analysis<'_>) {
+    analysis.check_steps();
+
+    // Only one key at a time gets its tables, which keeps the memory low.
+    let mut steps = Vec::new();
+    for (id, of_transaction) in (0..).zip(analysis.steps.iter()) {
+        steps.extend(of_transaction.iter().map(|step| (id, *step)));
+    }
+    steps.sort_by_key(|(_, step)| step.key);
+    let lists = || {
+        let by_key = steps.chunk_by(|(_, one), (_, other)| one.key == other.key);
+        by_key.map(|steps| (steps[0].1.key, List::new(steps)))
+    };
+
     // All reads come first, since they show which transactions have committed.
-    let orders: Vec<_> = (0..).zip(&lists).map(|(key, list)| order(analysis, key, list)).collect();
-    for (key, (list, order)) in (0..).zip(lists.iter().zip(orders)) {
+    for (key, list) in lists() {
+        check_reads(analysis, key, &list);
+    }
+    for (key, list) in lists() {
         for &(reader, seen) in &list.reads {
             if let Some(last) = seen.last() {
                 analysis.read_from(reader, key, last);
             }
         }
-        match order {
-            Some(order) => add_dependencies(analysis, key, list, &order),
-            None => add_order_of_each_read(analysis, key, list),
+        match analysis.longest.get(&key) {
+            Some(&(_, order)) => add_dependencies(analysis, key, &list, &order.iter().collect()),
+            None => add_order_of_each_read(analysis, key, &list),
         }
     }
 }
@@ -61,11 +78,11 @@ fn add_order_of_each_read(analysis: &mut Analysis<'_>, key: u32, list: &List<'_>
     }
 }
 
-/// The order of the elements that were read; `None` if the reads show no single order.
-fn order<'h>(analysis: &mut Analysis<'h>, key: u32, list: &List<'h>) -> Option<Set<&'h Value>> {
+/// Checks the reads of a key, and records the longest if they show a single order.
+fn check_reads<'h>(analysis: &mut Analysis<'h>, key: u32, list: &List<'h>) {
     let longest = list.reads.iter().rev().max_by_key(|(_, seen)| seen.len());
     let &(longest_reader, longest) = longest.unwrap_or(&(0, &[]));
-    let mut order = elements(analysis, key, longest_reader, longest);
+    let mut has_order = elements(analysis, key, longest_reader, longest);
     for &(reader, seen) in list.reads.iter().filter(|(_, seen)| !longest.starts_with(seen)) {
         elements(analysis, key, reader, seen);
         analysis.report(Kind::IncompatibleOrder, &[reader, longest_reader], |it| {
@@ -73,21 +90,20 @@ fn order<'h>(analysis: &mut Analysis<'h>, key: u32, list: &List<'h>) -> Option<S
             let (one, other, key) = (seen[place].brief(), longest[place].brief(), it.key_name(key));
             format!("two reads of {key} disagree on element number {}: it is {one} in one, and {other} in the other", place + 1)
         });
-        order = None;
+        has_order = false;
     }
-    if order.is_some() {
+    if has_order {
         analysis.longest.insert(key, (longest_reader, longest));
     }
-    order
 }
 
-/// Checks the elements of a read. Returns them unless one is there twice.
+/// Checks the elements of a read. Returns whether each is there only once.
 fn elements<'h>(
     analysis: &mut Analysis<'h>,
     key: u32,
     reader: TransactionId,
     seen: &'h [Value],
-) -> Option<Set<&'h Value>> {
+) -> bool {
     let mut elements = Set::default();
     for element in seen {
         analysis.observe(reader, key, element);
@@ -97,7 +113,7 @@ fn elements<'h>(
             });
         }
     }
-    (elements.len() == seen.len()).then_some(elements)
+    elements.len() == seen.len()
 }
 
 fn add_dependencies(analysis: &mut Analysis<'_>, key: u32, list: &List<'_>, order: &Set<&Value>) {

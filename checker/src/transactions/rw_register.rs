@@ -47,13 +47,14 @@ const CONCURRENT_MAX: usize = 32;
 pub(super) fn infer(analysis: &mut Analysis<'_>) {
     analysis.check_steps();
     let all = analysis.steps.clone();
-    for (id, steps) in (0..).zip(&all) {
+    for (id, steps) in (0..).zip(all.iter()) {
         for read in steps.iter().filter(|step| !step.is_write && !step.is_initial) {
             analysis.observe(id, read.key, read.value);
         }
     }
     let mut registers = vec![Register::default(); analysis.keys.len()];
-    for (id, mut steps) in (0..).zip(all) {
+    for (id, steps) in (0..).zip(all.iter()) {
+        let mut steps = steps.to_vec();
         steps.sort_by_key(|step| step.key);
         for steps in steps.chunk_by(|a, b| a.key == b.key) {
             if analysis.is_committed[id as usize] {

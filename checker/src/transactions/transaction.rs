@@ -1,5 +1,7 @@
 //! The steps of a transaction.
 
+use std::ops::Index;
+
 use crate::{
     error::Invalid,
     history::{History, KeyId, Operation},
@@ -39,6 +41,35 @@ impl<'h> Step<'h> {
     }
 }
 
+/// The steps of all transactions, indexed by transaction. One allocation for each would need twice
+/// the memory.
+#[derive(Clone)]
+pub(crate) struct Steps<'h> {
+    all: Vec<Step<'h>>,
+    /// Where the steps of each transaction begin, and where those of the last one end.
+    bounds: Vec<usize>,
+}
+
+impl<'h> Steps<'h> {
+    /// Number of transactions.
+    pub(crate) fn len(&self) -> usize {
+        self.bounds.len() - 1
+    }
+
+    /// The steps of each transaction.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &[Step<'h>]> {
+        (0..self.len()).map(|id| &self[id])
+    }
+}
+
+impl<'h> Index<usize> for Steps<'h> {
+    type Output = [Step<'h>];
+
+    fn index(&self, id: usize) -> &[Step<'h>] {
+        &self.all[self.bounds[id]..self.bounds[id + 1]]
+    }
+}
+
 /// The keys of all steps. Transactions on different independent keys share none.
 pub(crate) type Keys<'h> = Set<(KeyId, &'h Value)>;
 
@@ -46,11 +77,14 @@ pub(crate) type Keys<'h> = Set<(KeyId, &'h Value)>;
 pub(crate) fn parse<'h>(
     history: &'h History,
     datatype: Datatype,
-) -> Result<(Vec<Vec<Step<'h>>>, Keys<'h>), Invalid> {
+) -> Result<(Steps<'h>, Keys<'h>), Invalid> {
     let (mut keys, initial) = (Keys::default(), &history.reading().initial);
-    let all =
-        history.operations().iter().map(|operation| steps(operation, datatype, initial, &mut keys));
-    Ok((all.collect::<Result<_, _>>()?, keys))
+    let mut parsed = Steps { all: Vec::new(), bounds: vec![0] };
+    for operation in history.operations() {
+        parsed.all.extend(steps(operation, datatype, initial, &mut keys)?);
+        parsed.bounds.push(parsed.all.len());
+    }
+    Ok((parsed, keys))
 }
 
 fn steps<'h>(

@@ -156,9 +156,8 @@ impl Polygraph {
             }
         }
 
-        for &id in ids {
-            let ended = analysis.operation(id);
-            let next = ids.partition_point(|later| !ended.precedes(analysis.operation(*later)));
+        for (place, &id) in ids.iter().enumerate() {
+            let next = analysis.first_after(ids, place);
             if next < ids.len() {
                 let label = Edge { order, ..Edge::data(Kind::Client, 0) };
                 self.add(self.commit(id), first_junction + next as Node, label);
