@@ -84,6 +84,10 @@ fn every_model_finds_its_planted_violations_and_accepts_a_near_miss() {
             ..Options::default()
         };
         let analysis = Analysis::new(&history, None, &options).unwrap();
+        let interim = options.interim.verdicts();
+        let reported = analysis.verdicts.iter().map(|named| &named.checked);
+        assert!(interim.iter().map(|named| &named.checked).eq(reported), "{name}");
+
         let checked = &analysis.verdicts[0].checked;
         assert_eq!(checked.verdict.word(), expected, "{name}: {}", checked.verdict);
         // A history with an anomaly is named after it.
