@@ -45,7 +45,15 @@ impl<'h> Analysis<'h> {
     pub(super) fn new(history: &'h History, datatype: Datatype) -> Result<Self, Invalid> {
         let (steps, keys) = transaction::parse(history, datatype)?;
         let operations = history.operations();
-        let mut writes: Vec<Map<&Value, Write>> = vec![Map::default(); keys.len()];
+
+        // Tables that have grown to their size would be half empty.
+        let mut counts = vec![0; keys.len()];
+        for write in steps.iter().flatten().filter(|step| step.is_write) {
+            counts[write.key as usize] += 1;
+        }
+        let table = |count| Map::with_capacity_and_hasher(count, Default::default());
+        let mut writes: Vec<Map<&Value, Write>> = counts.into_iter().map(table).collect();
+
         let mut written_by = vec![TransactionId::MAX; keys.len()];
         for (by, (operation, steps)) in (0..).zip(operations.iter().zip(steps.iter())) {
             for step in steps.iter().rev().filter(|step| step.is_write) {
