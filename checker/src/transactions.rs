@@ -83,9 +83,10 @@ fn conclude(mut analysis: Analysis<'_>, level: Consistency, limits: &Limits) -> 
     analysis.add_client_orders();
     let has_invocations = analysis.history.source.has_invocations;
     let mut found = std::mem::take(&mut analysis.found);
-    let is_wanted =
-        |order, cycle| !limits.is_verdict_enough || level.forbids(Kind::Cycle(order, cycle));
-    for ((order, cycle), links) in cycles::find(&analysis.graph, is_wanted) {
+    let is_forbidden = |order, cycle| level.forbids(Kind::Cycle(order, cycle));
+    for ((order, cycle), links) in
+        cycles::find(&analysis.graph, is_forbidden, !limits.is_verdict_enough)
+    {
         found.insert(Kind::Cycle(order, cycle), explanation::evidence(&analysis, cycle, &links));
     }
     analysis.graph = Graph::new(0); // The next stage needs its memory.

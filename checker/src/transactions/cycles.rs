@@ -19,8 +19,10 @@ use super::{
 };
 use crate::map::Map;
 
-/// Number of edges that the searches for a shorter cycle may visit, for each kind of cycle.
+/// Number of edges that the searches for a shorter cycle may visit, for each kind of cycle that is
+/// forbidden, and for each that is only worth a remark.
 const VISITS_MAX: usize = 2_000_000;
+const VISITS_IF_ALLOWED: usize = 50_000;
 
 /// An edge between two nodes.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +35,11 @@ pub(super) struct Link {
 /// The shortest cycle that was found of each kind.
 pub(super) type Cycles = BTreeMap<(Order, Cycle), Vec<Link>>;
 
-pub(super) fn find(graph: &Graph, is_wanted: impl Fn(Order, Cycle) -> bool) -> Cycles {
+pub(super) fn find(
+    graph: &Graph,
+    is_forbidden: impl Fn(Order, Cycle) -> bool,
+    wants_allowed: bool,
+) -> Cycles {
     let link = |it: petgraph::graph::EdgeReference<'_, Edge>| Link {
         from: it.source().index() as u32,
         to: it.target().index() as u32,
@@ -50,11 +56,13 @@ pub(super) fn find(graph: &Graph, is_wanted: impl Fn(Order, Cycle) -> bool) -> C
         // Each kind uses a part of the edges of the one before.
         for cycle in [Cycle::G2, Cycle::GNonadjacent, Cycle::GSingle, Cycle::G1c, Cycle::G0] {
             links.retain(|link| may_use(cycle, link.edge));
-            if !is_wanted(order, cycle) {
-                continue;
-            }
+            let visits_max = match is_forbidden(order, cycle) {
+                true => VISITS_MAX,
+                false if wants_allowed => VISITS_IF_ALLOWED,
+                false => continue,
+            };
             let mut search = Search::new(&links, cycle);
-            search.run(order, &mut cycles);
+            search.run(order, visits_max, &mut cycles);
             links = search.cyclic_links();
         }
     }
@@ -163,7 +171,7 @@ impl<'l> Search<'l> {
 
     /// Searches from each edge that every cycle of this kind has one of. The first search succeeds,
     /// except for G-single; the others look for shorter cycles, and for other kinds.
-    fn run(&mut self, order: Order, cycles: &mut Cycles) {
+    fn run(&mut self, order: Order, visits_max: usize, cycles: &mut Cycles) {
         let needed = match self.cycle {
             Cycle::G0 => Kind::WriteWrite,
             Cycle::G1c => Kind::WriteRead,
@@ -182,7 +190,7 @@ impl<'l> Search<'l> {
         starts.sort_unstable();
         for (.., from, to, link) in starts {
             let length_max = cycles.get(&(order, self.cycle)).map_or(usize::MAX, |it| it.len() - 1);
-            if length_max < 2 || self.visits > VISITS_MAX {
+            if length_max < 2 || self.visits > visits_max {
                 return;
             }
             let Some(mut path) = self.path(to, from, length_max - 1) else { continue };

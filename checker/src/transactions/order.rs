@@ -144,6 +144,15 @@ fn solve(polygraph: &mut Polygraph, budget: Budget) -> Result<Vec<Point>, Failur
         return Ok(polygraph.points());
     }
 
+    // Real time leaves each transaction so little room that the search needs no help.
+    if polygraph.order == Order::Realtime {
+        let conflicts = FEW_CONFLICTS + polygraph.chains.len() as u64 / 4;
+        match search(polygraph, Budget { conflicts, ..budget }) {
+            Err(Failure::OutOfBudget) => polygraph.sort_by_hints()?,
+            result => return result.map(|()| polygraph.points()),
+        }
+    }
+
     // The first rounds of pruning find nearly all forced choices, and the last ones cost as much.
     // So a short search comes between them. Mostly it succeeds.
     let mut pruning = Pruning::new(polygraph, budget);

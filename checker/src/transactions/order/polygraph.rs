@@ -82,7 +82,11 @@ pub(super) struct Polygraph {
     transactions: Vec<TransactionId>,
     /// The likely rank of each transaction in the order.
     hints: Vec<u32>,
+    /// The index of each transaction among them, by its id.
+    indexes: Vec<u32>,
     nodes_each: u32,
+    /// The order of the clients that the edges include.
+    pub(super) order: Order,
 }
 
 impl Polygraph {
@@ -97,10 +101,13 @@ impl Polygraph {
             first_writers: Map::default(),
             transactions: flow.transactions.clone(),
             hints: hints(analysis, &flow.transactions),
+            indexes: vec![0; flow.transactions.last().map_or(0, |id| *id as usize + 1)],
+            order: rules.order,
             nodes_each: if rules.has_snapshots { 2 } else { 1 },
         };
 
-        for _ in &flow.transactions {
+        for (index, id) in (0..).zip(&flow.transactions) {
+            polygraph.indexes[*id as usize] = index;
             let begin = polygraph.graph.add_node();
             if rules.has_snapshots {
                 let commit = polygraph.graph.add_node();
@@ -125,9 +132,7 @@ impl Polygraph {
     }
 
     fn begin(&self, id: TransactionId) -> Node {
-        // Mostly few transactions are missing, so the id is close to the index.
-        let before = &self.transactions[..self.transactions.len().min(id as usize)];
-        before.partition_point(|other| *other < id) as Node * self.nodes_each
+        self.indexes[id as usize] * self.nodes_each
     }
 
     fn commit(&self, id: TransactionId) -> Node {

@@ -52,17 +52,22 @@ pub(super) fn search(polygraph: &mut Polygraph, budget: Budget) -> Result<(), Fa
 
 impl Search<'_> {
     fn run(&mut self) -> Result<(), Failure> {
-        let mut is_solved = false;
-        while !is_solved {
-            is_solved = true;
-            for index in 0..self.polygraph.rivals.len() {
-                for choice in self.polygraph.overlaps(index) {
-                    is_solved = false;
-                    self.separate(choice)?;
-                }
+        loop {
+            let keys = 0..self.polygraph.rivals.len();
+            let mut overlaps: Vec<Choice> =
+                keys.flat_map(|index| self.polygraph.overlaps(index)).collect();
+            if overlaps.is_empty() {
+                return Ok(());
             }
+
+            // Choices that interfere are close in the order. If they are also made close together,
+            // a dead end takes back few others.
+            let polygraph = &*self.polygraph;
+            overlaps.sort_by_key(|choice| {
+                polygraph.graph.place(polygraph.chain(choice.later).first_commit)
+            });
+            overlaps.into_iter().try_for_each(|choice| self.separate(choice))?;
         }
-        Ok(())
     }
 
     /// Orders two chains, if possible as the choice says.
