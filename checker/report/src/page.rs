@@ -203,6 +203,7 @@ fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
                 @if let Some(summary) = meaning(&finding.guarantee).filter(|_| finding.is_violation) {
                     p.muted { "Violated guarantee: " (summary) }
                 }
+                @for premise in &finding.evidence.premises { p.premise { (printable(premise)) } }
                 @if let Some(Diagram { drawing, size }) = cycle::diagram(run, finding) {
                     figure.cycle { (drawing.embedded(size, CYCLE)) }
                 }

@@ -11,6 +11,9 @@ const STRICT: &str = "Specific to Splitbrain: a strict check, for errors that Ma
 const ADYA: &str = "Adya, Weak consistency (1999); checked as in Kingsbury and Alvaro, Elle: \
     inferring isolation anomalies from experimental observations (VLDB 2020).";
 
+const BISWAS_ENEA: &str = "Biswas and Enea, On the complexity of checking transactional \
+    consistency (OOPSLA 2019); checked as in Møldrup and Pavlogiannis, AWDIT (PLDI 2025).";
+
 const JEPSEN: &str = "Jepsen's check of the same name (jepsen.io).";
 
 pub(super) const ALL: &[Entry] = &[
@@ -150,7 +153,7 @@ pub(super) const ALL: &[Entry] = &[
             written.",
         definition: "The history has no G0, garbage-read or duplicate-elements.",
         source: ADYA,
-        needs: "A history of transactions. Lists reveal more anomalies than registers.",
+        needs: "A history of transactions, in which each value is written to a key once.",
         evidence: "The transactions of the anomaly, and the dependencies between them if they \
             form a cycle.",
     },
@@ -160,17 +163,34 @@ pub(super) const ALL: &[Entry] = &[
         definition: "The history satisfies read-uncommitted, and has no G1a, G1b, G1c, \
             future-read or incompatible-order.",
         source: ADYA,
-        needs: "A history of transactions. Lists reveal more anomalies than registers.",
+        needs: "A history of transactions, in which each value is written to a key once.",
         evidence: "The transactions of the anomaly, and the dependencies between them if they \
             form a cycle.",
     },
     Entry {
+        name: "read-atomic",
+        summary: "A transaction sees all writes of another or none, and those of its session.",
+        definition: "The history satisfies read-committed, and has no internal, fractured-read, \
+            G0-session or G1c-session.",
+        source: BISWAS_ENEA,
+        needs: "A history of transactions, in which each value is written to a key once.",
+        evidence: "The transactions of the anomaly, and the dependencies between them.",
+    },
+    Entry {
+        name: "causal",
+        summary: "A transaction sees all that the transactions which it sees have seen.",
+        definition: "The history satisfies read-atomic, and has no causality-violation.",
+        source: BISWAS_ENEA,
+        needs: "A history of transactions, in which each value is written to a key once.",
+        evidence: "The transactions of the anomaly, and the dependencies between them.",
+    },
+    Entry {
         name: "repeatable-read",
         summary: "No update is lost, and the dependencies between transactions have no cycle.",
-        definition: "The history satisfies read-committed, and has no lost-update, G-single, \
-            G-nonadjacent or G2.",
+        definition: "The history is serializable. The two levels differ only in reads by a \
+            predicate, which these transactions do not have.",
         source: ADYA,
-        needs: "A history of transactions. Lists reveal more anomalies than registers.",
+        needs: "A history of transactions, in which each value is written to a key once.",
         evidence: "The transactions of the anomaly, and the dependencies between them if they \
             form a cycle.",
     },
@@ -181,7 +201,7 @@ pub(super) const ALL: &[Entry] = &[
         definition: "The history satisfies read-committed, and has no internal, lost-update, \
             G-single or G-nonadjacent. Write skew (G2) is allowed.",
         source: ADYA,
-        needs: "A history of transactions. Lists reveal more anomalies than registers.",
+        needs: "A history of transactions, in which each value is written to a key once.",
         evidence: "The transactions of the anomaly, and the dependencies between them if they \
             form a cycle.",
     },
@@ -191,7 +211,7 @@ pub(super) const ALL: &[Entry] = &[
         definition: "The history satisfies snapshot-isolation, and has no G2. The order need \
             not respect real time or sessions, so reads may be stale.",
         source: ADYA,
-        needs: "A history of transactions. Lists reveal more anomalies than registers.",
+        needs: "A history of transactions, in which each value is written to a key once.",
         evidence: "The transactions of the anomaly, and the dependencies between them if they \
             form a cycle.",
     },
@@ -201,7 +221,7 @@ pub(super) const ALL: &[Entry] = &[
         definition: "The history satisfies snapshot-isolation, also if each transaction \
             depends on the earlier ones of its session.",
         source: ADYA,
-        needs: "A history of transactions. Lists reveal more anomalies than registers.",
+        needs: "A history of transactions, in which each value is written to a key once.",
         evidence: "The transactions of the anomaly, and the dependencies between them if they \
             form a cycle.",
     },
@@ -212,7 +232,7 @@ pub(super) const ALL: &[Entry] = &[
         definition: "The history is serializable, also if each transaction depends on the \
             earlier ones of its session.",
         source: ADYA,
-        needs: "A history of transactions. Lists reveal more anomalies than registers.",
+        needs: "A history of transactions, in which each value is written to a key once.",
         evidence: "The transactions of the anomaly, and the dependencies between them if they \
             form a cycle.",
     },
@@ -223,7 +243,7 @@ pub(super) const ALL: &[Entry] = &[
         definition: "The history satisfies snapshot-isolation, also if each transaction \
             depends on those that ended before it began.",
         source: ADYA,
-        needs: "A history of transactions. Lists reveal more anomalies than registers.",
+        needs: "A history of transactions, in which each value is written to a key once.",
         evidence: "The transactions of the anomaly, and the dependencies between them if they \
             form a cycle.",
     },
@@ -233,7 +253,7 @@ pub(super) const ALL: &[Entry] = &[
         definition: "The history is serializable, also if each transaction depends on those \
             that ended before it began.",
         source: ADYA,
-        needs: "A history of transactions. Lists reveal more anomalies than registers.",
+        needs: "A history of transactions, in which each value is written to a key once.",
         evidence: "The transactions of the anomaly, and the dependencies between them if they \
             form a cycle.",
     },

@@ -77,8 +77,18 @@ const OTHERS: &[(&str, &str)] = &[
     ),
     (
         "internal",
-        "A read contradicts earlier steps of its own transaction. Snapshot-isolation and all \
+        "A read contradicts earlier steps of its own transaction. Read-atomic and all \
          stronger levels forbid it.",
+    ),
+    (
+        "fractured-read",
+        "A transaction misses a write of one that it has read from, or of an earlier one of its \
+         session. Read-atomic forbids it.",
+    ),
+    (
+        "causality-violation",
+        "A transaction misses a write that it must see through a chain of reads and sessions. \
+         Causal forbids it.",
     ),
     (
         "lost-update",

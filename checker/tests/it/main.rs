@@ -10,6 +10,7 @@ mod isolation;
 mod known;
 mod maelstrom;
 mod outcome;
+mod proofs;
 mod registry;
 mod report;
 mod simulation;
