@@ -6,6 +6,8 @@
 //! takes the histories as its arguments. Paths are relative to the crate.
 #![allow(clippy::unwrap_used, reason = "a benchmark fails by panicking")]
 
+#[path = "../../checker/tests/it/database.rs"]
+mod database;
 #[path = "../../checker/tests/it/simulation.rs"]
 mod simulation;
 
@@ -19,6 +21,7 @@ use std::{
     time::Instant,
 };
 
+use database::{Keys, Order, Planted, Store, Workload};
 use simulation::{Simulation, plant_shortage};
 use splitbrain_checker::Event;
 
@@ -55,9 +58,40 @@ fn main() {
         &size(100_000, 1, 0.01).transactions("append", 10),
     );
     check("100,000 transactions of rw-register", &size(100_000, 1, 0.01).transactions("w", 10));
+
+    for (store, level) in
+        [(Store::Serializable, "serializable"), (Store::SnapshotIsolation, "snapshot-isolation")]
+    {
+        for keys in [Keys::Uniform, Keys::Zipf] {
+            println!("rw-register at {level}, 20 sessions, keys: {keys:?}");
+            check_registers(store, keys, level);
+        }
+    }
+}
+
+/// Histories with many blind writes, whose order the checker has to find.
+fn check_registers(store: Store, keys: Keys, level: &str) {
+    let cases = [
+        ("10,000 with times", 10_000, Order::RealTime, None),
+        ("10,000 without times", 10_000, Order::Grouped, None),
+        ("the same with write skew", 10_000, Order::Grouped, Some(Planted::WriteSkew)),
+        ("the same with a long fork", 10_000, Order::Grouped, Some(Planted::LongFork)),
+        ("the same with broken causality", 10_000, Order::Grouped, Some(Planted::Causality)),
+        ("10,000 with stale snapshots", 10_000, Order::StaleAcrossSessions, None),
+        ("the same, also stale within a session", 10_000, Order::Stale, None),
+        ("100,000 with times", 100_000, Order::RealTime, None),
+    ];
+    for (name, transactions, order, planted) in cases {
+        let events = Workload { seed: 1, transactions, store, keys, order, planted }.events();
+        check_with(&format!("  {name}"), &events, &["--consistency", level]);
+    }
 }
 
 fn check(name: &str, events: &[Event]) {
+    check_with(name, events, &[]);
+}
+
+fn check_with(name: &str, events: &[Event], flags: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("history.jsonl");
     let mut file = BufWriter::new(File::create(&path).unwrap());
@@ -65,7 +99,7 @@ fn check(name: &str, events: &[Event]) {
         writeln!(file, "{}", serde_json::to_string(event).unwrap()).unwrap();
     }
     file.flush().unwrap();
-    measure(&[(name, vec![CHECKER, "check", path.to_str().unwrap()])]);
+    measure(&[(name, [&[CHECKER, "check", path.to_str().unwrap()], flags].concat())]);
 }
 
 /// Runs the commands in turns, under GNU time.

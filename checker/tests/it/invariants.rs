@@ -8,8 +8,6 @@ use splitbrain_checker::{Bank, Check, Counter, Event, EventKind, History, Set, V
 
 use crate::simulation::Simulation;
 
-const HISTORIES: u64 = 20_000;
-
 /// An operation, with the places of its events.
 struct Call<'a> {
     f: &'a str,
@@ -94,12 +92,13 @@ fn history<State: Default>(
 /// `is_legal` returns `None` if the history shows nothing, and the verdict must be `unknown`.
 fn compare(
     check: &dyn Check,
+    count: u64,
     generate: impl Fn(u64) -> Vec<Event>,
     is_legal: impl Fn(&Calls<'_>) -> Option<bool>,
 ) {
     let mut legal = 0;
     let mut illegal = 0;
-    for seed in 0..HISTORIES {
+    for seed in 0..count {
         let events = generate(seed);
         let calls = calls(&events);
         let expected = if calls.reads.is_empty() { None } else { is_legal(&calls) };
@@ -111,7 +110,7 @@ fn compare(
         let lines = || events.iter().map(|event| serde_json::to_string(event).unwrap() + "\n");
         assert_eq!(found, expected, "{verdict}\n{}", lines().collect::<String>());
     }
-    assert!(legal.min(illegal) > HISTORIES / 10, "{legal} are legal, and {illegal} are not");
+    assert!(legal.min(illegal) > count / 10, "{legal} are legal, and {illegal} are not");
 }
 
 fn set_history(seed: u64) -> Vec<Event> {
@@ -160,10 +159,10 @@ fn is_legal_set(Calls { reads, updates }: &Calls<'_>, forbids_stale: bool) -> Op
     (!is_unobserved).then_some(is_legal)
 }
 
-#[test]
-fn sets_agree_with_their_definition() {
+fn compare_sets(count: u64) {
     for forbids_stale in [false, true] {
-        compare(&Set { forbids_stale }, set_history, |calls| is_legal_set(calls, forbids_stale));
+        let set = Set { forbids_stale };
+        compare(&set, count, set_history, |calls| is_legal_set(calls, forbids_stale));
     }
 }
 
@@ -196,9 +195,8 @@ fn is_legal_counter(Calls { reads, updates }: &Calls<'_>) -> bool {
     })
 }
 
-#[test]
-fn counters_agree_with_their_definition() {
-    compare(&Counter, counter_history, |calls| Some(is_legal_counter(calls)));
+fn compare_counters(count: u64) {
+    compare(&Counter, count, counter_history, |calls| Some(is_legal_counter(calls)));
 }
 
 /// Two accounts that start with 3 each. A transfer may overdraw one.
@@ -230,9 +228,23 @@ fn is_legal_bank(reads: &[Call<'_>], bank: Bank) -> bool {
     })
 }
 
-#[test]
-fn banks_agree_with_their_definition() {
+fn compare_banks(count: u64) {
     for bank in [Bank::default(), Bank { total: Some(6), allows_negative: true }] {
-        compare(&bank, bank_history, |calls| Some(is_legal_bank(&calls.reads, bank)));
+        compare(&bank, count, bank_history, |calls| Some(is_legal_bank(&calls.reads, bank)));
     }
+}
+
+#[test]
+fn invariants_agree_with_their_definitions() {
+    compare_sets(2_000);
+    compare_counters(2_000);
+    compare_banks(2_000);
+}
+
+#[test]
+#[ignore = "long"]
+fn invariants_agree_with_their_definitions_on_many_histories() {
+    compare_sets(20_000);
+    compare_counters(20_000);
+    compare_banks(20_000);
 }

@@ -206,7 +206,7 @@ fn falsify(case: &mut Case, rng: &mut StdRng) {
     let written: Vec<i64> =
         case.transactions.iter().flat_map(|writer| writer.writes(key)).collect();
     let invented = -1;
-    let value = written.choose(rng).copied().unwrap_or(invented);
+    let value = written.choose(rng).copied().filter(|_| rng.random_bool(0.85)).unwrap_or(invented);
     let place = rng.random_range(0..result.len().max(1));
     match rng.random_range(0..5) {
         0 => result.truncate(place),
