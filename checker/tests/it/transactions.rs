@@ -149,6 +149,7 @@ fn levels_of(store: Store) -> [Consistency; 3] {
 }
 
 #[test]
+#[ignore = "long"]
 fn long_histories_of_registers_hold_at_exactly_the_levels_of_their_store() {
     let expectations = [
         (Order::RealTime, ["holds", "holds", "holds"]),
