@@ -87,7 +87,7 @@ impl Budget {
 /// Why an attempt has found no order.
 enum Failure {
     /// There is none, for reasons among these edges and choices.
-    Impossible(Core),
+    Impossible(Box<Core>),
     OutOfBudget,
 }
 
@@ -124,7 +124,7 @@ pub(super) fn check(analysis: &Analysis<'_>, rules: Rules, limits: &Limits) -> O
         }
         Err(Failure::Impossible(core)) => {
             limits.progress.set("reducing the evidence");
-            let suspects = polygraph.transactions_of(core, &flow);
+            let suspects = polygraph.transactions_of(*core, &flow);
             drop(polygraph);
             let smallest = refutation::minimize(analysis, flow.among(&suspects), rules, budget);
             let cases = Refutation::find(analysis, &smallest, rules, budget);

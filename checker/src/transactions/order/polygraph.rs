@@ -326,7 +326,10 @@ impl Polygraph {
             |graph: &Digraph, node| hint(node).map_or(0, |_| u64::from(graph.place(node)) + 1);
         let sorted = self.graph.sort(Direction::Backward, latest_first);
         sorted.and_then(|()| self.graph.sort(Direction::Forward, as_before)).map_err(|cycle| {
-            Failure::Impossible(Core { edges: cycle.into_iter().collect(), ..Core::default() })
+            Failure::Impossible(Box::new(Core {
+                edges: cycle.into_iter().collect(),
+                ..Core::default()
+            }))
         })
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::{
     Budget, Failure, Rules,
     digraph::EdgeId,
-    polygraph::{Choice, Core, Polygraph},
+    polygraph::{Choice, Polygraph},
     solve,
 };
 use crate::transactions::{
@@ -65,8 +65,8 @@ impl Refutation {
         budget: Budget,
     ) -> Option<Self> {
         let mut polygraph = Polygraph::new(analysis, flow, rules);
-        if let Err(Failure::Impossible(Core { edges, .. })) = polygraph.sort_by_hints() {
-            return Some(Self::Cycle(polygraph.links(&Vec::from_iter(edges))));
+        if let Err(Failure::Impossible(core)) = polygraph.sort_by_hints() {
+            return Some(Self::Cycle(polygraph.links(&Vec::from_iter(core.edges))));
         }
         if flow.transactions.len() > TRANSACTIONS_MAX {
             return None;

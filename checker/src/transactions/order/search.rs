@@ -94,7 +94,7 @@ impl Search<'_> {
     fn back_out(&mut self, culprits: &mut Culprits) -> Result<Choice, Failure> {
         let (place, guess) = loop {
             let Some(place) = culprits.pop_last() else {
-                return Err(Failure::Impossible(std::mem::take(&mut self.core)));
+                return Err(Failure::Impossible(Box::new(std::mem::take(&mut self.core))));
             };
             match self.trail.get_index(place).expect("a culprit is on the trail") {
                 (_, Some(reasons)) => culprits.extend(reasons),
