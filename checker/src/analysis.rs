@@ -1,5 +1,7 @@
 //! Selects the checks for a history and runs them. The command line and the report both use this.
 
+mod doubts;
+
 use clap::ValueEnum;
 use serde::Serialize;
 
@@ -9,10 +11,10 @@ use crate::{
     guarantee::Guarantee,
     guarantees::{check_valid, shown_by},
     history::{FailedCas, History, Keys, NilRead, Operation},
-    invariants::{Bank, Counter, Set},
+    invariants::{Bank, Counter, Queue, Set},
     limits::Limits,
     linearizable::{Kv, Linearizable, LongestOrder, Mutex, Registers},
-    maelstrom::{FINAL_READ, Promise},
+    maelstrom::{FINAL_READ, Promise, is_of_consumers},
     node_events::NodeEvent,
     outcome::{self, Data},
     text::counted,
@@ -40,6 +42,9 @@ pub enum ModelName {
     Counter,
     /// Accounts with a constant total: transfer, read.
     Bank,
+    /// A queue that loses and invents no element: enqueue, dequeue, drain.
+    #[value(alias = "total-queue")]
+    Queue,
     /// Transactions that append to lists and read them.
     ListAppend,
     /// Transactions that write registers and read them.
@@ -56,7 +61,7 @@ pub enum ModelName {
     PnCounter,
     /// Maelstrom's `lin-kv`: read, write, cas, final-read.
     LinKv,
-    /// Maelstrom's `kafka`: send, poll, final-poll, commit_offsets, list_committed_offsets.
+    /// Maelstrom's and Jepsen's `kafka`: send, poll, and the operations of consumers.
     Kafka,
 }
 
@@ -74,6 +79,8 @@ pub struct Options {
     pub set: Set,
     /// Options of the model `bank`.
     pub bank: Bank,
+    /// Options of the model `queue`.
+    pub queue: Queue,
     /// Limits of a search.
     pub limits: Limits,
 }
@@ -149,13 +156,75 @@ fn in_file(history: &History, problem: impl Into<String>) -> Error {
     Error::File { file: history.source.file.clone(), problem: problem.into() }
 }
 
+fn ambiguous(history: &History, one: ModelName, other: ModelName) -> Error {
+    in_file(history, format!("the operations fit both {one} and {other}; pass --model"))
+}
+
+/// Chooses the model, and checks the history against it.
 fn analyse(
     history: &History,
     events: Option<&[NodeEvent]>,
     options: &Options,
 ) -> Result<Analysis, Error> {
-    let invalid = |invalid: Invalid| invalid.in_file(&history.source.file);
     let model = options.model.map_or_else(|| ModelName::infer(history), Ok)?;
+    let analysis = analyse_as(model, history, events, options)?;
+    let rival = match model {
+        _ if options.model.is_some() || history.has_final_field() => return Ok(analysis),
+        ModelName::Set => ModelName::Broadcast,
+        ModelName::Counter => ModelName::PnCounter,
+        _ => return Ok(analysis),
+    };
+
+    // Jepsen's sets and counters have the same operations as Maelstrom's, but other promises. With
+    // final reads, the history may be of either.
+    let is_violated = |analysis: &Analysis| {
+        analysis.verdicts.iter().any(|named| named.checked.verdict.is_violated())
+    };
+    if (history.has_final_reads() || history.with_inferred_final_reads().is_some())
+        && let Ok(other) = analyse_as(rival, history, events, options)
+        && is_violated(&other) != is_violated(&analysis)
+    {
+        return Err(ambiguous(history, model, rival));
+    }
+    Ok(analysis)
+}
+
+/// Checks the history against a model. Nothing holds if nothing was observed.
+fn analyse_as(
+    model: ModelName,
+    history: &History,
+    events: Option<&[NodeEvent]>,
+    options: &Options,
+) -> Result<Analysis, Error> {
+    let needs_final_reads = matches!(model, ModelName::Broadcast | ModelName::PnCounter);
+    let marked = needs_final_reads.then(|| history.with_inferred_final_reads()).flatten();
+    let mut analysis = run_checks(model, marked.as_ref().unwrap_or(history), events, options)?;
+    if marked.is_some() {
+        let line = "the reads after the last pause of 10 s are final, as in Maelstrom";
+        analysis.reading.push(line.to_owned());
+    }
+
+    let is_violated = analysis.verdicts.iter().any(|named| named.checked.verdict.is_violated());
+    if !is_violated && let Some(reason) = doubts::nothing_observed(history, model) {
+        // The other guarantees of registers are about what the nodes have recorded.
+        let has_node_events = events.is_some() && model.is_of_registers(history);
+        for named in &mut analysis.verdicts {
+            let needs_reads = !has_node_events || named.guarantee == Guarantee::Linearizable.name();
+            if needs_reads && named.checked.verdict.holds() {
+                named.checked.verdict = Verdict::unknown(reason);
+            }
+        }
+    }
+    Ok(analysis)
+}
+
+fn run_checks(
+    model: ModelName,
+    history: &History,
+    events: Option<&[NodeEvent]>,
+    options: &Options,
+) -> Result<Analysis, Error> {
+    let invalid = |invalid: Invalid| invalid.in_file(&history.source.file);
     let foreign = history.source.functions.iter().find(|f| !model.functions().contains(&&***f));
     if let Some(operation) = foreign.and_then(|f| history.operations().iter().find(|it| it.f == *f))
     {
@@ -178,7 +247,13 @@ fn analyse(
         not_checked: Vec::new(),
     };
     let consistency = options.consistency.unwrap_or_default();
-    let promises = model.promises().iter().map(|it| it as &dyn Check);
+    // Maelstrom's own files have no final reads of keys, and no commits of offsets.
+    let is_recorded = |promise: &&Promise| match promise {
+        Promise::AnswersAgain => history.has_final_reads(),
+        Promise::CommittedOffsets => !is_of_consumers(history),
+        _ => true,
+    };
+    let promises = model.promises().iter().filter(is_recorded).map(|it| it as &dyn Check);
     let check: Option<&dyn Check> = match model {
         ModelName::LinKv => Some(&Registers),
         _ if is_register
@@ -200,6 +275,7 @@ fn analyse(
         ModelName::Set => Some(&options.set),
         ModelName::Counter => Some(&Counter),
         ModelName::Bank => Some(&options.bank),
+        ModelName::Queue => Some(&options.queue),
         ModelName::ListAppend => Some(&ListAppend(consistency)),
         ModelName::RwRegister => Some(&RwRegister(consistency)),
         ModelName::Echo
@@ -311,6 +387,10 @@ fn reading(history: &History, model: ModelName, is_register: bool) -> Vec<String
             }
         });
     }
+    if model == ModelName::PnCounter && history.source.has_jepsen_finals {
+        let line = "only final reads must be up to date, as in Maelstrom; see --model counter";
+        lines.push(line.to_owned());
+    }
     if history.has("cas") {
         lines.push(match history.failed_cas() {
             FailedCas::DidNotHappen
@@ -341,14 +421,11 @@ fn reading(history: &History, model: ModelName, is_register: bool) -> Vec<String
             "line {line} does not end with a newline, so its value may be truncated"
         ));
     }
-    if let Some(line) = history.source.disorder {
+    if let Some(line) = history.source.disorder.or_else(|| doubts::late_invocation(history)) {
         lines.push(format!(
             "events are ordered by line, but their times contradict that order at line {line}; if \
              the times are right, sort the events by time"
         ));
-    }
-    if history.emptiness().is_none() && !history.operations().iter().any(Operation::is_ok) {
-        lines.push("no operation succeeded, so the verdict means little".to_owned());
     }
     lines
 }
@@ -364,14 +441,16 @@ impl Options {
         let is_search = matches!(model, ModelName::Kv | ModelName::Mutex);
         let is_other = |it: &Guarantee| !is_search || *it != Guarantee::Linearizable;
         let is_transactional = matches!(model, ModelName::ListAppend | ModelName::RwRegister);
+        let has_registers = is_register || model == ModelName::RwRegister;
         let flags = [
             (
                 "--guarantee",
                 (!is_register || model == ModelName::LinKv) && self.guarantees.iter().any(is_other),
             ),
-            ("--initial", !is_register && !history.reading().initial.is_null()),
+            ("--initial", !has_registers && !history.reading().initial.is_null()),
             ("--consistency", !is_transactional && self.consistency.is_some()),
             ("--forbid-stale", model != ModelName::Set && self.set.forbids_stale),
+            ("--forbid-duplicates", model != ModelName::Queue && self.queue.forbids_duplicates),
             ("--total", model != ModelName::Bank && self.bank.total.is_some()),
             ("--allow-negative", model != ModelName::Bank && self.bank.allows_negative),
         ];
@@ -389,15 +468,25 @@ impl ModelName {
             Self::Mutex => &["acquire", "release"],
             Self::Set | Self::Counter => &["add", "read"],
             Self::Bank => &["transfer", "read"],
+            Self::Queue => &["enqueue", "dequeue", "drain"],
             Self::ListAppend | Self::RwRegister => &["txn", "read", "write"],
             Self::Echo => &["echo"],
             Self::UniqueIds => &["generate"],
             Self::Broadcast => &["broadcast", "add", "read", FINAL_READ],
             Self::PnCounter => &["add", "read", FINAL_READ],
             Self::LinKv => &["read", "write", "cas", FINAL_READ],
-            Self::Kafka => {
-                &["send", "poll", "final-poll", "commit_offsets", "list_committed_offsets"]
-            }
+            Self::Kafka => &[
+                "send",
+                "poll",
+                "final-poll",
+                "commit_offsets",
+                "list_committed_offsets",
+                "txn",
+                "assign",
+                "subscribe",
+                "crash",
+                "debug-topic-partitions",
+            ],
         }
     }
 
@@ -458,9 +547,6 @@ impl ModelName {
                 Self::Register
             });
         };
-        let ambiguous = |one: Self, other: Self| {
-            in_file(history, format!("the operations fit both {one} and {other}; pass --model"))
-        };
         Ok(match if has_steps(first) { "txn" } else { first.f() } {
             "write" | "cas" if has(FINAL_READ) => Self::LinKv,
             "write" | "delete" | "cas" | "get" | "put" if has("cas") => Self::CasRegister,
@@ -473,11 +559,17 @@ impl ModelName {
             "echo" => Self::Echo,
             "generate" => Self::UniqueIds,
             "broadcast" => Self::Broadcast,
-            "send" | "poll" | "list_committed_offsets" if history.has_final_reads() => Self::Kafka,
+            "enqueue" | "dequeue" | "drain" => Self::Queue,
+            "send" | "poll" | "list_committed_offsets" | "assign" | "subscribe" => Self::Kafka,
+            "txn" | "crash" if !has_steps(first) && is_of_consumers(history) => Self::Kafka,
             "add" => match result {
                 Some(Value::List(_)) if has(FINAL_READ) => Self::Broadcast,
                 Some(_) if has(FINAL_READ) => Self::PnCounter,
                 Some(Value::List(_)) => Self::Set,
+                // Of the workloads with a counter, only Maelstrom's mark their final reads.
+                _ if history.source.has_jepsen_finals && first.input().as_i64().is_some() => {
+                    Self::PnCounter
+                }
                 Some(_) => Self::Counter,
                 None if first.input().as_i64().is_none() => Self::Set,
                 // Nobody tests a set with one element.
@@ -487,7 +579,7 @@ impl ModelName {
                 {
                     Self::Counter
                 }
-                None => return Err(ambiguous(Self::Set, Self::Counter)),
+                None => return Err(ambiguous(history, Self::Set, Self::Counter)),
             },
             "txn" => {
                 let steps = || {
@@ -506,7 +598,7 @@ impl ModelName {
                 steps().find_map(model).unwrap_or_else(by_reads)
             }
             _ => {
-                let known = "read, write, delete, cas, get, put, append, acquire, release, add, transfer or txn";
+                let known = "read, write, delete, cas, get, put, append, acquire, release, add, transfer, enqueue, dequeue, txn, or an operation of Maelstrom";
                 return Err(first.unknown_function(known).in_file(&history.source.file));
             }
         })

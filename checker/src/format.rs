@@ -6,6 +6,7 @@
 mod edn;
 mod json;
 mod log;
+mod plume;
 mod record;
 
 use std::{
@@ -21,6 +22,7 @@ use crate::{
     error::{Error, Problem},
     history::{Builder, FailedCas, History, NilRead, Reading, Source},
     map::Set,
+    value::Value,
 };
 
 /// Size of the buffer of a file. The format is recognised by one buffer of content.
@@ -36,6 +38,10 @@ enum Format {
     JepsenLog,
     /// The same after `INFO  jepsen.util - `, as in Porcupine's test data.
     PorcupineLog,
+    /// One step of a transaction a line: `w(key,value,session,transaction)`.
+    Plume,
+    /// The same as `w key value`, with lines between transactions and between sessions.
+    Awdit,
 }
 
 /// A format that [`convert`] writes.
@@ -61,6 +67,10 @@ impl Format {
             }
             (Some(b'['), ..) => Self::JsonArray,
             (Some(b'{') | None, ..) => Self::JsonLines,
+            (Some(b'r' | b'w'), Some(b'('), _) => Self::Plume,
+            (Some(b'r' | b'w'), Some(b'0'..=b'9'), _) | (Some(b'='), Some(b'='), Some(b'=')) => {
+                Self::Awdit
+            }
             _ => log::detect(&String::from_utf8_lossy(start)).unwrap_or(Self::JsonLines),
         }
     }
@@ -72,13 +82,17 @@ impl Format {
             Self::Edn => "EDN",
             Self::JepsenLog => "Jepsen's log",
             Self::PorcupineLog => "Porcupine's log",
+            Self::Plume => "Plume's text",
+            Self::Awdit => "AWDIT's text",
         }
     }
 
     /// How the tool that reads this format interprets it.
     fn reading(self) -> (NilRead, FailedCas) {
         match self {
-            Self::JsonLines | Self::JsonArray => (NilRead::Absent, FailedCas::DidNotHappen),
+            Self::JsonLines | Self::JsonArray | Self::Plume | Self::Awdit => {
+                (NilRead::Absent, FailedCas::DidNotHappen)
+            }
             Self::Edn | Self::JepsenLog => (NilRead::Any, FailedCas::DidNotHappen),
             Self::PorcupineLog => (NilRead::Absent, FailedCas::Mismatch),
         }
@@ -149,7 +163,8 @@ impl<R: Read> Input<R> {
         Ok(Self { format, content })
     }
 
-    fn read(mut self, sink: &mut Sink<'_>) -> io::Result<()> {
+    /// Passes on all events. Returns the initial value of the keys, which most formats leave null.
+    fn read(mut self, sink: &mut Sink<'_>) -> io::Result<Value> {
         let mut bytes = Vec::new();
         let mut log = match self.format {
             Format::JsonLines => None,
@@ -158,10 +173,13 @@ impl<R: Read> Input<R> {
                 self.content.read_to_end(&mut bytes)?;
                 match text(&bytes) {
                     Ok(text) if whole == Format::Edn => edn::read(text, sink),
+                    Ok(text) if whole != Format::JsonArray => {
+                        return Ok(plume::read(text, whole, sink));
+                    }
                     Ok(text) => json::array(text, sink),
                     Err((line, problem)) => drop(sink(Place::line(line), Err(problem))),
                 }
-                return Ok(());
+                return Ok(Value::Null);
             }
         };
         let mut line = 0;
@@ -171,7 +189,7 @@ impl<R: Read> Input<R> {
             self.content.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut bytes)?;
             self.content.read_until(b'\n', &mut bytes)?;
             if bytes.is_empty() {
-                return Ok(());
+                return Ok(Value::Null);
             }
             let (valid, mut start) = (text(&bytes).ok(), 0);
             let ends = memchr::memchr_iter(b'\n', &bytes).map(|at| at + 1);
@@ -193,7 +211,7 @@ impl<R: Read> Input<R> {
                     ..Place::line(line)
                 };
                 if !matches!(is_event, Ok(false)) && !sink(place, is_event.map(|_| &mut record)) {
-                    return Ok(());
+                    return Ok(Value::Null);
                 }
             }
         }
@@ -251,18 +269,18 @@ impl History {
         let (mut builder, mut error) = (Builder::default(), None);
         let mut add = |place: Place, record: Result<&mut Record<'_>, Problem>| {
             source.unterminated = place.may_be_cut.then_some(place.line);
-            let added =
-                record.and_then(|it| it.add_to(&mut builder, place.line, &mut source.ignored));
+            let added = record.and_then(|it| it.add_to(&mut builder, place.line, &mut source));
             if let Err(problem) = &added {
                 error.get_or_insert_with(|| place.error(file, problem));
             }
             added.is_ok() || skips
         };
-        input.read(&mut add).map_err(unreadable(file))?;
+        let initial = input.read(&mut add).map_err(unreadable(file))?;
         let (nil_read, failed_cas) = format.reading();
         let reading = Reading {
             nil_read: reading.nil_read.or(Some(nil_read)),
             failed_cas: reading.failed_cas.or(Some(failed_cas)),
+            initial: if reading.initial.is_null() { initial } else { reading.initial.clone() },
             ..reading.clone()
         };
         let (history, invalid) = Self::build(builder, source, reading);
@@ -305,6 +323,7 @@ pub fn convert(content: &[u8], file: &str, output: Output) -> Result<(Vec<u8>, R
     let reading = Reading {
         nil_read: Some(history.nil_read()).filter(|it| reads_nil && *it != nil_read),
         failed_cas: Some(history.failed_cas()).filter(|it| fails_cas && *it != failed_cas),
+        initial: history.reading().initial.clone(),
         ..Reading::default()
     };
     Ok((converted, reading))

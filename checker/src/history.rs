@@ -8,6 +8,7 @@
 mod builder;
 mod event;
 mod keys;
+mod maelstrom;
 mod operation;
 mod reading;
 mod recorder;
@@ -79,6 +80,8 @@ pub(crate) struct Source {
     pub(crate) ignored: Option<Invalid>,
     /// The first line whose operation, by its times, ended before an earlier line's began.
     pub(crate) disorder: Option<u32>,
+    /// Whether the final operations are marked in Jepsen's way, and so not by the test bed.
+    pub(crate) has_jepsen_finals: bool,
     /// The last line, if nothing shows that it is complete.
     pub(crate) unterminated: Option<usize>,
     /// Whether every event has the global index that node events share.
@@ -262,8 +265,12 @@ impl History {
     }
 
     /// Whether any operation has the field `final`. A history that only has the function
-    /// `final-read` may have read a sample of its data.
+    /// `final-read`, or Jepsen's `:final?`, may have read a sample of its data.
     pub(crate) fn has_final_field(&self) -> bool {
+        if self.source.has_jepsen_finals {
+            return false;
+        }
+
         let details = self.operations.iter().filter_map(|operation| operation.details.as_ref());
         details.rev().any(|details| details.is_final)
     }

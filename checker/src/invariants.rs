@@ -1,4 +1,4 @@
-//! Invariant checks modelled on Jepsen's: a [`Set`], a [`Counter`] and a [`Bank`].
+//! Invariant checks modelled on Jepsen's: a [`Set`], a [`Counter`], a [`Bank`] and a [`Queue`].
 //!
 //! Each key of a history is a separate object. The checks need no search and take roughly linear
 //! time. They are weaker than linearizability: each read must be possible on its own, but the reads
@@ -6,9 +6,10 @@
 
 mod bank;
 mod counter;
+mod queue;
 pub(crate) mod set;
 
-pub use self::{bank::Bank, counter::Counter, set::Set};
+pub use self::{bank::Bank, counter::Counter, queue::Queue, set::Set};
 use crate::{
     check::Anomaly,
     history::{History, Operation},

@@ -39,10 +39,10 @@
 //!
 //! | To | Use |
 //! |---|---|
-//! | read a history from Jepsen, Knossos, Elle or Porcupine, or in JSON | [`History::read`] |
+//! | read a history from Jepsen, Knossos, Elle, Maelstrom, Porcupine or Plume, or in JSON | [`History::read`] |
 //! | check linearizability | [`Registers`], or [`Linearizable`] with [`Kv`], [`Mutex`] or your [`Model`] |
 //! | check transactions | [`ListAppend`], [`RwRegister`] |
-//! | check a set, a counter or a bank | [`Set`], [`Counter`], [`Bank`] |
+//! | check a set, a counter, a bank or a queue | [`Set`], [`Counter`], [`Bank`], [`Queue`] |
 //! | check a Maelstrom workload | [`maelstrom::Promise`] |
 //! | check that the final reads have all acknowledged data | [`outcome::no_lost_write`] |
 //! | look up a check or an anomaly by its name | [`registry`] |
@@ -90,7 +90,7 @@ pub use self::{
     guarantee::Guarantee,
     guarantees::{check_all, longest_gap},
     history::{Event, EventKind, History, Level, Operation, Reading, Recorder, Refusal, Version},
-    invariants::{Bank, Counter, Set},
+    invariants::{Bank, Counter, Queue, Set},
     limits::Limits,
     linearizable::{Effect, Kv, Linearizable, Model, Mutex, Registers},
     node_events::{NodeEvent, NodeEventKind},

@@ -4,14 +4,16 @@
 //! guarantees cover what Maelstrom's check misses. Transactions are checked in
 //! [`crate::transactions`], and the linearizability of `lin-kv` by [`crate::Registers`].
 //!
-//! Each completion names the node that received the request. The final reads and polls run after
-//! all faults have healed and the nodes have had time to converge.
+//! Each completion names the node that received the request; if not, each process counts as having
+//! a node of its own. The final reads and polls run after all faults have healed and the nodes have
+//! had time to converge.
 
 mod counter;
 mod kafka;
 mod replies;
 mod set;
 
+pub(crate) use self::kafka::is_of_consumers;
 pub use self::set::stable_latencies;
 pub use crate::history::{KEY_DOES_NOT_EXIST, PRECONDITION_FAILED};
 use crate::{
@@ -139,12 +141,30 @@ impl Check for Promise {
 
 /// The node of an operation, for a sentence.
 fn node(operation: &Operation) -> String {
-    operation.node().map_or("a node".to_owned(), |node| format!("n{node}"))
+    match Replier::of(operation) {
+        Replier::Node(node) => format!("n{node}"),
+        Replier::OfProcess(process) => format!("the node of process {process}"),
+    }
+}
+
+/// The node that has replied to an operation, as far as the history tells.
+#[derive(Clone, Copy, Eq, Hash, PartialEq)]
+enum Replier {
+    Node(u64),
+    /// Maelstrom names no nodes, but each of its processes stays with one.
+    OfProcess(u64),
+}
+
+impl Replier {
+    fn of(operation: &Operation) -> Self {
+        operation.node().map_or(Self::OfProcess(operation.process()), Self::Node)
+    }
 }
 
 /// The end of an operation, for a sentence.
 fn time(operation: &Operation) -> String {
-    seconds(operation.completion.unwrap_or(operation.invocation).time)
+    let end = operation.completion.unwrap_or(operation.invocation);
+    if end.time == 0 { format!("line {}", end.line) } else { seconds(end.time) }
 }
 
 fn is_read(operation: &Operation) -> bool {

@@ -1,10 +1,10 @@
 //! The fields of an event as a file has them, and their interpretation.
 
 use crate::{
-    error::{Invalid, Problem},
+    error::Problem,
     history::{
-        Builder, ClientEvent, Details, EventKind, Level, Mark, Name, Nemesis, Refusal, Version,
-        invalid,
+        Builder, ClientEvent, Details, EventKind, Level, Mark, Name, Nemesis, Refusal, Source,
+        Version, invalid,
     },
     value::Value,
 };
@@ -39,13 +39,12 @@ impl Record<'_> {
         known.chain(self.others.iter().map(|(name, value)| (&**name, value.clone()))).collect()
     }
 
-    /// Adds the event to a history. `ignored` gets the first field of the guarantees that has a
-    /// wrong type.
+    /// Adds the event to a history, and notes in `source` what it shows about the file.
     pub(super) fn add_to(
         &mut self,
         builder: &mut Builder,
         line: usize,
-        ignored: &mut Option<Invalid>,
+        source: &mut Source,
     ) -> Result<(), Problem> {
         let line = u32::try_from(line).unwrap_or(u32::MAX);
         let time = self.time.as_u64().unwrap_or(0);
@@ -62,6 +61,9 @@ impl Record<'_> {
             Some("info") => EventKind::Info,
             _ => return Err(expected("type", &self.kind.to_value(), "invoke, ok, fail or info")),
         };
+        if let Some(value) = self.value.as_ref().and_then(|it| respelled(&self.f, kind, it)) {
+            self.value = Some(value);
+        }
         // Elle needs neither the name nor the process of a transaction.
         let f = match self.f.as_str() {
             Some(f) => f,
@@ -94,7 +96,7 @@ impl Record<'_> {
             let what = if kind == EventKind::Ok { "result" } else { "argument" };
             return Err(expected("value", &Value::Null, &format!("the {what} of the {f}")));
         }
-        let details = details(&self.others, mark, ignored);
+        let details = details(&self.others, mark, source);
         let value = self.value.take().unwrap_or_default();
         if let Some(flaw) =
             value.flaw().filter(|_| matches!(kind, EventKind::Invoke | EventKind::Ok))
@@ -110,17 +112,50 @@ impl Record<'_> {
     }
 }
 
+/// The value as the checks expect it, if another tool spells it differently.
+fn respelled(f: &Name<'_>, kind: EventKind, value: &Value) -> Option<Value> {
+    match (f.as_str(), kind) {
+        (Some("echo"), EventKind::Ok) => echoed(value),
+        (Some("txn") | None, _) | (Some("read"), EventKind::Invoke) => {
+            with_whole_reads(value).or_else(|| {
+                // A history with independent keys has `[key, steps]`.
+                let (key, steps) = value.as_pair().filter(|(key, _)| key.as_list().is_none())?;
+                Some([key.clone(), with_whole_reads(steps)?].into())
+            })
+        }
+        _ => None,
+    }
+}
+
+/// The payload of a reply to `echo`. Maelstrom records the whole reply.
+fn echoed(reply: &Value) -> Option<Value> {
+    let fields = reply.as_map()?;
+    let field = |wanted| fields.iter().find(|(name, _)| name.as_str() == Some(wanted));
+
+    let (_, kind) = field("type")?;
+    let payload = field("echo").map(|(_, payload)| payload.clone());
+    (kind.as_str() == Some("echo_ok")).then(|| payload.unwrap_or_default())
+}
+
+/// The steps with `[:r key nil]` in place of Elle's `[:r key]`, if there is such a step.
+fn with_whole_reads(steps: &Value) -> Option<Value> {
+    let whole = |step: &Value| {
+        let (f, key) = step.as_pair().filter(|(f, _)| matches!(f.as_str(), Some("r" | "read")))?;
+        Some(Value::from([f.clone(), key.clone(), Value::Null]))
+    };
+
+    let steps = steps.as_list()?;
+    steps.iter().find_map(whole)?;
+    Some(steps.iter().map(|step| whole(step).unwrap_or_else(|| step.clone())).collect())
+}
+
 fn expected(field: &'static str, found: &Value, expected: &str) -> Problem {
     let found = if found.is_null() { "missing".to_owned() } else { found.brief() };
     Problem::Expected { field, found, expected: expected.to_owned() }
 }
 
 /// Interprets the optional fields. One of a wrong type counts as missing.
-fn details(
-    fields: &[(String, Value)],
-    mark: Mark,
-    ignored: &mut Option<Invalid>,
-) -> Option<Box<Details>> {
+fn details(fields: &[(String, Value)], mark: Mark, source: &mut Source) -> Option<Box<Details>> {
     const NUMBER: &str = "a non-negative integer";
     const VERSION: &str = "[epoch, offset], two non-negative integers";
     const LEVEL: &str = "local, lease, quorum or replica";
@@ -136,19 +171,30 @@ fn details(
             "version" => ("version", VERSION, set(&mut it.version, version(value))),
             "token" => ("token", VERSION, set(&mut it.token, version(value))),
             "level" => ("level", LEVEL, set(&mut it.level, level(value))),
-            "error" => ("error", "", set(&mut it.error, Some(value.name()))),
+            "error" => {
+                // Maelstrom writes an error as `[name text]`.
+                let name = value.as_pair().and_then(|(name, _)| name.as_str());
+                it.refusal = it.refusal.or(name.and_then(Refusal::of_error));
+                ("error", "", set(&mut it.error, Some(value.name())))
+            }
             "refusal" => ("refusal", "mismatch or absent", set(&mut it.refusal, refusal(value))),
             "final" => {
                 it.is_final = *value == Value::Bool(true);
                 ("final", "true or false", matches!(value, Value::Bool(_)))
+            }
+            // Jepsen marks its final reads, and the `assign` before its final polls.
+            "final?" | "seek-to-beginning?" if *value == Value::Bool(true) => {
+                it.is_final = true;
+                source.has_jepsen_finals = true;
+                ("final", "true or false", true)
             }
             // Jepsen names its nodes.
             "node" if set(&mut it.node, value.as_u64()) => ("node", NUMBER, true),
             _ => continue,
         };
         has_any |= is_valid;
-        if !is_valid && ignored.is_none() {
-            *ignored = Some(invalid(mark, field, value, expected));
+        if !is_valid && source.ignored.is_none() {
+            source.ignored = Some(invalid(mark, field, value, expected));
         }
     }
     has_any.then(|| Box::new(it))

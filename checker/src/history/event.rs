@@ -87,7 +87,7 @@ pub const PRECONDITION_FAILED: &str = "precondition-failed";
 
 impl Refusal {
     /// The refusal in a history without the field `refusal`, whose errors have Maelstrom's names.
-    pub(super) fn of_error(error: &str) -> Option<Self> {
+    pub(crate) fn of_error(error: &str) -> Option<Self> {
         if error.starts_with(KEY_DOES_NOT_EXIST) {
             Some(Self::Absent)
         } else {

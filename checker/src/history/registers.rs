@@ -262,7 +262,10 @@ impl History {
             _ => (!operation.is_failed()).then(|| operation.clone()),
         };
 
-        let mut history = self.with_operations(self.operations.iter().filter_map(claim).collect());
+        // A refusal says that the key is absent, even where a read of nil says nothing.
+        let telling = self.operations.iter().filter(|operation| !self.is_blind(operation));
+        let mut history = self.with_operations(telling.filter_map(claim).collect());
+        history.reading.nil_read = Some(NilRead::Absent);
         history.intern_values();
         history.with_failed_cas(FailedCas::Mismatch)
     }

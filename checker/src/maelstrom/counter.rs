@@ -1,7 +1,7 @@
 //! `g-counter` and `pn-counter`: a counter that every node has in the end. Earlier reads may be
 //! stale, so [`crate::Counter`] does not fit.
 
-use super::{is_read, node, time};
+use super::{Replier, is_read, node, time};
 use crate::{
     error::Invalid,
     history::{History, Operation},
@@ -32,7 +32,7 @@ fn parse(history: &History) -> Result<(Numbered<'_>, Numbered<'_>), Invalid> {
 pub(super) fn final_count(history: &History) -> Result<Verdict, Invalid> {
     let (adds, reads) = parse(history)?;
     let finals = reads.into_iter().filter(|(read, _)| read.is_final());
-    let lasts: Map<_, _> = finals.map(|(read, count)| (read.node(), (read, count))).collect();
+    let lasts: Map<_, _> = finals.map(|(read, count)| (Replier::of(read), (read, count))).collect();
     let reads: Numbered<'_> = lasts.into_values().collect();
     if reads.is_empty() {
         return Ok(Verdict::unknown("no node replied to its final read"));

@@ -7,10 +7,16 @@
 //! | `commit_offsets` | `{key: offset}` | |
 //! | `list_committed_offsets` | `[key, …]` | `{key: offset}` |
 //!
+//! The module `steps` also reads the notation of Jepsen and Maelstrom.
+//!
 //! Offsets may have gaps. Time and memory depend on the number of messages, not on their offsets.
+
+mod steps;
 
 use std::collections::BTreeMap;
 
+pub(crate) use self::steps::is_of_consumers;
+use self::steps::{Poll, Sent, Step};
 use super::{node, time};
 use crate::{
     check::Checked,
@@ -18,6 +24,7 @@ use crate::{
     history::{History, Operation},
     invariants::Tally,
     map::Map,
+    text::counted,
     value::Value,
     verdict::Verdict,
 };
@@ -38,7 +45,7 @@ const KINDS: [(&str, bool); 9] = [
 /// What the history shows of one log.
 #[derive(Default)]
 struct Log<'h> {
-    sends: Map<&'h Value, &'h Operation>,
+    sends: Map<&'h Value, Sent<'h>>,
     /// The message at each offset, and the first operation that showed it.
     at: BTreeMap<i64, (&'h Value, &'h Operation)>,
     /// The reverse.
@@ -51,32 +58,17 @@ struct Log<'h> {
     last_sends: Map<u64, (i64, &'h Operation)>,
 }
 
-/// The result of a poll for one key.
-struct Poll<'h> {
-    operation: &'h Operation,
-    key: &'h Value,
-    from: i64,
-    messages: Vec<(i64, &'h Value)>,
-}
-
 fn offsets(value: &Value) -> Option<Vec<(&Value, i64)>> {
     value.as_map()?.iter().map(|(key, offset)| Some((key, offset.as_i64()?))).collect()
 }
 
-fn polls(operation: &Operation) -> Option<Vec<Poll<'_>>> {
-    let from: Map<_, _> = offsets(operation.input())?.into_iter().collect();
-    let mut polls = Vec::new();
-    for (key, list) in operation.output()?.as_map()? {
-        let pairs = list.as_list()?.iter().map(Value::as_pair);
-        let messages = pairs.map(|it| Some((it?.0.as_i64()?, it?.1))).collect::<Option<_>>()?;
-        polls.push(Poll { operation, key, from: from.get(key).copied().unwrap_or(0), messages });
-    }
-    Some(polls)
-}
-
 /// How an operation showed a message, for a sentence.
 fn shown(operation: &Operation) -> String {
-    let how = if operation.f() == "send" { "acknowledged" } else { "returned" };
+    let how = match operation.f() {
+        "send" => "acknowledged",
+        "txn" => "reported",
+        _ => "returned",
+    };
     format!("{} {how} at {}", node(operation), time(operation))
 }
 
@@ -109,6 +101,25 @@ impl<'h> Log<'h> {
         }
     }
 
+    fn add_send(&mut self, sent: Sent<'h>, tally: &mut Tally<'h>) {
+        let Sent { operation, key, message, offset } = sent;
+        self.sends.insert(message, sent);
+        let Some(offset) = offset else { return };
+        self.show((key, offset, message), operation, tally);
+
+        let before = self.last_sends.insert(operation.process(), (offset, operation));
+        if let Some((earlier, send)) = before.filter(|(earlier, _)| *earlier > offset) {
+            tally.add("send-goes-back", || {
+                let why = format!(
+                    "a client's send to key {key} got offset {earlier}, and its next one \
+                     {offset}, which {}",
+                    shown(operation)
+                );
+                (why, vec![send, operation])
+            });
+        }
+    }
+
     fn check_poll(&self, poll: &Poll<'h>, tally: &mut Tally<'h>) {
         let &Poll { operation, key, from, .. } = poll;
         let asked = || {
@@ -119,7 +130,7 @@ impl<'h> Log<'h> {
         let mut last = (from > 0).then(|| from - 1);
         for &(offset, message) in &poll.messages {
             let with = |what| format!("{} with {}, {what}", asked(), message.brief());
-            match self.sends.get(message) {
+            match self.sends.get(message).map(|sent| sent.operation) {
                 None => tally.add("invented", || (with("which no client sent"), vec![operation])),
                 Some(send) if send.is_failed() => {
                     tally.add("failed-send", || (with("whose send failed"), vec![send, operation]));
@@ -144,11 +155,11 @@ impl<'h> Log<'h> {
         }
     }
 
-    /// Finds the acknowledged messages that no poll has returned. Returns whether all were sought.
-    fn check_sends(&self, key: &Value, tally: &mut Tally<'h>) -> bool {
-        let mut is_complete = true;
-        for (message, &send) in &self.sends {
-            let offset = send.output().and_then(Value::as_i64);
+    /// Finds the acknowledged messages that no poll has returned. Returns the number of those
+    /// that no poll has sought.
+    fn check_sends(&self, key: &Value, tally: &mut Tally<'h>) -> usize {
+        let mut unsought = 0;
+        for &Sent { operation: send, message, offset, .. } in self.sends.values() {
             let Some(offset) = offset.filter(|it| !self.polled.contains_key(it)) else { continue };
             let what = || {
                 let (message, how) = (message.brief(), shown(send));
@@ -163,55 +174,57 @@ impl<'h> Log<'h> {
                 let why = || format!("{}, not even at {}", what(), time(poll));
                 tally.add("never-polled", || (why(), vec![send, poll]));
             } else {
-                is_complete = false;
+                unsought += 1;
             }
         }
-        is_complete
+        unsought
     }
 }
 
 pub(super) fn consistent_log(history: &History) -> Result<Checked, Invalid> {
-    let (mut logs, mut tally) = (Map::<&Value, Log<'_>>::default(), Tally::default());
-    let mut all_polls = Vec::new();
-    for it in history.operations() {
-        if it.f() == "send" {
-            let pair = it.input().as_pair();
-            let (key, message) = pair.ok_or_else(|| it.invalid_input("[key, message]"))?;
-            let log = logs.entry(key).or_default();
-            log.sends.insert(message, it);
-            let Some(offset) = it.output() else { continue };
-            let offset = offset.as_i64().ok_or_else(|| it.invalid_output("an offset"))?;
-            log.show((key, offset, message), it, &mut tally);
-            let before = log.last_sends.insert(it.process(), (offset, it));
-            if let Some((earlier, send)) = before.filter(|(earlier, _)| *earlier > offset) {
-                tally.add("send-goes-back", || {
-                    let why = format!("a client's send to key {key} got offset {earlier}");
-                    (
-                        format!("{why}, and its next one {offset}, which {}", shown(it)),
-                        vec![send, it],
-                    )
-                });
-            }
-        } else if matches!(it.f(), "poll" | "final-poll") && it.is_ok() {
-            let expected = "lists of [offset, message] by key, for offsets by key";
-            for poll in polls(it).ok_or_else(|| it.invalid_output(expected))? {
+    let mut logs = Map::<&Value, Log<'_>>::default();
+    let mut tally = Tally::default();
+    let mut polls = Vec::new();
+    for step in steps::parse(history)? {
+        match step {
+            Step::Send(sent) => logs.entry(sent.key).or_default().add_send(sent, &mut tally),
+            Step::Poll(poll) => {
                 let log = logs.entry(poll.key).or_default();
                 for &(offset, message) in &poll.messages {
-                    log.show((poll.key, offset, message), it, &mut tally);
-                    log.polled.entry(offset).or_insert(it);
+                    log.show((poll.key, offset, message), poll.operation, &mut tally);
+                    log.polled.entry(offset).or_insert(poll.operation);
                 }
-                all_polls.push(poll);
+                polls.push(poll);
             }
-            for (key, from) in offsets(it.input()).filter(|_| it.is_final()).unwrap_or_default() {
-                logs.entry(key).or_default().final_polls.insert(from, it);
+            Step::FinalRequest { operation, key, from } => {
+                logs.entry(key).or_default().final_polls.insert(from, operation);
             }
         }
     }
-    all_polls.iter().for_each(|poll| logs[poll.key].check_poll(poll, &mut tally));
-    let incomplete = logs.iter().filter(|(key, log)| !log.check_sends(key, &mut tally)).count();
+
+    polls.iter().for_each(|poll| logs[poll.key].check_poll(poll, &mut tally));
+    let unsought: usize = logs.iter().map(|(key, log)| log.check_sends(key, &mut tally)).sum();
     let mut checked = Checked::from(tally.anomalies(history, &KINDS, "cases"));
-    if checked.verdict.holds() && incomplete > 0 {
-        checked.verdict = Verdict::unknown("no node replied to the final polls of some keys");
+
+    // The test bed polls every key in the end. A file of Maelstrom may lack the results of its
+    // final polls, and is then judged by the others.
+    let doubt = if !is_of_consumers(history) {
+        (unsought > 0).then_some("no node replied to the final polls of some keys")
+    } else if logs.values().all(|log| log.polled.is_empty()) {
+        Some("nothing was observed: no poll returned a message")
+    } else {
+        if unsought > 0 {
+            let unsought = counted(unsought, "message");
+            checked.notes.push(format!("not checked: {unsought} after the last polled offset"));
+        }
+        None
+    };
+    if let Some(reason) = doubt.filter(|_| checked.verdict.holds()) {
+        checked.verdict = Verdict::unknown(reason);
+    }
+
+    if history.has("txn") {
+        checked.notes.push("not checked: the isolation of transactions".to_owned());
     }
     Ok(checked)
 }

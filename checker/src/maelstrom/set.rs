@@ -3,7 +3,7 @@
 //! An element is *known* once it is acknowledged, or a read has returned it. The rules for lost
 //! elements and for latencies are those of Jepsen's `set-full`.
 
-use super::{is_read, node, time};
+use super::{Replier, is_read, node, time};
 use crate::{
     error::Invalid,
     history::{History, Operation},
@@ -27,7 +27,7 @@ impl Index<'_> {
                 && !values.contains(**value)
         });
         let (value, element) = missing.next()?;
-        let mut earlier = self.reads.iter().filter(|(it, _)| it.node() == read.node());
+        let mut earlier = self.reads.iter().filter(|(it, _)| Replier::of(it) == Replier::of(read));
         let had = earlier.rfind(|(it, values)| it.precedes(read) && values.contains(value));
         let add = element.add?;
         let known = element.known.filter(|_| !add.is_ok()).unwrap_or(add);
@@ -40,7 +40,9 @@ impl Index<'_> {
                     time(had)
                 )
             }
-            None if known.node() == read.node() => format!("{reader} has lost the value {value}"),
+            None if Replier::of(known) == Replier::of(read) => {
+                format!("{reader} has lost the value {value}")
+            }
             None => format!("{reader} never returned {value}"),
         };
         let more = match missing.count() {
@@ -67,9 +69,9 @@ pub(super) fn all_nodes_converge(history: &History) -> Result<Verdict, Invalid> 
     let elements = Index::new(history.operations().iter())?;
     let mut lasts = Map::default();
     for read in history.operations().iter().filter(|it| it.is_final()) {
-        lasts.insert(read.node(), read);
+        lasts.insert(Replier::of(read), read);
     }
-    let verdict = |read: &&Operation| match read.output().and_then(Value::as_list) {
+    let verdict = |read: &&Operation| match read.elements().ok().filter(|_| read.is_ok()) {
         Some(values) => elements.lacking(history, (read, values)).unwrap_or(Verdict::Holds),
         None => Verdict::unknown(format!("{} did not reply to its final read", node(read))),
     };

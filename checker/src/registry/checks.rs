@@ -258,6 +258,17 @@ pub(super) const ALL: &[Entry] = &[
         evidence: "The last acknowledged add, and the read.",
     },
     Entry {
+        name: "queue",
+        summary: "Every acknowledged element comes out of a queue, and no other does.",
+        definition: "No element is lost or invented. The order is not checked. An element may \
+            come out more often than it was enqueued, unless --forbid-duplicates is given. An \
+            indeterminate dequeue may have taken one element, and an indeterminate drain all.",
+        source: JEPSEN,
+        needs: "A history of enqueue and dequeue. If elements are left, it must end with a drain, \
+            or with a dequeue that returns nil.",
+        evidence: "The enqueue, and the operations that returned the element or lack it.",
+    },
+    Entry {
         name: "bank",
         summary: "Transfers between accounts keep the total constant.",
         definition: "Every read has the same accounts, a balance for each, and the same total. \

@@ -108,14 +108,19 @@ const OTHERS: &[(&str, &str)] = &[
         "lost",
         "In a set: the last read lacks an element that was acknowledged or read before that \
          read began. In a log: no poll returned an acknowledged message, although one \
-         returned a later offset.",
+         returned a later offset. In a queue: an acknowledged element never came out, although \
+         the queue was later left empty.",
     ),
     (
         "unexpected",
         "A read of a set returned an element that no client had begun to add, or whose adds \
          all failed.",
     ),
-    ("duplicated", "A read of a set returned an element twice."),
+    (
+        "duplicated",
+        "A read of a set returned an element twice. Or an element came out of a queue more often \
+         than it was enqueued, which is allowed unless --forbid-duplicates is given.",
+    ),
     (
         "stale",
         "A read of a set lacks an element that was known before the read began, and a later \
@@ -132,7 +137,11 @@ const OTHERS: &[(&str, &str)] = &[
     ),
     ("shared-offset", "Two messages of a log have the same offset."),
     ("duplicate", "One message of a log is at two offsets."),
-    ("invented", "A poll returned a message that no client sent."),
+    (
+        "invented",
+        "A poll returned a message that no client sent. Or an element came out of a queue that no \
+         client had begun to enqueue, or whose enqueues all failed.",
+    ),
     ("failed-send", "A poll returned a message whose send failed."),
     (
         "poll-goes-back",

@@ -92,6 +92,47 @@ fn answered(process: usize, line: &str) -> String {
     )
 }
 
+/// A line of Plume's format, and one of AWDIT's.
+fn step_lines() -> impl Strategy<Value = (String, String)> {
+    let f = mostly(&["r", "w"], &["", "x", "é"]);
+    let number = mostly(&["0", "1", "2", "3", "18446744073709551615"], &["-1", "", "1,1", "é"]);
+    let transaction = mostly(&["0", "1", "2", "-1"], &["-2", "9223372036854775808"]);
+    let end = mostly(&["", "", "--\n", "==\n"], &["-=\n"]);
+    (f, [number.clone(), number.clone(), number], transaction, end).prop_map(
+        |(f, [key, value, session], transaction, end)| {
+            let plume = format!("{f}({key},{value},{session},{transaction})\n");
+            (plume, format!("{f} {key} {value}\n{end}"))
+        },
+    )
+}
+
+/// A complete operation of Jepsen's `kafka`, with extreme offsets and rare errors.
+fn consumer_operation() -> impl Strategy<Value = String> {
+    let offset = mostly(&["0", "1", "-9223372036854775808", "9223372036854775807"], &["nil", "[]"]);
+    let key = mostly(&["1", "\"1\"", "2"], &["nil", "{}"]);
+    let kind = mostly(&["ok", "ok", "fail"], &["info"]);
+    (0..2, 0..6, kind, key, offset, 0..3).prop_map(
+        |(process, choice, kind, key, offset, message)| {
+            let keys = format!("[{key}]");
+            let send = format!("[:send {key} {message}]");
+            let sent = format!("[:send {key} [{offset} {message}]]");
+            let polled = format!("[:poll {{{key} [[{offset} {message}]]}}]");
+            let (f, input, output) = match choice {
+                0 => ("assign", keys.clone(), keys),
+                1 => ("assign, :seek-to-beginning? true", keys.clone(), keys),
+                2 => ("subscribe", keys.clone(), keys),
+                3 => ("send", format!("[{send}]"), format!("[{sent}]")),
+                4 => ("poll", "[[:poll]]".to_owned(), format!("[{polled}]")),
+                _ => ("txn", format!("[[:poll] {send}]"), format!("[{polled} {sent}]")),
+            };
+            format!(
+                "{{:process {process}, :type :invoke, :f :{f}, :value {input}}}\n\
+             {{:process {process}, :type :{kind}, :f :{f}, :value {output}}}\n"
+            )
+        },
+    )
+}
+
 /// Valid histories of all models and formats.
 fn files() -> Vec<Vec<u8>> {
     let paths = crate::known::of_models().into_iter().map(|(path, ..)| path);
@@ -118,6 +159,20 @@ proptest! {
             bytes.splice(to..bytes.len().min(to + length % 3), piece.iter().copied());
         }
         judge(&bytes, b"");
+    }
+
+    #[test]
+    fn nearly_right_steps_never_panic(lines in prop::collection::vec(step_lines(), 0..10)) {
+        let (plume, awdit): (String, String) = lines.into_iter().unzip();
+        judge(plume.as_bytes(), b"");
+        judge(awdit.as_bytes(), b"");
+    }
+
+    #[test]
+    fn nearly_right_consumers_never_panic(
+        operations in prop::collection::vec(consumer_operation(), 0..10),
+    ) {
+        judge(operations.concat().as_bytes(), b"");
     }
 
     #[test]

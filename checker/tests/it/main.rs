@@ -3,10 +3,12 @@
 
 mod browser;
 mod brute_force;
+mod formats;
 mod garbage;
 mod known;
 mod maelstrom;
 mod outcome;
+mod queue;
 mod registry;
 mod report;
 mod simulation;

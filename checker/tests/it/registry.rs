@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use clap::ValueEnum as _;
 use splitbrain_checker::maelstrom::Promise;
 use splitbrain_checker::{
-    Analysis, Bank, Check, Consistency, Counter, Guarantee, History, ModelName, Options, Set,
-    registry,
+    Analysis, Bank, Check, Consistency, Counter, Guarantee, History, ModelName, Options, Queue,
+    Set, registry,
 };
 
 use crate::known;
@@ -17,7 +17,8 @@ fn registry_has_exactly_the_checks() {
     names.extend(Guarantee::ALL.map(Guarantee::name));
     names.extend(Promise::ALL.map(Promise::name));
     names.extend(Consistency::value_variants().iter().map(|level| level.name()));
-    let invariants: [&dyn Check; 3] = [&Set::default(), &Counter, &Bank::default()];
+    let invariants: [&dyn Check; 4] =
+        [&Set::default(), &Counter, &Bank::default(), &Queue::default()];
     names.extend(invariants.map(Check::name));
 
     let registered: BTreeSet<_> = registry::all().map(|entry| entry.name).collect();

@@ -197,7 +197,11 @@ fn convert(
         Some(path) => write_file(path, &converted, history)?,
         None => print(&String::from_utf8_lossy(&converted)),
     }
-    let flags = [flag("nil-read", reading.nil_read), flag("failed-cas", reading.failed_cas)];
+    let flags = [
+        flag("nil-read", reading.nil_read),
+        flag("failed-cas", reading.failed_cas),
+        (!reading.initial.is_null()).then(|| format!("--initial={}", reading.initial)),
+    ];
     let flags: Vec<String> = flags.into_iter().flatten().collect();
     if !flags.is_empty() {
         eprintln!(

@@ -4,7 +4,7 @@ use std::{num::NonZero, path::PathBuf, time::Duration};
 
 use bytesize::ByteSize;
 use checker::{
-    Bank, Consistency, Guarantee, Limits, ModelName, Options, Reading, Set, Value, format,
+    Bank, Consistency, Guarantee, Limits, ModelName, Options, Queue, Reading, Set, Value, format,
     history::{FailedCas, Keys, NilRead},
 };
 use clap::{Args, Subcommand, ValueEnum};
@@ -13,7 +13,7 @@ use crate::cli::junit::Junit;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Check histories in JSON, EDN or Jepsen's log format.
+    /// Check histories in JSON, EDN, Jepsen's log format or Plume's text format.
     ///
     /// Exits with 0 if every guarantee holds, 1 if one is violated, 2 if an input is invalid, and 3
     /// if none is violated but one is unknown.
@@ -110,6 +110,9 @@ pub(crate) struct Input {
     /// Allow negative balances.
     #[arg(long, help_heading = "Sets and banks")]
     allow_negative: bool,
+    /// Count duplicated elements of a queue as a violation.
+    #[arg(long, help_heading = "Queues")]
+    forbid_duplicates: bool,
 
     /// Stop a search with `unknown` after this time, such as 500ms, 30s or 10m.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "60s", help_heading = "Limits")]
@@ -146,6 +149,7 @@ impl Input {
             consistency: self.consistency,
             set: Set { forbids_stale: self.forbid_stale },
             bank: Bank { total: self.total, allows_negative: self.allow_negative },
+            queue: Queue { forbids_duplicates: self.forbid_duplicates },
             limits: Limits {
                 time: self.time_limit,
                 memory: usize::try_from(self.memory_limit.as_u64()).unwrap_or(usize::MAX),
@@ -167,6 +171,7 @@ impl Input {
             self.total.map(|total| format!("--total={total}")),
             self.events.as_ref().map(|path| format!("--events={}", path.display())),
             self.forbid_stale.then(|| "--forbid-stale".to_owned()),
+            self.forbid_duplicates.then(|| "--forbid-duplicates".to_owned()),
             self.allow_negative.then(|| "--allow-negative".to_owned()),
         ];
         let guarantees = self.guarantee.iter().map(|guarantee| format!("--guarantee={guarantee}"));

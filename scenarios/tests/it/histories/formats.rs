@@ -55,8 +55,8 @@ fn flags_change_the_reading_and_the_output_names_it() {
     ]);
     for (history, flags, expected, said) in [
         (&nil, &[][..], 1, "--nil-read absent"),
-        (&nil, &["--nil-read", "any"], 0, "--nil-read any"),
-        (&cas, &[], 0, "--failed-cas did-not-happen"),
+        (&nil, &["--nil-read", "any"], 3, "--nil-read any"),
+        (&cas, &[], 3, "--failed-cas did-not-happen"),
         (&cas, &["--failed-cas", "mismatch"], 1, "--failed-cas mismatch"),
         (&zero, &[], 1, "model: register, inferred"),
         (&zero, &["--initial", "0"], 0, "holds"),
@@ -176,7 +176,8 @@ fn invalid_input_gets_a_one_line_error_with_its_location() {
 
 #[test]
 fn field_of_a_wrong_type_is_an_error_only_if_a_check_needs_it() {
-    let history = jsonl(&[WRITE]).replace("\"f\"", "\"version\":\"v1\",\"time\":1e99,\"f\"");
+    let history = jsonl(&[WRITE, ("read", "null", "ok", "1")]);
+    let history = history.replace("\"f\"", "\"version\":\"v1\",\"time\":1e99,\"f\"");
     assert_eq!(code(&check(&history, &[])), Some(0));
     let output = check(&history, &["--guarantee", "monotonic_writes"]);
     assert!(
