@@ -598,7 +598,8 @@ impl ModelName {
                 steps().find_map(model).unwrap_or_else(by_reads)
             }
             _ => {
-                let known = "read, write, delete, cas, get, put, append, acquire, release, add, transfer, enqueue, dequeue, txn, or an operation of Maelstrom";
+                let known = "read, write, delete, cas, get, put, append, acquire, release, \
+                             add, transfer, enqueue, dequeue, txn, or an operation of Maelstrom";
                 return Err(first.unknown_function(known).in_file(&history.source.file));
             }
         })

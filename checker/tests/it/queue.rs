@@ -1,7 +1,7 @@
 //! The model `queue` agrees with a search over all executions of a bag.
 
 use proptest::prelude::*;
-use splitbrain_checker::{Check as _, EventKind, History, Queue, Recorder, Verdict};
+use splitbrain_checker::{Check as _, EventKind, History, Limits, Queue, Recorder, Value, Verdict};
 
 #[derive(Clone, Copy, Debug)]
 enum Call {
@@ -26,7 +26,7 @@ fn history(calls: &Calls, drained: &[i64]) -> History {
         }
     }
 
-    let drained: splitbrain_checker::Value = drained.iter().copied().collect();
+    let drained: Value = drained.iter().copied().collect();
     recorder.invoke(calls.len() as u64, "drain", ()).ok(drained);
     recorder.finish().unwrap()
 }
@@ -76,7 +76,7 @@ proptest! {
         let verdict = Queue { forbids_duplicates: true }.check(&history(&calls, &drained)).unwrap();
 
         // The checker does not decide whether a timeout or a loss explains a missing element.
-        let is_open = |call: &(Call, EventKind)| matches!(call, (Call::Dequeue(_), EventKind::Info));
+        let is_open = |call: &_| matches!(call, (Call::Dequeue(_), EventKind::Info));
         match verdict {
             Verdict::Holds => prop_assert!(is_legal),
             Verdict::Violated(_) => prop_assert!(!is_legal, "{verdict}"),
@@ -90,7 +90,7 @@ fn duplicates_are_reported_and_allowed_by_default() {
     let calls = [(Call::Enqueue(1), EventKind::Ok), (Call::Dequeue(1), EventKind::Ok)];
     let history = history(&calls, &[1]);
 
-    let checked = Queue::default().check_within(&history, &Default::default()).unwrap();
+    let checked = Queue::default().check_within(&history, &Limits::default()).unwrap();
     assert!(checked.verdict.holds());
     assert_eq!(checked.anomalies[0].name, "duplicated");
 }

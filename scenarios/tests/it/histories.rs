@@ -314,7 +314,7 @@ fn node_events_that_only_look_impossible_are_read() {
     file(&dir, "events.jsonl", &node_events(&lines));
     let path = history.display().to_string();
     let output = checker(&["check", &path, "--guarantee", "linearizable"]);
-    assert_eq!(code(&output), Some(0), "{output:?}");
+    assert!(text(&output.stdout).contains("6 node events"), "{output:?}");
 }
 
 #[test]

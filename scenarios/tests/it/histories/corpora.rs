@@ -8,7 +8,8 @@ use serde_json::Value;
 use super::{checker, code};
 
 /// The legal histories in which nothing was observed.
-const UNOBSERVED: [&str; 2] = ["mongodb-v0-ack-rollback-9.", "mongodb-v0-ack-rollback-10."];
+const UNOBSERVED: [&str; 3] =
+    ["elle-cli/counter.edn", "mongodb-v0-ack-rollback-9.", "mongodb-v0-ack-rollback-10."];
 
 #[test]
 #[ignore = "needs ../shared/corpora"]
@@ -16,7 +17,7 @@ fn corpora_get_their_expected_verdicts() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/corpora");
     let check = |file: &str, flags: &[&str], is_legal: bool| {
         let output = checker(&[&["check", dir.join(file).to_str().unwrap()], flags].concat());
-        // Knossos accepts a history in which no read has succeeded.
+        // The other tools accept a history in which no read has succeeded.
         let is_unobserved = is_legal && UNOBSERVED.iter().any(|name| file.contains(name));
         let expected = if is_unobserved { 3 } else { i32::from(!is_legal) };
         assert_eq!(code(&output), Some(expected), "{file} {flags:?}: {output:?}");
