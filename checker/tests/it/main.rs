@@ -4,6 +4,7 @@
 mod browser;
 mod brute_force;
 mod database;
+mod formats;
 mod garbage;
 mod invariants;
 mod isolation;
@@ -11,6 +12,7 @@ mod known;
 mod maelstrom;
 mod outcome;
 mod proofs;
+mod queue;
 mod registry;
 mod report;
 mod simulation;
