@@ -333,9 +333,12 @@ impl Polygraph {
         })
     }
 
-    /// Whether the present order agrees with a choice.
-    pub(super) fn agrees_with(&self, choice: Choice) -> bool {
-        self.edges_of(choice).all(|(from, to, _)| self.graph.place(from) < self.graph.place(to))
+    /// The number of places by which a node must move for a choice. It is 0 if the present order
+    /// agrees with the choice.
+    pub(super) fn displacement(&self, choice: Choice) -> u32 {
+        let backwards =
+            |(from, to, _)| (self.graph.place(from) + 1).saturating_sub(self.graph.place(to));
+        self.edges_of(choice).map(backwards).max().unwrap_or(0)
     }
 
     /// Sorts the chains of a key by their first commits.
@@ -349,7 +352,7 @@ impl Polygraph {
         self.sort_rivals(index);
         let pairs = self.rivals[index].windows(2);
         let choices = pairs.map(|pair| Choice { earlier: pair[0], later: pair[1] });
-        choices.filter(|choice| !self.agrees_with(*choice)).collect()
+        choices.filter(|choice| self.displacement(*choice) > 0).collect()
     }
 
     /// Without any overlap, the present order is a solution.

@@ -70,10 +70,14 @@ impl Search<'_> {
         }
     }
 
-    /// Orders two chains, if possible as the choice says.
-    fn separate(&mut self, choice: Choice) -> Result<(), Failure> {
-        // Other choices may have moved them apart since.
-        if self.polygraph.agrees_with(choice) || self.polygraph.agrees_with(choice.opposite()) {
+    /// Orders two chains.
+    fn separate(&mut self, pair: Choice) -> Result<(), Failure> {
+        // The order that moves less is more likely, and cheaper to try. Other choices may even have
+        // moved the chains apart by now.
+        let both =
+            [pair, pair.opposite()].map(|choice| (self.polygraph.displacement(choice), choice));
+        let (displacement, choice) = both[usize::from(both[1].0 < both[0].0)];
+        if displacement == 0 {
             return Ok(());
         }
         if self.budget.is_late() {
