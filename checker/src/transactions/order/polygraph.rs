@@ -341,23 +341,30 @@ impl Polygraph {
         self.edges_of(choice).map(backwards).max().unwrap_or(0)
     }
 
-    /// Sorts the chains of a key by their first commits.
-    pub(super) fn sort_rivals(&mut self, index: usize) {
-        let (graph, chains) = (&self.graph, &self.chains);
-        self.rivals[index].sort_by_key(|id| graph.place(chains[*id as usize].first_commit));
+    /// The place of the first commit of a chain.
+    pub(super) fn first_place(&self, id: ChainId) -> u32 {
+        self.graph.place(self.chain(id).first_commit)
     }
 
-    /// The neighbours among the chains of a key that the present order does not keep apart.
-    pub(super) fn overlaps(&mut self, index: usize) -> Vec<Choice> {
-        self.sort_rivals(index);
-        let pairs = self.rivals[index].windows(2);
-        let choices = pairs.map(|pair| Choice { earlier: pair[0], later: pair[1] });
-        choices.filter(|choice| self.displacement(*choice) > 0).collect()
+    /// Sorts the chains of a key by their first commits.
+    pub(super) fn sort_rivals(&mut self, index: usize) {
+        let mut rivals = std::mem::take(&mut self.rivals[index]);
+        rivals.sort_by_key(|id| self.first_place(*id));
+        self.rivals[index] = rivals;
+    }
+
+    /// The neighbours among sorted chains of a key that the present order does not keep apart.
+    pub(super) fn overlaps(&self, rivals: &[ChainId]) -> impl Iterator<Item = Choice> {
+        let choices = rivals.windows(2).map(|pair| Choice { earlier: pair[0], later: pair[1] });
+        choices.filter(|choice| self.displacement(*choice) > 0)
     }
 
     /// Without any overlap, the present order is a solution.
     pub(super) fn has_overlaps(&mut self) -> bool {
-        (0..self.rivals.len()).any(|index| !self.overlaps(index).is_empty())
+        (0..self.rivals.len()).any(|index| {
+            self.sort_rivals(index);
+            self.overlaps(&self.rivals[index]).next().is_some()
+        })
     }
 
     /// The present order.

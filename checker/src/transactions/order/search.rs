@@ -10,9 +10,12 @@ use std::collections::BTreeSet;
 
 use super::{
     Budget, Failure,
-    polygraph::{Choice, Core, Polygraph},
+    polygraph::{ChainId, Choice, Core, Polygraph},
 };
 use crate::map::Map;
+
+/// Number of pairs of neighbouring chains that are settled together.
+const STRETCH: usize = 512;
 
 /// Choices of the search, by their places in the order in which they were made.
 type Culprits = BTreeSet<usize>;
@@ -51,22 +54,41 @@ pub(super) fn search(polygraph: &mut Polygraph, budget: Budget) -> Result<(), Fa
 }
 
 impl Search<'_> {
+    /// Choices that interfere are close in the order. So one stretch is settled before the next, and
+    /// a dead end takes back few choices that have nothing to do with it.
     fn run(&mut self) -> Result<(), Failure> {
+        while self.polygraph.has_overlaps() {
+            let polygraph = &mut *self.polygraph;
+            (0..polygraph.rivals.len()).for_each(|index| polygraph.sort_rivals(index));
+            let mut pairs: Vec<[ChainId; 2]> = polygraph
+                .rivals
+                .iter()
+                .flat_map(|rivals| rivals.windows(2))
+                .map(|pair| [pair[0], pair[1]])
+                .collect();
+            pairs.sort_by_cached_key(|[_, later]| polygraph.first_place(*later));
+
+            for stretch in pairs.chunks(STRETCH) {
+                self.settle(stretch.concat())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes choices until none of these chains overlap.
+    fn settle(&mut self, mut chains: Vec<ChainId>) -> Result<(), Failure> {
         loop {
-            let keys = 0..self.polygraph.rivals.len();
-            let mut overlaps: Vec<Choice> =
-                keys.flat_map(|index| self.polygraph.overlaps(index)).collect();
+            let polygraph = &*self.polygraph;
+            chains.sort_by_cached_key(|id| (polygraph.chain(*id).key, polygraph.first_place(*id)));
+            chains.dedup();
+            let of_keys = chains
+                .chunk_by(|one, other| polygraph.chain(*one).key == polygraph.chain(*other).key);
+            let overlaps: Vec<Choice> =
+                of_keys.flat_map(|rivals| polygraph.overlaps(rivals)).collect();
             if overlaps.is_empty() {
                 return Ok(());
             }
-
-            // Choices that interfere are close in the order. If they are also made close together,
-            // a dead end takes back few others.
-            let polygraph = &*self.polygraph;
-            overlaps.sort_by_key(|choice| {
-                polygraph.graph.place(polygraph.chain(choice.later).first_commit)
-            });
-            overlaps.into_iter().try_for_each(|choice| self.separate(choice))?;
+            overlaps.into_iter().try_for_each(|pair| self.separate(pair))?;
         }
     }
 
