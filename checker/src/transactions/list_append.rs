@@ -11,50 +11,78 @@ use super::{
 };
 use crate::{map::Set, value::Value};
 
-/// Maximum number of transactions with unread appends to a key that are compared with each other,
-/// and of their steps. It keeps the work linear.
-const COMPARED_MAX: usize = 32;
-
 /// The steps on one key.
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct List<'h> {
     reads: Vec<(TransactionId, &'h [Value])>,
     appends: Vec<(TransactionId, &'h Value)>,
 }
 
-pub(super) fn infer(analysis: &mut Analysis<'_>) {
-    analysis.check_steps();
-    let mut lists = vec![List::default(); analysis.keys.len()];
-    for (id, steps) in (0..).zip(&analysis.steps) {
-        for step in steps {
-            let list = &mut lists[step.key as usize];
+impl<'h> List<'h> {
+    fn new(steps: &[(TransactionId, Step<'h>)]) -> Self {
+        let mut list = Self::default();
+        for (id, step) in steps {
             if step.is_write {
-                list.appends.push((id, step.value));
+                list.appends.push((*id, step.value));
             } else {
-                list.reads.push((id, step.seen(Datatype::List)));
+                list.reads.push((*id, step.seen(Datatype::List)));
             }
         }
+        list
     }
+}
+
+pub(super) fn infer(analysis: &mut Analysis<'_>) {
+    analysis.check_steps();
+
+    // Only one key at a time gets its tables, which keeps the memory low.
+    let mut steps = Vec::new();
+    for (id, of_transaction) in (0..).zip(analysis.steps.iter()) {
+        steps.extend(of_transaction.iter().map(|step| (id, *step)));
+    }
+    steps.sort_by_key(|(_, step)| step.key);
+    let lists = || {
+        let by_key = steps.chunk_by(|(_, one), (_, other)| one.key == other.key);
+        by_key.map(|steps| (steps[0].1.key, List::new(steps)))
+    };
+
     // All reads come first, since they show which transactions have committed.
-    let orders: Vec<_> = (0..).zip(&lists).map(|(key, list)| order(analysis, key, list)).collect();
-    for (key, (list, order)) in (0..).zip(lists.iter().zip(orders)) {
+    for (key, list) in lists() {
+        check_reads(analysis, key, &list);
+    }
+    for (key, list) in lists() {
         for &(reader, seen) in &list.reads {
             if let Some(last) = seen.last() {
                 analysis.read_from(reader, key, last);
             }
         }
-        if let Some(order) = order {
-            add_dependencies(analysis, key, list, &order);
+        match analysis.longest.get(&key) {
+            Some(&(_, order)) => add_dependencies(analysis, key, &list, &order.iter().collect()),
+            None => add_order_of_each_read(analysis, key, &list),
         }
     }
 }
 
-/// The order of the elements that were read; `None` if the reads show no single order.
-fn order<'h>(analysis: &mut Analysis<'h>, key: u32, list: &List<'h>) -> Option<Set<&'h Value>> {
+/// The reads of a key disagree, but each still shows the order of its own elements. Without these
+/// edges, one wrong read would hide every cycle through the key.
+fn add_order_of_each_read(analysis: &mut Analysis<'_>, key: u32, list: &List<'_>) {
+    let mut pairs = Set::default();
+    for (_, seen) in &list.reads {
+        let elements: Set<&Value> = seen.iter().collect();
+        let writers: Vec<_> =
+            elements.iter().filter_map(|it| Some(analysis.write(key, it)?.by)).collect();
+        pairs.extend(writers.windows(2).map(|pair| (pair[0], pair[1])));
+    }
+    for (from, to) in pairs {
+        analysis.graph.add(from, to, Edge::data(graph::Kind::WriteWrite, key));
+    }
+}
+
+/// Checks the reads of a key, and records the longest if they show a single order.
+fn check_reads<'h>(analysis: &mut Analysis<'h>, key: u32, list: &List<'h>) {
     let longest = list.reads.iter().rev().max_by_key(|(_, seen)| seen.len());
     let &(longest_reader, longest) = longest.unwrap_or(&(0, &[]));
-    analysis.longest.insert(key, (longest_reader, longest));
-    let mut order = elements(analysis, key, longest_reader, longest);
+    let mut has_order = elements(analysis, key, longest_reader, longest);
     for &(reader, seen) in list.reads.iter().filter(|(_, seen)| !longest.starts_with(seen)) {
         elements(analysis, key, reader, seen);
         analysis.report(Kind::IncompatibleOrder, &[reader, longest_reader], |it| {
@@ -62,18 +90,20 @@ fn order<'h>(analysis: &mut Analysis<'h>, key: u32, list: &List<'h>) -> Option<S
             let (one, other, key) = (seen[place].brief(), longest[place].brief(), it.key_name(key));
             format!("two reads of {key} disagree on element number {}: it is {one} in one, and {other} in the other", place + 1)
         });
-        order = None;
+        has_order = false;
     }
-    order
+    if has_order {
+        analysis.longest.insert(key, (longest_reader, longest));
+    }
 }
 
-/// Checks the elements of a read. Returns them unless one is there twice.
+/// Checks the elements of a read. Returns whether each is there only once.
 fn elements<'h>(
     analysis: &mut Analysis<'h>,
     key: u32,
     reader: TransactionId,
     seen: &'h [Value],
-) -> Option<Set<&'h Value>> {
+) -> bool {
     let mut elements = Set::default();
     for element in seen {
         analysis.observe(reader, key, element);
@@ -83,7 +113,7 @@ fn elements<'h>(
             });
         }
     }
-    (elements.len() == seen.len()).then_some(elements)
+    elements.len() == seen.len()
 }
 
 fn add_dependencies(analysis: &mut Analysis<'_>, key: u32, list: &List<'_>, order: &Set<&Value>) {
@@ -106,7 +136,6 @@ fn add_dependencies(analysis: &mut Analysis<'_>, key: u32, list: &List<'_>, orde
     unread.dedup();
     let last = writers.last().map(|(_, id)| *id);
     analysis.graph.add_all(last.as_slice(), &unread, ww);
-    order_unread(analysis, key, &unread);
     // A read of a part of a transaction's appends is G1b, and no anti-dependency.
     unread.retain(|id| Some(*id) != last);
     let mut readers_of_all = Vec::new();
@@ -135,32 +164,5 @@ fn check_own_order(analysis: &mut Analysis<'_>, key: u32, list: &List<'_>, order
             let (first, second, key) = (first.brief(), second.brief(), it.key_name(key));
             format!("a transaction appended {first} and then {second} to {key}, but a read has {second} without {first} before it")
         });
-    }
-}
-
-/// Orders the transactions whose appends to a key no read shows, where one has missed a write of
-/// another. If the other came first, the two would form a G-single.
-fn order_unread(analysis: &mut Analysis<'_>, key: u32, unread: &[TransactionId]) {
-    analysis.has_unordered_appends |= unread.len() > 1;
-    let is_short = |id: &&TransactionId| analysis.steps[**id as usize].len() <= COMPARED_MAX;
-    let compared: Vec<TransactionId> =
-        unread.iter().filter(is_short).take(COMPARED_MAX).copied().collect();
-    for (&reader, &writer) in
-        compared.iter().flat_map(|one| compared.iter().map(move |other| (one, other)))
-    {
-        let steps = |id: TransactionId, is_write| {
-            analysis.steps[id as usize].iter().filter(move |it| it.is_write == is_write)
-        };
-        let misses = |read: &Step<'_>| {
-            let first = steps(writer, true).find(|write| write.key == read.key);
-            first.is_some_and(|write| !read.seen(Datatype::List).contains(write.value))
-        };
-        if reader != writer && steps(reader, false).any(misses) {
-            analysis.graph.add(
-                reader,
-                writer,
-                Edge { is_assumed: true, ..Edge::data(graph::Kind::WriteWrite, key) },
-            );
-        }
     }
 }

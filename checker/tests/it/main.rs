@@ -3,10 +3,16 @@
 
 mod browser;
 mod brute_force;
+mod database;
+mod formats;
 mod garbage;
+mod invariants;
+mod isolation;
 mod known;
 mod maelstrom;
 mod outcome;
+mod proofs;
+mod queue;
 mod registry;
 mod report;
 mod simulation;
