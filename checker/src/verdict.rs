@@ -43,8 +43,8 @@ pub struct Evidence {
     /// A cycle of dependencies between the operations among the witnesses, if that is the proof.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cycle: Vec<Dependency>,
-    /// Why writes are in the order that the cycle assumes, if no read shows that. One line each; the
-    /// steps of a case are indented.
+    /// Why writes are in the order that the cycle assumes, if no read shows that. One line each;
+    /// the steps of a case are indented.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub premises: Vec<String>,
 }

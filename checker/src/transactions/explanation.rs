@@ -22,7 +22,8 @@ struct Members<'a, 'h> {
 }
 
 impl<'a, 'h> Members<'a, 'h> {
-    /// The transactions of these links and `others`, and the readers that show the order of appends.
+    /// The transactions of these links and `others`, and the readers that show the order of
+    /// appends.
     fn new(analysis: &'a Analysis<'h>, links: &[Link], others: &[TransactionId]) -> Self {
         let mut ids: Vec<TransactionId> =
             links.iter().flat_map(|link| [link.from, link.to]).collect();

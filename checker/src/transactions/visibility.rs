@@ -3,9 +3,9 @@
 //! 2025).
 //!
 //! A transaction *sees* the earlier ones of its session, and those whose writes it reads. Under
-//! causal consistency it also sees all that these have seen. If it sees a writer of a key, and reads
-//! that key from another writer, the one that it sees must have committed first. A level holds if
-//! these dependencies have no cycle: any order of them is then a valid order of commits.
+//! causal consistency it also sees all that these have seen. If it sees a writer of a key, and
+//! reads that key from another writer, the one that it sees must have committed first. A level
+//! holds if these dependencies have no cycle: any order of them is then a valid order of commits.
 
 use std::collections::VecDeque;
 

@@ -54,8 +54,8 @@ pub(super) fn search(polygraph: &mut Polygraph, budget: Budget) -> Result<(), Fa
 }
 
 impl Search<'_> {
-    /// Choices that interfere are close in the order. So one stretch is settled before the next, and
-    /// a dead end takes back few choices that have nothing to do with it.
+    /// Choices that interfere are close in the order. So one stretch is settled before the next,
+    /// and a dead end takes back few choices that have nothing to do with it.
     fn run(&mut self) -> Result<(), Failure> {
         while self.polygraph.has_overlaps() {
             let polygraph = &mut *self.polygraph;
