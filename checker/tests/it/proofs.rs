@@ -59,6 +59,12 @@ fn a_snapshot_has_the_causes_of_what_it_shows() {
 }
 
 #[test]
+fn appends_that_nobody_read_need_an_order_too() {
+    let transactions = ["[:r :y []] [:append :x 1]", "[:r :x []] [:append :x 2] [:append :y 3]"];
+    assert_eq!(verdict(&transactions, "snapshot-isolation"), "G-single");
+}
+
+#[test]
 fn repeatable_read_forbids_a_read_that_does_not_repeat() {
     let transactions = ["[:w :x 1]", "[:w :x 2]", "[:r :x 1] [:r :x 2]"];
     assert_eq!(verdict(&transactions, "repeatable-read"), "internal");

@@ -130,7 +130,7 @@ fn json_is_for_machines() {
 fn an_unknown_guarantee_is_answered_with_the_allowed_ones() {
     let output = checker(&["check", "history.jsonl", "--guarantee", "serializable"]);
     assert_eq!(code(&output), Some(2));
-    assert!(text(&output.stderr).contains("`splitbrain explain` lists"), "{output:?}");
+    assert!(text(&output.stderr).contains("the guarantees are read_your_writes, "), "{output:?}");
 }
 
 #[test]
@@ -340,7 +340,7 @@ fn every_guarantee_is_explained() {
 fn unknown_guarantee_is_not_explained() {
     let output = checker(&["explain", "tidiness"]);
     assert_eq!(code(&output), Some(2));
-    assert!(text(&output.stderr).contains("the guarantees are read_your_writes, "), "{output:?}");
+    assert!(text(&output.stderr).contains("`splitbrain explain` lists"), "{output:?}");
 }
 
 #[test]
