@@ -148,8 +148,8 @@ pub(super) fn of_visibility(analysis: &Analysis<'_>, violation: Violation) -> Ev
         let (key, reader) =
             (analysis.key_name(link.edge.key), members.name(path[path.len() - 1].to));
         format!(
-            "{first} wrote {key} before {second}, since {reader} read it from {second} after it had \
-             seen {first}: {}",
+            "{first} wrote {key} before {second}, since {reader} read it from {second}, and \
+             sees {first}: {}",
             members.arrows(path)
         )
     };

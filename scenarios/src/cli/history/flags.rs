@@ -92,7 +92,7 @@ pub(crate) struct Input {
     /// Set whether values are [key, value] pairs [default: inferred from the reads].
     #[arg(long, help_heading = "Reading")]
     keys: Option<Keys>,
-    /// Set the initial value for `register` and `cas-register` [default: none].
+    /// Set the initial value of registers, also in transactions [default: none].
     #[arg(long, value_name = "VALUE", value_parser = json, allow_negative_numbers = true, help_heading = "Reading")]
     initial: Option<Value>,
 
