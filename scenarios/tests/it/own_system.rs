@@ -89,7 +89,9 @@ fn junit_report_agrees_with_exit_code_and_is_never_stale() {
     assert!(report().contains(r#"tests="1" failures="0" errors="1""#), "{}", report());
 
     let history = "{:process 0 :type :invoke :f :write :value 1}\n\
-                   {:process 0 :type :ok :f :write :value 1}\n";
+                   {:process 0 :type :ok :f :write :value 1}\n\
+                   {:process 0 :type :invoke :f :read :value nil}\n\
+                   {:process 0 :type :ok :f :read :value 1}\n";
     site.write("a<\u{1}&.edn", history);
     site.run(&[&["check", "a<\u{1}&.edn", "missing.edn"], &junit[..]].concat()).assert(2, &[]);
     assert!(report().contains(r#"tests="2" failures="0" errors="1""#), "{}", report());

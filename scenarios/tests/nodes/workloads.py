@@ -106,7 +106,7 @@ def read_updates(request):
     if workload == "broadcast":
         node.reply(request, messages=values)
     else:
-        node.reply(request, value=values if workload == "g-set" else sum(values))
+        node.reply(request, value=sorted(set(values)) if workload == "g-set" else sum(values))
 
 
 def proxy(request):

@@ -72,7 +72,8 @@ fn follow(evidence: &Evidence, result: &mut RunResult) -> Option<String> {
 
     let invoked =
         |it: &Event| Some((it.value.as_i64()?, it.time)).filter(|_| it.kind == EventKind::Invoke);
-    let invoked: BTreeMap<i64, u64> = result.history.iter().filter_map(invoked).collect();
+    // Of a value that is sent twice, the first time counts.
+    let invoked: BTreeMap<i64, u64> = result.history.iter().rev().filter_map(invoked).collect();
     let mut others = BTreeSet::new();
     for message in result.messages.iter().take(SAMPLE) {
         visit_body(message, |field, number| {
