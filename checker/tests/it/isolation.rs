@@ -135,13 +135,13 @@ fn registers_agree_with_the_oracle() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "nightly"]
 fn many_lists_agree_with_the_oracle() {
     compare(Datatype::List, 20_000);
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "nightly"]
 fn many_registers_agree_with_the_oracle() {
     compare(Datatype::Register, 20_000);
 }
