@@ -276,9 +276,11 @@ fn incomplete_partitions_and_link_conditions_are_refused() {
 
 #[test]
 fn expectations_without_a_check_are_refused() {
-    assert!(refusal("name = \"x\"\n[expect]\nlinear = \"holds\"\n").starts_with(
-        "bad.toml:3: unknown guarantee \"linear\"; the guarantees are no_lost_write"
-    ));
+    assert!(
+        refusal("name = \"x\"\n[expect]\nlinear = \"holds\"\n").starts_with(
+            "bad.toml:3: unknown guarantee \"linear\"; the guarantees are no_lost_write"
+        )
+    );
     assert_eq!(
         refusal("name = \"x\"\n[expect.none]\nno_lost_write = \"broken\"\n"),
         "bad.toml:3: no_lost_write cannot be expected to be \"broken\"; allowed: \"holds\", \"violated\", \"any\""
