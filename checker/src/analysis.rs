@@ -285,7 +285,7 @@ fn run_checks(
         Promise::CommittedOffsets => !is_of_consumers(history),
         _ => true,
     };
-    let promises = model.promises().iter().filter(is_recorded).map(|it| it as &dyn Check);
+    let promises = model.promises().iter().filter(is_recorded).map(|promise| promise as &dyn Check);
     let check: Option<&dyn Check> = match model {
         ModelName::LinKv => Some(&Registers),
         _ if is_register
@@ -341,7 +341,7 @@ fn check_run(analysis: &mut Analysis, history: &History, options: &Options) -> R
     let operations = || history.operations().iter();
     if !history.has_final_field()
         || !options.guarantees.is_empty()
-        || operations().any(|it| it.version().is_some())
+        || operations().any(|operation| operation.version().is_some())
     {
         return Ok(());
     }

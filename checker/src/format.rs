@@ -269,7 +269,8 @@ impl History {
         let (mut builder, mut error) = (Builder::default(), None);
         let mut add = |place: Place, record: Result<&mut Record<'_>, Problem>| {
             source.unterminated = place.may_be_cut.then_some(place.line);
-            let added = record.and_then(|it| it.add_to(&mut builder, place.line, &mut source));
+            let added =
+                record.and_then(|record| record.add_to(&mut builder, place.line, &mut source));
             if let Err(problem) = &added {
                 error.get_or_insert_with(|| place.error(file, problem));
             }

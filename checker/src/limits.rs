@@ -14,7 +14,8 @@ use std::{
 
 use bytesize::ByteSize;
 
-/// Limits of the search for a linearization. All other checks take about linear time.
+/// Limits of the searches for a linearization and for an order of transactions. All other checks
+/// take about linear time.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// Maximum duration of the search, for all keys together. The default is one minute.

@@ -202,11 +202,6 @@ impl Rules for StoreRules {
             || (needs_checkpoints(fault) && !is_fenced(scenario))
     }
 
-    /// Random and directed runs aim short faults at the steps of the protocol, not at operations.
-    fn needs_traffic(&self) -> bool {
-        false
-    }
-
     /// An operator's commands freeze slots and move the writer's role, which takes longer.
     fn steady_timeout(&self, scenario: &Scenario) -> Option<Duration> {
         let has_commands = scenario.actions().any(|action| {

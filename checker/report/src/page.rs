@@ -169,11 +169,10 @@ fn headline(run: &Run) -> String {
 
 /// Whether there are violations, and the system promises none of these checks.
 fn breaks_no_promise(run: &Run) -> bool {
-    let mut violated =
-        run.verdicts().iter().filter(|it| it.checked.verdict.is_violated()).peekable();
-    run.about.failures.is_empty()
-        && violated.peek().is_some()
-        && violated.all(|it| run.about.not_promised.contains(&it.guarantee))
+    let violations = run.verdicts().iter().filter(|named| named.checked.verdict.is_violated());
+    let violated: Vec<&String> = violations.map(|named| &named.guarantee).collect();
+    let are_optional = violated.iter().all(|name| run.about.not_promised.contains(name));
+    run.about.failures.is_empty() && !violated.is_empty() && are_optional
 }
 
 fn verdicts(run: &Run, findings: &[Finding]) -> Markup {

@@ -50,7 +50,8 @@ pub(super) fn read(text: &str, format: Format, sink: &mut Sink<'_>) -> Value {
 
     // A file may write the initial values itself. Then 0 is an ordinary value of these keys, and
     // the initial state of the others becomes nil.
-    let committed = transactions.iter().filter(|it| it.owner.transaction != ABORTED);
+    let committed =
+        transactions.iter().filter(|transaction| transaction.owner.transaction != ABORTED);
     let steps = committed.flat_map(|transaction| &transaction.steps);
     let initialised: Set<u64> =
         steps.filter(|step| step.is_write && step.value == INITIAL).map(|step| step.key).collect();

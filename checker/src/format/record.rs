@@ -61,7 +61,9 @@ impl Record<'_> {
             Some("info") => EventKind::Info,
             _ => return Err(expected("type", &self.kind.to_value(), "invoke, ok, fail or info")),
         };
-        if let Some(value) = self.value.as_ref().and_then(|it| respelled(&self.f, kind, it)) {
+        if let Some(written) = &self.value
+            && let Some(value) = respelled(&self.f, kind, written)
+        {
             self.value = Some(value);
         }
         // Elle needs neither the name nor the process of a transaction.

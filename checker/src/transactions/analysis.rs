@@ -234,14 +234,20 @@ impl<'h> Analysis<'h> {
         place + later[..bound.min(later.len())].partition_point(is_concurrent)
     }
 
+    /// Groups transactions by their sessions, and keeps their order.
+    pub(super) fn sessions(&self, ids: &[TransactionId]) -> Map<Session, Vec<TransactionId>> {
+        let mut sessions: Map<Session, Vec<TransactionId>> = Map::default();
+        for &id in ids {
+            sessions.entry(self.operation(id).session()).or_default().push(id);
+        }
+        sessions
+    }
+
     /// Adds the order of each session, and that of real time.
     pub(super) fn add_client_orders(&mut self) {
         let committed: Vec<TransactionId> =
             (0..self.steps.len() as u32).filter(|id| self.is_committed[*id as usize]).collect();
-        let mut sessions: Map<Session, Vec<TransactionId>> = Map::default();
-        for &id in &committed {
-            sessions.entry(self.operation(id).session()).or_default().push(id);
-        }
+        let sessions = self.sessions(&committed);
         let all = self.history.source.has_invocations.then_some((Order::Realtime, &committed));
         for (order, ids) in sessions.values().map(|ids| (Order::Session, ids)).chain(all) {
             let junctions = self.graph.chain(ids.iter().copied());

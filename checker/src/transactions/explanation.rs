@@ -144,7 +144,8 @@ pub(super) fn of_visibility(analysis: &Analysis<'_>, violation: Violation) -> Ev
     let members = Members::new(analysis, &Vec::from_iter(paths.chain(&cycle).copied()), &[]);
 
     let premise = |(link, path): &(Link, Vec<Link>)| {
-        let (first, second) = (members.name(link.from), members.name(link.to));
+        let first = members.name(link.from);
+        let second = members.name(link.to);
         let (key, reader) =
             (analysis.key_name(link.edge.key), members.name(path[path.len() - 1].to));
         format!(

@@ -33,7 +33,7 @@ use self::{
     search::search,
 };
 use super::{analysis::Analysis, anomaly::Order, flow::Flow, transaction::TransactionId};
-use crate::limits::Limits;
+use crate::limits::{Limit, Limits};
 
 /// Number of dead ends after which a short search gives up.
 const FEW_CONFLICTS: u64 = 1_000;
@@ -131,9 +131,9 @@ pub(super) fn check(analysis: &Analysis<'_>, rules: Rules, limits: &Limits) -> O
             Outcome::Refuted(smallest.transactions, cases)
         }
         Err(Failure::OutOfBudget) => Outcome::Unknown(format!(
-            "the search for an order of the writes has reached its time limit of {}; raise \
-             --time-limit",
-            humantime::format_duration(limits.time)
+            "the search for an order of the writes has reached its {}; raise {}",
+            limits.describe(Limit::Time),
+            Limit::Time.flag()
         )),
     }
 }

@@ -153,12 +153,10 @@ impl Visibility<'_, '_> {
     fn seen_directly(&self) -> Vec<(TransactionId, Read)> {
         let mut seen = Vec::new();
         for of_key in self.flow.keys() {
-            let mut by_session: Map<Session, Vec<TransactionId>> = Map::default();
-            for &(_, id) in
-                of_key.writes.iter().filter(|(_, id)| self.analysis.operation(*id).is_ok())
-            {
-                by_session.entry(self.analysis.operation(id).session()).or_default().push(id);
-            }
+            let writers = of_key.writes.iter().map(|(_, id)| *id);
+            let acknowledged: Vec<_> =
+                writers.filter(|id| self.analysis.operation(*id).is_ok()).collect();
+            let by_session = self.analysis.sessions(&acknowledged);
 
             for read in of_key.reads {
                 let own = by_session.get(&self.analysis.operation(read.reader).session());

@@ -16,7 +16,7 @@ use super::{
     digraph::{Digraph, Direction, EdgeId, Node},
 };
 use crate::{
-    history::{NEVER, Session},
+    history::NEVER,
     map::{Map, Set},
     transactions::{
         analysis::Analysis,
@@ -120,7 +120,7 @@ impl Polygraph {
         match rules.order {
             Order::None => {}
             Order::Session => {
-                for session in sessions(analysis, &flow.transactions).values() {
+                for session in analysis.sessions(&flow.transactions).values() {
                     polygraph.add_client_order(analysis, session, Order::Session);
                 }
             }
@@ -455,19 +455,11 @@ fn successions(of_key: &OfKey<'_>) -> (Map<Version, TransactionId>, Set<Transact
     (successors, followers)
 }
 
-fn sessions(analysis: &Analysis<'_>, ids: &[TransactionId]) -> Map<Session, Vec<TransactionId>> {
-    let mut sessions: Map<Session, Vec<TransactionId>> = Map::default();
-    for &id in ids {
-        sessions.entry(analysis.operation(id).session()).or_default().push(id);
-    }
-    sessions
-}
-
 /// Guesses when each transaction took effect: at its completion. If the file has one session after
 /// the other, its lines say nothing of that, and the sessions are taken to run at the same speed.
 fn hints(analysis: &Analysis<'_>, ids: &[TransactionId]) -> Vec<u32> {
     let operations = || ids.iter().map(|id| analysis.operation(*id));
-    let sessions = sessions(analysis, ids);
+    let sessions = analysis.sessions(ids);
     let is_in_one_piece = |session: &Vec<TransactionId>| {
         let index = |id: Option<&TransactionId>| ids.partition_point(|other| Some(other) < id);
         index(session.last()) - index(session.first()) + 1 == session.len()

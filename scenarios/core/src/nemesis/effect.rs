@@ -111,7 +111,7 @@ pub(crate) fn without_traffic(
     // Shrinking removes operations on purpose.
     let workload = &scenario.workload;
     let is_shrunk = !workload.script.is_empty() || workload.min_ok == 0;
-    if is_shrunk || !scenario.subject.rules.needs_traffic() {
+    if is_shrunk || scenario.is_simulated() {
         return Vec::new();
     }
 

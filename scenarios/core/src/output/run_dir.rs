@@ -176,7 +176,9 @@ fn fill(
     itself.seed = Some(report.seed);
     fs::write(dir.join("scenario.toml"), itself.to_toml())?;
     // The system of a simulator is part of its program.
-    if let (Some(text), None) = (&scenario.system().text, scenario.subject.rules.program()) {
+    if let Some(text) = &scenario.system().text
+        && !scenario.is_simulated()
+    {
         fs::write(dir.join("system.toml"), text)?;
     }
     if let Some(data) = &result.data {
@@ -307,7 +309,7 @@ impl<'a> VerdictFile<'a> {
             system: &scenario.system().name,
             variant: scenario.variant,
             statistics: report.statistics.iter().flat_map(|it| it.lines()).collect(),
-            inconclusive: scenario.subject.rules.needs_traffic() && !report.failures.is_empty(),
+            inconclusive: !scenario.is_simulated() && !report.failures.is_empty(),
             seed: report.seed,
             ok_reads: report.ok_reads,
             ok_writes: report.ok_writes,

@@ -233,7 +233,7 @@ impl BatchSummary {
             .collect();
         let of_failure = |failure: &Failure| match failure {
             // A simulator and its scenarios are written together, so any failure there is a defect.
-            _ if !scenario.subject.rules.needs_traffic() => Outcome::NotAsExpected,
+            _ if scenario.is_simulated() => Outcome::NotAsExpected,
             Failure::NotReady { .. } | Failure::Broken { .. } | Failure::FaultFailed { .. } => {
                 Outcome::Broken
             }

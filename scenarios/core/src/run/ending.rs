@@ -85,9 +85,8 @@ impl FinalPhase<'_> {
             }
 
             // The last writes, and the probes, may need this time to reach all nodes.
-            if let settle = self.scenario.description().settle.0
-                && !settle.is_zero()
-            {
+            let settle = self.scenario.description().settle.0;
+            if !settle.is_zero() {
                 sleep(settle).await;
             }
 

@@ -57,7 +57,7 @@ fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (Seed
         report.failures.push(Failure::BadHistory { why });
     }
     // A history in which the test did not take place as planned shows no guarantee.
-    if scenario.subject.rules.needs_traffic() && !report.failures.is_empty() {
+    if !scenario.is_simulated() && !report.failures.is_empty() {
         // A missed limit explains why too few operations were ok.
         let is_whole = report.failures.iter().all(|it| {
             matches!(

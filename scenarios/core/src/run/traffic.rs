@@ -48,7 +48,7 @@ pub(super) fn stall(
     history: &[Event],
     events: &[NodeEvent],
 ) -> Option<Failure> {
-    if scenario.workload.min_ok == 0 || !scenario.subject.rules.needs_traffic() {
+    if scenario.workload.min_ok == 0 || scenario.is_simulated() {
         return None;
     }
     let first_fault = events.iter().find(|event| event.kind.has_name("fault")).map(|it| it.time);

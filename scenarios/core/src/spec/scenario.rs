@@ -118,7 +118,7 @@ impl Scenario {
     #[must_use]
     pub fn label(&self) -> String {
         match self.system().variants() {
-            _ if self.subject.rules.program().is_some() => self.variant.to_owned(),
+            _ if self.is_simulated() => self.variant.to_owned(),
             [only] if only.name == UNNAMED => self.system().name.clone(),
             _ => format!("{}:{}", self.system().name, self.variant),
         }
@@ -151,6 +151,13 @@ impl Scenario {
     pub fn parameter(&self, name: &str) -> Option<&toml::Value> {
         let default = || self.description().parameters.get(name)?.default_value();
         self.cluster.parameters.get(name).or_else(default)
+    }
+
+    /// Whether the system is built into a simulator. That has checks of its own, which see inside
+    /// the nodes, so its faults need not meet an operation.
+    #[must_use]
+    pub fn is_simulated(&self) -> bool {
+        self.subject.rules.program().is_some()
     }
 
     /// Whether the nodes are programs that communicate over stdin and stdout.
@@ -225,11 +232,5 @@ impl Scenario {
     #[must_use]
     pub fn shards_max(&self) -> u16 {
         self.shards().max(self.cluster.nodes / self.members())
-    }
-
-    /// Keys that the clients use.
-    #[must_use]
-    pub fn keys(&self) -> Vec<String> {
-        self.workload.key_names(self.description().client().odd_keys)
     }
 }

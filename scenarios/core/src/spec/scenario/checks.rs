@@ -16,7 +16,7 @@ impl Scenario {
         let mut checks: Vec<Check> = self.judges().iter().map(|judge| judge.check).collect();
 
         // A simulator has checks of its own for these, which see inside the nodes.
-        if self.subject.rules.needs_traffic() {
+        if !self.is_simulated() {
             checks.push(Check::ONE_LEADER_PER_TERM);
             // A script may hold just the operations that a fault must refuse.
             checks.extend(self.workload.script.is_empty().then_some(PROGRESS));
@@ -91,7 +91,7 @@ impl Scenario {
         let can_fail = self.expect.contains_key(self.variant) || self.judges().iter().any(counts);
 
         // A simulator also runs variants that promise little, to show what they break.
-        let is_refused = !promises.is_empty() && !can_fail && self.subject.rules.needs_traffic();
+        let is_refused = !promises.is_empty() && !can_fail && !self.is_simulated();
         is_refused.then_some(promises)
     }
 

@@ -73,11 +73,6 @@ pub trait Rules: Sync {
         false
     }
 
-    /// Whether a run is vacuous if no operation has met one of its scripted faults.
-    fn needs_traffic(&self) -> bool {
-        true
-    }
-
     /// The bound of `availability` while no election is needed. Real machines have none: a busy one
     /// causes elections without any fault.
     fn steady_timeout(&self, _scenario: &Scenario) -> Option<Duration> {

@@ -417,7 +417,7 @@ fn nemesis(written: Spanned<WrittenPeriodic>, scenario: &Scenario) -> Located<Pe
 
 fn limits(written: Spanned<Limits>, scenario: &Scenario) -> Located<Limits> {
     let (span, limits) = (written.span(), written.into_inner());
-    let problem = if limits.msgs_per_op.is_some() && scenario.system().program.is_none() {
+    let problem = if limits.msgs_per_op.is_some() && !scenario.has_stdio_nodes() {
         Problem::contradiction("msgs_per_op", "applies only to the nodes of --bin; remove it")
     } else if let Some(share) = limits.availability.filter(|it| !(0.0..=1.0).contains(it)) {
         Problem::range("availability", share, "0 to 1")
