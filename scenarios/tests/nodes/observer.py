@@ -23,7 +23,8 @@ def last_tick(directory):
     """The time of the last complete record in a directory, if there is one."""
     try:
         with open(f"{directory}/ticks") as file:
-            return float(file.read().split("\n")[-2])
+            # A write that a full disk has cut short leaves its part on the line of the next one.
+            return float(file.read().split("\n")[-2][-999:])
     except (OSError, IndexError):
         return None
 
