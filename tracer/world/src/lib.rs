@@ -9,8 +9,10 @@
 
 mod clock;
 mod link;
+pub mod network;
 mod queue;
 
 pub use self::clock::Clock;
 pub use self::link::{Arrivals, Conditions, Latency, Link, Loss};
+pub use self::network::{Network, Readiness, SocketId};
 pub use self::queue::{Queue, Ticket};

@@ -155,7 +155,7 @@ impl Link {
 }
 
 /// The random stream of a link for the messages of one time.
-fn stream(seed: u64, time: Duration) -> Xoshiro256PlusPlus {
+pub(crate) fn stream(seed: u64, time: Duration) -> Xoshiro256PlusPlus {
     Xoshiro256PlusPlus::seed_from_u64(seed ^ time.as_nanos() as u64)
 }
 

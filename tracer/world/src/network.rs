@@ -1,0 +1,290 @@
+//! The network between the machines of a run: TCP and UDP as a Linux program sees them.
+//!
+//! Each host has one IPv4 address, and a loopback interface with `127.0.0.0/8` and `::1`. Packets
+//! between hosts travel over [`Link`]s. No call waits: it fails with [`SocketError::WouldBlock`],
+//! and the caller tries again when [`Network::take_woken`] names the host.
+//!
+//! | file | content |
+//! |---|---|
+//! | `setup.rs`, `transfer.rs` | the calls of programs |
+//! | `delivery.rs` | which socket gets a packet |
+//! | `socket.rs`, `options.rs`, `status.rs` | a socket, and what a program sets and learns of it |
+//! | `connection.rs`, `mailbox.rs` | one end of a TCP connection; the queue of a UDP socket |
+//! | `host.rs`, `route.rs`, `packet.rs` | addresses and ports; when a packet arrives |
+
+mod connection;
+mod delivery;
+mod host;
+mod mailbox;
+mod options;
+mod packet;
+mod route;
+mod setup;
+mod socket;
+mod status;
+#[cfg(test)]
+mod tests;
+mod transfer;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use self::connection::{Connection, Context};
+use self::host::Host;
+pub use self::host::{NETMASK, broadcast_address};
+pub use self::mailbox::Received;
+pub use self::options::Options;
+pub use self::packet::{Body, MSS, Packet, Segment};
+use self::route::Route;
+pub use self::socket::{Family, Protocol, SocketId};
+use self::socket::{Owner, Socket, State};
+pub use self::status::{Readiness, SocketError, Status, TcpState};
+pub use self::transfer::MESSAGES_PER_SECOND_MAX;
+use crate::{Link, Queue};
+
+/// Time that a packet takes within a host. Without it, two programs that talk to each other would
+/// keep the clock from advancing.
+const LOOPBACK_LATENCY: Duration = Duration::from_micros(50);
+
+#[derive(Debug)]
+enum Event {
+    Arrival(Packet),
+    Timer(SocketId),
+}
+
+/// Hosts, their sockets, and the packets between them.
+///
+/// Methods panic if they are given a host that was not added, or a socket that is closed.
+#[derive(Debug, Default)]
+pub struct Network {
+    seed: u64,
+    now: Duration,
+    hosts: BTreeMap<Ipv4Addr, Host>,
+    routes: BTreeMap<(Ipv4Addr, Ipv4Addr), Route>,
+    sockets: BTreeMap<SocketId, Box<Socket>>,
+    sockets_created: u64,
+    connections_created: u64,
+    events: Queue<Event>,
+    woken: BTreeSet<Ipv4Addr>,
+    /// Whether packets are sent in reaction to an event, and not by a program.
+    is_reacting: bool,
+    /// Number of messages that programs have sent in the current second.
+    messages: usize,
+    captured: Option<Vec<(Duration, Packet)>>,
+}
+
+impl Network {
+    /// A network without hosts.
+    #[must_use]
+    pub fn new(seed: u64) -> Self {
+        Self { seed, ..Self::default() }
+    }
+
+    /// Adds a running host, unless it exists.
+    pub fn add_host(&mut self, address: Ipv4Addr) {
+        self.hosts.entry(address).or_insert_with(|| Host::new(address));
+    }
+
+    /// One direction of the link between two hosts. A change does not affect packets in flight.
+    pub fn link(&mut self, from: Ipv4Addr, to: Ipv4Addr) -> &mut Link {
+        &mut self.route(from, to).link
+    }
+
+    /// Delivers the packets and runs the timers that are due until `now`.
+    pub fn advance(&mut self, now: Duration) {
+        if now.as_secs() > self.now.as_secs() {
+            self.messages = 0;
+        }
+
+        self.is_reacting = true;
+        while let Some((time, event)) = self.events.pop_until(now) {
+            self.now = self.now.max(time);
+            match event {
+                Event::Arrival(packet) => self.deliver(packet),
+                Event::Timer(id) => {
+                    self.socket_mut(id).timer = None;
+                    self.drive(id, Connection::on_timer);
+                }
+            }
+        }
+        self.is_reacting = false;
+        self.now = self.now.max(now);
+    }
+
+    /// The time at which [`Self::advance`] has something to do next.
+    #[must_use]
+    pub fn next_event(&self) -> Option<Duration> {
+        self.events.first().map(|(ticket, _)| ticket.time)
+    }
+
+    /// The hosts on which a socket has woken its waiters since the last call.
+    pub fn take_woken(&mut self) -> BTreeSet<Ipv4Addr> {
+        mem::take(&mut self.woken)
+    }
+
+    /// Makes a host silent, and ends its connections without telling their peers. The caller still
+    /// closes the host's sockets.
+    pub fn power_off(&mut self, host: Ipv4Addr) {
+        self.host_mut(host).is_powered = false;
+        self.drive_all(host, Connection::abort);
+    }
+
+    /// Lets a host reply again. It resets the connections that it has forgotten when their peers
+    /// next send something.
+    pub fn power_on(&mut self, host: Ipv4Addr) {
+        self.host_mut(host).is_powered = true;
+    }
+
+    /// A suspended host keeps its connections, but receives nothing, and its timers stand still.
+    pub fn set_suspended(&mut self, host: Ipv4Addr, is_suspended: bool) {
+        let now = self.now;
+        self.host_mut(host).set_suspended(is_suspended, now);
+
+        // A step without input cancels or schedules the timer.
+        self.drive_all(host, |_, _| {});
+    }
+
+    /// Keeps a copy of each packet that is sent from now on, also of those that are then lost.
+    pub fn start_capture(&mut self) {
+        self.captured.get_or_insert_default();
+    }
+
+    /// The packets captured since the last call, with the times at which they were sent.
+    pub fn take_captured(&mut self) -> Vec<(Duration, Packet)> {
+        self.captured.as_mut().map(mem::take).unwrap_or_default()
+    }
+
+    /// Runs one step of a socket's connection, and carries out its effects. Returns `None` if the
+    /// socket has no connection.
+    fn drive<T>(
+        &mut self,
+        id: SocketId,
+        step: impl FnOnce(&mut Connection, &mut Context) -> T,
+    ) -> Option<T> {
+        let socket = self.sockets.get_mut(&id)?;
+        let State::Connected(connection) = &mut socket.state else { return None };
+        let host = self.hosts.get_mut(&socket.host).expect("a socket has a host");
+
+        let mut context = Context::new(host.uptime(self.now), &socket.options);
+        let was_closed = connection.is_closed();
+        let result = step(connection, &mut context);
+        let Context { segments, wakes, .. } = context;
+
+        let deadline = connection.deadline(&socket.options).and_then(|due| host.run_time(due));
+        let deadline = deadline.map(|due| due.max(self.now));
+        if socket.timer.map(|ticket| ticket.time) != deadline {
+            if let Some(ticket) = socket.timer {
+                self.events.remove(ticket);
+            }
+            socket.timer = deadline.map(|due| self.events.schedule(due, Event::Timer(id)));
+        }
+
+        let local = socket.local;
+        let peer = socket.peer.expect("a connection has a peer");
+        if connection.is_closed() && !was_closed {
+            host.connections.remove(&(local, peer));
+        }
+        let is_garbage =
+            connection.is_closed() && matches!(socket.owner, Owner::Nobody | Owner::Handshake(_));
+
+        let from = socket.host;
+        let to = host.next_hop(peer.ip());
+        for segment in segments {
+            let body = Body::Tcp(segment);
+            self.transmit(Packet { from, to, source: local, destination: peer, body });
+        }
+        if is_garbage {
+            self.free(id);
+        } else if wakes {
+            self.wake(id);
+        }
+        Some(result)
+    }
+
+    fn drive_all(&mut self, host: Ipv4Addr, step: fn(&mut Connection, &mut Context)) {
+        let connections: Vec<_> = self.hosts[&host].connections.values().copied().collect();
+        for id in connections {
+            self.drive(id, step);
+        }
+    }
+
+    fn transmit(&mut self, packet: Packet) {
+        if !self.hosts[&packet.from].is_running() {
+            return;
+        }
+
+        let now = self.now;
+        if packet.from == packet.to {
+            // Linux completes a handshake on loopback within `connect`, and programs rely on it.
+            let latency = if self.is_reacting { Duration::ZERO } else { LOOPBACK_LATENCY };
+            self.record(&packet);
+            if let Some(time) = self.route(packet.from, packet.to).loop_back(&packet, now + latency)
+            {
+                self.events.schedule(time, Event::Arrival(packet));
+            }
+            return;
+        }
+
+        for part in self.route(packet.from, packet.to).split(packet, now) {
+            self.record(&part);
+            let Some(arrivals) = self.route(part.from, part.to).send(&part, now) else { continue };
+            if let Some(time) = arrivals.copy {
+                self.events.schedule(time, Event::Arrival(part.clone()));
+            }
+            self.events.schedule(arrivals.original, Event::Arrival(part));
+        }
+    }
+
+    fn record(&mut self, packet: &Packet) {
+        if let Some(captured) = &mut self.captured {
+            captured.push((self.now, packet.clone()));
+        }
+    }
+
+    fn wake(&mut self, id: SocketId) {
+        let socket = self.socket_mut(id);
+        socket.wakeups += 1;
+        if socket.owner == Owner::Program {
+            let host = socket.host;
+            self.woken.insert(host);
+        }
+    }
+
+    fn insert(&mut self, socket: Socket) -> SocketId {
+        self.sockets_created += 1;
+        let id = SocketId(self.sockets_created);
+        self.sockets.insert(id, Box::new(socket));
+        id
+    }
+
+    fn free(&mut self, id: SocketId) {
+        self.release_port(id);
+        self.sockets.remove(&id);
+    }
+
+    fn release_port(&mut self, id: SocketId) {
+        let Socket { host, local, .. } = *self.sockets[&id];
+        self.host_mut(host).ports.remove(&(local.port(), id));
+    }
+
+    /// The first sequence number of a new connection. These lie far apart, so that a late segment
+    /// never fits a later connection, and they also differ in the 32 bits that a capture shows.
+    fn initial_sequence(&mut self) -> u64 {
+        self.connections_created += 1;
+        self.connections_created * ((1 << 34) + 1_000_003)
+    }
+
+    fn route(&mut self, from: Ipv4Addr, to: Ipv4Addr) -> &mut Route {
+        self.routes.entry((from, to)).or_insert_with(|| Route::new(self.seed, from, to))
+    }
+
+    fn host_mut(&mut self, address: Ipv4Addr) -> &mut Host {
+        self.hosts.get_mut(&address).expect("the host was added")
+    }
+
+    fn socket_mut(&mut self, id: SocketId) -> &mut Socket {
+        self.sockets.get_mut(&id).expect("the socket is open")
+    }
+}

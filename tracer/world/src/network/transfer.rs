@@ -1,0 +1,135 @@
+//! The calls that send and receive, and those that tell whether they would succeed.
+
+use std::net::SocketAddr;
+
+use super::Network;
+use super::mailbox::Received;
+use super::packet::{Body, Packet};
+use super::setup::destination;
+use super::socket::{Protocol, SocketId, State};
+use super::status::{Readiness, SocketError, Status};
+
+/// Number of messages that all programs together may send in one second. Computing takes no
+/// virtual time, so nothing else would limit messages that multiply.
+pub const MESSAGES_PER_SECOND_MAX: usize = 100_000;
+
+/// A long write counts as one more message for each such number of bytes.
+const MESSAGE_BYTES: usize = 8 << 10;
+
+/// Maximum payload of a UDP datagram.
+const DATAGRAM_MAX: usize = 65_507;
+
+impl Network {
+    /// What `poll` and `epoll` report.
+    #[must_use]
+    pub fn readiness(&self, id: SocketId) -> Readiness {
+        self.sockets[&id].readiness()
+    }
+
+    /// What `ioctl` and `TCP_INFO` report.
+    #[must_use]
+    pub fn status(&self, id: SocketId) -> Status {
+        self.sockets[&id].status()
+    }
+
+    /// Returns and clears the pending error, as `SO_ERROR` does.
+    pub fn take_error(&mut self, id: SocketId) -> Option<SocketError> {
+        match &mut self.socket_mut(id).state {
+            State::Connected(connection) => connection.error.take(),
+            State::Udp(mailbox) => mailbox.error.take(),
+            State::Idle | State::Listening(_) => None,
+        }
+    }
+
+    /// Number of bytes beyond which a longer write makes no difference to [`Self::send`], so that
+    /// the caller need not fetch them.
+    #[must_use]
+    pub fn send_limit(&self, id: SocketId) -> usize {
+        let socket = &self.sockets[&id];
+        match &socket.state {
+            State::Connected(connection) => connection.room(&socket.options) + 1,
+            _ => DATAGRAM_MAX + 1,
+        }
+    }
+
+    /// `sendto`. Returns the number of bytes that were taken. TCP ignores `to`.
+    pub fn send(
+        &mut self,
+        id: SocketId,
+        bytes: &[u8],
+        to: Option<SocketAddr>,
+    ) -> Result<usize, SocketError> {
+        if self.messages >= MESSAGES_PER_SECOND_MAX {
+            return Err(SocketError::Storm);
+        }
+
+        let sent = match self.protocol(id) {
+            Protocol::Udp => self.send_datagram(id, bytes, to),
+            Protocol::Tcp => self
+                .drive(id, |connection, context| connection.write(bytes, context))
+                .unwrap_or(Err(SocketError::BrokenPipe)),
+        }?;
+        self.messages += 1 + sent / MESSAGE_BYTES;
+        Ok(sent)
+    }
+
+    fn send_datagram(
+        &mut self,
+        id: SocketId,
+        bytes: &[u8],
+        to: Option<SocketAddr>,
+    ) -> Result<usize, SocketError> {
+        self.occupy(id, self.sockets[&id].local, |_, _| true)?;
+        if let Some(error) = self.take_error(id) {
+            return Err(error);
+        }
+
+        let socket = &self.sockets[&id];
+        let destination = to.map(destination).or(socket.peer).ok_or(SocketError::NoDestination)?;
+        let source = self.source(id, destination.ip())?;
+        if destination.port() == 0 {
+            return Err(SocketError::Invalid);
+        }
+        if bytes.len() > DATAGRAM_MAX {
+            return Err(SocketError::TooLong);
+        }
+        if matches!(&socket.state, State::Udp(mailbox) if mailbox.is_write_shut) {
+            return Err(SocketError::BrokenPipe);
+        }
+
+        let from = socket.host;
+        let host = &self.hosts[&from];
+        let receivers = if host.is_group(destination.ip()) {
+            let loops = socket.options.loops_multicast || host.is_broadcast(destination.ip());
+            self.hosts.keys().copied().filter(|to| loops || *to != from).collect()
+        } else if self.is_inside(destination.ip()) {
+            vec![host.next_hop(destination.ip())]
+        } else {
+            // An error, and not silence, so that a DNS lookup fails at once.
+            return Err(SocketError::Unreachable);
+        };
+
+        for to in receivers {
+            let body = Body::Udp(bytes.to_vec());
+            self.transmit(Packet { from, to, source, destination, body });
+        }
+        Ok(bytes.len())
+    }
+
+    /// `recvfrom` of at most `limit` bytes. With `peeks`, they stay in the socket.
+    pub fn receive(
+        &mut self,
+        id: SocketId,
+        limit: usize,
+        peeks: bool,
+    ) -> Result<Received, SocketError> {
+        if let State::Udp(mailbox) = &mut self.socket_mut(id).state {
+            return mailbox.read(limit, peeks);
+        }
+
+        let bytes = self
+            .drive(id, |connection, context| connection.read(limit, peeks, context))
+            .unwrap_or(Err(SocketError::NotConnected))?;
+        Ok(Received { bytes, ..Received::default() })
+    }
+}
