@@ -5,3 +5,4 @@ mod host;
 pub mod real;
 pub mod servers;
 pub mod stdio;
+pub mod traced;

@@ -28,6 +28,8 @@ pub struct RunResult {
     pub traffic: Option<Traffic>,
     /// Of programs in virtual time: what the run depends on.
     pub inputs: Option<Inputs>,
+    /// Of programs in virtual time: a hash of all their system calls, and of the bytes they wrote.
+    pub digest: Option<u64>,
     /// Number of reads of the workload that were `ok`.
     pub ok_reads: u64,
     /// Number of writes and deletes of the workload that were `ok`.
