@@ -60,15 +60,37 @@ pub enum Loss {
     Down,
 }
 
-/// A line that a node has printed on stderr.
-#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+/// A line of a log: of a server's output, or of the stderr of a node on pipes.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Printed {
-    /// Time in nanoseconds.
+    /// Time in nanoseconds since the workload began; 0 for an earlier line.
     pub time: u64,
-    /// The node.
+    /// For an earlier line, the nanoseconds until the workload began.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub before: u64,
+    /// The node; 0 for a service or a client, whose `source` names its host.
     pub node: u64,
+    /// Name of the process, if the node is a server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
     /// The line, without its end.
     pub text: String,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
+impl Printed {
+    /// The node and the process that have printed the line, such as `n1 sentinel`.
+    #[must_use]
+    pub fn origin(&self) -> String {
+        match (self.node, &self.source) {
+            (node, None) => format!("n{node}"),
+            (0, Some(source)) => source.clone(),
+            (node, Some(source)) => format!("n{node} {source}"),
+        }
+    }
 }
 
 impl Message {

@@ -4,6 +4,7 @@
 //! expected, 2 usage error, unreadable input or a system that does not start, 3 a guarantee that
 //! must hold could not be checked.
 
+mod backend;
 mod history;
 mod junit;
 #[cfg(not(madsim))]
@@ -221,7 +222,7 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
             .map(|()| ExitCode::SUCCESS)
             .map_err(|error| Error::Backend(format!("the client cannot go on: {error}"))),
         Some(Command::History(command)) => Ok(history::run(command)),
-        Some(Command::Demo) => simulator(host, "demo").and_then(|it| it.demo()).map(exit_code),
+        Some(Command::Demo) => demo(host).map(exit_code),
         Some(Command::Replay(flags)) => replay::run(host, &flags),
         Some(Command::Shrink(flags)) => shrink::run(host, &flags),
         Some(Command::Soak(flags)) => soak::run(host, &flags),
@@ -245,15 +246,9 @@ fn exit_code(outcome: Outcome) -> ExitCode {
     ExitCode::from(outcome.exit_code())
 }
 
-/// The simulator, for a command that must repeat runs.
-fn simulator(host: Host, command: &str) -> Result<&'static dyn Simulator, Error> {
-    host.ok_or_else(|| {
-        Error::Usage(format!(
-            "`{command}` needs deterministic runs, and runs of real servers are not; name a node \
-             with --bin, or simulate the store kv with `cargo sim {command}` in Splitbrain's \
-             repository"
-        ))
-    })
+fn demo(host: Host) -> Result<Outcome, Error> {
+    let why = "`demo` needs the simulator; run `cargo sim demo` in Splitbrain's repository";
+    host.ok_or_else(|| Error::Usage(why.to_owned()))?.demo()
 }
 
 fn default_suite(host: Host) -> Suite {

@@ -108,14 +108,10 @@ impl Manifest {
             )));
         };
         let (path, arguments) = (Program::locate(name)?, arguments.to_vec());
-        let program = Program {
-            path,
-            arguments,
-            environment: Vec::new(),
-            runs: Some(runs.to_owned()),
-            has_private_tmp,
-        };
-        Ok(System::of_program(name, program))
+        let program = Program { path, arguments, environment: Vec::new(), has_private_tmp };
+        let mut system = System::of_program(name, program);
+        system.runs = Some(runs.to_owned());
+        Ok(system)
     }
 }
 

@@ -137,6 +137,14 @@ impl Run {
         }
     }
 
+    /// Ends the run before its phases are over. The result has what has happened so far, and no
+    /// failures, since most would only say that the rest is missing.
+    #[must_use]
+    pub fn stop(self, messages: Vec<Message>) -> RunResult {
+        let stopped_at = Some(self.record.now());
+        RunResult { stopped_at, failures: Vec::new(), ..self.finish(BTreeMap::new(), messages) }
+    }
+
     /// Ends the run. `exited` lists the nodes that stopped on their own. The times of `messages`
     /// are relative to the start of the cluster.
     #[must_use]

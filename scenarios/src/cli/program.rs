@@ -1,7 +1,5 @@
 //! The flags that name a program as the nodes, and choose between virtual and real time.
 
-use std::path::PathBuf;
-
 use clap::Args;
 
 use hosts::stdio::{Log, Stdio};
@@ -19,11 +17,11 @@ pub(super) struct ProgramFlags {
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable, requires = "bin")]
     env: Vec<(String, String)>,
     /// Run in real time; a seed then no longer reproduces the run
-    #[arg(long, requires = "bin")]
-    real_time: bool,
+    #[arg(long, help_heading = None)]
+    pub(super) real_time: bool,
     /// Fail if virtual time is unavailable, instead of falling back to real time
-    #[arg(long, requires = "bin", conflicts_with = "real_time")]
-    virtual_time: bool,
+    #[arg(long, conflicts_with = "real_time", help_heading = None)]
+    pub(super) virtual_time: bool,
     #[command(flatten)]
     log: Log,
 }
@@ -36,11 +34,7 @@ fn variable(text: &str) -> Result<(String, String), &'static str> {
 
 impl ProgramFlags {
     /// The system of `--bin`, if that is given.
-    pub(super) fn system(
-        &self,
-        arguments: &[String],
-        runs: Option<PathBuf>,
-    ) -> Result<Option<System>, Error> {
+    pub(super) fn system(&self, arguments: &[String]) -> Result<Option<System>, Error> {
         let Some(name) = &self.bin else { return Ok(None) };
         let (arguments, environment) = (arguments.to_vec(), self.env.clone());
         Ok(Some(System::of_program(
@@ -49,7 +43,6 @@ impl ProgramFlags {
                 path: Program::locate(name)?,
                 arguments,
                 environment,
-                runs,
                 has_private_tmp: false,
             },
         )))
@@ -57,12 +50,6 @@ impl ProgramFlags {
 
     /// The backend in virtual time.
     pub(super) fn virtual_time(&self) -> Result<Stdio, Error> {
-        if self.real_time {
-            return Err(Error::Usage(
-                "this command repeats runs, which needs virtual time; remove --real-time"
-                    .to_owned(),
-            ));
-        }
         if let Some(limit) = Stdio::probe_virtual_time().map_err(Error::NeedsRealTime)? {
             eprintln!("note: {limit}");
         }

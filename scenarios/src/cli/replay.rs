@@ -14,7 +14,8 @@ use testbed::run::runner::{check_not_aborted, run_seed};
 use testbed::spec::scenario::Expected;
 use testbed::units::ByteSize;
 
-use super::selection::Selection;
+use super::backend::{Inspection, repeatable};
+use super::selection::{Saving, Selection};
 use super::{Host, print, program, runs_dir};
 
 /// Flags of `replay`.
@@ -50,7 +51,8 @@ pub(super) struct MemoryLimit {
 }
 
 pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
-    let (selected, backend) = flags.selection.repeatable(host, "replay")?;
+    let selected = flags.selection.system(host, &Saving::default())?;
+    let backend = repeatable(host, &flags.selection, &Inspection::default())?;
     let scenario = selected.find_one(&flags.scenario)?;
     let Some(seed) = flags.seed.or(scenario.seed) else {
         let address = checker::text::quoted(&scenario.address);
@@ -72,7 +74,7 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
     let beside = Path::new(&flags.scenario).parent().filter(|_| scenario.seed == Some(seed));
     let mut recorded =
         beside.map(Path::to_owned).into_iter().chain([run_dir::path(&out, &scenario, seed)]);
-    if scenario.has_stdio_nodes() {
+    if result.inputs.is_some() {
         let none =
             || "No run of this seed is recorded, so the replay is not compared.\n".to_owned();
         print(&recorded.find_map(|dir| repeat::compare(&dir, &result)).unwrap_or_else(none));

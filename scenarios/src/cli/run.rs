@@ -1,8 +1,11 @@
 //! `run`: scenarios on systems, with a summary and the page that compares them.
 
+#[cfg(not(madsim))]
+mod fallback;
+mod plan;
+
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -12,48 +15,30 @@ use testbed::output::matrix::{Matrix, Row};
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::output::summary::{Outcome, Summary};
 use testbed::run::backend::Backend;
-use testbed::run::fit::fit;
 use testbed::run::runner::Batch;
 use testbed::search::batch::{RunnerConfig, run_all};
 use testbed::spec::scenario::suite::Suite;
-use testbed::spec::scenario::{Expected, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError};
 
+use self::plan::Plan;
+use super::backend::{Inspection, enter, repeatable};
 use super::junit::{Case, Junit};
 use super::replay::MemoryLimit;
 use super::seeds::Seeds;
-use super::selection::{Selected, Selection};
-use super::{Host, default_suite, exit_code, print, runs_dir};
-
-/// Number of runs of each scenario if the whole suite runs in a simulator.
-const SUITE_RUNS: u64 = 3;
-/// Number of runs of a scenario with programs in virtual time.
-const PROGRAM_RUNS: u64 = 10;
-
-/// Factor by which the clients' request rate is increased on a real backend. There, time cannot be
-/// skipped.
-const REAL_RATE_FACTOR: f64 = 8.0;
+use super::selection::{Saving, Selection};
+use super::{Host, exit_code, print, runs_dir};
 
 /// Flags of `run`.
 #[derive(Debug, Args)]
 pub(super) struct Flags {
-    /// Test these built-in systems or system files; NAME:VARIANT selects a variant
-    #[arg(short, long, value_name = "NAME|FILE", value_delimiter = ',')]
-    system: Vec<String>,
-
-    /// Run on this backend: local (a network namespace for each node), plain (loopback, without
-    /// network faults) or docker [default: local; docker if the system file has only containers]
-    #[arg(long, value_name = "BACKEND")]
-    backend: Option<String>,
     /// Run this suite if no scenario is named [default: common; kv in the simulator]
     #[arg(long)]
     suite: Option<Suite>,
     /// Print every guarantee as a matrix; the simulator then runs 100 seeds of each scenario
     #[arg(long)]
     matrix: bool,
-    /// Multiply the clients' request rate by this factor, 0.1 to 100 [default: 8; 1 in the
-    /// simulator, with --bin, and for the scenario of a saved run]
-    #[arg(long, value_name = "FACTOR", value_parser = rate_factor)]
-    rate_factor: Option<f64>,
+    /// Keep the files of the nodes in the directory of each run
+    #[arg(long, hide = cfg!(madsim))]
+    keep_data: bool,
     #[command(flatten)]
     run: RunFlags,
     #[command(flatten)]
@@ -63,8 +48,8 @@ pub(super) struct Flags {
 /// The flags that `run` and `test` share.
 #[derive(Debug, Args)]
 pub(super) struct RunFlags {
-    /// Run the seeds A..B, both ends included [default: 1 in real time; otherwise 1..3 for a whole
-    /// suite, 1..10 with --bin, 1..100 in the simulator]
+    /// Run the seeds A..B, both ends included [default: 1 for servers and in real time; otherwise
+    /// 1..3 for a whole suite, 1..10 with --bin, 1..100 in the simulator]
     #[arg(long, value_name = "A..B")]
     pub(super) seeds: Option<Seeds>,
     /// Run a single seed
@@ -91,174 +76,8 @@ pub(super) struct RunFlags {
 #[cfg(not(madsim))]
 impl Flags {
     pub(super) fn of_test(run: RunFlags, selection: Selection) -> Self {
-        Self {
-            system: Vec::new(),
-            backend: None,
-            suite: None,
-            matrix: false,
-            rate_factor: None,
-            run,
-            selection,
-        }
+        Self { suite: None, matrix: false, keep_data: false, run, selection }
     }
-}
-
-fn rate_factor(text: &str) -> Result<f64, String> {
-    let factor = text.parse().ok();
-    let factor = factor.filter(|factor| (0.1..=100.0).contains(factor));
-    factor.ok_or_else(|| "expected a number from 0.1 to 100".to_owned())
-}
-
-/// The backend of real servers that a flag names.
-#[cfg(not(madsim))]
-pub(super) fn real_backend(
-    flag: Option<&str>,
-    systems: &[Selected],
-) -> Result<hosts::real::RealBackend, Error> {
-    let has_processes = systems.iter().any(|it| !it.subject.system.base().process.is_empty());
-    let name = flag.unwrap_or(if has_processes { "local" } else { "docker" });
-    clap::ValueEnum::from_str(name, false).map_err(|_| {
-        Error::Usage(match name {
-            "stdio" => "the backend stdio needs a node; name it with --bin".to_owned(),
-            "sim" => "this program has no simulator; in Splitbrain's repository, run `cargo sim`"
-                .to_owned(),
-            _ => {
-                format!("there is no backend \"{name}\"; the backends are local, plain and docker")
-            }
-        })
-    })
-}
-
-fn backend(
-    host: Host,
-    flag: Option<&str>,
-    _systems: &[Selected],
-) -> Result<&'static dyn Backend, Error> {
-    #[cfg(not(madsim))]
-    if host.is_none() {
-        return Ok(Box::leak(Box::new(real_backend(flag, _systems)?)));
-    }
-    let simulated =
-        host.map(|it| it.backend()).filter(|it| flag.is_none_or(|name| name == it.name()));
-    simulated.ok_or_else(|| {
-        Error::Usage("this program has only the simulator; run `cargo splitbrain`".to_owned())
-    })
-}
-
-/// Enters the namespaces that a backend needs. Returns an exit code if another process has done
-/// the work there.
-pub(super) fn enter(_backend: &dyn Backend) -> Result<Option<ExitCode>, Error> {
-    #[cfg(all(not(madsim), target_os = "linux"))]
-    if _backend.name() == "local" {
-        return hosts::real::namespaces::enter().map_err(Error::Backend);
-    }
-    Ok(None)
-}
-
-/// What is run, and what is left out.
-struct Plan<'a> {
-    flags: &'a Flags,
-    backend: &'a dyn Backend,
-    is_suite: bool,
-    batches: Vec<Batch>,
-    left_out: Vec<Row>,
-}
-
-impl Plan<'_> {
-    /// Adds a scenario on all systems. A scenario that was named must run on one.
-    fn add(&mut self, name: &str, systems: &[Selected]) -> Result<(), Error> {
-        let (before, mut first_error) = (self.batches.len(), None);
-        for selected in systems {
-            let (scenario, outcomes) = match selected.subject.find(name) {
-                Ok(scenario) => {
-                    let variants =
-                        selected.variants_of(&scenario).into_iter().map(|it| scenario.under(it));
-                    (scenario.id.clone(), variants.map(|it| (it.label(), self.batch(it))).collect())
-                }
-                Err(error @ ScenarioError::Line(_)) => {
-                    let any = selected.subject.parse("", "", "name = \"x\"");
-                    let label = any.map_or(selected.subject.system.name.clone(), |any| {
-                        any.under(selected.variants.first().unwrap_or(&any.variant)).label()
-                    });
-                    let id = Path::new(name).file_stem().unwrap_or_default().to_string_lossy();
-                    (id.into_owned(), vec![(label, Err(error.into()))])
-                }
-                Err(error) => return Err(error.into()),
-            };
-            for (system, batch) in outcomes {
-                match batch {
-                    Ok(batch) => self.add_batch(batch)?,
-                    Err(error) => {
-                        let (scenario, backend) =
-                            (scenario.clone(), self.backend.name().to_owned());
-                        let why = Some(error.to_string());
-                        self.left_out.push(Row {
-                            scenario,
-                            system,
-                            backend,
-                            why,
-                            ..Row::default()
-                        });
-                        first_error.get_or_insert(error);
-                    }
-                }
-            }
-        }
-        first_error.filter(|_| !self.is_suite && self.batches.len() == before).map_or(Ok(()), Err)
-    }
-
-    fn add_batch(&mut self, batch: Batch) -> Result<(), Error> {
-        let dir = run_dir::of_batch(&batch.scenario);
-        if self.batches.iter().any(|other| run_dir::of_batch(&other.scenario) == dir) {
-            let (id, label) = (&batch.scenario.id, batch.scenario.label());
-            return Err(Error::Usage(format!(
-                "{id} on {label} is named twice; remove one, or rename its file"
-            )));
-        }
-        self.batches.push(batch);
-        Ok(())
-    }
-
-    fn batch(&self, mut scenario: Scenario) -> Result<Batch, Error> {
-        let (flags, is_real) = (self.flags, self.backend.is_real());
-        let runs = match (is_real, self.is_suite && !flags.matrix) {
-            (true, _) => 1,
-            (false, true) => SUITE_RUNS,
-            (false, false) if scenario.has_stdio_nodes() => PROGRAM_RUNS,
-            (false, false) => SEEDS_TO_SHOW_VIOLATION as u64,
-        };
-        let seeds = match (flags.run.seed, &flags.run.seeds, scenario.seed) {
-            (Some(seed), _, _) | (None, None, Some(seed)) => vec![seed],
-            (None, Some(seeds), _) => seeds.iter().collect(),
-            (None, None, None) => (1..=runs).collect(),
-        };
-        let rate_factor = if is_real && scenario.seed.is_none() && !scenario.has_stdio_nodes() {
-            REAL_RATE_FACTOR
-        } else {
-            1.0
-        };
-        let workload = &mut scenario.workload;
-        let has_default_min_ok =
-            workload.min_ok > 0 && workload.min_ok == workload.default_min_ok();
-        workload.ops_per_second *= flags.rate_factor.unwrap_or(rate_factor);
-        if has_default_min_ok {
-            workload.min_ok = workload.default_min_ok();
-        }
-        let scenario = fit(self.backend, scenario, flags.run.limit.bytes)?;
-        if let Some(fault) = untolerated(&scenario).filter(|_| is_real && self.is_suite) {
-            return Err(Error::Usage(format!(
-                "{} does not claim to tolerate {fault}",
-                scenario.system().name
-            )));
-        }
-        Ok(Batch { scenario: Arc::new(scenario), seeds })
-    }
-}
-
-/// A fault of the scenario that its system does not claim to survive.
-fn untolerated(scenario: &Scenario) -> Option<String> {
-    let mut faults = scenario.faults.iter().map(|scheduled| scheduled.fault.name());
-    faults.find(|name| !scenario.description().tolerates(name))
 }
 
 /// Runs the command `run`.
@@ -269,74 +88,38 @@ pub(super) fn command(host: Host, named: &[String], flags: &Flags) -> Result<Exi
 
 /// Runs the named scenarios, or else the suite.
 pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
-    let systems = flags.selection.systems(host, &flags.system, flags.run.out.clone())?;
+    let selection = &flags.selection;
+    let saving = Saving { out: flags.run.out.clone(), keeps_data: flags.keep_data };
+    let systems = selection.systems(host, &saving)?;
+    let run_on =
+        |backend: &dyn Backend| execute(host, Plan::new(host, named, flags, &systems, backend)?);
+
     #[cfg(not(madsim))]
-    if flags.selection.program.bin.is_some() {
-        if let Some(other) = flags.backend.as_ref().filter(|it| *it != "stdio") {
-            return Err(Error::Usage(format!(
-                "the nodes of --bin run on the backend stdio; remove --backend {other}"
-            )));
+    if host.is_none() {
+        use super::backend::programs::{Time, has_processes, in_real_time, requested_time};
+
+        match requested_time(selection)? {
+            _ if selection.program.bin.is_some() => {
+                return selection.program.with_backend(|backend| run_on(&backend));
+            }
+            Time::Either if has_processes(&systems) => {
+                return fallback::run(named, flags, &systems, |plan| execute(host, plan));
+            }
+            Time::Either | Time::Real => return run_on(&in_real_time(selection, &systems)?),
+            Time::Virtual => {}
         }
-        return flags
-            .selection
-            .program
-            .with_backend(|it| run_on(host, named, flags, &systems, &it));
     }
-    run_on(host, named, flags, &systems, backend(host, flags.backend.as_deref(), &systems)?)
+    run_on(repeatable(host, selection, &Inspection::default())?)
 }
 
-fn run_on(
-    host: Host,
-    named: &[String],
-    flags: &Flags,
-    systems: &[Selected],
-    backend: &dyn Backend,
-) -> Result<ExitCode, Error> {
-    let is_suite = named.is_empty();
-    let mut plan = Plan { flags, backend, is_suite, batches: Vec::new(), left_out: Vec::new() };
-    let suite = flags.suite.unwrap_or(default_suite(host)).names().filter(|_| is_suite);
-    for name in named.iter().map(String::as_str).chain(suite.map(|name| name as &str)) {
-        plan.add(name, systems)?;
-    }
-    let Plan { batches, mut left_out, .. } = plan;
-    if let Some(why) =
-        left_out.first().and_then(|it| it.why.as_ref()).filter(|_| batches.is_empty())
-    {
-        return Err(Error::Usage(format!("no scenario of the suite applies: {why}")));
-    }
-    if let Some(code) = enter(backend)? {
+/// Performs the runs of a plan, prints their summary, and writes their pages.
+fn execute(host: Host, plan: Plan<'_>) -> Result<ExitCode, Error> {
+    if let Some(code) = enter(plan.backend)? {
         return Ok(code);
     }
+    plan.print_notes();
+    let Plan { flags, backend, is_suite, batches, left_out } = plan;
 
-    // A simulator's suite has scenarios for only one variant. They need no notice.
-    left_out.retain(|_| host.is_none() || !is_suite);
-    for Row { scenario, system, why, .. } in &left_out {
-        eprintln!("left out: {scenario} on {system}: {}", why.as_deref().unwrap_or_default());
-    }
-    for scenario in batches
-        .iter()
-        .map(|batch| &batch.scenario)
-        .filter(|it| backend.is_real() && !it.has_stdio_nodes())
-    {
-        if let Some(fault) = untolerated(scenario) {
-            eprintln!(
-                "note: {} has the fault {fault}, which {} does not claim to tolerate",
-                scenario.id,
-                scenario.label()
-            );
-        }
-        if scenario
-            .checks()
-            .into_iter()
-            .all(|it| it.is_required() || scenario.expected(it) == Expected::Any)
-        {
-            let (label, kind, id) = (scenario.label(), scenario.workload.kind, &scenario.id);
-            eprintln!(
-                "note: {label} promises nothing for the workload {kind}, so a violation does not \
-                 fail {id}"
-            );
-        }
-    }
     let root = flags.run.out.clone().unwrap_or_else(runs_dir);
     let unwritable = |source| Error::Unwritable { path: root.clone(), source };
     std::fs::create_dir_all(&root).map_err(unwritable)?;
@@ -350,7 +133,8 @@ fn run_on(
         jobs: flags.run.jobs.map_or(if backend.is_real() { 1 } else { cores }, usize::from),
         keep_all: flags.run.keep_all
             || backend.is_real()
-            || batches.iter().any(|it| it.scenario.has_stdio_nodes() && it.seeds.len() == 1),
+            || flags.keep_data
+            || (host.is_none() && batches.iter().any(|batch| batch.seeds.len() == 1)),
         out: Some(root.join(dir)),
         again: if backend.is_real() {
             Reproduction::Checked(root.join(dir))
@@ -421,7 +205,9 @@ fn run_with_progress(
     let style =
         ProgressStyle::with_template("{elapsed_precise} [{wide_bar}] {pos}/{len} runs, {eta} left");
     bar.set_style(style.expect("the template is right").progress_chars("=> "));
-    if backend.is_real() {
+
+    let is_slow = backend.is_real() || batches.iter().any(|batch| batch.scenario.has_servers());
+    if is_slow {
         let seconds = |it: &Batch| it.scenario.workload.duration.as_secs() * it.seeds.len() as u64;
         let (runs, seconds) =
             (checker::text::counted(total, "run"), batches.iter().map(seconds).sum::<u64>());
@@ -430,7 +216,7 @@ fn run_with_progress(
     }
     let reports = run_all(backend, batches, config, &|scenario, report| {
         bar.inc(1);
-        if backend.is_real() && total > 1 {
+        if is_slow && total > 1 {
             let violated = report.verdicts.iter().any(|(_, verdict)| verdict.is_violated());
             let word = if !report.failures.is_empty() {
                 "failed"

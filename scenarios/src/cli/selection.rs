@@ -10,14 +10,22 @@ use super::Host;
 use super::program::ProgramFlags;
 use testbed::error::Error;
 use testbed::problem::listed;
-use testbed::run::backend::Backend;
 use testbed::spec::scenario::{Scenario, Subject};
 use testbed::spec::system::{SHIPPED, System};
 use testbed::workload::WorkloadKind;
 
-/// Changes to a system and its scenarios.
+/// The systems, where they run, and changes to them and their scenarios.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Selection {
+    /// Test this built-in system or system file; NAME:VARIANT selects a variant, and `run` takes
+    /// several
+    #[arg(short, long, value_name = "NAME|FILE", value_delimiter = ',')]
+    system: Vec<String>,
+    /// Run servers on this backend: virtual (a seed repeats the run), or in real time local (network
+    /// namespaces), plain (no network faults) or docker [default: virtual; `run` falls back to
+    /// local]
+    #[arg(long, value_name = "BACKEND")]
+    pub(super) backend: Option<String>,
     /// Use these variants of the system, or `all` [default: the one that the scenario names, and
     /// any for which its file has expectations]
     #[arg(long, visible_alias = "fencing", value_name = "NAME", value_delimiter = ',')]
@@ -28,10 +36,10 @@ pub(super) struct Selection {
     /// Run this workload instead of the scenario's
     #[arg(short, long, value_name = "KIND")]
     workload: Option<WorkloadKind>,
-    /// Keep the data of the servers in the directory of each run
-    #[cfg(not(madsim))]
-    #[arg(long, conflicts_with = "bin")]
-    keep_data: bool,
+    /// Multiply the clients' request rate by this factor, 0.1 to 100 [default: 1; 8 for servers in
+    /// real time, unless the scenario is that of a saved run]
+    #[arg(long, value_name = "FACTOR", value_parser = rate_factor)]
+    rate_factor: Option<f64>,
     /// Pass these arguments to the program of --bin
     #[cfg(not(madsim))]
     #[arg(last = true, value_name = "ARGUMENTS", requires = "bin")]
@@ -46,6 +54,22 @@ fn setting(text: &str) -> Result<(String, String), &'static str> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
+fn rate_factor(text: &str) -> Result<f64, &'static str> {
+    let factor = text.parse().ok();
+    factor
+        .filter(|factor| (0.1..=100.0).contains(factor))
+        .ok_or("expected a number from 0.1 to 100")
+}
+
+/// Where a command saves its runs, and what it keeps of them.
+#[derive(Default)]
+pub(super) struct Saving {
+    /// The directory of the runs, if it is not the default.
+    pub(super) out: Option<PathBuf>,
+    /// Whether the files of the nodes are kept.
+    pub(super) keeps_data: bool,
+}
+
 /// A system, with the variants that the user selected.
 pub(super) struct Selected {
     pub(super) subject: Subject,
@@ -58,27 +82,24 @@ impl Selection {
     #[cfg(not(madsim))]
     pub(super) fn of_program(program: ProgramFlags, arguments: Vec<String>) -> Self {
         Self {
+            system: Vec::new(),
+            backend: None,
             variant: Vec::new(),
             set: Vec::new(),
             workload: None,
-            keep_data: false,
+            rate_factor: None,
             arguments,
             program,
         }
     }
 
     /// Reads the systems that `--system` names, each as `NAME|FILE` with an optional `:VARIANT`. A
-    /// variant or a parameter applies to the systems that have it, and one must. `_runs` is the
-    /// directory of the runs, if it is not the default.
-    pub(super) fn systems(
-        &self,
-        host: Host,
-        named: &[String],
-        _runs: Option<PathBuf>,
-    ) -> Result<Vec<Selected>, Error> {
+    /// variant or a parameter applies to the systems that have it, and one must.
+    pub(super) fn systems(&self, host: Host, saving: &Saving) -> Result<Vec<Selected>, Error> {
+        let named = &self.system;
         let mut systems = Vec::new();
         #[cfg(not(madsim))]
-        if let Some(system) = self.program.system(&self.arguments, _runs.clone())? {
+        if let Some(system) = self.program.system(&self.arguments)? {
             if !named.is_empty() {
                 return Err(Error::Usage(
                     "--bin and --system cannot be used together; remove one".to_owned(),
@@ -132,13 +153,19 @@ impl Selection {
             concerned.try_for_each(|(system, _)| system.set(name, value))?;
         }
 
-        #[cfg(not(madsim))]
-        for (system, _) in systems.iter_mut().filter(|_| self.keep_data) {
-            system.keep_data_in = Some(_runs.clone().unwrap_or_else(super::runs_dir));
+        // A simulator has no files of nodes, and does not compare a replay with a saved run.
+        for (system, _) in systems.iter_mut().filter(|_| host.is_none()) {
+            system.runs.clone_from(&saving.out);
+            system.keep_data_in =
+                saving.keeps_data.then(|| saving.out.clone().unwrap_or_else(super::runs_dir));
         }
 
         let select = |(system, variant): (System, Option<&str>)| {
-            let mut subject = Subject { workload: self.workload, ..Subject::new(system.leak()) };
+            let mut subject = Subject {
+                workload: self.workload,
+                rate_factor: self.rate_factor,
+                ..Subject::new(system.leak())
+            };
             subject.rules = host.map_or(subject.rules, |it| it.rules());
             let all = subject.system.variants().iter().map(|it| it.name.as_str());
             let variants = match variant {
@@ -152,21 +179,12 @@ impl Selection {
         systems.into_iter().map(select).collect()
     }
 
-    /// The system and its backend, for a command that must repeat runs.
-    pub(super) fn repeatable(
-        &self,
-        host: Host,
-        command: &str,
-    ) -> Result<(Selected, &'static dyn Backend), Error> {
-        #[cfg(not(madsim))]
-        if self.program.bin.is_some() {
-            return Ok((
-                self.systems(host, &[], None)?.remove(0),
-                Box::leak(Box::new(self.program.virtual_time()?)),
-            ));
+    /// Reads the system of a command that takes only one.
+    pub(super) fn system(&self, host: Host, saving: &Saving) -> Result<Selected, Error> {
+        if self.system.len() > 1 {
+            return Err(Error::Usage("this command takes one system; name one".to_owned()));
         }
-        let backend = super::simulator(host, command)?.backend();
-        Ok((self.systems(host, &[], None)?.remove(0), backend))
+        Ok(self.systems(host, saving)?.remove(0))
     }
 }
 

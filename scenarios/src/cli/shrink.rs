@@ -16,8 +16,9 @@ use testbed::search::shrink::{Options, Symptom, shrink};
 use testbed::spec::scenario::{SEEDS_TO_SHOW_VIOLATION, Scenario};
 use testbed::workload::Check;
 
+use super::backend::{Inspection, repeatable};
 use super::replay::MemoryLimit;
-use super::selection::Selection;
+use super::selection::{Saving, Selection};
 use super::{Host, print, runs_dir};
 
 /// Flags of `shrink`.
@@ -51,7 +52,8 @@ pub(super) struct ShrinkFlags {
 
 /// Shrinks a run, writes the file, and prints it.
 pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
-    let (selected, backend) = flags.selection.repeatable(host, "shrink")?;
+    let selected = flags.selection.system(host, &Saving::default())?;
+    let backend = repeatable(host, &flags.selection, &Inspection::default())?;
     let scenario = selected.subject.find(&flags.scenario)?;
     let variants = selected.variants_of(&scenario).into_iter();
     let variants =

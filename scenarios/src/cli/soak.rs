@@ -16,8 +16,9 @@ use testbed::run::fit::fit;
 use testbed::search::soak::{self, Keep, Plan, Tally};
 use testbed::units::HumanDuration;
 
+use super::backend::{Inspection, repeatable};
 use super::replay::MemoryLimit;
-use super::selection::Selection;
+use super::selection::{Saving, Selection};
 use super::{Host, default_suite, print, runs_dir, stop};
 
 /// Flags of `soak`.
@@ -100,7 +101,8 @@ impl FromStr for Slice {
 
 /// Runs a soak and prints its findings.
 pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
-    let (selected, backend) = flags.selection.repeatable(host, "soak")?;
+    let selected = flags.selection.system(host, &Saving::default())?;
+    let backend = repeatable(host, &flags.selection, &Inspection::default())?;
     let is_suite = flags.scenarios.is_empty();
     let suite = default_suite(host).names().filter(|_| is_suite).map(str::to_owned);
     let mut scenarios = Vec::new();

@@ -232,7 +232,7 @@ const FLAGS: [(&str, &str); 8] = [
 
 pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
     flags.run.junit.begin()?;
-    let system = flags.program.system(&flags.arguments, None)?.expect("--bin is required");
+    let system = flags.program.system(&flags.arguments)?.expect("--bin is required");
     let mut text = flags.scenario(&system.base().client().abilities())?;
     let scenario =
         Subject::new(system.leak()).parse("", "", &text).map_err(|error| match error {

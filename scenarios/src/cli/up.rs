@@ -22,9 +22,10 @@ use testbed::error::Error;
 use testbed::problem::listed;
 use testbed::run::backend::Backend as _;
 
+use super::backend::enter;
+use super::backend::programs::{Time, in_real_time, requested_time};
 use super::print;
-use super::run::{enter, real_backend};
-use super::selection::Selection;
+use super::selection::{Saving, Selection};
 
 /// Line that the keeper prints when the cluster is ready.
 const READY: &str = "ready";
@@ -36,16 +37,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Flags of `up`.
 #[derive(Clone, Debug, Args)]
+#[command(
+    mut_arg("system", |flag| flag.help("Start this built-in system or system file")),
+    mut_arg("backend", |flag| flag.help("Run on this backend: local, plain or docker [default: local]")),
+    mut_arg("rate_factor", |flag| flag.hide(true))
+)]
 pub(super) struct UpFlags {
     /// Scenario whose cluster to start, by name or file; its faults are not injected
     #[arg(value_name = "NAME|FILE", default_value = "no-faults")]
     scenario: String,
-    /// Start this built-in system or system file
-    #[arg(short, long, value_name = "NAME|FILE")]
-    system: Option<String>,
-    /// Run on this backend: local, plain or docker [default: local]
-    #[arg(long, value_name = "BACKEND")]
-    backend: Option<String>,
     #[command(flatten)]
     selection: Selection,
 }
@@ -114,8 +114,14 @@ pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
             "the nodes of --bin have no address to connect to; use `test` or `run`".to_owned(),
         ));
     }
-    let systems = flags.selection.systems(None, flags.system.as_slice(), None)?;
-    let backend = real_backend(flags.backend.as_deref(), &systems)?;
+    if requested_time(&flags.selection)? == Time::Virtual {
+        return Err(Error::Usage(
+            "nothing can connect to a cluster in virtual time; use the backend local".to_owned(),
+        ));
+    }
+
+    let systems = [flags.selection.system(None, &Saving::default())?];
+    let backend = in_real_time(&flags.selection, &systems)?;
     let mut scenario = systems[0].find_one(&flags.scenario)?;
     (scenario.faults, scenario.random) = (Vec::new(), None);
     let scenario = testbed::run::fit::fit(&backend, scenario, testbed::run::fit::MEMORY_LIMIT)?;

@@ -468,7 +468,7 @@ fn every_field_is_read() {
     assert_eq!(scenario.cluster.nodes, 17);
     assert_eq!(Settings::of(&scenario).config.election_quorum, 4);
     assert_eq!(scenario.workload.mix.delete, 0);
-    assert_eq!(scenario.workload.min_ok, 7);
+    assert_eq!(scenario.workload.min_ok(), 7);
     let timeout = scenario.workload.availability_timeout;
     assert_eq!(timeout, Duration::from_secs(9));
     assert_eq!(Settings::of(&scenario).engine, EngineKind::Redb);

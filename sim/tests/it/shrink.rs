@@ -158,7 +158,7 @@ fn script_round_trips_and_its_errors_are_one_line() {
     );
     let scenario = store().parse("x", "x.toml", &good).unwrap();
     assert_eq!(scenario.workload.script[0].operation(), "set k15");
-    assert_eq!(scenario.workload.min_ok, 0);
+    assert_eq!(scenario.workload.min_ok(), 0);
     let again = store().parse("x", "x.toml", &scenario.to_toml()).unwrap();
     assert_eq!(scenario, again);
     for (script, why) in [

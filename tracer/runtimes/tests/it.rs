@@ -31,7 +31,6 @@ fn bytes(command: &[&str], seed: u64) -> String {
         path: Program::locate(command[0]).unwrap(),
         arguments,
         environment: Vec::new(),
-        runs: None,
     };
     let scenario =
         Subject::new(System::of_program(command[0], program).leak()).parse("x", "x", SCENARIO);

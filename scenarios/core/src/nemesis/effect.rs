@@ -110,7 +110,7 @@ pub(crate) fn without_traffic(
 ) -> Vec<Failure> {
     // Shrinking removes operations on purpose.
     let workload = &scenario.workload;
-    let is_shrunk = !workload.script.is_empty() || workload.min_ok == 0;
+    let is_shrunk = !workload.script.is_empty() || workload.min_ok() == 0;
     if is_shrunk || scenario.is_simulated() {
         return Vec::new();
     }

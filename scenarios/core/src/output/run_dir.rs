@@ -186,15 +186,15 @@ fn fill(
     }
     lines(&dir.join("history.jsonl"), &result.history)?;
     lines(&dir.join("events.jsonl"), &result.events)?;
+    if let Some(inputs) = &result.inputs {
+        let fingerprint = serde_json::to_string_pretty(&inputs.fingerprint())?;
+        fs::write(dir.join(repeat::FILE), fingerprint + "\n")?;
+    }
+    if scenario.has_stdio_nodes() || !result.printed.is_empty() {
+        lines(&dir.join("stderr.jsonl"), &result.printed)?;
+    }
     if scenario.has_stdio_nodes() {
         lines(&dir.join("messages.jsonl"), &result.messages)?;
-        lines(&dir.join("stderr.jsonl"), &result.printed)?;
-        if let Some(inputs) = &result.inputs {
-            fs::write(
-                dir.join(repeat::FILE),
-                serde_json::to_string_pretty(&inputs.fingerprint())? + "\n",
-            )?;
-        }
     } else if !result.messages.is_empty() {
         let heartbeat =
             scenario.description().events.as_ref().and_then(|it| it.heartbeat.as_deref());
@@ -375,16 +375,23 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
         words.push(format!("--bin {} --seed {seed}", quoted(&system.address)));
     } else {
         words.extend(program.is_none().then(|| format!("--system {}", quoted(&system.address))));
-        words.push(format!("--seed {seed} --{} {}", system.variant_field(), scenario.variant));
+        words.push(format!("--seed {seed}"));
+        // A system file may give its variants any name, but the command line has no flag for it.
+        let flag = if program.is_some() { system.variant_field() } else { "variant" };
+        if system.variants().len() > 1 {
+            words.push(format!("--{flag} {}", scenario.variant));
+        }
     }
     words.extend(scenario.subject.workload.map(|kind| format!("--workload {kind}")));
     let setting = |(name, value)| format!("--set {}", quoted(&format!("{name}={}", text(value))));
     words.extend(system.settings.iter().map(setting));
+    words.extend(scenario.subject.rate_factor.map(|factor| format!("--rate-factor {factor}")));
+    let runs = system.runs.as_ref().filter(|_| name == "replay");
+    words.extend(runs.map(|dir| format!("--out {}", quoted(&dir.to_string_lossy()))));
+
     if let Some(program) = &system.program {
         let variable = |(name, value): &_| format!("--env {}", quoted(&format!("{name}={value}")));
         words.extend(program.environment.iter().map(variable));
-        let runs = program.runs.as_ref().filter(|_| name == "replay");
-        words.extend(runs.map(|dir| format!("--out {}", quoted(&dir.to_string_lossy()))));
         words.extend(program.arguments.first().map(|_| "--".to_owned()));
         words.extend(program.arguments.iter().map(|it| quoted(it)));
     }

@@ -112,13 +112,15 @@ pub struct BatchSummary {
     /// For stdio nodes: the seed to look at first, or else the first seed, and its statistics.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub statistics: Option<(u64, Statistics)>,
-    /// For stdio nodes: where a second run of that seed has differed. There is no replay then.
+    /// Where a second run of that seed has differed. There is no replay then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub divergence: Option<String>,
     #[serde(skip)]
     only_seed: Option<u64>,
     #[serde(skip)]
     has_stdio_nodes: bool,
+    #[serde(skip)]
+    is_simulated: bool,
 }
 
 /// Longest gap of a batch.
@@ -256,7 +258,7 @@ impl BatchSummary {
         let first = first_of_interest(&guarantees, &failed);
         let mut pages = representatives(reports, first);
         let only_seed = reports.first().filter(|_| reports.len() == 1).map(|it| it.seed);
-        if !repeats || (scenario.has_stdio_nodes() && only_seed.is_some()) {
+        if !repeats || (!scenario.is_simulated() && only_seed.is_some()) {
             // Such a run is too expensive to be left without a page, or is the only one.
             let others = reports.iter().map(|it| it.seed).filter(|seed| !pages.contains(seed));
             pages.extend(others.collect::<Vec<_>>());
@@ -292,6 +294,7 @@ impl BatchSummary {
             notes: notes(shown.into_iter().chain(reports)),
             only_seed,
             has_stdio_nodes: scenario.has_stdio_nodes(),
+            is_simulated: scenario.is_simulated(),
             pages,
             guarantees,
             not_checked: scenario.unchecked_promises(),
@@ -329,7 +332,7 @@ impl BatchSummary {
         }
         let Self { scenario, label, seeds, ok_min, ok_mean, outcome, longest_gap, .. } = self;
         let outcome = outcome.text();
-        if self.repeats {
+        if self.is_simulated {
             let gap = longest_gap.as_ref().map_or(0, |longest| longest.gap.waited_ns) as f64 / 1e9;
             writeln!(
                 text,
@@ -337,15 +340,16 @@ impl BatchSummary {
             )?;
         } else {
             let runs = checker::text::counted(*seeds, "run");
+            let time = if self.repeats { " in virtual time" } else { "" };
             let least = if *seeds > 1 { "at least " } else { "" };
             writeln!(
                 text,
-                "{scenario} on {label}: {outcome} ({runs}, {least}{ok_min} operations ok)"
+                "{scenario} on {label}: {outcome} ({runs}{time}, {least}{ok_min} operations ok)"
             )?;
         }
         for tally in self.guarantees.iter().filter(|it| it.is_worth_a_line()) {
             tally.write(text, self.seeds)?;
-            if let Some(why) = tally.why.as_ref().filter(|_| !self.repeats) {
+            if let Some(why) = tally.why.as_ref().filter(|_| !self.is_simulated) {
                 writeln!(text, "        {}", checker::text::printable(why))?;
             }
         }
@@ -360,13 +364,25 @@ impl BatchSummary {
         if self.failed.len() > FAILED_SHOWN_MAX {
             writeln!(text, "    and {} more seeds failed", self.failed.len() - FAILED_SHOWN_MAX)?;
         }
-        if !self.repeats {
+        if !self.is_simulated {
             self.write_holding(text)?;
         }
         match &self.replay {
-            Some(replay) if self.repeats => writeln!(text, "    replay: {replay}"),
+            _ if self.repeats => self.write_replay(text),
             Some(check) if self.failed.is_empty() => writeln!(text, "    evidence: {check}"),
             _ => Ok(()),
+        }
+    }
+
+    /// Gives the command that replays the seed to look at first, or the reason why there is none.
+    fn write_replay(&self, text: &mut String) -> std::fmt::Result {
+        match (&self.divergence, &self.replay) {
+            (Some(divergence), _) => {
+                let divergence = divergence.replace('\n', "\n    ");
+                writeln!(text, "    no replay: a second run of the seed {divergence}")
+            }
+            (None, Some(replay)) if self.repeats => writeln!(text, "    replay: {replay}"),
+            (None, _) => Ok(()),
         }
     }
 

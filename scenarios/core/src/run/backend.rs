@@ -12,7 +12,7 @@ pub trait Backend: Send + Sync {
     /// Name of the backend.
     fn name(&self) -> &'static str;
 
-    /// Whether the backend runs real processes. Their runs cannot be repeated, and take real time.
+    /// Whether the backend runs in real time, in which a seed does not repeat a run.
     fn is_real(&self) -> bool {
         false
     }

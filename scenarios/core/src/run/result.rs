@@ -30,6 +30,8 @@ pub struct RunResult {
     pub inputs: Option<Inputs>,
     /// Of programs in virtual time: a hash of all their system calls, and of the bytes they wrote.
     pub digest: Option<u64>,
+    /// The time at which `replay --until` has stopped the run. Such a run is not checked.
+    pub stopped_at: Option<std::time::Duration>,
     /// Number of reads of the workload that were `ok`.
     pub ok_reads: u64,
     /// Number of writes and deletes of the workload that were `ok`.

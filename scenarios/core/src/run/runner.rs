@@ -53,6 +53,10 @@ fn run_and_check(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> (Seed
         (result.ok_reads, result.ok_writes, result.failures.clone());
     let mut report = SeedReport { seed, ok_reads, ok_writes, failures, ..SeedReport::default() };
     report.notes.clone_from(&result.notes);
+    if result.stopped_at.is_some() {
+        return (report, result);
+    }
+
     if let Err(why) = check(scenario, &result, &mut report) {
         report.failures.push(Failure::BadHistory { why });
     }

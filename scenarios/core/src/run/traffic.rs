@@ -22,8 +22,8 @@ const STALL: Duration = Duration::from_secs(5);
 pub(super) fn too_few(scenario: &Scenario, counts: Counts) -> Vec<Failure> {
     let (Counts { reads, writes }, workload) = (counts, &scenario.workload);
     let mut failures = Vec::new();
-    if reads + writes < workload.min_ok {
-        failures.push(Failure::TooFewOk { ok: reads + writes, min_ok: workload.min_ok });
+    if reads + writes < workload.min_ok() {
+        failures.push(Failure::TooFewOk { ok: reads + writes, min_ok: workload.min_ok() });
     }
     if scenario.checks().contains(&PROGRESS) {
         return failures; // That check says more.
@@ -48,7 +48,7 @@ pub(super) fn stall(
     history: &[Event],
     events: &[NodeEvent],
 ) -> Option<Failure> {
-    if scenario.workload.min_ok == 0 || scenario.is_simulated() {
+    if scenario.workload.min_ok() == 0 || scenario.is_simulated() {
         return None;
     }
     let first_fault = events.iter().find(|event| event.kind.has_name("fault")).map(|it| it.time);

@@ -108,7 +108,7 @@ pub fn shrink(
     if !scenario.has_stdio_nodes() {
         best.expect = symptom.expected(scenario.variant);
     }
-    best.workload.min_ok = 0; // Fewer operations are the goal.
+    best.workload.stated_min_ok = Some(0); // Fewer operations are the goal.
     let mut shrinker = Shrinker {
         backend,
         symptom,

@@ -166,6 +166,25 @@ impl Scenario {
         self.system().program.is_some()
     }
 
+    /// Whether the nodes are the servers of a system file.
+    #[must_use]
+    pub fn has_servers(&self) -> bool {
+        !self.is_simulated() && !self.has_stdio_nodes()
+    }
+
+    /// A fault of the scenario that its system does not claim to survive.
+    #[must_use]
+    pub fn untolerated(&self) -> Option<String> {
+        let mut faults = self.faults.iter().map(|scheduled| scheduled.fault.name());
+        faults.find(|name| !self.description().tolerates(name))
+    }
+
+    /// The scenario as it is read from its own file at `address`. That has the multiplied rate.
+    pub(crate) fn saved_as(&self, address: &str) -> Self {
+        let subject = Subject { rate_factor: None, ..self.subject };
+        Self { subject, address: address.to_owned(), ..self.clone() }
+    }
+
     /// A number in `systems/stdio.toml`, if the nodes are programs.
     pub fn number(&self, parameter: &str) -> Option<i64> {
         self.parameter(parameter).filter(|_| self.has_stdio_nodes())?.as_integer()

@@ -58,6 +58,8 @@ pub struct System {
     pub program: Option<Program>,
     /// The text of its file, which the directory of a run keeps.
     pub text: Option<String>,
+    /// The directory of the runs, if it is not the default. A replay finds its recorded run there.
+    pub runs: Option<PathBuf>,
     /// With `--keep-data`: the directory of the runs, into which a backend copies the nodes' data.
     pub keep_data_in: Option<PathBuf>,
     /// At least one. The first is the default.
@@ -166,6 +168,7 @@ impl System {
             settings: BTreeMap::new(),
             program: None,
             text: None,
+            runs: None,
             keep_data_in: None,
             variants,
         })

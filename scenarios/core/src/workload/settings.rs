@@ -41,8 +41,8 @@ pub struct WorkloadSettings {
     pub ops_per_second: f64,
     /// Time for which a client waits for a reply.
     pub deadline: Duration,
-    /// Minimum number of acknowledged operations. A run with fewer fails.
-    pub min_ok: u64,
+    /// `min_ok`, unless the scenario leaves it to follow the rate.
+    pub stated_min_ok: Option<u64>,
     /// Time that the nodes of an eventually consistent workload get before the final reads.
     pub convergence: Duration,
     /// Time after the last fault within which a write to each shard must succeed, and within which
@@ -70,10 +70,11 @@ impl WorkloadSettings {
         (0..self.keys).map(key).collect()
     }
 
-    /// The default of `min_ok`: five eighths of what the clients can do, and at most 300.
+    /// Minimum number of acknowledged operations. A run with fewer fails. The default is five
+    /// eighths of what the clients can do, and at most 300.
     #[must_use]
-    pub fn default_min_ok(&self) -> u64 {
-        (self.operations() as u64 * 5 / 8).min(300)
+    pub fn min_ok(&self) -> u64 {
+        self.stated_min_ok.unwrap_or((self.operations() as u64 * 5 / 8).min(300))
     }
 
     /// The number of operations that the clients perform if every operation completes immediately.

@@ -77,7 +77,7 @@ impl Transcript {
         let (time, share) = (self.time(now), STDERR_BYTES_MAX / self.printed.len().max(1));
         let (lines, bytes) = self.printed.entry(node).or_default();
         (*bytes, self.lines) = (*bytes + text.len() + LINE_OVERHEAD, self.lines + 1);
-        lines.push_back((self.lines, Printed { time, node, text }));
+        lines.push_back((self.lines, Printed { time, node, text, ..Printed::default() }));
         while *bytes > share
             && let Some((_, oldest)) = lines.pop_front()
         {

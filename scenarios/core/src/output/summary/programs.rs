@@ -66,19 +66,5 @@ pub(super) fn write(batch: &BatchSummary, text: &mut String) -> Result {
     {
         statistics.lines().iter().try_for_each(|line| writeln!(text, "    {}{line}", of(*seed)))?;
     }
-    match (&batch.divergence, &batch.replay) {
-        (Some(divergence), _) => {
-            writeln!(
-                text,
-                "    no replay: a second run of the seed {}",
-                divergence.replace('\n', "\n    ")
-            )?;
-            writeln!(
-                text,
-                "    The nodes depend on something that the seed does not cover, such as a file outside their directory."
-            )
-        }
-        (None, Some(replay)) if batch.repeats => writeln!(text, "    replay: {replay}"),
-        _ => Ok(()),
-    }
+    batch.write_replay(text)
 }

@@ -48,7 +48,7 @@ pub(super) fn scripted(scenario: &Scenario, result: &RunResult, unit: Duration) 
         mix: default.mix,
         levels: default.levels,
         ops_per_second: default.ops_per_second,
-        min_ok: 0,
+        stated_min_ok: Some(0),
         ..scenario.workload.clone()
     };
     Scenario { workload, ..scenario.clone() }

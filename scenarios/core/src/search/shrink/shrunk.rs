@@ -47,7 +47,7 @@ impl Shrunk {
     #[must_use]
     pub fn file(&self, address: &str) -> String {
         let (before, after) = (self.before, self.after);
-        let scenario = Scenario { address: address.to_owned(), ..self.scenario.clone() };
+        let scenario = self.scenario.saved_as(address);
         let [run, replay] = ["run", "replay"].map(|name| command(name, &scenario, self.seed));
         format!(
             "# Shrunk from {}: from {before}\n# to {after}. It still {}:\n# {}.\n#\n# {run}\n# {replay}\n{}",

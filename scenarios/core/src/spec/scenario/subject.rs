@@ -20,6 +20,8 @@ pub struct Subject {
     pub rules: &'static dyn Rules,
     /// A workload that replaces the one of the scenario.
     pub workload: Option<WorkloadKind>,
+    /// Factor by which [`Subject::find`] multiplies the rate of the clients.
+    pub rate_factor: Option<f64>,
 }
 
 /// The part of a system that is written in Rust. The defaults are those of a system file.
@@ -93,7 +95,7 @@ impl Subject {
     /// A system without further rules.
     #[must_use]
     pub fn new(system: &'static System) -> Self {
-        Self { system, rules: &OfFile, workload: None }
+        Self { system, rules: &OfFile, workload: None, rate_factor: None }
     }
 
     /// Reads a scenario file.
@@ -124,6 +126,12 @@ impl Subject {
     /// If no scenario has the name and it does not look like a path; otherwise as
     /// [`Subject::load`].
     pub fn find(self, name_or_file: &str) -> Result<Scenario, ScenarioError> {
+        let mut scenario = self.find_as_written(name_or_file)?;
+        scenario.workload.ops_per_second *= self.rate_factor.unwrap_or(1.0);
+        Ok(scenario)
+    }
+
+    fn find_as_written(self, name_or_file: &str) -> Result<Scenario, ScenarioError> {
         if let Some((suite, text)) = suite::find(name_or_file) {
             let file = format!("scenarios/suite/{suite}/{name_or_file}.toml");
             let scenario = self.parse(name_or_file, &file, text)?;

@@ -196,7 +196,7 @@ impl WorkloadSettings {
             skip: Duration::ZERO,
             ops_per_second: 2.0,
             deadline: Duration::from_secs(2),
-            min_ok: 0,
+            stated_min_ok: Some(0),
             convergence: Duration::from_secs(10),
             recovery_timeout: Duration::from_secs(20),
             availability_timeout: Duration::ZERO,
@@ -296,7 +296,7 @@ fn workload(
             default.ops_per_second,
         )?,
         deadline,
-        min_ok: written.min_ok.as_ref().map_or(0, |it| *it.get_ref()),
+        stated_min_ok: written.min_ok.as_ref().map(|least| *least.get_ref()),
         convergence: length_in_range(
             written.convergence,
             "convergence",
@@ -318,12 +318,12 @@ fn workload(
     };
     workload.script = script::steps(written.script, &workload, client)?;
     let most = exercise::operations_max(&workload, Counted::Operations);
-    if written.min_ok.is_none() && is_random {
-        workload.min_ok = workload.default_min_ok();
+    if written.min_ok.is_none() && !is_random {
+        workload.stated_min_ok = Some(0);
     }
-    if workload.min_ok > most {
+    if workload.min_ok() > most {
         let allowed = format!("0 to {most}; the clients never do more operations");
-        let problem = Problem::range("min_ok", workload.min_ok, allowed);
+        let problem = Problem::range("min_ok", workload.min_ok(), allowed);
         return Err((written.min_ok.map_or(table_at, |it| it.span()), problem));
     }
     Ok(workload)

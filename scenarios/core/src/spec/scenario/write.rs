@@ -82,7 +82,9 @@ fn workload(
     operations(text, workload, client)?;
     writeln!(text, "duration = \"{}\"", HumanDuration(workload.duration))?;
     writeln!(text, "deadline = \"{}\"", HumanDuration(workload.deadline))?;
-    writeln!(text, "min_ok = {}", workload.min_ok)?;
+    if let Some(min_ok) = workload.stated_min_ok {
+        writeln!(text, "min_ok = {min_ok}")?;
+    }
     if !workload.skip.is_zero() {
         writeln!(text, "skip = \"{}\"", HumanDuration(workload.skip))?;
     }

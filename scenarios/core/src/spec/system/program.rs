@@ -23,8 +23,6 @@ pub struct Program {
     pub arguments: Vec<String>,
     /// The variables of `--env`.
     pub environment: Vec<(String, String)>,
-    /// The directory of the runs, if it is not the default. A replay finds its recorded run there.
-    pub runs: Option<PathBuf>,
     /// Whether each node gets a private `/tmp` in virtual time, instead of the machine's.
     pub has_private_tmp: bool,
 }
@@ -85,6 +83,7 @@ impl System {
             settings: BTreeMap::new(),
             program: Some(program),
             text: None,
+            runs: None,
             keep_data_in: None,
             variants: vec![Variant { name: UNNAMED.to_owned(), description }],
         }

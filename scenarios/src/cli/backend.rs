@@ -1,0 +1,63 @@
+//! Chooses the backend from the flags and the systems.
+
+#[cfg(not(madsim))]
+pub(super) mod programs;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use testbed::error::Error;
+use testbed::run::backend::Backend;
+use testbed::units::HumanDuration;
+
+use super::Host;
+use super::selection::Selection;
+
+/// Flags that look inside a run of real programs.
+#[derive(Clone, Debug, Default, PartialEq, Args)]
+pub(super) struct Inspection {
+    /// Stop at this time of the timeline, such as 12.5s, and keep each node's files
+    #[arg(long, value_name = "TIME", hide = cfg!(madsim))]
+    pub(super) until: Option<HumanDuration>,
+    /// Write the traffic of the servers to this file, for Wireshark or tcpdump
+    #[arg(long, value_name = "FILE", hide = cfg!(madsim))]
+    pub(super) pcap: Option<PathBuf>,
+    /// Write the log of all system calls to this file
+    #[arg(long, value_name = "FILE", hide = cfg!(madsim))]
+    pub(super) calls: Option<PathBuf>,
+}
+
+/// The backend on which a seed repeats a run: the simulator, if this program has one.
+pub(super) fn repeatable(
+    host: Host,
+    selection: &Selection,
+    inspection: &Inspection,
+) -> Result<&'static dyn Backend, Error> {
+    #[cfg(not(madsim))]
+    if host.is_none() {
+        return Ok(Box::leak(programs::in_virtual_time(selection, inspection)?));
+    }
+
+    if *inspection != Inspection::default() {
+        return Err(Error::Usage(
+            "--until, --pcap and --calls need real programs; run `cargo splitbrain replay`".into(),
+        ));
+    }
+    let named = selection.backend.as_deref();
+    host.map(|simulator| simulator.backend())
+        .filter(|backend| named.is_none_or(|name| name == backend.name()))
+        .ok_or_else(|| {
+            Error::Usage("this program has only the simulator; run `cargo splitbrain`".to_owned())
+        })
+}
+
+/// Enters the namespaces that a backend needs. Returns an exit code if another process has done
+/// the work there.
+pub(super) fn enter(_backend: &dyn Backend) -> Result<Option<ExitCode>, Error> {
+    #[cfg(all(not(madsim), target_os = "linux"))]
+    if _backend.name() == "local" {
+        return hosts::real::namespaces::enter().map_err(Error::Backend);
+    }
+    Ok(None)
+}

@@ -1,0 +1,100 @@
+//! The backends of real programs, and the flags that choose between virtual and real time.
+
+use hosts::real::RealBackend;
+use hosts::traced::Virtual;
+use testbed::error::Error;
+use testbed::run::backend::Backend;
+
+use super::Inspection;
+use crate::cli::selection::{Selected, Selection};
+
+/// The time that the flags ask for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::cli) enum Time {
+    Virtual,
+    Real,
+    /// Virtual time if it is possible.
+    Either,
+}
+
+/// Reads `--backend`, `--virtual-time` and `--real-time`, which must agree.
+pub(in crate::cli) fn requested_time(selection: &Selection) -> Result<Time, Error> {
+    let program = &selection.program;
+    let of_backend = match (selection.backend.as_deref(), &program.bin) {
+        (None, _) | (Some("stdio"), Some(_)) => Time::Either,
+        (Some(other), Some(_)) => {
+            return Err(Error::Usage(format!(
+                "the nodes of --bin run on the backend stdio; remove --backend {other}"
+            )));
+        }
+        (Some("virtual"), None) => Time::Virtual,
+        (Some(name), None) => real_by_name(name).map(|_| Time::Real)?,
+    };
+
+    let contradicts = |flag| Err(Error::Usage(format!("{flag} contradicts --backend; remove one")));
+    match of_backend {
+        Time::Virtual if program.real_time => contradicts("--real-time"),
+        Time::Real if program.virtual_time => contradicts("--virtual-time"),
+        Time::Either if program.real_time => Ok(Time::Real),
+        Time::Either if program.virtual_time => Ok(Time::Virtual),
+        time => Ok(time),
+    }
+}
+
+/// The backend in virtual time, if the flags and this machine allow it.
+pub(in crate::cli) fn in_virtual_time(
+    selection: &Selection,
+    inspection: &Inspection,
+) -> Result<Box<dyn Backend>, Error> {
+    if requested_time(selection)? == Time::Real {
+        let flag = if selection.program.real_time { "--real-time" } else { "--backend" };
+        return Err(Error::Usage(format!(
+            "this command repeats runs, which needs virtual time; remove {flag}"
+        )));
+    }
+
+    let until = inspection.until.map(|until| until.0);
+    let call_log = inspection.calls.clone();
+    if selection.program.bin.is_none() {
+        Virtual::probe().map_err(Error::NeedsRealTime)?;
+        return Ok(Box::new(Virtual { until, call_log, pcap: inspection.pcap.clone() }));
+    }
+
+    if inspection.pcap.is_some() {
+        return Err(Error::Usage(
+            "the nodes of --bin send no packets, and the timeline has their messages; remove --pcap"
+                .to_owned(),
+        ));
+    }
+    Ok(Box::new(selection.program.virtual_time()?))
+}
+
+/// Whether a system can run without containers.
+pub(in crate::cli) fn has_processes(systems: &[Selected]) -> bool {
+    systems.iter().any(|selected| !selected.subject.system.base().process.is_empty())
+}
+
+/// The backend of servers in real time.
+pub(in crate::cli) fn in_real_time(
+    selection: &Selection,
+    systems: &[Selected],
+) -> Result<RealBackend, Error> {
+    match &selection.backend {
+        Some(name) => real_by_name(name),
+        None if has_processes(systems) => Ok(RealBackend::Local),
+        None => Ok(RealBackend::Docker),
+    }
+}
+
+fn real_by_name(name: &str) -> Result<RealBackend, Error> {
+    clap::ValueEnum::from_str(name, false).map_err(|_| {
+        Error::Usage(match name {
+            "stdio" => "the backend stdio needs a node; name it with --bin".to_owned(),
+            "sim" => "this program has no simulator; in Splitbrain's repository, run `cargo sim`"
+                .to_owned(),
+            _ => format!(
+                "there is no backend \"{name}\"; the backends are virtual, local, plain and docker"
+            ),
+        })
+    })
+}
