@@ -15,7 +15,7 @@ struct Tool {
     packages: Option<&'static str>,
 }
 
-const TOOLS: [Tool; 14] = [
+const TOOLS: [Tool; 15] = [
     Tool {
         // With virtual time inside it.
         name: "bubblewrap",
@@ -60,6 +60,11 @@ const TOOLS: [Tool; 14] = [
         name: "Go and Node.js and Java",
         probe: "test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpf true && \
                 command -v go && command -v node && command -v javac",
+        packages: None,
+    },
+    Tool {
+        name: "PostgreSQL",
+        probe: "ls /usr/lib/postgresql/*/bin/initdb && python3 -c 'import psycopg2'",
         packages: None,
     },
     Tool { name: "promtool", probe: "command -v promtool", packages: Some("prometheus") },
