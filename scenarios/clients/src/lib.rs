@@ -88,6 +88,12 @@ enum Request<'a> {
 }
 
 impl Config {
+    /// The node that serves the operations, unless a Sentinel may send the client to another.
+    #[must_use]
+    pub fn serving_node(&self) -> Option<u64> {
+        self.node.filter(|_| self.options.sentinel.is_none())
+    }
+
     fn request<'a>(&self, invocation: &'a Invocation) -> Request<'a> {
         let text = |value: &Value| {
             let digits = value.to_string();
@@ -178,9 +184,7 @@ impl<C: Connection> Client for Reconnecting<C> {
         let deadline = self.config.deadline;
         let completion = timeout(deadline, self.attempt(invocation)).await;
         let completion = completion.unwrap_or_else(|_| timed_out(deadline));
-        // A Sentinel may have sent the client to another node.
-        let node = self.config.node.filter(|_| self.config.options.sentinel.is_none());
-        Completion { node, ..completion }
+        Completion { node: self.config.serving_node(), ..completion }
     }
 }
 

@@ -1,14 +1,20 @@
 //! A built-in client as a client program: one request on each line of stdin, one reply on each line
 //! of stdout. `docs/systems.md` describes the protocol.
 
-use std::io::{self, BufRead as _, Write as _};
+use std::io::{self, Write as _};
+use std::os::fd::AsFd as _;
 use std::time::Duration;
 
-use checker::{EventKind, Value};
+use checker::text::quoted;
+use checker::{EventKind, Refusal, Value};
+use clap::ValueEnum as _;
 use serde::Deserialize;
 use serde_json::json;
 use testbed::spec::system::Builtin;
+use testbed::workload::protocol::field;
 use testbed::workload::{Client, Completion, Function, Invocation};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::net::unix::pipe::Receiver;
 
 use super::{Config, Options};
 
@@ -30,6 +36,20 @@ pub struct Flags {
     options: Options,
 }
 
+/// The [`Flags`] of a client with this config, for a shell.
+#[must_use]
+pub fn arguments(builtin: Builtin, config: &Config) -> String {
+    let Options { serializable, sync, sentinel, wait } = &config.options;
+    let kind = builtin.to_possible_value().expect("every client has a name");
+
+    let mut words = vec![kind.get_name().to_owned(), quoted(&config.address)];
+    words.extend(serializable.then(|| "--serializable".to_owned()));
+    words.extend(sync.then(|| "--sync".to_owned()));
+    words.extend(sentinel.as_ref().map(|name| format!("--sentinel={}", quoted(name))));
+    words.push(format!("--wait={wait}"));
+    words.join(" ")
+}
+
 /// The requests that a built-in client knows.
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
@@ -45,21 +65,25 @@ enum Request {
 /// Answers requests until stdin ends.
 ///
 /// # Errors
-/// If stdin cannot be read, or stdout cannot be written.
+/// If stdin is not a pipe or cannot be read, or stdout cannot be written.
 pub fn serve(flags: &Flags) -> io::Result<()> {
-    // The worker keeps the connection alive while this thread waits for a line.
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    let runtime = builder.worker_threads(1).enable_all().build()?;
-    let mut client = None;
+    // One thread waits for requests and keeps the connection alive: in virtual time, each switch
+    // between threads is costly.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async {
+        let stdin = Receiver::from_owned_fd(io::stdin().as_fd().try_clone_to_owned()?)?;
+        let mut lines = BufReader::new(stdin).lines();
+        let mut client = None;
 
-    for line in io::stdin().lock().lines() {
-        let reply = match serde_json::from_str(&line?) {
-            Ok(request) => runtime.block_on(answer(flags, &mut client, request)),
-            Err(why) => error(MALFORMED, &why.to_string()),
-        };
-        writeln!(io::stdout(), "{reply}")?;
-    }
-    Ok(())
+        while let Some(line) = lines.next_line().await? {
+            let reply = match serde_json::from_str(&line) {
+                Ok(request) => answer(flags, &mut client, request).await,
+                Err(why) => error(MALFORMED, &why.to_string()),
+            };
+            io::stdout().write_all(format!("{reply}\n").as_bytes())?;
+        }
+        Ok(())
+    })
 }
 
 async fn answer(
@@ -103,6 +127,17 @@ fn reply(function: Function, completion: &Completion) -> serde_json::Value {
         EventKind::Fail if completion.refusal.is_some() => error(MISMATCH, why),
         EventKind::Fail => error(UNAVAILABLE, why),
         _ => error(INDEFINITE, why),
+    }
+}
+
+/// The completion for which this program has replied with an error of this code.
+#[must_use]
+pub fn failure(code: u32, reply: &Value) -> Completion {
+    let why = field(reply, "text").and_then(Value::as_str).unwrap_or_default();
+    match code {
+        MISMATCH => Completion::refused(Refusal::Mismatch, why),
+        UNAVAILABLE => Completion::fail(why),
+        _ => Completion::info(why),
     }
 }
 

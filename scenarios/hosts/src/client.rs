@@ -9,6 +9,7 @@ use clients::{Config, Options, timed_out};
 use testbed::cluster::Endpoint;
 use testbed::workload::Client;
 
+use self::process::{ClientProcess, Source};
 use crate::host::Hosts;
 
 /// The first reason why a run cannot continue, such as a client that prints nonsense.
@@ -34,8 +35,10 @@ pub(crate) fn new(
 ) -> Box<dyn Client> {
     let layout = hosts.layout();
     let section = layout.system().client();
+    let as_process =
+        |source| Box::new(ClientProcess::new(hosts.clone(), source, session, node, alarm.clone()));
     let Some(builtin) = section.builtin else {
-        return Box::new(process::ClientProcess::new(hosts.clone(), session, node, alarm.clone()));
+        return as_process(Source::Command(section.run.as_ref().expect("the file is valid")));
     };
 
     let options = Options {
@@ -57,5 +60,9 @@ pub(crate) fn new(
         deadline: workload.deadline,
         value_bytes: workload.value_bytes as usize,
     };
-    clients::new(builtin, config)
+    if hosts.is_virtual() {
+        as_process(Source::Builtin(builtin, config))
+    } else {
+        clients::new(builtin, config)
+    }
 }

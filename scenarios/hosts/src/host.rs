@@ -3,29 +3,35 @@
 //! | file | content |
 //! |---|---|
 //! | `sandbox.rs`, `layout.rs` | a cluster's directory, addresses, files and placeholders |
-//! | `process.rs`, `strays.rs` | a process with its log and its descendants |
+//! | `scratch.rs` | a directory that no end of this program leaves behind |
+//! | `program.rs` | a command that runs on a host, in real or virtual time |
+//! | `process.rs`, `strays.rs` | a process and its descendants |
+//! | `environment.rs` | the variables of programs in virtual time |
 //! | `excerpt.rs` | the lines of a log that a message shows |
 //! | `user.rs` | the user of servers that refuse root |
 
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+pub(crate) mod environment;
 mod excerpt;
 pub mod layout;
 pub(crate) mod process;
+pub(crate) mod program;
 pub mod sandbox;
+pub(crate) mod scratch;
 pub(crate) mod strays;
-mod user;
+pub(crate) mod user;
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io;
-use std::process::Command;
 use std::sync::Arc;
 
 use self::layout::Layout;
-use self::process::{Process, Signal};
-use testbed::cluster::Endpoint;
+use self::process::Signal;
+use self::program::{Launch, Native, Program};
+use testbed::cluster::{Endpoint, ResolvedFault, Unsupported};
 use testbed::spec::scenario::LinkConditions;
 
-/// The hosts of a cluster. All calls may block. Dropping the value removes the hosts.
+/// The hosts of a cluster. In real time, all calls may block. Dropping the value removes the hosts.
 pub(crate) trait Hosts: Send + Sync {
     /// Their addresses and directories.
     fn layout(&self) -> &Arc<Layout>;
@@ -57,15 +63,34 @@ pub(crate) trait Hosts: Send + Sync {
     /// Changes one direction of a link.
     fn change_link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), String>;
 
-    /// Starts a command as close to a host as possible, so that no cut lies between them. Its
-    /// stderr goes to `log`. Server processes, client programs, observers, probes, roles and
-    /// actions all start here.
-    fn spawn(&self, _host: Endpoint, command: &mut Command, log: File) -> io::Result<Process> {
-        Process::with_log(command, log)
+    /// Starts a command as close to a host as possible, so that no cut lies between them.
+    /// Client programs, observers, probes, roles and actions all start here.
+    fn spawn(&self, host: Endpoint, launch: Launch) -> io::Result<Box<dyn Program>> {
+        Native::start(self.layout(), host, launch)?.attach()
     }
 
     /// Completes the logs in the directories of the hosts.
     fn write_logs(&self) {}
+
+    /// The simulated hardware of hosts in virtual time.
+    fn hardware(&self) -> Option<&dyn Hardware> {
+        None
+    }
+}
+
+impl dyn Hosts {
+    /// Whether the hosts are in virtual time. Then only the thread that has created them may call
+    /// them, and only their own programs can reach their network.
+    pub(crate) fn is_virtual(&self) -> bool {
+        self.hardware().is_some()
+    }
+}
+
+/// The power, the clocks and the disks of hosts.
+pub(crate) trait Hardware: Sync {
+    /// Injects or heals a fault of the hardware. After a power loss the host is down, until
+    /// [`Hosts::start`].
+    fn change(&self, fault: &ResolvedFault, is_active: bool) -> Result<(), Unsupported>;
 }
 
 /// State of a host.
@@ -75,6 +100,20 @@ pub(crate) struct State {
     pub(crate) is_alive: bool,
     /// How the first of them has ended, if one has, with the end of its log.
     pub(crate) ended: Option<String>,
+}
+
+impl State {
+    /// The state of a host with these programs, which are those of [`Launch::servers`].
+    pub(crate) fn of(layout: &Layout, host: Endpoint, programs: &mut [impl Program]) -> Self {
+        let mut servers = layout.servers(host).into_iter().zip(programs.iter_mut());
+        let ended = servers.find_map(|(server, program)| {
+            let hint =
+                if program.ended()?.success() { "it must stay in the foreground; " } else { "" };
+            let name = server.name.map_or(String::new(), |name| format!("{name}: "));
+            Some(format!("{name}{hint}{}", program.exit_summary()?))
+        });
+        Self { ended, is_alive: programs.iter_mut().any(Program::is_alive) }
+    }
 }
 
 /// Change of one direction of a link.

@@ -6,7 +6,8 @@
 //!   clients, nemesis ──► stamps ──────┘
 //! ```
 //!
-//! A run of real processes cannot be repeated, so everything that was observed is kept.
+//! A run of real processes cannot be repeated, so everything that was observed is kept. The
+//! backend [`virtual`](crate::traced) shares the files of the last two rows.
 //!
 //! | file | content |
 //! |---|---|
@@ -16,8 +17,8 @@
 //! | `cluster.rs`, `phases.rs` | faults and roles; start, actions and end of a run |
 //! | `probe.rs`, `events.rs`, `clock.rs`, `fault_log.rs` | what is observed, and in which order |
 
-mod clock;
-mod cluster;
+pub(crate) mod clock;
+pub(crate) mod cluster;
 pub(crate) mod disk;
 mod docker;
 mod events;
@@ -36,17 +37,17 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-use testbed::cluster::Cluster as _;
-use testbed::run::Run;
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::{DiskFault, Fault, FaultKind, Scenario};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::sleep;
 
+use self::clock::MachineClock;
 use self::cluster::RealCluster;
 pub use self::docker::Docker;
-use self::layout::{Layout, NODES_MAX};
+use self::layout::{Layout, NODES_MAX, OWN_SUBNET};
+use self::probe::Setup;
 use self::processes::Processes;
 use self::sandbox::Sandbox;
 use crate::host::Hosts;
@@ -177,20 +178,11 @@ impl Backend for RealBackend {
             tokio::select! {
                 biased;
                 () = interrupted() => RunResult::failed(Failure::Interrupted),
-                result = run(&cluster, seed) => result,
+                result = cluster.run(Setup::Due, std::future::pending()) => result,
             }
         });
         drop(runtime); // This drops the last tasks, so that the cluster can be removed.
-        result.artifacts = cluster.artifacts();
-        if let Some(parent) = &scenario.system().keep_data_in
-            && !result.failures.contains(&Failure::Interrupted)
-        {
-            match cluster.copy_data(parent) {
-                Ok(copy) => result.data = Some(copy),
-                Err(why) => eprintln!("warning: the data of the nodes is not kept: {why}"),
-            }
-        }
-        number_from_one(&mut result);
+        cluster.complete(&mut result);
         result
     }
 }
@@ -202,7 +194,7 @@ impl RealBackend {
         LazyLock::force(&INTERRUPTED);
         let (sandbox, scenario) = (Sandbox::claim(None)?, Arc::new(scenario.clone()));
         let subnet = match self {
-            Self::Local => [10, 77, 0],
+            Self::Local => OWN_SUBNET,
             Self::Plain => sandbox.loopback(),
             Self::Docker => [10, 77, sandbox.number()],
         };
@@ -214,7 +206,7 @@ impl RealBackend {
         };
         let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
         let runtime = runtime.map_err(|error| format!("cannot start threads: {error}"))?;
-        Ok((Arc::new(RealCluster::new(layout, hosts)), runtime))
+        Ok((Arc::new(RealCluster::new(hosts, Arc::new(MachineClock::start()))), runtime))
     }
 
     /// Starts the scenario's cluster, calls `is_up` once it is ready, and keeps it running until
@@ -226,7 +218,7 @@ impl RealBackend {
     ) -> Result<(), String> {
         let (cluster, runtime) = self.create(scenario, 0)?;
         let keep = async {
-            cluster.start().await?;
+            cluster.start(Setup::Due).await?;
             is_up(cluster.layout())?;
             std::future::pending().await
         };
@@ -238,50 +230,6 @@ impl RealBackend {
             }
         })
     }
-}
-
-async fn run(cluster: &Arc<RealCluster>, seed: u64) -> RunResult {
-    if let Err(why) = cluster.start().await {
-        return RunResult {
-            events: cluster.drain(),
-            ..RunResult::failed(Failure::NotReady { why })
-        };
-    }
-    let mut run =
-        Run::begin_with_clients(cluster.layout().scenario().clone(), cluster.clone(), seed).await;
-    let phases = async {
-        run.workload(cluster.clone()).await;
-        run.final_checks(&**cluster).await;
-    };
-    // A broken process ends the run immediately. All else would follow from it.
-    let broken = tokio::select! {
-        biased;
-        failure = cluster.broken() => Some(failure),
-        () = phases => None,
-    };
-    let exited = match broken {
-        Some(failure) => {
-            run.failures = vec![failure];
-            Default::default()
-        }
-        None => cluster.exited().await,
-    };
-    cluster.explain(&mut run.failures);
-    run.finish(exited, cluster.messages())
-}
-
-/// Replaces the indexes by numbers from 1. Nanoseconds make long numbers, and only their order
-/// counts.
-fn number_from_one(result: &mut RunResult) {
-    let operations = result.history.iter_mut().filter_map(|event| Some((0, event.index.as_mut()?)));
-    let events =
-        result.events.iter_mut().map(|event| (event.node.unwrap_or_default(), &mut event.index));
-    let mut places: Vec<(u64, &mut u64)> = operations.chain(events).collect();
-    places.sort_by_key(|(node, index)| (**index, *node));
-    for (place, (_, index)) in (1..).zip(places) {
-        *index = place;
-    }
-    result.events.sort_by_key(|event| event.index);
 }
 
 /// Locks a mutex. Poisoning is ignored: the panic that poisoned it has failed the run already.

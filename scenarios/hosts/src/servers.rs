@@ -20,7 +20,7 @@ use futures::future::LocalBoxFuture;
 
 use crate::host::Hosts;
 use crate::real::layout::Layout;
-use crate::real::probe::Prober;
+use crate::real::probe::{Prober, Setup};
 pub use crate::real::process::{Process, Signal};
 use crate::real::processes::Processes;
 use crate::real::sandbox::Sandbox;
@@ -57,7 +57,7 @@ impl Servers {
         let subnet = sandbox.loopback();
         let layout = Arc::new(Layout::create(Arc::new(scenario), sandbox, subnet, 0)?);
         let servers = Self { processes: Arc::new(Processes::on_loopback(layout.clone())?), layout };
-        servers.block_on(|prober| Box::pin(prober.start_hosts()))?;
+        servers.block_on(|prober| Box::pin(prober.start_hosts(Setup::Due)))?;
         servers.wait()?;
         Ok(servers)
     }

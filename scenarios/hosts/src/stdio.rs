@@ -48,7 +48,6 @@ use std::sync::{Arc, LazyLock};
 use std::task::Context;
 use std::time::Duration;
 
-use checker::text::quoted;
 use testbed::run::Run;
 use testbed::run::backend::Backend;
 use testbed::run::repeat::Inputs;
@@ -59,8 +58,7 @@ use tokio::runtime::Builder;
 
 use self::cluster::StdioCluster;
 use super::real::INTERRUPTED;
-use super::real::process::Guard;
-use super::real::strays::MARK;
+use crate::host::scratch::Scratch;
 
 /// Maximum number of nodes.
 const NODES_MAX: u16 = 200;
@@ -215,25 +213,20 @@ impl Backend for Stdio {
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
         LazyLock::force(&INTERRUPTED);
         let prepare = || {
-            let dir = tempfile::Builder::new().prefix("splitbrain-run-").tempdir()?;
-            let guard = Guard::new(&clean_up(dir.path()))?;
+            let dir = Scratch::create()?;
             let mut runtime = Builder::new_current_thread();
             if self.is_virtual {
                 runtime.enable_time().start_paused(true)
             } else {
                 runtime.enable_all()
             };
-            std::io::Result::Ok((runtime.build()?, dir, guard))
+            std::io::Result::Ok((runtime.build()?, dir))
         };
         match prepare() {
-            Ok((runtime, dir, _guard)) => {
+            Ok((runtime, dir)) => {
                 let result =
                     runtime.block_on(run(*self, Arc::new(scenario.clone()), dir.path(), seed));
                 drop(runtime);
-                let script = clean_up(dir.path());
-                if dir.close().is_err() {
-                    let _ = std::process::Command::new("sh").args(["-c", &script]).output();
-                }
                 result
             }
             Err(error) => RunResult::failed(Failure::NotReady {
@@ -241,16 +234,6 @@ impl Backend for Stdio {
             }),
         }
     }
-}
-
-/// A shell script that removes the directory of a run, whatever its permissions. Before that, it
-/// kills processes that have left the group of their node, where /proc shows them.
-fn clean_up(dir: &Path) -> String {
-    let (mark, dir) =
-        (quoted(&format!("{MARK}={}/", dir.display())), quoted(&dir.to_string_lossy()));
-    format!(
-        "kill -KILL $(grep -lsF {mark} /proc/[0-9]*/environ | cut -d/ -f3); sleep 1; chmod -R u+rwx {dir}; rm -rf {dir}"
-    )
 }
 
 async fn run(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> RunResult {

@@ -5,26 +5,27 @@
 //! Each session has one process. It is replaced only if it hangs, so it can keep a session's state.
 
 use std::io;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use checker::Value;
+use checker::text::quoted;
+use clients::Config;
 use rand::Rng as _;
 use serde_json::json;
 use testbed::cluster::Endpoint;
 use testbed::seed::stream;
+use testbed::spec::system::{Builtin, Template};
 use testbed::workload::protocol::{self, MALFORMED, NOT_SUPPORTED, field};
 use testbed::workload::{Client, Completion, Invocation};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::time::{sleep, timeout};
 
 use super::{Alarm, timed_out};
 use crate::host::Hosts;
 use crate::host::layout::Layout;
-use crate::host::process::{Process, last_lines, open_log};
+use crate::host::process::{last_lines, open_log};
+use crate::host::program::{Launch, Program, Purpose};
 
 /// Time within which a new process must answer `init`.
 const INIT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -32,46 +33,57 @@ const INIT_TIMEOUT: Duration = Duration::from_secs(20);
 const GRACE: Duration = Duration::from_secs(1);
 /// Time that a process which has closed its stdout gets to exit.
 const EXIT_TAKES: Duration = Duration::from_millis(200);
-/// Maximum length of a reply in bytes, and of what a message shows of it.
-const LINE_BYTES_MAX: u64 = 16 << 20;
+/// Maximum length of what a message shows of a reply.
 const SHOWN_CHARS_MAX: usize = 200;
 
+/// The program of a client.
+pub(super) enum Source {
+    /// A command of the system file.
+    Command(&'static Template),
+    /// This program, as `splitbrain client`.
+    Builtin(Builtin, Config),
+}
+
 pub(super) struct ClientProcess {
+    source: Source,
     hosts: Arc<dyn Hosts>,
     layout: Arc<Layout>,
     session: u64,
     node: Endpoint,
     alarm: Alarm,
-    running: Option<Running>,
+    running: Option<Box<dyn Program>>,
     /// Id of the last request.
     msg_id: u64,
 }
 
-struct Running {
-    process: Process,
-    requests: Sender,
-    replies: BufReader<Receiver>,
-}
-
 impl ClientProcess {
-    pub(super) fn new(hosts: Arc<dyn Hosts>, session: u64, node: Endpoint, alarm: Alarm) -> Self {
+    pub(super) fn new(
+        hosts: Arc<dyn Hosts>,
+        source: Source,
+        session: u64,
+        node: Endpoint,
+        alarm: Alarm,
+    ) -> Self {
         let layout = hosts.layout().clone();
-        Self { hosts, layout, session, node, alarm, running: None, msg_id: 0 }
+        Self { source, hosts, layout, session, node, alarm, running: None, msg_id: 0 }
     }
 
-    fn start(&self) -> io::Result<Running> {
-        let run = self.layout.system().client().run.as_ref().expect("the client is not built in");
-        let seed = stream(self.layout.seed(), "client", self.session).random::<u32>();
-        let mut command = self.layout.command(run, self.node, &[("seed", seed.to_string())]);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    fn start(&self) -> io::Result<Box<dyn Program>> {
+        let script = match &self.source {
+            Source::Command(run) => {
+                let seed = stream(self.layout.seed(), "client", self.session).random::<u32>();
+                self.layout.render(run, self.node, &[("seed", seed.to_string())])
+            }
+            Source::Builtin(builtin, config) => {
+                let program = quoted(&std::env::current_exe()?.to_string_lossy());
+                format!("exec {program} client {}", clients::program::arguments(*builtin, config))
+            }
+        };
+
         let name = format!("{}-{}", self.session, self.node);
         let log = open_log(&self.layout.log(Endpoint::Clients, Some(&name)))?;
-        let mut process = self.hosts.spawn(Endpoint::Clients, &mut command, log)?;
-        let (stdin, stdout) = (process.child().stdin.take(), process.child().stdout.take());
-        let requests = Sender::from_owned_fd(stdin.expect("it is a pipe").into())?;
-        let replies =
-            BufReader::new(Receiver::from_owned_fd(stdout.expect("it is a pipe").into())?);
-        Ok(Running { process, requests, replies })
+        let purpose = Purpose::Client { session: self.session };
+        self.hosts.spawn(Endpoint::Clients, Launch { script, purpose, log })
     }
 
     /// Sends a request, and converts its reply. `None` if there is none in time. An error
@@ -82,16 +94,12 @@ impl ClientProcess {
         within: Duration,
         convert: impl FnOnce(&Value) -> Result<T, String>,
     ) -> Result<Option<T>, String> {
-        let Running { process, requests, replies } = self.running.as_mut().expect("it was started");
+        let process = self.running.as_mut().expect("it was started");
         self.msg_id += 1;
         request["msg_id"] = self.msg_id.into();
         let mut line = Vec::new();
-        let exchange = async {
-            // If the process has exited, the read finds that, after what it has printed.
-            let _ = requests.write_all(format!("{request}\n").as_bytes()).await;
-            replies.take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await
-        };
-        let is_late = timeout(within, exchange).await.is_err();
+        let is_late =
+            timeout(within, process.exchange(&format!("{request}\n"), &mut line)).await.is_err();
         let text = String::from_utf8_lossy(&line);
         let shown: String = text.trim_end().chars().take(SHOWN_CHARS_MAX).collect();
         let why = match serde_json::from_slice::<Value>(&line) {
@@ -131,7 +139,7 @@ impl ClientProcess {
         });
         // Any answer shows that the process runs. A fault may keep it from its node for now.
         self.call(request, INIT_TIMEOUT, answers_init).await?.ok_or_else(|| {
-            let log = self.running.as_ref().map(|it| it.process.log()).unwrap_or_default();
+            let log = self.running.as_ref().map(|process| process.log()).unwrap_or_default();
             let seconds = INIT_TIMEOUT.as_secs();
             format!("does not answer `init` within {seconds}s; answer it before connecting, and flush stdout{}", last_lines(&log))
         })
@@ -173,10 +181,12 @@ impl Client for ClientProcess {
         }
         let workload = &self.layout.scenario().workload;
         let (kind, deadline) = (workload.kind, workload.deadline);
+        let is_builtin = matches!(self.source, Source::Builtin(..));
         let convert = |reply: &Value| match protocol::error_code(reply) {
             Some(NOT_SUPPORTED | MALFORMED) => {
                 Err("implement the request, or remove it from `operations`".to_owned())
             }
+            Some(code) if is_builtin => Ok(clients::program::failure(code, reply)),
             _ => protocol::completion(kind, invocation, reply),
         };
 
@@ -189,6 +199,10 @@ impl Client for ClientProcess {
             }
             Err(why) => return self.abort(&why),
         };
+
+        if let Source::Builtin(_, config) = &self.source {
+            return Completion { node: config.serving_node(), ..completion };
+        }
 
         // With events, the checks compare the node of a reply with that node's records, so only the
         // client may name it. A final read always stands for the node that was asked.

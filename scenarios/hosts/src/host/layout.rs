@@ -7,6 +7,7 @@
 //! SUBNET.254        the clients      SANDBOX/clients/ {shared}; logs of clients and observers
 //! ```
 
+use std::ffi::OsString;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::net::Ipv4Addr;
@@ -32,12 +33,37 @@ const DATA: &str = "data";
 /// Environment variable by which the program knows that it has started itself again.
 pub(crate) const STAGE: &str = "SPLITBRAIN_STAGE";
 
+/// The first three bytes of the addresses in a network that a cluster has to itself.
+pub(crate) const OWN_SUBNET: [u8; 3] = [10, 77, 0];
+
+/// Variables that programs do not get, in either case. A proxy cannot reach the cluster.
+pub(crate) const PROXIES: [&str; 3] = ["http_proxy", "https_proxy", "all_proxy"];
+
+/// The `PATH` of commands. It begins with the directory of this program.
+pub(crate) fn search_path() -> OsString {
+    let beside = std::env::current_exe().ok().and_then(|exe| Some(exe.parent()?.to_owned()));
+    let path = std::env::var_os("PATH").unwrap_or_default();
+
+    // Debian installs some servers there, and leaves it out of an ordinary user's PATH.
+    let dirs = beside.into_iter().chain(std::env::split_paths(&path)).chain(["/usr/sbin".into()]);
+    std::env::join_paths(dirs).unwrap_or(path.clone())
+}
+
+/// A process of a node or a service.
+pub(crate) struct Server {
+    /// Its name, if the host has several.
+    pub(crate) name: Option<String>,
+    pub(crate) run: &'static Template,
+}
+
 /// Addresses and directories of a cluster.
 pub struct Layout {
     scenario: Arc<Scenario>,
     subnet: [u8; 3],
     seed: u64,
     sandbox: Sandbox,
+    /// The path at which programs see the sandbox.
+    seen_at: PathBuf,
     /// The user of the servers, if that is not the one of this program.
     user: Option<User>,
 }
@@ -50,14 +76,28 @@ impl Layout {
         subnet: [u8; 3],
         seed: u64,
     ) -> Result<Self, String> {
-        let mut layout = Self { scenario, subnet, seed, sandbox, user: None };
-        for dir in layout.hosts().map(|it| layout.data(it)).chain([layout.dir(Endpoint::Clients)]) {
-            DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(unusable(&dir))?;
-        }
+        let seen_at = sandbox.dir().to_owned();
+        let mut layout = Self::mounted(scenario, sandbox, seen_at, subnet, seed)?;
 
         if let Some(name) = layout.system().user.as_ref().filter(|_| getuid().is_root()) {
             let shared = layout.dir(Endpoint::Clients);
             layout.user = Some(User::admit(name, layout.sandbox.dir(), &shared)?);
+        }
+        Ok(layout)
+    }
+
+    /// The same for programs that see the sandbox at another path, and own it whatever their user.
+    pub(crate) fn mounted(
+        scenario: Arc<Scenario>,
+        sandbox: Sandbox,
+        seen_at: PathBuf,
+        subnet: [u8; 3],
+        seed: u64,
+    ) -> Result<Self, String> {
+        let layout = Self { scenario, subnet, seed, sandbox, seen_at, user: None };
+        let data = layout.hosts().map(|host| layout.data(host));
+        for dir in data.chain([layout.dir(Endpoint::Clients)]) {
+            DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(unusable(&dir))?;
         }
         Ok(layout)
     }
@@ -115,6 +155,11 @@ impl Layout {
         self.sandbox.dir().join(host.to_string())
     }
 
+    /// The path at which programs see the directory of a host.
+    pub(crate) fn seen_dir(&self, host: Endpoint) -> PathBuf {
+        self.seen_at.join(host.to_string())
+    }
+
     pub(crate) fn data(&self, host: Endpoint) -> PathBuf {
         self.dir(host).join(DATA)
     }
@@ -146,10 +191,10 @@ impl Layout {
             "id" => host.node().unwrap_or(0).to_string(),
             "name" => host.to_string(),
             "ip" => self.ip(host).to_string(),
-            "dir" => self.dir(host).display().to_string(),
+            "dir" => self.seen_dir(host).display().to_string(),
             "nodes" => self.scenario.cluster.nodes.to_string(),
             "first_ip" => self.ip(Endpoint::Node(1)).to_string(),
-            "shared" => self.dir(Endpoint::Clients).display().to_string(),
+            "shared" => self.seen_dir(Endpoint::Clients).display().to_string(),
             "variant" => self.scenario.variant.to_owned(),
             "seed" => self.seed.to_string(),
             "user" => format!("{}:{}", getuid(), getgid()),
@@ -182,39 +227,38 @@ impl Layout {
         self.scenario.system().dir.as_deref().unwrap_or(Path::new("."))
     }
 
-    /// A command of the system file. It also finds programs in the directory of this one.
-    pub(crate) fn command(
-        &self,
-        template: &Template,
-        host: Endpoint,
-        more: &[(&str, String)],
-    ) -> Command {
+    /// The processes of a host.
+    pub(crate) fn servers(&self, host: Endpoint) -> Vec<Server> {
+        let system = self.system();
+        if let Endpoint::Service(name) = host {
+            let run = system.services.get(name).and_then(|service| service.run.as_ref());
+            return Vec::from_iter(run.map(|run| Server { name: None, run }));
+        }
+
+        let servers = (1_u32..).zip(&system.process).map(|(number, process)| {
+            let name = process.name.clone().unwrap_or_else(|| number.to_string());
+            Server { name: (system.process.len() > 1).then_some(name), run: &process.run }
+        });
+        servers.collect()
+    }
+
+    /// A shell that runs a command of the system file in real time.
+    pub(crate) fn shell(&self, script: &str) -> Command {
         let mut shell = Command::new("sh");
-        shell.arg("-c").arg(self.render(template, host, more)).current_dir(self.working_dir());
+        shell.arg("-c").arg(script).current_dir(self.working_dir());
         Self::with_environment(shell)
     }
 
-    /// A command of a host's server, or its `setup`. With `user`, that user runs it and gets the
+    /// The same for a host's server, or its `setup`. With `user`, that user runs it and gets the
     /// directory of the host.
-    pub(crate) fn server_command(
-        &self,
-        template: &Template,
-        host: Endpoint,
-    ) -> io::Result<Command> {
-        let Some(user) = &self.user else { return Ok(self.command(template, host, &[])) };
-        let script = self.render(template, host, &[]);
-        user.shell(&script, self.working_dir(), &self.dir(host)).map(Self::with_environment)
+    pub(crate) fn server_shell(&self, script: &str, host: Endpoint) -> io::Result<Command> {
+        let Some(user) = &self.user else { return Ok(self.shell(script)) };
+        user.shell(script, self.working_dir(), &self.dir(host)).map(Self::with_environment)
     }
 
     fn with_environment(mut command: Command) -> Command {
-        let beside = std::env::current_exe().ok().and_then(|it| Some(it.parent()?.to_owned()));
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        // Debian installs some servers there, and leaves it out of an ordinary user's PATH.
-        let dirs =
-            beside.into_iter().chain(std::env::split_paths(&path)).chain(["/usr/sbin".into()]);
-        command.env("PATH", std::env::join_paths(dirs).unwrap_or(path.clone())).env_remove(STAGE);
-        // A proxy of this machine cannot reach the cluster.
-        for proxy in ["http_proxy", "https_proxy", "all_proxy"] {
+        command.env("PATH", search_path()).env_remove(STAGE);
+        for proxy in PROXIES {
             command.env_remove(proxy).env_remove(proxy.to_uppercase());
         }
         command

@@ -14,8 +14,6 @@ use nix::unistd::Pid;
 
 pub(crate) use super::excerpt::last_lines;
 
-/// Maximum number of bytes at the end of a log that are searched. A backtrace can be long.
-const TAIL_BYTES_MAX: u64 = 1 << 20;
 /// Time within which killed processes are gone.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -23,8 +21,6 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct Process {
     child: Child,
-    /// The log, and its size when the process started.
-    log: Option<(File, u64)>,
     _guard: Guard,
 }
 
@@ -84,15 +80,7 @@ impl Process {
         let mut child = command.process_group(0).spawn()?;
         let guard = Guard::new(&format!("kill -KILL -{}", child.id()));
         let guard = guard.inspect_err(|_| drop(child.kill().and_then(|()| child.wait())))?;
-        Ok(Self { child, log: None, _guard: guard })
-    }
-
-    /// Starts a process whose stderr is appended to a log.
-    pub(crate) fn with_log(command: &mut Command, log: File) -> io::Result<Self> {
-        let start = log.metadata()?.len();
-        let mut process = Self::spawn(command.stderr(log.try_clone()?))?;
-        process.log = Some((log, start));
-        Ok(process)
+        Ok(Self { child, _guard: guard })
     }
 
     /// The process itself, for its id and its pipes.
@@ -124,18 +112,6 @@ impl Process {
     pub fn is_alive(&mut self) -> bool {
         self.ended().is_none()
             || (killpg(self.group(), None).is_ok() && !super::strays::has_ended(self.group()))
-    }
-
-    /// The tail of the process's log.
-    #[must_use]
-    pub fn log(&self) -> String {
-        let bytes = self.log.as_ref().map(|(log, start)| tail(log, *start, TAIL_BYTES_MAX));
-        String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
-    }
-
-    /// Describes how the process exited, with the last lines of its log. `None` while it runs.
-    pub fn exit_summary(&mut self) -> Option<String> {
-        Some(ending(self.ended()?) + &last_lines(&self.log()))
     }
 }
 

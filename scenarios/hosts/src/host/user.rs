@@ -22,12 +22,17 @@ pub(super) struct User {
     can_switch: bool,
 }
 
+/// Finds a user of this machine.
+pub(crate) fn account(name: &str) -> Result<nix::unistd::User, String> {
+    nix::unistd::User::from_name(name).ok().flatten().ok_or_else(|| {
+        format!("this machine has no user \"{name}\"; create it, or set `user` to \"nobody\"")
+    })
+}
+
 impl User {
     /// Finds a user, lets them pass through the sandbox, and gives them the shared directory.
     pub(super) fn admit(name: &str, sandbox: &Path, shared: &Path) -> Result<Self, String> {
-        let account = nix::unistd::User::from_name(name).ok().flatten().ok_or_else(|| {
-            format!("this machine has no user \"{name}\"; create it, or set `user` to \"nobody\"")
-        })?;
+        let account = account(name)?;
 
         let can_switch = lchown(shared, Some(account.uid.as_raw()), None).is_ok();
         if can_switch {

@@ -29,9 +29,10 @@ use super::fault_log::FaultLog;
 use super::layout::Layout;
 use super::lock;
 use super::probe::{NotYet, Prober, RETRY_AFTER, of_host};
-use super::process::{Process, Signal, tail};
+use super::process::{Signal, tail};
 use super::sandbox::unusable;
 use crate::client::{self, Alarm};
+use crate::host::program::Program;
 use crate::host::{Hosts, LinkChange};
 
 /// Poll interval for processes that exit.
@@ -43,9 +44,9 @@ const PAUSE_TAKES: Duration = Duration::from_millis(100);
 /// Maximum size of a log that is kept.
 const LOG_BYTES_MAX: u64 = 16 << 20;
 
-/// A cluster of real processes. The fields are dropped in this order.
-pub(super) struct RealCluster {
-    pub(super) clock: RunClock,
+/// A cluster of real servers, in real or virtual time. The fields are dropped in this order.
+pub(crate) struct RealCluster {
+    pub(super) clock: Arc<dyn RunClock>,
     pub(super) fault_log: FaultLog,
     pub(super) alarm: Alarm,
     state: Mutex<State>,
@@ -55,7 +56,7 @@ pub(super) struct RealCluster {
 
 #[derive(Default)]
 pub(super) struct State {
-    pub(super) observers: Vec<Process>,
+    pub(super) observers: Vec<Box<dyn Program>>,
     pub(super) tails: Vec<EventTail>,
     /// The leader of each group after the last fault.
     pub(super) last_leaders: Vec<Option<u64>>,
@@ -68,6 +69,7 @@ pub(super) struct State {
     /// Hosts that a fault has killed, stopped, paused, or given a reason to exit.
     faulty: BTreeSet<Endpoint>,
     paused: BTreeSet<Endpoint>,
+    suspended: BTreeSet<Endpoint>,
     /// Signals that were sent ahead of their faults, and must not be sent again.
     signalled: BTreeSet<(Endpoint, Signal)>,
     ballast: BTreeMap<u64, Arc<Ballast>>,
@@ -76,7 +78,8 @@ pub(super) struct State {
 }
 
 impl RealCluster {
-    pub(super) fn new(layout: Arc<Layout>, hosts: Arc<dyn Hosts>) -> Self {
+    pub(crate) fn new(hosts: Arc<dyn Hosts>, clock: Arc<dyn RunClock>) -> Self {
+        let layout = hosts.layout().clone();
         let files = layout.system().events.iter().flat_map(|events| {
             layout
                 .nodes()
@@ -84,7 +87,7 @@ impl RealCluster {
         });
         let state = Mutex::new(State { tails: files.collect(), ..State::default() });
         let (fault_log, alarm) = (FaultLog::default(), Alarm::default());
-        Self { clock: RunClock::start(), fault_log, alarm, state, hosts, layout }
+        Self { clock, fault_log, alarm, state, hosts, layout }
     }
 
     pub(super) fn layout(&self) -> &Arc<Layout> {
@@ -99,11 +102,15 @@ impl RealCluster {
         lock(&self.state)
     }
 
-    /// Calls the machines on a thread that may block.
+    /// Calls the hosts: in real time on a thread that may block.
     async fn call<T: Send + 'static>(
         &self,
         call: impl FnOnce(&dyn Hosts) -> T + Send + 'static,
     ) -> T {
+        if self.hosts.is_virtual() {
+            return call(&*self.hosts);
+        }
+
         let hosts = self.hosts.clone();
         match tokio::task::spawn_blocking(move || call(&*hosts)).await {
             Ok(result) => result,
@@ -112,13 +119,17 @@ impl RealCluster {
         }
     }
 
+    /// Does slow work on files. In real time, the other tasks go on meanwhile.
+    fn blocking<T>(&self, work: impl FnOnce() -> T) -> T {
+        if self.hosts.is_virtual() { work() } else { tokio::task::block_in_place(work) }
+    }
+
     /// Reads the events that have been written so far.
     fn refreshed_state(&self) -> MutexGuard<'_, State> {
         let mut guard = self.state();
         let state = &mut *guard;
         for tail in &mut state.tails {
-            let events =
-                tail.new_events(|| self.clock.stamp()).map_err(|why| self.alarm.raise(why));
+            let events = tail.new_events(&*self.clock).map_err(|why| self.alarm.raise(why));
             for mut event in events.unwrap_or_default() {
                 match (&event.kind, event.kind.node_event(), event.kind.shard()) {
                     (_, Some(Transition::ShardRecord(record)), Some(shard)) => {
@@ -136,7 +147,7 @@ impl RealCluster {
                     }
                     _ => {}
                 }
-                event.time = self.clock.since_start(event.time);
+                event.time = event.time.saturating_sub(self.clock.origin());
                 state.events.push(event);
             }
         }
@@ -186,7 +197,8 @@ impl RealCluster {
 
         let (mut hosts, states) =
             (self.layout.hosts_of(command), self.call(|it| it.states()).await);
-        let paused = self.state().paused.clone();
+        let mut paused = self.state().paused.clone();
+        paused.extend(&self.state().suspended);
         let is_responsive = |host: &Endpoint| {
             members.contains(host) && states.contains_key(host) && !paused.contains(host)
         };
@@ -247,8 +259,11 @@ impl RealCluster {
                     (_, None) => {}
                 }
             }
-            if let Some(why) =
-                self.refreshed_state().observers.iter_mut().find_map(Process::exit_summary)
+            if let Some(why) = self
+                .refreshed_state()
+                .observers
+                .iter_mut()
+                .find_map(|observer| observer.exit_summary())
             {
                 self.alarm.raise(format!("an observer stopped by itself: {why}"));
             }
@@ -285,6 +300,12 @@ impl RealCluster {
             // The last line is cut off if the process was killed while it wrote it.
             let lines = text.split(|byte| *byte == b'\n');
             let lines = lines.filter_map(|line| serde_json::from_slice::<Message>(line).ok());
+            let moment = |reading| self.clock.moment(node.node(), reading);
+            let lines = lines.map(|message| Message {
+                sent: message.sent.map(moment),
+                received: message.received.map(moment),
+                ..message
+            });
             messages.extend(lines.filter_map(|message| message.since(self.clock.origin())));
         }
         messages.sort_by_key(|message| message.received.or(message.sent));
@@ -365,6 +386,8 @@ impl RealCluster {
     /// Injects or heals a fault. An error of the hosts goes to the log, which fails the run.
     async fn change(&self, fault: &ResolvedFault, is_active: bool) -> Result<(), Unsupported> {
         let began = self.now();
+        let change_hardware = || self.hosts.hardware().ok_or(Unsupported)?.change(fault, is_active);
+
         let done = match *fault {
             ResolvedFault::Cut { from, to } => {
                 let change = if is_active { LinkChange::Cut } else { LinkChange::Heal };
@@ -378,7 +401,13 @@ impl RealCluster {
             ResolvedFault::Kill(host) if is_active => self.kill(host).await,
             ResolvedFault::Kill(host) => self.start_again(host).await,
             ResolvedFault::Stop(node) if is_active => self.stop(Endpoint::Node(node)).await,
-            ResolvedFault::Stop(node) => self.start_again(Endpoint::Node(node)).await,
+            ResolvedFault::PowerLoss(node) if is_active => {
+                change_hardware()?;
+                self.kill(Endpoint::Node(node)).await
+            }
+            ResolvedFault::Stop(node) | ResolvedFault::PowerLoss(node) => {
+                self.start_again(Endpoint::Node(node)).await
+            }
             ResolvedFault::Pause(host) if is_active => {
                 self.state().paused.insert(host);
                 self.signal(host, Signal::SIGSTOP).await
@@ -388,12 +417,16 @@ impl RealCluster {
                 self.state().signalled.remove(&(host, Signal::SIGSTOP));
                 self.signal(host, Signal::SIGCONT).await
             }
-            ResolvedFault::PowerLoss(_)
-            | ResolvedFault::Suspend(_)
-            | ResolvedFault::Clone(_)
-            | ResolvedFault::Clock { .. }
-            | ResolvedFault::SlowDisk { .. }
-            | ResolvedFault::Action(_) => return Err(Unsupported),
+            ResolvedFault::Suspend(node) if is_active => {
+                self.state().suspended.insert(Endpoint::Node(node));
+                Ok(change_hardware()?)
+            }
+            ResolvedFault::Suspend(node) => {
+                self.state().suspended.remove(&Endpoint::Node(node));
+                Ok(change_hardware()?)
+            }
+            ResolvedFault::Clock { .. } | ResolvedFault::SlowDisk { .. } => Ok(change_hardware()?),
+            ResolvedFault::Clone(_) | ResolvedFault::Action(_) => return Err(Unsupported),
         };
 
         let verb = if is_active { "inject" } else { "heal" };
@@ -410,7 +443,7 @@ impl RealCluster {
                 let copy = self.layout.sandbox().dir().join(format!("copy-{}", self.clock.stamp()));
                 self.signal(node, Signal::SIGSTOP).await?;
                 sleep(PAUSE_TAKES).await;
-                let copied = tokio::task::block_in_place(|| disk::replace(&copy, Some(&data)));
+                let copied = self.blocking(|| disk::replace(&copy, Some(&data)));
                 if !self.state().paused.contains(&node) {
                     self.signal(node, Signal::SIGCONT).await?;
                 }
@@ -421,7 +454,7 @@ impl RealCluster {
             _ => (None, "an empty directory".to_owned()),
         };
         self.kill(node).await?;
-        tokio::task::block_in_place(|| disk::replace(&data, copy.as_deref()))?;
+        self.blocking(|| disk::replace(&data, copy.as_deref()))?;
         self.layout.write_files(node)?;
         Ok(format!("the data of {node} is replaced by {what}"))
     }
@@ -435,19 +468,19 @@ impl RealCluster {
         let mut witness = Witness::new(self.layout.dir(node), self.layout.data(node));
 
         self.state().faulty.insert(node);
-        tokio::task::block_in_place(|| ballast.grow());
+        self.blocking(|| ballast.grow());
         self.fault_log.note(format!("fill: the disk of {node}"), began, self.now(), None);
 
         loop {
             let has_ended = self.exited().await.contains_key(&id);
-            if has_ended || tokio::task::block_in_place(|| witness.has_seen_a_failed_write()) {
+            if has_ended || self.blocking(|| witness.has_seen_a_failed_write()) {
                 return Ok(format!("the disk of {node} is full, and a write found no space"));
             }
             sleep(POLL_INTERVAL / 2).await;
 
             // Meanwhile the node may have been restarted, or have freed some space.
             self.state().faulty.insert(node);
-            tokio::task::block_in_place(|| ballast.grow());
+            self.blocking(|| ballast.grow());
         }
     }
 }

@@ -7,13 +7,21 @@ use std::path::PathBuf;
 use checker::NodeEvent;
 use serde_json::{Map, Value};
 
-/// Reads an event. `stamp` gives the index and the time of one that has none.
+use super::clock::RunClock;
+
+/// Reads an event. Its index and its time become moments of the clock, by default the present one.
 pub(super) fn parse(
     mut fields: Map<String, Value>,
     node: Option<u64>,
-    stamp: u64,
+    clock: &dyn RunClock,
 ) -> Result<NodeEvent, String> {
-    let index = fields.entry("index").or_insert(stamp.into()).clone();
+    for name in ["index", "time"] {
+        if let Some(reading) = fields.get(name).and_then(Value::as_u64) {
+            fields[name] = clock.moment(node, reading).into();
+        }
+    }
+
+    let index = fields.entry("index").or_insert_with(|| clock.stamp().into()).clone();
     fields.entry("time").or_insert(index);
     fields.entry("node").or_insert(node.into());
     serde_json::from_value(fields.into()).map_err(|error| error.to_string())
@@ -46,7 +54,7 @@ impl EventTail {
     ///
     /// # Errors
     /// If a line is JSON, but not an event that the checker reads.
-    pub(super) fn new_events(&mut self, stamp: impl Fn() -> u64) -> Result<Vec<NodeEvent>, String> {
+    pub(super) fn new_events(&mut self, clock: &dyn RunClock) -> Result<Vec<NodeEvent>, String> {
         let grown = self.read_on();
         if grown.is_none() {
             return Ok(Vec::new()); // The file does not exist yet.
@@ -56,12 +64,11 @@ impl EventTail {
         };
         let rest = self.rest.split_off(end + 1);
         let lines = std::mem::replace(&mut self.rest, rest);
-        let events = objects(&lines).map(|fields| parse(fields, self.node, stamp()));
+        let events = objects(&lines).map(|fields| parse(fields, self.node, clock));
         events.collect::<Result<_, _>>().map_err(|why| {
-            format!(
-                "invalid event in {}: {why}; checker/FORMAT.md has the format",
-                self.path.display()
-            )
+            let file = self.path.file_name().unwrap_or_default().display();
+            let writer = self.node.map_or("an observer".to_owned(), |node| format!("n{node}"));
+            format!("invalid event in {file} of {writer}: {why}; checker/FORMAT.md has the format")
         })
     }
 
@@ -79,13 +86,15 @@ mod tests {
     use std::io::Write as _;
 
     use super::*;
+    use crate::real::clock::MachineClock;
 
     #[test]
     fn events_are_read_once_and_only_from_complete_lines() {
+        let clock = MachineClock::start();
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("events.jsonl");
         let mut tail = EventTail::new(path.clone(), None);
-        assert!(tail.new_events(|| 0).unwrap().is_empty(), "no file yet");
+        assert!(tail.new_events(&clock).unwrap().is_empty(), "no file yet");
         let mut file = File::create(&path).unwrap();
         let event = |index: u64| format!("{{\"index\":{index},\"node\":1,\"event\":\"started\"}}");
         let half = event(3);
@@ -93,19 +102,20 @@ mod tests {
         let indices = |events: Vec<NodeEvent>| -> Vec<u64> {
             events.iter().map(|event| event.index).collect()
         };
-        assert_eq!(indices(tail.new_events(|| 0).unwrap()), [1, 2]);
+        assert_eq!(indices(tail.new_events(&clock).unwrap()), [1, 2]);
         writeln!(file, "{}", &half[9..]).unwrap();
-        assert_eq!(indices(tail.new_events(|| 0).unwrap()), [3]);
-        assert!(tail.new_events(|| 0).unwrap().is_empty());
+        assert_eq!(indices(tail.new_events(&clock).unwrap()), [3]);
+        assert!(tail.new_events(&clock).unwrap().is_empty());
     }
 
     #[test]
     fn event_of_an_older_node_is_refused() {
+        let clock = MachineClock::start();
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("events.jsonl");
         let event = r#"{"index":1,"node":1,"event":"lost","shard":0,"after":2}"#;
         std::fs::write(&path, format!("{event}\n")).unwrap();
-        let error = EventTail::new(path, None).new_events(|| 0).unwrap_err();
+        let error = EventTail::new(path, None).new_events(&clock).unwrap_err();
         assert!(error.contains("the event \"lost\" is now called \"data_lost\""), "{error}");
     }
 }

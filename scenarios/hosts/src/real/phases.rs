@@ -1,6 +1,5 @@
 //! The commands of a system file in the course of a run: its start, its actions, and its end.
 
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,19 +11,21 @@ use rand::Rng as _;
 use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{Cluster as _, Endpoint, ResolvedFault};
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
-use testbed::run::Ending;
-use testbed::run::result::Failure;
+use testbed::run::result::{Failure, RunResult};
+use testbed::run::{Ending, Run};
 use testbed::seed::stream;
 use testbed::spec::scenario::{Action, End};
 use testbed::spec::system::{Template, text};
 use tokio::time::{Instant, sleep};
 
+use super::clock::number_from_one;
 use super::cluster::RealCluster;
 use super::events::{self, EventTail};
-use super::probe::{NotYet, Output, Prober, RETRY_AFTER, of_host};
+use super::probe::{NotYet, Output, Prober, RETRY_AFTER, Setup, of_host};
 use super::process::open_log;
 use crate::client::{self, Alarm};
 use crate::host::Hosts;
+use crate::host::program::{Launch, Purpose};
 
 /// Time that the commands at the end of a run have beyond `recovery_timeout`.
 const ENDING_TIMEOUT: Duration = Duration::from_secs(70);
@@ -67,10 +68,65 @@ async fn serves(hosts: &Arc<dyn Hosts>, alarm: &Alarm) -> Result<(), NotYet> {
 }
 
 impl RealCluster {
+    /// Starts the cluster, and takes it through the phases of a run. `stop` is first polled when
+    /// the workload begins, and ends the run early if it completes.
+    pub(crate) async fn run(
+        self: &Arc<Self>,
+        setup: Setup,
+        stop: impl Future<Output = ()>,
+    ) -> RunResult {
+        if let Err(why) = self.start(setup).await {
+            return RunResult {
+                events: self.drain(),
+                ..RunResult::failed(Failure::NotReady { why })
+            };
+        }
+
+        let scenario = self.layout().scenario().clone();
+        let mut run = Run::begin_with_clients(scenario, self.clone(), self.layout().seed()).await;
+        let phases = async {
+            run.workload(self.clone()).await;
+            run.final_checks(&**self).await;
+        };
+        let broken = tokio::select! {
+            biased;
+            () = stop => return run.stop(self.messages()),
+            failure = self.broken() => Some(failure),
+            () = phases => None,
+        };
+
+        // A broken process ends the run immediately. All else would follow from it.
+        let exited = match broken {
+            Some(failure) => {
+                run.failures = vec![failure];
+                Default::default()
+            }
+            None => self.exited().await,
+        };
+        self.explain(&mut run.failures);
+        run.finish(exited, self.messages())
+    }
+
+    /// Completes the result of a run whose tasks have ended, with the logs and the data.
+    pub(crate) fn complete(&self, result: &mut RunResult) {
+        result.artifacts = self.artifacts();
+        if let Some(parent) = &self.layout().scenario().system().keep_data_in
+            && !result.failures.iter().any(|failure| {
+                matches!(failure, Failure::Interrupted | Failure::NeedsRealTime { .. })
+            })
+        {
+            match self.copy_data(parent) {
+                Ok(copy) => result.data = Some(copy),
+                Err(why) => eprintln!("warning: the data of the nodes is not kept: {why}"),
+            }
+        }
+        number_from_one(result);
+    }
+
     /// Starts all processes, and waits until the cluster is ready.
-    pub(super) async fn start(&self) -> Result<(), String> {
+    pub(super) async fn start(&self, setup: Setup) -> Result<(), String> {
         let (layout, prober) = (self.layout(), self.prober());
-        prober.start_hosts().await?;
+        prober.start_hosts(setup).await?;
         for (number, observer) in (1..).zip(&layout.system().observer) {
             let name = observer.name.clone().unwrap_or_else(|| format!("observer-{number}"));
             let (log, printed) = (
@@ -78,12 +134,12 @@ impl RealCluster {
                 layout.dir(Endpoint::Clients).join(format!("{number}.jsonl")),
             );
             let start = || {
-                let mut command = layout.command(&observer.run, Endpoint::Clients, &[]);
-                prober.hosts.spawn(
-                    Endpoint::Clients,
-                    command.stdin(Stdio::null()).stdout(open_log(&printed)?),
-                    open_log(&log)?,
-                )
+                let launch = Launch {
+                    script: layout.render(&observer.run, Endpoint::Clients, &[]),
+                    purpose: Purpose::Helper { stdout: open_log(&printed)? },
+                    log: open_log(&log)?,
+                };
+                prober.hosts.spawn(Endpoint::Clients, launch)
             };
             let process = start().map_err(|error| format!("cannot start {name}: {error}"))?;
             self.state().observers.push(process);
@@ -128,7 +184,7 @@ impl RealCluster {
             let _ = std::io::Write::write_all(&mut log, output.stderr.as_bytes());
         }
         let objects = events::objects(&output.stdout).filter(|it| it.contains_key("event"));
-        let events = objects.map(|fields| events::parse(fields, host.node(), 0));
+        let events = objects.map(|fields| events::parse(fields, host.node(), &*self.clock));
         events
             .collect::<Result<_, _>>()
             .map_err(|why| format!("`{name}` prints an invalid event: {why}"))

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -15,12 +14,11 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::layout::Layout;
 use super::process::{last_lines, open_log, tail};
 use crate::host::Hosts;
+use crate::host::program::{Launch, Purpose};
 use testbed::cluster::Endpoint;
 use testbed::spec::system::Template;
 use testbed::units::HumanDuration;
 
-/// Poll interval for the end of a command.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Pause before a probe is tried again.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Time within which `ready` must end, and a cluster must be ready by default.
@@ -68,6 +66,13 @@ pub(crate) struct NotYet {
     pub(super) is_hopeless: bool,
 }
 
+/// Whether `setup` has still to run when a cluster starts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Setup {
+    Due,
+    Done,
+}
+
 /// Runs the commands of one cluster.
 #[derive(Clone, Copy)]
 pub(crate) struct Prober<'a> {
@@ -83,16 +88,26 @@ impl Prober<'_> {
         (host, at): (Endpoint, Endpoint),
         timeout: Duration,
     ) -> Output {
-        self.finish(Ok(self.layout.command(command, host, more)), at, timeout).await
+        let script = self.layout.render(command, host, more);
+        self.finish(script, |stdout| Purpose::Helper { stdout }, at, timeout).await
     }
 
     /// Starts a command on the machine `at`, and waits for its end.
-    async fn finish(self, command: io::Result<Command>, at: Endpoint, timeout: Duration) -> Output {
+    async fn finish(
+        self,
+        script: String,
+        purpose: fn(File) -> Purpose,
+        at: Endpoint,
+        timeout: Duration,
+    ) -> Output {
         let start = || {
             let stdout = self.nameless_file()?;
-            let mut command = command?;
-            command.stdin(Stdio::null()).stdout(stdout.try_clone()?);
-            io::Result::Ok((self.hosts.spawn(at, &mut command, self.nameless_file()?)?, stdout))
+            let launch = Launch {
+                script,
+                purpose: purpose(stdout.try_clone()?),
+                log: self.nameless_file()?,
+            };
+            io::Result::Ok((self.hosts.spawn(at, launch)?, stdout))
         };
         let (mut process, stdout) = match start() {
             Ok(started) => started,
@@ -102,10 +117,8 @@ impl Prober<'_> {
                 return Output { code: Some(126), is_late: false, stdout, stderr, how };
             }
         };
-        let deadline = Instant::now() + timeout;
-        while process.ended().is_none() && Instant::now() < deadline {
-            sleep(POLL_INTERVAL).await;
-        }
+
+        let _ = timeout_at(Instant::now() + timeout, process.wait()).await;
         let (status, stderr) = (process.ended(), process.log());
         let hangs = || {
             format!("it did not finish within {}{}", HumanDuration(timeout), last_lines(&stderr))
@@ -241,22 +254,30 @@ impl Prober<'_> {
     }
 
     /// Starts the services, waits for them, starts the nodes, and runs `bootstrap`.
-    pub(crate) async fn start_hosts(self) -> Result<(), String> {
+    pub(crate) async fn start_hosts(self, setup: Setup) -> Result<(), String> {
         self.layout.services().try_for_each(|service| self.hosts.start(service))?;
         for name in self.layout.system().services.names() {
             self.wait_for_service(name).await?;
         }
-        for node in self.layout.nodes() {
-            if let Some(setup) = &self.layout.system().setup {
-                let command = self.layout.server_command(setup, node);
-                let output = self.finish(command, node, self.start_timeout()).await;
-                if !output.is_ok() {
-                    return Err(format!("`setup` of {node} fails: {}", output.how));
-                }
-            }
+        if setup == Setup::Due {
+            self.set_up_nodes().await?;
         }
         self.layout.nodes().try_for_each(|node| self.hosts.start(node))?;
         self.bootstrap().await
+    }
+
+    /// Runs `setup` for one node after the other.
+    pub(crate) async fn set_up_nodes(self) -> Result<(), String> {
+        let Some(setup) = &self.layout.system().setup else { return Ok(()) };
+        for node in self.layout.nodes() {
+            let script = self.layout.render(setup, node, &[]);
+            let purpose = |stdout| Purpose::Setup { stdout };
+            let output = self.finish(script, purpose, node, self.start_timeout()).await;
+            if !output.is_ok() {
+                return Err(format!("`setup` of {node} fails: {}", output.how));
+            }
+        }
+        Ok(())
     }
 
     /// Runs `bootstrap` until it succeeds: for the cluster, or for the first node of each group if

@@ -1,9 +1,7 @@
 //! Hosts as processes of this machine: each in a network namespace of its own, or all on loopback.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io;
-use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 use nix::sys::signal::kill;
@@ -11,17 +9,17 @@ use nix::unistd::Pid;
 
 use super::layout::Layout;
 
-use super::process::{Process, Signal, open_log, wait_for_killed};
+use super::process::{Signal, wait_for_killed};
 #[cfg(target_os = "linux")]
 use super::{disk, router::Router};
 use super::{lock, strays};
+use crate::host::program::{Launch, Native, Program};
 use crate::host::{Hosts, LinkChange, State};
 use testbed::cluster::Endpoint;
-use testbed::spec::system::Template;
 
 /// The processes of a cluster. The fields are dropped in this order.
 pub(crate) struct Processes {
-    running: Mutex<BTreeMap<Endpoint, Vec<Process>>>,
+    running: Mutex<BTreeMap<Endpoint, Vec<Native>>>,
     #[cfg(target_os = "linux")]
     router: Option<Router>,
     #[cfg(target_os = "linux")]
@@ -65,35 +63,27 @@ impl Processes {
         Err("the backend local needs Linux; use a virtual machine with Linux".to_owned())
     }
 
-    /// The commands of a host, each with its name if there are several.
-    fn commands(&self, host: Endpoint) -> Vec<(Option<String>, &'static Template)> {
-        let system = self.layout.system();
-        if let Endpoint::Service(name) = host {
-            return system
-                .services
-                .get(name)
-                .iter()
-                .flat_map(|it| &it.run)
-                .map(|it| (None, it))
-                .collect();
+    /// Starts a command in the network of a host.
+    fn launch(&self, host: Endpoint, launch: Launch) -> io::Result<Native> {
+        let start = || Native::start(&self.layout, host, launch);
+        #[cfg(target_os = "linux")]
+        if let Some(router) = &self.router {
+            return router.at(self.layout.ip(host), start)?;
         }
-        let named = (1..).zip(&system.process).map(|(number, process): (u32, _)| {
-            let name = process.name.clone().unwrap_or_else(|| number.to_string());
-            ((system.process.len() > 1).then_some(name), &process.run)
-        });
-        named.collect()
+        start()
     }
 
     /// Id of the first process of a host.
     pub(crate) fn id(&self, host: Endpoint) -> Option<u32> {
-        Some(lock(&self.running).get(&host)?.first()?.id())
+        Some(lock(&self.running).get(&host)?.first()?.process.id())
     }
 
     /// Sends a signal to all processes of a host. Returns those outside of its groups.
-    fn signal_all(&self, host: Endpoint, processes: &[Process], signal: Signal) -> Vec<Pid> {
-        let groups: Vec<_> = processes.iter().map(|it| it.id().cast_signed()).collect();
+    fn signal_all(&self, host: Endpoint, processes: &[Native], signal: Signal) -> Vec<Pid> {
+        let groups: Vec<_> =
+            processes.iter().map(|server| server.process.id().cast_signed()).collect();
         let strays = strays::find(&self.layout.dir(host), &groups);
-        processes.iter().for_each(|it| it.signal(signal));
+        processes.iter().for_each(|server| server.process.signal(signal));
         strays.into_iter().filter(|it| kill(*it, signal).is_ok()).collect()
     }
 }
@@ -113,13 +103,9 @@ impl Hosts for Processes {
         if lock(&self.running).contains_key(&host) {
             return Ok(());
         }
-        let start = |(name, run): (Option<String>, _)| {
-            let log = open_log(&self.layout.log(host, name.as_deref()))?;
-            let mut command = self.layout.server_command(run, host)?;
-            command.env(strays::MARK, self.layout.dir(host));
-            self.spawn(host, command.stdin(Stdio::null()).stdout(log.try_clone()?), log)
-        };
-        let started = self.commands(host).into_iter().map(start).collect::<io::Result<_>>();
+        let started = Launch::servers(&self.layout, host).and_then(|launches| {
+            launches.into_iter().map(|launch| self.launch(host, launch)).collect()
+        });
         let started = started.map_err(|error| format!("cannot start {host}: {error}"))?;
         lock(&self.running).insert(host, started);
         Ok(())
@@ -140,7 +126,8 @@ impl Hosts for Processes {
 
     fn signal_together(&self, signals: Vec<(Endpoint, Signal)>) -> Vec<(Endpoint, Signal)> {
         let running = lock(&self.running);
-        let processes = |host| running.get(&host).into_iter().flatten();
+        let processes =
+            |host| running.get(&host).into_iter().flatten().map(|server| &server.process);
 
         // The search for strays takes long, so all of it comes before the first signal.
         let mut all_strays = Vec::new();
@@ -163,20 +150,10 @@ impl Hosts for Processes {
     }
 
     fn states(&self) -> BTreeMap<Endpoint, State> {
-        let state = |host, processes: &mut Vec<Process>| {
-            let mut named = self.commands(host).into_iter().zip(processes.iter_mut());
-            let ended = named.find_map(|((name, _), process)| {
-                let name = name.map_or(String::new(), |name| format!("{name}: "));
-                let hint = if process.ended()?.success() {
-                    "it must stay in the foreground; "
-                } else {
-                    ""
-                };
-                Some(format!("{name}{hint}{}", process.exit_summary()?))
-            });
-            State { ended, is_alive: processes.iter_mut().any(Process::is_alive) }
-        };
-        lock(&self.running).iter_mut().map(|(host, it)| (*host, state(*host, it))).collect()
+        lock(&self.running)
+            .iter_mut()
+            .map(|(host, servers)| (*host, State::of(&self.layout, *host, servers)))
+            .collect()
     }
 
     fn change_link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), String> {
@@ -188,12 +165,7 @@ impl Hosts for Processes {
         unreachable!("refused before the start: {change:?} from {from} to {to}")
     }
 
-    fn spawn(&self, host: Endpoint, command: &mut Command, log: File) -> io::Result<Process> {
-        #[cfg(target_os = "linux")]
-        if let Some(router) = &self.router {
-            return router.at(self.layout.ip(host), || Process::with_log(command, log))?;
-        }
-        let _ = host;
-        Process::with_log(command, log)
+    fn spawn(&self, host: Endpoint, launch: Launch) -> io::Result<Box<dyn Program>> {
+        self.launch(host, launch)?.attach()
     }
 }

@@ -13,19 +13,8 @@ use testbed::spec::system::Program;
 use tracer::{Command, Error, Isolation, Tracee};
 
 use super::{DATA_DIR, Fatal, Instance, Start, State, Streams};
+use crate::host::environment;
 use crate::real::lock;
-
-/// Beginnings of the variables that runtimes and version managers need.
-const NEEDED: &str = "PATH HOME LANG LC_ TZ LD_ PYTHON PYENV VIRTUAL_ENV CONDA UV_ RUBY RBENV GEM_ BUNDLE_ \
-                      NODE NVM_ VOLTA DENO BUN_ JAVA JDK_ CLASSPATH GO RUST CARGO DOTNET ERL_ ASDF MISE NIX";
-
-/// Beginnings of the variables that differ from shell to shell. Many programs have their names.
-const VOLATILE: &str = "_ PWD OLDPWD SHLVL SHELL TERM COLOR LS_COLORS LINES COLUMNS TMUX STY SSH_ XDG_ \
-                        DBUS_ DISPLAY WAYLAND WINDOW HOSTNAME";
-
-/// Variables that keep a runtime from using files that an earlier run has left.
-const FIXED: [(&str, &str); 2] =
-    [("PYTHONDONTWRITEBYTECODE", "1"), ("_JAVA_OPTIONS", "-XX:-UsePerfData")];
 
 pub(super) fn probe() -> Result<Option<&'static str>, String> {
     match tracer::probe() {
@@ -40,25 +29,14 @@ pub(super) fn probe() -> Result<Option<&'static str>, String> {
     }
 }
 
-/// The environment is an input of a run, so a node gets only the variables that it may need: those
-/// of runtimes, those whose names are in its file, and those of `--env`.
+/// The variables that a node may need, and those of `--env`.
 fn environment(program: &Program) -> BTreeMap<String, String> {
     static KNOWN: Mutex<BTreeMap<PathBuf, BTreeMap<String, String>>> = Mutex::new(BTreeMap::new());
     let select = || {
         let paths = [&*program.path].into_iter().chain(program.arguments.iter().map(Path::new));
         let files: Vec<_> =
             paths.filter(|it| it.is_file()).filter_map(|it| std::fs::read(it).ok()).collect();
-        let is_among =
-            |name: &str, all: &str| all.split_whitespace().any(|it| name.starts_with(it));
-        let is_named =
-            |name: &str| files.iter().any(|it| memchr::memmem::find(it, name.as_bytes()).is_some());
-        let all = std::env::vars_os().filter_map(|(name, value)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
-        });
-        let passed = all.filter(|(name, _)| {
-            is_among(name, NEEDED) || (!is_among(name, VOLATILE) && is_named(name))
-        });
-        passed.chain(FIXED.map(|(name, value)| (name.into(), value.into()))).collect()
+        environment::reduced(&files)
     };
     let mut environment = lock(&KNOWN).entry(program.path.clone()).or_insert_with(select).clone();
     environment.extend(program.environment.iter().cloned());

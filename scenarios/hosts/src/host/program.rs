@@ -1,0 +1,178 @@
+//! A command of a system file that runs on a host, in real or in virtual time.
+
+use std::fs::File;
+use std::io;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use testbed::cluster::Endpoint;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::unix::pipe::{Receiver, Sender};
+use tokio::time::sleep;
+
+use super::layout::Layout;
+use super::process::{Process, ending, last_lines, open_log, tail};
+use super::strays;
+
+/// Maximum length of a client's reply in bytes.
+pub(crate) const REPLY_BYTES_MAX: usize = 16 << 20;
+/// Maximum number of bytes at the end of a log that are searched. A backtrace can be long.
+const TAIL_BYTES_MAX: u64 = 1 << 20;
+/// Poll interval for the end of a process.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// A command to start.
+pub(crate) struct Launch {
+    /// A script for `sh`, without placeholders.
+    pub(crate) script: String,
+    pub(crate) purpose: Purpose,
+    /// The file that gets its stderr.
+    pub(crate) log: File,
+}
+
+/// What a command is for. That decides its user, its stdin and its stdout.
+pub(crate) enum Purpose {
+    /// A process of a node or a service, with its name if there are several. Its stdout goes to
+    /// its log.
+    Server { name: Option<String> },
+    /// The `setup` of a node.
+    Setup { stdout: File },
+    /// The client of a session, which answers requests.
+    Client { session: u64 },
+    /// A probe, a role, an action or an observer.
+    Helper { stdout: File },
+}
+
+impl Launch {
+    /// The processes of a node or a service.
+    pub(crate) fn servers(layout: &Layout, host: Endpoint) -> io::Result<Vec<Self>> {
+        let launches = layout.servers(host).into_iter().map(|server| {
+            Ok(Self {
+                script: layout.render(server.run, host, &[]),
+                log: open_log(&layout.log(host, server.name.as_deref()))?,
+                purpose: Purpose::Server { name: server.name },
+            })
+        });
+        launches.collect()
+    }
+}
+
+/// A running command with all its descendants. Dropping it kills them.
+#[async_trait]
+pub(crate) trait Program: Send {
+    /// The exit status of its first process, if that has ended.
+    fn ended(&mut self) -> Option<ExitStatus>;
+
+    /// Whether any of its processes still runs.
+    fn is_alive(&mut self) -> bool;
+
+    /// Waits for the end of its first process.
+    async fn wait(&mut self);
+
+    /// Sends a line to a client, and appends the next line that it prints to `reply`. That line
+    /// is incomplete if the client ends or the call is cancelled.
+    async fn exchange(&mut self, request: &str, reply: &mut Vec<u8>);
+
+    /// The end of what it has written to its log.
+    fn log(&self) -> String;
+
+    /// Describes how it has ended, with the last lines of its log. `None` while it runs.
+    fn exit_summary(&mut self) -> Option<String> {
+        Some(ending(self.ended()?) + &last_lines(&self.log()))
+    }
+}
+
+/// The part of a log that one program writes.
+pub(crate) struct Log {
+    file: File,
+    start: u64,
+}
+
+impl Log {
+    /// The part that is written from now on.
+    pub(crate) fn rest_of(file: &File) -> io::Result<Self> {
+        Ok(Self { file: file.try_clone()?, start: file.metadata()?.len() })
+    }
+
+    pub(crate) fn tail(&self) -> String {
+        String::from_utf8_lossy(&tail(&self.file, self.start, TAIL_BYTES_MAX)).into_owned()
+    }
+}
+
+/// A program in real time.
+pub(crate) struct Native {
+    pub(crate) process: Process,
+    log: Log,
+    pipes: Option<Pipes>,
+}
+
+/// The stdin and the stdout of a client.
+struct Pipes {
+    requests: Sender,
+    replies: BufReader<Receiver>,
+}
+
+impl Native {
+    /// Starts a command in the network of the calling thread.
+    pub(crate) fn start(layout: &Layout, host: Endpoint, launch: Launch) -> io::Result<Self> {
+        let Launch { script, purpose, log } = launch;
+        let mut command = match purpose {
+            Purpose::Server { .. } | Purpose::Setup { .. } => layout.server_shell(&script, host)?,
+            Purpose::Client { .. } | Purpose::Helper { .. } => layout.shell(&script),
+        };
+
+        command.stdin(Stdio::null()).stderr(log.try_clone()?);
+        match purpose {
+            Purpose::Server { .. } => {
+                command.stdout(log.try_clone()?).env(strays::MARK, layout.dir(host))
+            }
+            Purpose::Setup { stdout } | Purpose::Helper { stdout } => command.stdout(stdout),
+            Purpose::Client { .. } => command.stdin(Stdio::piped()).stdout(Stdio::piped()),
+        };
+
+        let log = Log::rest_of(&log)?;
+        Ok(Self { process: Process::spawn(&mut command)?, log, pipes: None })
+    }
+
+    /// Registers its pipes, if it has any, with the runtime of the calling thread.
+    pub(crate) fn attach(mut self) -> io::Result<Box<dyn Program>> {
+        let child = self.process.child();
+        if let Some((stdin, stdout)) = child.stdin.take().zip(child.stdout.take()) {
+            self.pipes = Some(Pipes {
+                requests: Sender::from_owned_fd(stdin.into())?,
+                replies: BufReader::new(Receiver::from_owned_fd(stdout.into())?),
+            });
+        }
+        Ok(Box::new(self))
+    }
+}
+
+#[async_trait]
+impl Program for Native {
+    fn ended(&mut self) -> Option<ExitStatus> {
+        self.process.ended()
+    }
+
+    fn is_alive(&mut self) -> bool {
+        self.process.is_alive()
+    }
+
+    async fn wait(&mut self) {
+        while self.ended().is_none() {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn exchange(&mut self, request: &str, reply: &mut Vec<u8>) {
+        let Pipes { requests, replies } = self.pipes.as_mut().expect("a client has pipes");
+
+        // If the process has exited, the read finds that, after what it has printed.
+        let _ = requests.write_all(request.as_bytes()).await;
+        let _ = replies.take(REPLY_BYTES_MAX as u64).read_until(b'\n', reply).await;
+    }
+
+    fn log(&self) -> String {
+        self.log.tail()
+    }
+}
