@@ -1,37 +1,42 @@
-//! Starts a program under the filter.
+//! Creates the namespaces of a tracer, and starts programs in them.
 //!
 //! ```text
-//! this thread ── clone ──► init: namespaces, mounts, filter ── fork ──► exec of the program
+//! this thread ── clone ──► init: namespaces, mounts, filter ── clone ──► exec of each program
 //! ```
 //!
-//! Each program has a PID namespace, so that its process ids are the same in every run, and a mount
-//! namespace, in which its directory has a fixed path. The first process of a PID namespace ignores
-//! signals and must collect orphans, so that is a small `init`, not the program.
+//! A PID namespace makes process ids the same in every run. In a mount namespace, the directory of
+//! the run has a fixed path. A network namespace without interfaces keeps every packet inside. The
+//! first process of a PID namespace ignores signals and must collect orphans, so that is a small
+//! `init`, which runs only when the tracer has an order for it.
 
-use std::collections::BTreeMap;
-use std::ffi::{CStr, CString, OsStr, OsString};
-use std::io::{self, PipeWriter, Read as _, Write as _};
-use std::os::fd::{AsRawFd as _, RawFd};
+mod init;
+mod pin;
+
+use std::collections::BTreeSet;
+use std::ffi::{CString, OsStr};
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::ptr::null;
-use std::sync::{Mutex, OnceLock, PoisonError};
-use std::time::Duration;
+use std::process::ExitStatus;
 
+use nix::errno::Errno;
 use nix::libc;
 use nix::sys::ptrace::{self, Options};
 use nix::unistd::{Pid, getegid, geteuid};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
-use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
+use rustix::process::{PidfdGetfdFlags, pidfd_getfd};
+use seccompiler::BpfProgram;
 
-use crate::{Command, Error, State, Streams, Tracee, calls, failed, sys};
+use self::init::{Namespaces, Order, Plan, Visible};
+pub use self::pin::dedicate_thread;
+use crate::abi::Ptr;
+use crate::config::{Command, Config, User};
+use crate::error::{Error, failed};
+use crate::sys::{self, Registers, Resume, Stop};
 
-/// Where a program sees its directory. On the machine itself, this directory stays empty.
-const MOUNT_POINT: &str = "/tmp/splitbrain-nodes";
-
-/// Maximum number of open files that is asked for. The tracer holds a few for each thread.
-const FILES_MAX: u64 = 65_536;
+/// Where programs see the directory of their run. On the machine itself, it stays empty.
+pub const MOUNT_POINT: &str = "/tmp/splitbrain-nodes";
 
 /// The namespaces that programs get on this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,270 +49,267 @@ pub enum Isolation {
     None,
 }
 
-static ISOLATION: OnceLock<Isolation> = OnceLock::new();
-
-/// Checks whether this machine can run programs in virtual time, and returns the isolation that
-/// they get.
-///
-/// # Errors
-/// If a required system call is missing or forbidden.
-pub fn probe() -> Result<Isolation, Error> {
-    if let Some(isolation) = ISOLATION.get() {
-        return Ok(*isolation);
-    }
-    let limit = getrlimit(Resource::Nofile);
-    let current = Some(limit.maximum.unwrap_or(FILES_MAX).min(FILES_MAX));
-    let _ = setrlimit(Resource::Nofile, Rlimit { current, ..limit });
-    let _ = std::fs::create_dir(MOUNT_POINT); // If it is missing, the mount fails.
-    let command = Command {
-        program: "/bin/sh".into(),
-        arguments: vec!["-c".into(), "echo".into()],
-        directory: "/dev".into(),
-        name: "probe".into(),
-        ..Command::default()
-    };
-    let attempt = |isolation| {
-        let mut tracee = Tracee::start_with(&command, isolation)?;
-        while let State::Idle(_) = tracee.run(Duration::ZERO, &mut Streams::default())? {}
-        Ok(*ISOLATION.get_or_init(|| isolation))
-    };
-    // Tracing pins its thread to a processor, which the caller's other threads would inherit.
-    let all = || {
-        attempt(Isolation::Privileged)
-            .or_else(|_: Error| attempt(Isolation::User))
-            .or_else(|_| attempt(Isolation::None))
-    };
-    std::thread::scope(|scope| scope.spawn(all).join().expect("the probe does not panic"))
-}
-
-/// The number of tracing threads on each processor.
-static PINNED: Mutex<BTreeMap<usize, usize>> = Mutex::new(BTreeMap::new());
-
-/// Keeps a thread and its tracees on one processor. They take turns, and waking another processor
-/// for each turn would cost more than the turn.
-struct Pin(usize);
-
-impl Pin {
-    fn new() -> Self {
-        let mut pinned = PINNED.lock().unwrap_or_else(PoisonError::into_inner);
-        let (allowed, current) = (sched_getaffinity(None).unwrap_or_default(), sched_getcpu());
-        let cpus = (0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu));
-        let load = |cpu: &usize| (pinned.get(cpu).copied().unwrap_or(0), *cpu != current);
-        let (cpu, mut only) = (cpus.min_by_key(load).unwrap_or(current), CpuSet::new());
-        only.set(cpu);
-        let _ = sched_setaffinity(None, &only); // Without it, runs are only slower.
-        *pinned.entry(cpu).or_default() += 1;
-        Self(cpu)
+/// The path at which programs see [`Config::directory`].
+pub fn seen_directory(config: &Config, isolation: Isolation) -> PathBuf {
+    match isolation {
+        Isolation::None => config.directory.clone(),
+        _ => Path::new(MOUNT_POINT).join(&config.name),
     }
 }
 
-impl Drop for Pin {
+/// The first process of the namespaces. Dropping it kills it.
+pub(crate) struct Init {
+    pid: Pid,
+    has_ended: bool,
+}
+
+/// A process that is stopped right after its `exec`.
+pub(crate) struct Child {
+    pub(crate) pid: Pid,
+    pub(crate) stdin_reader: OwnedFd,
+    pub(crate) stdin_writer: OwnedFd,
+    pub(crate) stdout: OwnedFd,
+    pub(crate) stderr: OwnedFd,
+}
+
+impl Init {
+    pub(crate) fn start(
+        config: &Config,
+        isolation: Isolation,
+        filter: &'static BpfProgram,
+    ) -> Result<Self, Error> {
+        dedicate_thread();
+        let (mut handshake, other_end) = UnixStream::pair().map_err(failed("socketpair"))?;
+        let flags = namespace_flags(config, isolation)?;
+
+        let mut plan = Plan {
+            handshake: other_end.as_raw_fd(),
+            id_maps: Vec::new(),
+            namespaces: (flags != 0).then(|| namespaces(config, isolation)).transpose()?,
+            filter,
+        };
+        if flags & libc::CLONE_NEWUSER != 0 {
+            let real = User { uid: geteuid().as_raw(), gid: getegid().as_raw() };
+            let seen = config.user.unwrap_or(real);
+            plan.id_maps = vec![
+                (c"/proc/self/setgroups", "deny".to_owned()),
+                (c"/proc/self/uid_map", format!("{} {} 1", seen.uid, real.uid)),
+                (c"/proc/self/gid_map", format!("{} {} 1", seen.gid, real.gid)),
+            ];
+        }
+
+        let pid =
+            Errno::result(init::create(flags, &plan)).map_err(failed("creating namespaces"))?;
+        let mut init = Self { pid: Pid::from_raw(pid), has_ended: false };
+        drop(other_end);
+
+        // If it has ended instead of reporting, the wait below returns its error.
+        if handshake.read_exact(&mut [0]).is_ok() {
+            let options = Options::PTRACE_O_EXITKILL
+                | Options::PTRACE_O_TRACESECCOMP
+                | Options::PTRACE_O_TRACESYSGOOD
+                | Options::PTRACE_O_TRACECLONE
+                | Options::PTRACE_O_TRACEFORK
+                | Options::PTRACE_O_TRACEVFORK
+                | Options::PTRACE_O_TRACEEXEC;
+            ptrace::seize(init.pid, options).map_err(failed("ptrace"))?;
+            handshake.write_all(&[0]).map_err(failed("write"))?;
+        }
+        init.follow()?;
+        Ok(init)
+    }
+
+    /// Starts a program.
+    pub(crate) fn spawn(&mut self, command: &Command) -> Result<Child, Error> {
+        let address = registers(self.pid)?.rdi;
+        let order = encode(command, address)?;
+        sys::write(self.pid, Ptr::new(address), &order).map_err(failed("process_vm_writev"))?;
+
+        let pid = self.order(init::SPAWN)?.ok_or_else(|| failed("clone")(Errno::EAGAIN))?;
+        let child = follow_to_exec(pid);
+
+        sys::resume(self.pid, Resume::With(0));
+        self.follow()?;
+        child
+    }
+
+    /// Collects the orphans that have ended. Their ids are free afterwards, and their processor
+    /// time counts for the caller once `init` has ended.
+    pub(crate) fn reap(&mut self) {
+        let _ = self.order(init::REAP); // If `init` is gone, so are they.
+    }
+
+    fn order(&mut self, order: i64) -> Result<Option<Pid>, Error> {
+        let mut registers = registers(self.pid)?;
+        registers.orig_rax = sys::NO_CALL;
+        registers.rax = order.cast_unsigned();
+        ptrace::setregs(self.pid, registers).map_err(failed("ptrace"))?;
+
+        sys::resume(self.pid, Resume::With(0));
+        self.follow()
+    }
+
+    /// Lets `init` run until it waits for an order, or has created the process that is returned.
+    fn follow(&mut self) -> Result<Option<Pid>, Error> {
+        loop {
+            match next_stop(self.pid)? {
+                Stop::Entry if is_at(self.pid, init::WAIT_FOR_ORDER) => return Ok(None),
+                Stop::Clone { .. } => {
+                    let child = ptrace::getevent(self.pid).map_err(failed("ptrace"))?;
+                    return Ok(Some(Pid::from_raw(child as i32)));
+                }
+                Stop::Ended(status) => {
+                    self.has_ended = true;
+                    return Err(failed("setting up namespaces and seccomp")(error_of(status)));
+                }
+                _ => sys::resume(self.pid, Resume::With(0)),
+            }
+        }
+    }
+}
+
+impl Drop for Init {
     fn drop(&mut self) {
-        let mut pinned = PINNED.lock().unwrap_or_else(PoisonError::into_inner);
-        pinned.entry(self.0).and_modify(|count| *count -= 1);
+        if !self.has_ended {
+            sys::kill(self.pid, libc::SIGKILL);
+            // It ends only after all processes of its namespace, so the wait collects any of them.
+            let wait = || sys::wait(None, |thread| thread == self.pid);
+            while wait().is_ok_and(|(_, stop)| !matches!(stop, Stop::Ended(_))) {}
+        }
     }
 }
 
-thread_local! {
-    static PIN: Pin = Pin::new();
+/// Lets a new process run until it is the program, and copies its pipes on the way.
+fn follow_to_exec(pid: Pid) -> Result<Child, Error> {
+    let mut child = None;
+    loop {
+        match next_stop(pid)? {
+            Stop::Entry if is_at(pid, libc::SYS_execve) => {
+                let pidfd = sys::pidfd(pid)?;
+                let copy = |fd| {
+                    pidfd_getfd(&pidfd, fd, PidfdGetfdFlags::empty()).map_err(failed("pidfd_getfd"))
+                };
+                child = Some(Child {
+                    pid,
+                    stdin_reader: copy(init::STDIN_READER)?,
+                    stdin_writer: copy(init::STDIN_WRITER)?,
+                    stdout: copy(init::STDOUT_READER)?,
+                    stderr: copy(init::STDERR_READER)?,
+                });
+            }
+            Stop::Exec => return Ok(child.expect("the filter stops at execve")),
+            Stop::Ended(status) => return Err(Error::Exec(error_of(status))),
+            // After a failure in the middle of an `exec`, the kernel ends the process.
+            Stop::Signal(libc::SIGSEGV) => sys::kill(pid, libc::SIGKILL),
+            _ => {}
+        }
+        sys::resume(pid, Resume::With(0));
+    }
 }
 
-/// All that the new processes need. They must not allocate: another thread may have held the lock
-/// of the allocator when they were cloned.
-struct Plan<'a> {
-    isolation: Isolation,
-    /// Stdin, stdout, stderr; the pipes on which `init` reports, and on which it waits.
-    files: [RawFd; 5],
-    /// Paths and contents of the files that map the user and the group to themselves.
-    maps: [(&'a CStr, String); 3],
-    last_pid: String,
-    mount_point: CString,
-    directory: CString,
-    seen_directory: CString,
-    has_private_tmp: bool,
-    filter: &'a BpfProgram,
-    arguments: Vec<*const libc::c_char>,
-    environment: Vec<*const libc::c_char>,
+fn next_stop(pid: Pid) -> Result<Stop, Error> {
+    sys::wait(Some(pid), |thread| thread == pid).map(|(_, stop)| stop)
+}
+
+fn registers(pid: Pid) -> Result<Registers, Error> {
+    ptrace::getregs(pid).map_err(failed("ptrace"))
+}
+
+fn is_at(pid: Pid, call: i64) -> bool {
+    registers(pid).is_ok_and(|registers| registers.orig_rax == call.cast_unsigned())
+}
+
+/// `init` and its children exit with the number of an error.
+fn error_of(status: ExitStatus) -> io::Error {
+    status.code().map_or_else(|| io::Error::other(status.to_string()), io::Error::from_raw_os_error)
 }
 
 fn c_string(text: impl AsRef<OsStr>) -> Result<CString, Error> {
     CString::new(text.as_ref().as_bytes()).map_err(|error| Error::Exec(error.into()))
 }
 
-fn filter() -> &'static BpfProgram {
-    static FILTER: OnceLock<BpfProgram> = OnceLock::new();
-    FILTER.get_or_init(|| {
-        let rules = calls::numbers().map(|number| (number, Vec::new())).collect();
-        let (others, these) = (SeccompAction::Allow, SeccompAction::Trace(0));
-        let filter = SeccompFilter::new(rules, others, these, TargetArch::x86_64);
-        filter.and_then(BpfProgram::try_from).expect("the filter is valid")
-    })
+/// The bytes of an [`Order`] and of its strings, for an address in `init`.
+fn encode(command: &Command, address: u64) -> Result<Vec<u8>, Error> {
+    let mut bytes = vec![0; size_of::<Order>()];
+    let mut append = |part: &[u8]| {
+        bytes.extend(part);
+        address + (bytes.len() - part.len()) as u64
+    };
+    let mut append_text =
+        |text: &OsStr| Ok::<_, Error>(append(c_string(text)?.as_bytes_with_nul()));
+
+    let program = append_text(command.program.as_os_str())?;
+    let working_dir =
+        command.working_dir.as_ref().map_or(Ok(0), |dir| append_text(dir.as_ref()))?;
+
+    let mut arguments = vec![program];
+    for argument in &command.arguments {
+        arguments.push(append_text(argument)?);
+    }
+    arguments.push(0);
+
+    let mut environment = Vec::new();
+    for (name, value) in &command.environment {
+        environment.push(append_text(&[&**name, value].join(OsStr::new("=")))?);
+    }
+    environment.push(0);
+
+    let arguments = append(bytemuck::cast_slice(&arguments));
+    let environment = append(bytemuck::cast_slice(&environment));
+    if bytes.len() > init::ORDER_BYTES {
+        return Err(Error::Exec(Errno::E2BIG.into()));
+    }
+
+    let order = Order { program, arguments, environment, working_dir };
+    bytes[..size_of::<Order>()].copy_from_slice(bytemuck::bytes_of(&order));
+    Ok(bytes)
 }
 
-/// The path at which a program sees its directory.
-pub fn seen_directory(command: &Command, isolation: Isolation) -> PathBuf {
+fn namespace_flags(config: &Config, isolation: Isolation) -> Result<i32, Error> {
+    let mut flags = 0;
+    if config.has_private_tmp {
+        flags |= libc::CLONE_NEWIPC;
+    }
+    if config.network.is_some() {
+        flags |= libc::CLONE_NEWNET;
+    }
+    if config.user.is_some() || isolation == Isolation::User {
+        flags |= libc::CLONE_NEWUSER;
+    }
+
     match isolation {
-        Isolation::None => command.directory.clone(),
-        _ => Path::new(MOUNT_POINT).join(&command.name),
+        Isolation::None if flags == 0 => Ok(0),
+        Isolation::None => Err(failed("creating namespaces")(Errno::EPERM)),
+        _ => Ok(flags | libc::CLONE_NEWPID | libc::CLONE_NEWNS),
     }
 }
 
-/// Starts `init` with these stdin, stdout and stderr. Returns it, stopped before its `fork`.
-#[expect(unsafe_code)]
-pub(crate) fn launch(
-    command: &Command,
-    isolation: Isolation,
-    stdio: [RawFd; 3],
-) -> Result<Pid, Error> {
-    PIN.with(|_| ());
-    let arguments =
-        [command.program.as_os_str()].into_iter().chain(command.arguments.iter().map(|it| &**it));
-    let arguments = arguments.map(c_string).collect::<Result<Vec<_>, _>>()?;
-    let variable =
-        |(name, value): &(OsString, OsString)| c_string([&**name, value].join(OsStr::new("=")));
-    let environment = command.environment.iter().map(variable).collect::<Result<Vec<_>, _>>()?;
-    let pointers = |all: &[CString]| all.iter().map(|it| it.as_ptr()).chain([null()]).collect();
-    let (mut reports, report) = io::pipe().map_err(failed("pipe"))?;
-    let (waits, go) = io::pipe().map_err(failed("pipe"))?;
-    let plan = Plan {
-        isolation,
-        files: [stdio[0], stdio[1], stdio[2], report.as_raw_fd(), waits.as_raw_fd()],
-        maps: [
-            (c"/proc/self/setgroups", "deny".to_owned()),
-            (c"/proc/self/uid_map", format!("{0} {0} 1", geteuid())),
-            (c"/proc/self/gid_map", format!("{0} {0} 1", getegid())),
-        ],
-        last_pid: (1000 + command.number % 300 * 100).to_string(),
+fn namespaces(config: &Config, isolation: Isolation) -> Result<Namespaces, Error> {
+    let tmp = Path::new("/tmp");
+    let names: BTreeSet<&OsStr> = config
+        .visible
+        .iter()
+        .filter_map(|path| path.strip_prefix(tmp).ok()?.iter().next())
+        .collect();
+
+    let mut visible = Vec::new();
+    for name in names {
+        let path = tmp.join(name);
+        if (path.is_dir() || path.is_file()) && path != Path::new(MOUNT_POINT) {
+            let is_directory = path.is_dir();
+            visible.push(Visible { name: c_string(name)?, path: c_string(path)?, is_directory });
+        }
+    }
+
+    // Servers keep their shared memory there. A system that lives in /tmp itself needs all of it.
+    let size = if config.network.is_some() { c"size=4g" } else { c"size=32m" };
+    let is_private = config.has_private_tmp && !config.visible.iter().any(|path| path == tmp);
+    Ok(Namespaces {
+        last_pid: (1000 + config.number % 300 * 100).to_string(),
         mount_point: c_string(MOUNT_POINT)?,
-        directory: c_string(&command.directory)?,
-        seen_directory: c_string(seen_directory(command, isolation))?,
-        has_private_tmp: command.has_private_tmp,
-        filter: filter(),
-        arguments: pointers(&arguments),
-        environment: pointers(&environment),
-    };
-    let namespaces = match isolation {
-        Isolation::Privileged => libc::CLONE_NEWPID | libc::CLONE_NEWNS,
-        Isolation::User => libc::CLONE_NEWPID | libc::CLONE_NEWNS | libc::CLONE_NEWUSER,
-        Isolation::None => 0,
-    };
-    let ipc = if command.has_private_tmp { libc::CLONE_NEWIPC } else { 0 };
-    let flags = libc::c_long::from(namespaces | ipc | libc::SIGCHLD);
-    // SAFETY: Without a stack and CLONE_VM, this is a fork. The child runs only `init`.
-    let init = match unsafe {
-        libc::syscall(libc::SYS_clone, flags, 0_usize, 0_usize, 0_usize, 0_usize)
-    } {
-        -1 => return Err(failed("clone")(io::Error::last_os_error())),
-        // SAFETY: This is the new process, and the strings of the plan live until the end of
-        // `launch`.
-        0 => unsafe { init(&plan) },
-        id => Pid::from_raw(id as i32),
-    };
-    drop((report, waits));
-    let attached = attach(init, &mut reports, go);
-    if attached.is_err() {
-        sys::kill(init, libc::SIGKILL);
-    }
-    let (_, status) = sys::wait(Some(init), |it| it == init)?;
-    attached?;
-    if libc::WIFSTOPPED(status) {
-        return Ok(init);
-    }
-    Err(failed("seccomp")(io::Error::from_raw_os_error(libc::WEXITSTATUS(status))))
-}
-
-fn attach(init: Pid, reports: &mut impl io::Read, mut go: PipeWriter) -> Result<(), Error> {
-    reports.take(1).read_exact(&mut [0]).map_err(failed("setting up namespaces"))?;
-    let options = Options::PTRACE_O_EXITKILL
-        | Options::PTRACE_O_TRACESECCOMP
-        | Options::PTRACE_O_TRACESYSGOOD
-        | Options::PTRACE_O_TRACECLONE
-        | Options::PTRACE_O_TRACEFORK
-        | Options::PTRACE_O_TRACEVFORK
-        | Options::PTRACE_O_TRACEEXEC;
-    ptrace::seize(init, options).map_err(failed("ptrace"))?;
-    go.write_all(&[0]).map_err(failed("write"))
-}
-
-/// The first process. It exits with the number of an error, and so does its child if `exec` fails.
-///
-/// # Safety
-/// Only a new process may call it, and the pointers of the plan must be valid.
-#[expect(unsafe_code)]
-unsafe fn init(plan: &Plan<'_>) -> ! {
-    // SAFETY: These are system calls without locks or allocations. Each pointer is null where that
-    // is allowed, or points to a string or a buffer of the stated length that outlives the call.
-    unsafe {
-        let check = |is_ok: bool| {
-            if !is_ok {
-                libc::_exit(*libc::__errno_location());
-            }
-        };
-        let write = |path: &CStr, text: &str| {
-            let file = libc::open(path.as_ptr(), libc::O_WRONLY | libc::O_CLOEXEC);
-            libc::write(file, text.as_ptr().cast(), text.len()) > 0 && libc::close(file) == 0
-        };
-        let mount = |source: &CStr, target: &CStr, flags| {
-            libc::mount(source.as_ptr(), target.as_ptr(), source.as_ptr(), flags, null()) == 0
-        };
-        let fork = || libc::syscall(libc::SYS_fork);
-        let collect = || libc::syscall(libc::SYS_wait4, -1_isize, 0_usize, 0_usize, 0_usize) > 0;
-
-        libc::setsid(); // Ctrl-C in the terminal must not reach it.
-        libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1_usize);
-        let copies = plan.files.map(|file| libc::fcntl(file, libc::F_DUPFD, 5));
-        (0..).zip(copies).for_each(|(number, copy)| check(libc::dup2(copy, number) == number));
-        check(libc::syscall(libc::SYS_close_range, 5_usize, u32::MAX as usize, 0_usize) == 0);
-        for signal in 1..=64 {
-            libc::signal(signal, libc::SIG_DFL);
-        }
-        libc::sigprocmask(libc::SIG_SETMASK, &std::mem::zeroed(), std::ptr::null_mut());
-        libc::setrlimit(libc::RLIMIT_CORE, &libc::rlimit { rlim_cur: 0, rlim_max: 0 });
-
-        if plan.isolation == Isolation::User {
-            plan.maps.iter().for_each(|(path, text)| check(write(path, text)));
-        }
-        check(plan.isolation != Isolation::None || !plan.has_private_tmp);
-        if plan.isolation != Isolation::None {
-            check(mount(c"none", c"/", libc::MS_REC | libc::MS_SLAVE));
-            // The directory may be below /tmp, so it is entered before that is covered.
-            let working = libc::open(c".".as_ptr(), libc::O_PATH | libc::O_CLOEXEC);
-            check(working >= 0 && libc::chdir(plan.directory.as_ptr()) == 0);
-            if plan.has_private_tmp {
-                let (tmpfs, size) = (c"tmpfs".as_ptr(), c"size=32m".as_ptr().cast());
-                check(libc::mount(tmpfs, c"/tmp".as_ptr(), tmpfs, 0, size) == 0);
-                check(libc::mkdir(plan.mount_point.as_ptr(), 0o700) == 0);
-            } else {
-                check(mount(c"tmpfs", &plan.mount_point, 0));
-            }
-            check(libc::mkdir(plan.seen_directory.as_ptr(), 0o700) == 0);
-            check(mount(c".", &plan.seen_directory, libc::MS_BIND | libc::MS_REC));
-            check(libc::fchdir(working) == 0 && libc::close(working) == 0);
-            mount(c"proc", c"/proc", 0); // A container may forbid it.
-            if !write(c"/proc/sys/kernel/ns_last_pid", &plan.last_pid) {
-                // Use up some ids instead.
-                for _ in 0..plan.last_pid.parse().unwrap_or(0) / 100 {
-                    check(fork() != 0 && collect());
-                }
-            }
-        }
-
-        // If the tracer dies before it has attached, the read fails. Afterwards, the kernel kills.
-        let mut byte = [0_u8];
-        check(libc::write(3, byte.as_ptr().cast(), 1) == 1 && libc::close(3) == 0);
-        check(libc::read(4, byte.as_mut_ptr().cast(), 1) == 1 && libc::close(4) == 0);
-        // A sticky timeout is not overwritten with the real time that is left.
-        libc::personality((libc::ADDR_NO_RANDOMIZE | libc::STICKY_TIMEOUTS) as libc::c_ulong);
-        libc::prctl(libc::PR_SET_TSC, libc::PR_TSC_SIGSEGV as usize);
-        check(seccompiler::apply_filter(plan.filter).is_ok());
-        libc::sched_yield(); // The first stop.
-
-        if fork() == 0 {
-            libc::execve(plan.arguments[0], plan.arguments.as_ptr(), plan.environment.as_ptr());
-            check(false);
-        }
-        libc::syscall(libc::SYS_close_range, 0_usize, 2_usize, 0_usize);
-        while collect() {}
-        libc::_exit(0)
-    }
+        directory: c_string(&config.directory)?,
+        seen_directory: c_string(seen_directory(config, isolation))?,
+        private_tmp: is_private.then_some(size),
+        visible,
+    })
 }

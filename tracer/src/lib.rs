@@ -1,136 +1,77 @@
-//! Runs an unmodified program in virtual time, so that a seed reproduces its execution.
+//! Runs unmodified programs in virtual time, so that a seed reproduces their execution.
 //!
-//! The program talks only through stdin, stdout, stderr and files. A seccomp filter stops it at the
-//! system calls that wait, or that reveal the time or randomness. This crate emulates those calls
-//! through `ptrace`, and lets one thread run at a time. Computing takes no virtual time. When all
-//! threads wait, the program is idle, and the caller moves the clock to its next event.
+//! A seccomp filter stops a program at the system calls that wait, that use the network or the
+//! disk, or that reveal the time or randomness. This crate emulates those calls through `ptrace`,
+//! and lets one thread run at a time. Computing takes no virtual time. When all threads wait, the
+//! caller moves the clock to the next event.
 //!
 //! ```
+//! use std::net::Ipv4Addr;
 //! use std::time::Duration;
 //!
-//! use splitbrain_tracer::{Command, State, Streams, Tracee};
+//! use splitbrain_tracer::{Command, Config, Machine, Tracer};
 //!
-//! let command = Command {
-//!     program: "/bin/sh".into(),
-//!     arguments: vec!["-c".into(), "sleep 3600; echo done".into()],
-//!     directory: std::env::temp_dir(),
-//!     name: "n1".into(),
-//!     ..Command::default()
-//! };
 //! # if splitbrain_tracer::probe().is_err() { return Ok(()); }
-//! let (mut tracee, mut streams) = (Tracee::start(&command)?, Streams::default());
+//! let mut tracer = Tracer::start(Config {
+//!     directory: std::env::temp_dir(),
+//!     name: "example".into(),
+//!     machines: vec![Machine::new("n1", Ipv4Addr::LOCALHOST)],
+//!     ..Config::default()
+//! })?;
+//! let program = tracer.spawn(0, &Command::shell("sleep 3600; echo done"))?;
+//!
 //! let mut now = Duration::ZERO;
-//! while let State::Idle(Some(deadline)) = tracee.run(now, &mut streams)? {
-//!     now = deadline;
+//! while let Some(next) = tracer.run(now)? {
+//!     now = next;
 //! }
-//! assert_eq!((now.as_secs(), &*streams.stdout), (3600, &b"done\n"[..]));
-//! # Ok::<(), splitbrain_tracer::Error>(())
+//! assert_eq!(now.as_secs(), 3600);
+//! assert_eq!(tracer.streams(program).stdout, b"done\n");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
 //! The crate is empty except on Linux x86-64. It is not a sandbox. `docs/virtual-time.md` says what
 //! a seed does not cover.
 //!
+//! Each row uses only those below it:
+//!
 //! | file | content |
 //! |---|---|
-//! | `launch.rs` | namespaces, the filter, and `exec` |
-//! | `tracee.rs`, `thread.rs` | which thread runs next; its stops, its children and its end |
-//! | `calls.rs` | the system calls: time, futexes, files, signals |
-//! | `vdso.rs` | reads of the clock without a stop |
+//! | `probe.rs`, `tracer.rs` | what this machine allows; which program runs next |
+//! | `scheduler.rs` | which thread runs next, and what its stops mean |
+//! | `syscall/table.rs` | what happens at each system call. Start here to add one |
+//! | `syscall/` | the handlers |
+//! | `call.rs` | a call as its handler sees it |
+//! | `program.rs` | processes, threads, descriptors and timers |
+//! | `cluster.rs`, `log.rs` | what all programs share; the log of calls |
+//! | `launch.rs`, `config.rs` | namespaces, and `exec` |
+//! | `disk.rs`, `vdso.rs`, `clock.rs` | the disk and the clock of a machine |
 //! | `watchdog.rs` | threads that never reach their next call |
-//! | `sys.rs` | `ptrace`, `wait` and the memory of a thread |
+//! | `sys.rs`, `abi.rs` | `ptrace`, `wait` and the memory of a thread; the types of arguments |
 #![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 
-mod calls;
+mod abi;
+mod call;
+mod clock;
+mod cluster;
+mod config;
+mod disk;
+mod error;
 mod launch;
+mod log;
+mod probe;
+mod program;
+mod scheduler;
 mod sys;
-mod thread;
-mod tracee;
+mod syscall;
+mod tracer;
 mod vdso;
 mod watchdog;
 
-use std::collections::VecDeque;
-use std::ffi::OsString;
-use std::path::PathBuf;
-use std::process::ExitStatus;
-use std::time::Duration;
-
-pub use self::launch::{Isolation, probe, seen_directory};
-pub use self::tracee::Tracee;
-
-/// A program, and every input that its behaviour may depend on.
-#[derive(Clone, Debug, Default)]
-pub struct Command {
-    /// Path of the program. `PATH` is not searched.
-    pub program: PathBuf,
-    /// Arguments, without the program name.
-    pub arguments: Vec<OsString>,
-    /// The complete environment; nothing is inherited.
-    pub environment: Vec<(OsString, OsString)>,
-    /// A directory that the program sees as [`Tracee::directory`].
-    pub directory: PathBuf,
-    /// The last part of that path.
-    pub name: String,
-    /// Seed of the program's random bytes and thread schedule.
-    pub seed: u64,
-    /// Programs with different numbers below 300 get different process ids.
-    pub number: u32,
-    /// Whether the program gets a private `/tmp` and System V IPC namespace. This needs namespaces:
-    /// with [`Isolation::None`] it does not start.
-    pub has_private_tmp: bool,
-}
-
-/// The buffered standard streams of a program.
-#[derive(Clone, Debug, Default)]
-pub struct Streams {
-    /// Pending input. [`Tracee::run`] removes the bytes that fit into the pipe.
-    pub stdin: VecDeque<u8>,
-    /// Output so far. [`Tracee::run`] appends to it.
-    pub stdout: Vec<u8>,
-    /// The same for stderr.
-    pub stderr: Vec<u8>,
-}
-
-/// State of a program when [`Tracee::run`] returns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
-    /// The program is waiting for input, or until this time on its clock.
-    Idle(Option<Duration>),
-    /// The program's main process has exited.
-    Ended(ExitStatus),
-}
-
-/// Reason why a program cannot continue. Each message continues a sentence that begins with the
-/// program's name.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// This machine does not allow tracing.
-    #[error("cannot be traced: {call} fails: {source}")]
-    System {
-        /// The system call.
-        call: &'static str,
-        /// Its error.
-        source: std::io::Error,
-    },
-    /// `exec` failed.
-    #[error("cannot be started: {0}")]
-    Exec(std::io::Error),
-    /// The program does something whose outcome would depend on real time.
-    #[error("{0}, which virtual time does not support")]
-    Unsupported(String),
-    /// The program never blocks, so virtual time cannot advance.
-    #[error("is in a loop that never waits")]
-    Loop,
-    /// Nothing can wake any of its threads.
-    #[error(
-        "is in a deadlock: all its threads are blocked, and none is waiting for input or a timer"
-    )]
-    Deadlock,
-    /// The program has too many processes or threads.
-    #[error("has started more than {0} {1}")]
-    TooMany(usize, &'static str),
-}
-
-/// Names the call of an error of the operating system.
-fn failed<E: Into<std::io::Error>>(call: &'static str) -> impl FnOnce(E) -> Error {
-    move |source| Error::System { call, source: source.into() }
-}
+pub use self::clock::{UPTIME, WALL};
+pub use self::config::{Command, Config, Machine, User};
+pub use self::disk::Disk;
+pub use self::error::Error;
+pub use self::launch::{Isolation, MOUNT_POINT, dedicate_thread, seen_directory};
+pub use self::probe::{probe, probe_network};
+pub use self::program::Streams;
+pub use self::tracer::{ProgramId, Stopped, Tracer};

@@ -5,24 +5,83 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io::{IoSlice, IoSliceMut};
-use std::os::fd::AsFd;
+use std::io::{IoSlice, IoSliceMut, Read as _};
+use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
 
+use bytemuck::Pod;
+use nix::errno::Errno;
 use nix::libc;
+use nix::sys::ptrace;
 use nix::sys::uio::{RemoteIoVec, process_vm_readv, process_vm_writev};
 use nix::unistd::Pid;
 use rustix::event::{PollFd, PollFlags, Timespec};
-use rustix::process::WaitOptions;
+use rustix::process::{PidfdFlags, WaitOptions, pidfd_open};
 
-use crate::{Error, failed};
+use crate::abi::{Ptr, SignalSet};
+use crate::error::{Error, failed};
 
 pub(crate) type Registers = libc::user_regs_struct;
 
-/// Resumes a stopped thread, and delivers a signal unless it is 0. With `to_exit`, the thread stops
-/// again at the end of its system call. `nix` has this, but not for real-time signals.
+/// The number that makes the kernel skip a call.
+pub(crate) const NO_CALL: u64 = u64::MAX;
+
+/// The signals with which a terminal stops a process. Without one, the kernel drops them, too.
+pub(crate) const TERMINAL_STOPS: [i32; 3] = [libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU];
+
+/// Why a thread has stopped.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Stop {
+    /// It is about to make a call that the filter does not pass.
+    Entry,
+    /// The kernel has performed its call.
+    Exit,
+    /// It has replaced its program.
+    Exec,
+    /// It has created a thread or a process.
+    Clone { is_vfork: bool },
+    /// It is new.
+    Born,
+    /// It is about to receive a signal.
+    Signal(i32),
+    /// It is gone.
+    Ended(ExitStatus),
+}
+
+impl Stop {
+    fn from_status(status: i32) -> Self {
+        if !libc::WIFSTOPPED(status) {
+            return Self::Ended(ExitStatus::from_raw(status));
+        }
+
+        match (status >> 16, libc::WSTOPSIG(status)) {
+            (libc::PTRACE_EVENT_SECCOMP, _) => Self::Entry,
+            (libc::PTRACE_EVENT_EXEC, _) => Self::Exec,
+            (libc::PTRACE_EVENT_STOP, _) => Self::Born,
+            (event @ 1.., _) => Self::Clone { is_vfork: event == libc::PTRACE_EVENT_VFORK },
+            (_, signal) if signal == libc::SIGTRAP | 0x80 => Self::Exit,
+            (_, signal) => Self::Signal(signal),
+        }
+    }
+}
+
+/// How a stopped thread continues.
+#[derive(Clone, Copy)]
+pub(crate) enum Resume {
+    /// Until its next stop, with a signal unless that is 0.
+    With(i32),
+    /// Until the end of its call.
+    ToExit,
+}
+
+/// Resumes a stopped thread. `nix` has this, but not for real-time signals.
 #[expect(unsafe_code)]
-pub(crate) fn resume(thread: Pid, signal: i32, to_exit: bool) {
-    let request = if to_exit { libc::PTRACE_SYSCALL } else { libc::PTRACE_CONT };
+pub(crate) fn resume(thread: Pid, how: Resume) {
+    let (request, signal) = match how {
+        Resume::With(signal) => (libc::PTRACE_CONT, signal),
+        Resume::ToExit => (libc::PTRACE_SYSCALL, 0),
+    };
     // SAFETY: Both requests ignore the address, and take the data as a number.
     unsafe { libc::ptrace(request, thread.as_raw(), 0_usize, signal as usize) };
 }
@@ -34,111 +93,164 @@ pub(crate) fn kill(process: Pid, signal: i32) {
     unsafe { libc::kill(process.as_raw(), signal) };
 }
 
-thread_local! {
-    /// Statuses that `wait` has returned before their tracee asked. All tracees of a thread share
-    /// one queue in the kernel.
-    static EARLY: RefCell<BTreeMap<Pid, i32>> = const { RefCell::new(BTreeMap::new()) };
+/// Sends a signal to a process, or to one of its threads, with a negative `si_code` and a value.
+#[expect(unsafe_code)]
+pub(crate) fn queue_signal(process: Pid, thread: Option<Pid>, signal: i32, code: i32, value: u64) {
+    let mut info = [0_u64; 16];
+    info[..4].copy_from_slice(&[signal as u64, u64::from(code as u32), 0, value]);
+
+    let process = i64::from(process.as_raw());
+    let signal = i64::from(signal);
+    // SAFETY: `info` has the size of a `siginfo_t`, and the kernel only reads it.
+    unsafe {
+        match thread.map(|thread| i64::from(thread.as_raw())) {
+            Some(thread) => {
+                libc::syscall(libc::SYS_rt_tgsigqueueinfo, process, thread, signal, info.as_ptr())
+            }
+            None => libc::syscall(libc::SYS_rt_sigqueueinfo, process, signal, info.as_ptr()),
+        }
+    };
 }
 
-/// Waits until one of the wanted threads stops or ends. Returns it with its raw status. The kernel
-/// finds `only` faster, if the caller needs no other.
+thread_local! {
+    /// Stops that `wait` has returned before anyone asked for them. All tracees of a thread share
+    /// one queue in the kernel.
+    static EARLY: RefCell<BTreeMap<Pid, Stop>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+/// Waits until one of the wanted threads stops or ends. The kernel finds `only` faster, if the
+/// caller needs no other.
 pub(crate) fn wait(
     only: Option<Pid>,
     is_wanted: impl Fn(Pid) -> bool,
-) -> Result<(Pid, i32), Error> {
+) -> Result<(Pid, Stop), Error> {
     let early = EARLY.with_borrow_mut(|early| {
-        let thread = early.keys().copied().find(|it| is_wanted(*it))?;
+        let thread = early.keys().copied().find(|thread| is_wanted(*thread))?;
         early.remove_entry(&thread)
     });
     if let Some(early) = early {
         return Ok(early);
     }
+
     let options = WaitOptions::from_bits_retain((libc::__WALL | libc::__WNOTHREAD).cast_unsigned());
-    let only = only.and_then(|it| rustix::process::Pid::from_raw(it.as_raw()));
+    let only = only.and_then(|thread| rustix::process::Pid::from_raw(thread.as_raw()));
     loop {
         let changed = rustix::io::retry_on_intr(|| match only {
             Some(_) => rustix::process::waitpid(only, options),
             None => rustix::process::wait(options),
         });
         let (thread, status) = changed.map_err(failed("wait"))?.expect("the call blocks");
-        let (thread, status) = (Pid::from_raw(thread.as_raw_nonzero().get()), status.as_raw());
-        if is_wanted(thread) {
-            return Ok((thread, status));
+
+        let thread = Pid::from_raw(thread.as_raw_nonzero().get());
+        let stop = Stop::from_status(status.as_raw());
+        if only.is_some() || is_wanted(thread) {
+            return Ok((thread, stop));
         }
-        EARLY.with_borrow_mut(|early| early.insert(thread, status));
+        EARLY.with_borrow_mut(|early| early.insert(thread, stop));
     }
 }
 
+pub(crate) fn pidfd(process: Pid) -> Result<OwnedFd, Error> {
+    let process = rustix::process::Pid::from_raw(process.as_raw()).expect("an id is positive");
+    pidfd_open(process, PidfdFlags::empty()).map_err(failed("pidfd_open"))
+}
+
 /// Fills a buffer from the memory of a thread. Returns the number of bytes that could be read.
-pub(crate) fn read(thread: Pid, address: u64, buffer: &mut [u8]) -> usize {
+pub(crate) fn read_bytes(thread: Pid, address: u64, buffer: &mut [u8]) -> usize {
     let remote = RemoteIoVec { base: address as usize, len: buffer.len() };
     process_vm_readv(thread, &mut [IoSliceMut::new(buffer)], &[remote]).unwrap_or(0)
 }
 
-/// Reads words. Memory that cannot be read counts as zeros.
-pub(crate) fn words<const N: usize>(thread: Pid, address: u64) -> [u64; N] {
-    let mut words = [[0; 8]; N];
-    read(thread, address, words.as_flattened_mut());
-    words.map(u64::from_ne_bytes)
+/// Reads a value from the memory of a thread.
+pub(crate) fn read<T: Pod>(thread: Pid, pointer: Ptr<T>) -> Result<T, Errno> {
+    let mut value = T::zeroed();
+    let length = read_bytes(thread, pointer.address, bytemuck::bytes_of_mut(&mut value));
+    if length == size_of::<T>() { Ok(value) } else { Err(Errno::EFAULT) }
 }
 
-/// Reads a path that ends with a zero byte.
-pub(crate) fn path(thread: Pid, address: u64) -> Vec<u8> {
-    let mut bytes = vec![0; 1024];
-    read(thread, address, &mut bytes);
-    bytes.truncate(bytes.iter().position(|byte| *byte == 0).unwrap_or(0));
-    bytes
-}
-
-/// Writes to the memory of a thread, unless the address is null.
-pub(crate) fn write(thread: Pid, address: u64, bytes: &[u8]) {
-    if address != 0 {
-        let remote = RemoteIoVec { base: address as usize, len: bytes.len() };
-        let _ = process_vm_writev(thread, &[IoSlice::new(bytes)], &[remote]);
+/// Writes values to the memory of a thread.
+pub(crate) fn write<T: Pod>(thread: Pid, pointer: Ptr<T>, values: &[T]) -> Result<(), Errno> {
+    let bytes: &[u8] = bytemuck::cast_slice(values);
+    if bytes.is_empty() {
+        return Ok(());
     }
+
+    let remote = RemoteIoVec { base: pointer.address as usize, len: bytes.len() };
+    let written = process_vm_writev(thread, &[IoSlice::new(bytes)], &[remote]);
+    if written == Ok(bytes.len()) { Ok(()) } else { Err(Errno::EFAULT) }
 }
 
-pub(crate) fn write_words<const N: usize>(thread: Pid, address: u64, words: [u64; N]) {
-    write(thread, address, words.map(u64::to_ne_bytes).as_flattened());
+/// Overwrites code, which the thread itself may not write. Zeros fill the last word.
+pub(crate) fn write_code(thread: Pid, address: u64, code: &[u8]) -> Result<(), Errno> {
+    (address..).step_by(8).zip(code.chunks(8)).try_for_each(|(address, bytes)| {
+        let mut word = [0; 8];
+        word[..bytes.len()].copy_from_slice(bytes);
+        ptrace::write(thread, address as _, i64::from_le_bytes(word))
+    })
 }
 
-/// The events that some files have now.
-pub(crate) fn poll<'f, F: AsFd + 'f>(
-    files: impl IntoIterator<Item = &'f (F, PollFlags)>,
-) -> Vec<PollFlags> {
-    let mut files: Vec<_> =
-        files.into_iter().map(|(file, flags)| PollFd::new(file, *flags)).collect();
+/// Finds the events that some files have now.
+pub(crate) fn poll(files: &mut [PollFd<'_>]) {
     if !files.is_empty() {
-        let _ = rustix::io::retry_on_intr(|| {
-            rustix::event::poll(&mut files, Some(&Timespec::default()))
-        });
+        let at_once = Timespec::default();
+        let _ = rustix::io::retry_on_intr(|| rustix::event::poll(files, Some(&at_once)));
     }
-    files.iter().map(PollFd::revents).collect()
 }
 
-/// The signals of a thread, as sets in which bit 0 is signal 1.
-#[derive(Clone, Copy)]
-pub(crate) struct Signals {
-    pub(crate) pending: u64,
-    pub(crate) blocked: u64,
-    /// Those that run a handler or end the process.
-    pub(crate) effective: u64,
+/// The events that one file has now.
+pub(crate) fn events(file: BorrowedFd<'_>, wanted: PollFlags) -> PollFlags {
+    let mut files = [PollFd::from_borrowed_fd(file, wanted)];
+    poll(&mut files);
+    files[0].revents()
 }
 
-/// The signals with which a terminal stops a process. Without one, the kernel drops them, too.
-pub(crate) const STOPS: [i32; 3] = [libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU];
+/// The file `/proc/PID/status` of a thread.
+pub(crate) struct Status(String);
 
-pub(crate) fn signals(thread: Pid) -> Signals {
-    let status = std::fs::read_to_string(format!("/proc/{thread}/status")).unwrap_or_default();
-    let set = |name: &str| {
-        let digits = status.lines().find_map(|line| line.strip_prefix(name));
-        digits.and_then(|it| u64::from_str_radix(it.trim(), 16).ok()).unwrap_or(0)
-    };
-    let bits = |signals: &[i32]| signals.iter().map(|signal| 1_u64 << (signal - 1)).sum::<u64>();
-    let harmless = bits(&[libc::SIGCHLD, libc::SIGCONT, libc::SIGURG, libc::SIGWINCH]);
-    Signals {
-        pending: set("SigPnd:") | set("ShdPnd:"),
-        blocked: set("SigBlk:"),
-        effective: (set("SigCgt:") | !(set("SigIgn:") | harmless)) & !bits(&STOPS),
+impl Status {
+    pub(crate) fn of(thread: Pid) -> Self {
+        let mut bytes = Vec::with_capacity(4096);
+        if let Ok(file) = std::fs::File::open(format!("/proc/{thread}/status")) {
+            let _ = file.take(u64::MAX).read_to_end(&mut bytes);
+        }
+        Self(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    /// The last word of a field.
+    fn field(&self, name: &str) -> &str {
+        let line = self.0.lines().find_map(|line| line.strip_prefix(name));
+        line.and_then(|line| line.split_whitespace().last()).unwrap_or_default()
+    }
+
+    fn signals(&self, name: &str) -> SignalSet {
+        u64::from_str_radix(self.field(name), 16).unwrap_or(0)
+    }
+
+    /// Its id as it sees it.
+    pub(crate) fn inner_id(&self) -> i32 {
+        self.field("NSpid:").parse().unwrap_or(0)
+    }
+
+    pub(crate) fn is_main_thread(&self) -> bool {
+        self.field("Tgid:") == self.field("Pid:")
+    }
+
+    pub(crate) fn pending_signals(&self) -> SignalSet {
+        self.signals("SigPnd:") | self.signals("ShdPnd:")
+    }
+
+    /// Whether a pending signal would run a handler or end the process. `mask` replaces the set of
+    /// blocked signals.
+    pub(crate) fn has_signal(&self, mask: Option<SignalSet>) -> bool {
+        let pending = self.pending_signals();
+        if pending == 0 {
+            return false;
+        }
+
+        let set = |signals: &[i32]| signals.iter().map(|signal| 1_u64 << (signal - 1)).sum::<u64>();
+        let harmless = set(&[libc::SIGCHLD, libc::SIGCONT, libc::SIGURG, libc::SIGWINCH]);
+        let effective = self.signals("SigCgt:") | !(self.signals("SigIgn:") | harmless);
+        let blocked = mask.unwrap_or_else(|| self.signals("SigBlk:"));
+        pending & effective & !blocked & !set(&TERMINAL_STOPS) != 0
     }
 }

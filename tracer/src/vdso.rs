@@ -3,32 +3,56 @@
 //! Most system calls of a runtime only read the clock. This `clock_gettime` needs no stop: it
 //! counts up one word in the memory of the process. When the count reaches a multiple of [`BLOCK`],
 //! it makes the real call. So the tracer lends a block of nanoseconds by writing that word, and
-//! never has to read it. Other functions of the kernel's vDSO are missing, so programs make their
-//! calls.
+//! never has to read it. `gettimeofday` and `time` call it. Other functions of the kernel's vDSO
+//! are missing, so programs make their calls.
 
 use nix::libc;
-use nix::sys::ptrace;
-use nix::unistd::Pid;
 
-use crate::calls::{UPTIME, WALL};
-
-/// Number of nanoseconds in a block.
-pub(crate) const BLOCK: u64 = 64;
+use crate::clock::{BLOCK, UPTIME, WALL};
 
 /// Offsets of the parts of the image.
 const DYNAMIC: u64 = 0xb0;
 const HASH: u64 = 0x140;
-const SYMBOLS: u64 = 0x158;
-const VERSIONS: u64 = 0x188;
-const STRINGS: u64 = 0x1a8;
-const CODE: u64 = 0x1d8;
+const SYMBOLS: u64 = 0x160;
+const VERSIONS: u64 = 0x1c0;
+const STRINGS: u64 = 0x1e8;
+const TIME: u64 = STRINGS + NAMES.len() as u64;
+const GETTIMEOFDAY: u64 = TIME + TIME_CODE.len() as u64;
+const CLOCK_GETTIME: u64 = GETTIMEOFDAY + GETTIMEOFDAY_CODE.len() as u64;
 
-/// The names begin at 1, 17 and 38.
-const NAMES: &[u8; 48] = b"\0linux-vdso.so.1\0__vdso_clock_gettime\0LINUX_2.6\0";
+/// The names begin at 1, 17, 38, 48 and 68.
+const NAMES: &[u8] =
+    b"\0linux-vdso.so.1\0__vdso_clock_gettime\0LINUX_2.6\0__vdso_gettimeofday\0__vdso_time\0";
+
+/// `time(rdi)`.
+#[rustfmt::skip]
+const TIME_CODE: &[u8] = &[
+    0x57, 0x57, 0x57,                       //       push rdi; and room for a timespec
+    0x48, 0x89, 0xe6, 0x31, 0xff,           //       mov rsi, rsp; xor edi, edi
+    0xe8, 12 + GETTIMEOFDAY_CODE.len() as u8, 0, 0, 0, // call clock_gettime
+    0x58, 0x5f, 0x5f,                       //       pop rax; pop rdi; pop rdi
+    0x48, 0x85, 0xff, 0x74, 0x03,           //       test rdi, rdi; jz end
+    0x48, 0x89, 0x07,                       //       mov [rdi], rax
+    0xc3,                                   // end:  ret
+];
+
+/// `gettimeofday(rdi, rsi)`.
+#[rustfmt::skip]
+const GETTIMEOFDAY_CODE: &[u8] = &[
+    0x48, 0x85, 0xf6, 0x74, 0x04,           //       test rsi, rsi; jz time
+    0x48, 0x83, 0x26, 0x00,                 //       and qword [rsi], 0
+    0x48, 0x85, 0xff, 0x74, 0x19,           // time: test rdi, rdi; jz end
+    0x48, 0x89, 0xfe, 0x31, 0xff,           //       mov rsi, rdi; xor edi, edi
+    0xe8, 0x12, 0, 0, 0,                    //       call clock_gettime
+    0x8b, 0x46, 0x08, 0x31, 0xd2,           //       mov eax, [rsi + 8]; xor edx, edx
+    0xb9, 0xe8, 0x03, 0, 0,                 //       mov ecx, 1000
+    0xf7, 0xf1, 0x89, 0x46, 0x08,           //       div ecx; mov [rsi + 8], eax
+    0x31, 0xc0, 0xc3,                       // end:  xor eax, eax; ret
+];
 
 /// `clock_gettime(edi, rsi)`, with the word at an address.
 #[rustfmt::skip]
-fn code(word: u64) -> Vec<u8> {
+fn clock_gettime(word: u64) -> Vec<u8> {
     let parts: [&[u8]; 26] = [
         b"\x49\xb8", &word.to_le_bytes(),    //       movabs r8, word
         b"\x49\x8b\x00",                     //       mov rax, [r8]
@@ -57,11 +81,14 @@ fn code(word: u64) -> Vec<u8> {
     parts.concat()
 }
 
-/// A shared object with that one function, as `elf(5)` describes it. Fields of less than eight
-/// bytes share a word.
+/// A shared object with these functions, as `elf(5)` describes it. Fields of less than eight bytes
+/// share a word.
 #[rustfmt::skip]
-fn image(word: u64) -> Vec<u8> {
-    let (load, dynamic) = (u64::from(libc::PT_LOAD), u64::from(libc::PT_DYNAMIC));
+pub(crate) fn image(word: u64) -> Vec<u8> {
+    let load = u64::from(libc::PT_LOAD);
+    let dynamic = u64::from(libc::PT_DYNAMIC);
+    let global_function = 0x12 << 32 | 1 << 48;
+
     let words = [
         // The header: 64 bits, little-endian, a shared object for x86-64, with two segments.
         0x0001_0102_464c_457f, 0, 3 | 62 << 16 | 1 << 32, 0, 64, 0, 64 << 32 | 56 << 48, 2 | 64 << 16,
@@ -72,22 +99,17 @@ fn image(word: u64) -> Vec<u8> {
         4, HASH, 5, STRINGS, 6, SYMBOLS, 10, NAMES.len() as u64, 11, 24, 14, 1,
         // DT_VERDEF, DT_VERSYM, DT_NULL.
         0x6fff_fffc, VERSIONS, 0x6fff_fff0, VERSIONS + 28, 0, 0,
-        // The hash table: one bucket and two symbols. The bucket has symbol 1.
-        1 | 2 << 32, 1, 0,
-        // The symbols: none, and a global function with its name, a section, and its address.
-        0, 0, 0, 17 | 0x12 << 32 | 1 << 48, CODE, 0,
-        // Version 2, with the hash of its name and that name. Then the versions of both symbols.
-        1 | 2 << 32 | 1 << 48, 0x03ae_75f6 | 20 << 32, 38 << 32, 2 << 48,
+        // The hash table: one bucket and four symbols. The bucket has the chain 1, 2, 3.
+        1 | 4 << 32, 1, 2 | 3 << 32, 0,
+        // The symbols: name and type, address, size.
+        0, 0, 0,
+        17 | global_function, CLOCK_GETTIME, 0,
+        48 | global_function, GETTIMEOFDAY, 0,
+        68 | global_function, TIME, 0,
+        // Version 2, with the hash of its name and that name. Then the version of each symbol.
+        1 | 2 << 32 | 1 << 48, 0x03ae_75f6 | 20 << 32, 38 << 32, 2 << 48, 2 | 2 << 16,
     ];
-    let mut image = [words.map(u64::to_le_bytes).as_flattened(), NAMES, &code(word)].concat();
-    image.resize(image.len().next_multiple_of(8), 0);
-    image
-}
 
-/// Writes the image over the vDSO at an address. Returns whether the kernel allows that.
-pub(crate) fn install(thread: Pid, address: u64, word: u64) -> bool {
-    let write = |(address, bytes): (u64, &[u8; 8])| {
-        ptrace::write(thread, address as _, i64::from_le_bytes(*bytes))
-    };
-    (address..).step_by(8).zip(image(word).as_chunks().0).try_for_each(write).is_ok()
+    let tables = words.map(u64::to_le_bytes);
+    [tables.as_flattened(), NAMES, TIME_CODE, GETTIMEOFDAY_CODE, &clock_gettime(word)].concat()
 }

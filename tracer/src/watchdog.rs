@@ -3,12 +3,14 @@
 //! It counts processor time and its own ticks, so a busy or suspended machine raises no alarm.
 
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, Once, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Once, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use nix::unistd::Pid;
+use syscalls::Sysno;
 
-use crate::{Error, sys};
+use crate::error::Error;
+use crate::sys;
 
 const TICK: Duration = Duration::from_millis(100);
 
@@ -18,75 +20,101 @@ const COMPUTING_MAX: u64 = 300;
 /// Number of ticks after which a thread that sleeps in the kernel will not return.
 const ASLEEP_MAX: u32 = 20;
 
-/// The turns of one program.
+/// The turns of the threads of one tracer.
 #[derive(Default)]
-pub(crate) struct Watch {
+pub(crate) struct Watchdog {
     /// The thread that runs, or 0.
     thread: AtomicI32,
     turns: AtomicU64,
-    /// Set before the kill. It has the number of the call, if the thread was blocked in one.
-    alarm: OnceLock<Option<String>>,
+    /// Set before the kill.
+    alarm: OnceLock<Alarm>,
+}
+
+enum Alarm {
+    Computes,
+    /// The thread is blocked in the call of this name.
+    Sleeps(&'static str),
 }
 
 /// What the watchdog has seen of the present turn.
 #[derive(Default)]
 struct Seen {
     turns: u64,
+    /// The processor time of the thread at the first look.
     computed: Option<u64>,
     asleep: u32,
 }
 
-static WATCHES: Mutex<Vec<(Weak<Watch>, Seen)>> = Mutex::new(Vec::new());
+fn watchdogs() -> MutexGuard<'static, Vec<(Weak<Watchdog>, Seen)>> {
+    static ALL: Mutex<Vec<(Weak<Watchdog>, Seen)>> = Mutex::new(Vec::new());
+    ALL.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
-impl Watch {
-    #[expect(clippy::disallowed_methods, reason = "it watches real time")]
-    pub(crate) fn new() -> Arc<Self> {
-        static START: Once = Once::new();
-        let watches = || WATCHES.lock().unwrap_or_else(PoisonError::into_inner);
-        START.call_once(|| {
-            std::thread::spawn(move || {
-                loop {
-                    std::thread::sleep(TICK);
-                    watches()
-                        .retain_mut(|(it, seen)| it.upgrade().map(|it| it.inspect(seen)).is_some());
-                }
-            });
+/// Starts the thread that serves all watchdogs, unless it runs.
+#[expect(clippy::disallowed_methods, reason = "it watches real time")]
+pub(crate) fn start() {
+    static START: Once = Once::new();
+    let watch = || loop {
+        std::thread::sleep(TICK);
+        watchdogs().retain_mut(|(watchdog, seen)| {
+            watchdog.upgrade().inspect(|watchdog| watchdog.inspect(seen)).is_some()
         });
-        let watch = Arc::default();
-        watches().push((Arc::downgrade(&watch), Seen::default()));
-        watch
+    };
+    START.call_once(|| drop(std::thread::spawn(watch)));
+}
+
+impl Watchdog {
+    pub(crate) fn new() -> Arc<Self> {
+        let watchdog = Arc::default();
+        watchdogs().push((Arc::downgrade(&watchdog), Seen::default()));
+        watchdog
     }
 
-    /// Watches a thread during some work.
-    pub(crate) fn during<T>(&self, thread: Pid, work: impl FnOnce() -> T) -> Result<T, Error> {
+    /// Begins to watch a thread.
+    pub(crate) fn arm(&self, thread: Pid) {
         self.turns.fetch_add(1, Relaxed);
         self.thread.store(thread.as_raw(), Relaxed);
-        let result = work();
+    }
+
+    /// Ends the watch. Fails if the thread had to be killed.
+    pub(crate) fn disarm(&self) -> Result<(), Error> {
         self.thread.store(0, Relaxed);
         match self.alarm.get() {
-            None => Ok(result),
-            Some(None) => Err(Error::Loop),
-            Some(Some(call)) => Err(Error::Unsupported(format!("waits in system call {call}"))),
+            None => Ok(()),
+            Some(Alarm::Computes) => Err(Error::Loop),
+            Some(Alarm::Sleeps(call)) => {
+                Err(Error::Unsupported(format!("waits in the system call {call}")))
+            }
         }
     }
 
     fn inspect(&self, seen: &mut Seen) {
-        let (thread, turns) = (self.thread.load(Relaxed), self.turns.load(Relaxed));
+        let thread = self.thread.load(Relaxed);
+        let turns = self.turns.load(Relaxed);
         if thread == 0 || turns != seen.turns {
             *seen = Seen { turns, ..Seen::default() };
             return;
         }
-        let read = |name| std::fs::read_to_string(format!("/proc/{thread}/task/{thread}/{name}"));
-        let stat = read("stat").unwrap_or_default();
+
+        // After the name, `stat` has the state, and from the twelfth field on two processor times.
+        let read = |name| {
+            std::fs::read_to_string(format!("/proc/{thread}/task/{thread}/{name}"))
+                .unwrap_or_default()
+        };
+        let stat = read("stat");
         let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or("").split_whitespace().collect();
         let computed: u64 =
-            fields.iter().skip(11).take(2).filter_map(|it| it.parse::<u64>().ok()).sum();
+            fields.iter().skip(11).take(2).flat_map(|time| time.parse::<u64>()).sum();
         seen.asleep = if fields.first() == Some(&"S") { seen.asleep + 1 } else { 0 };
-        let call = || read("syscall").unwrap_or_default().split(' ').take(1).collect();
-        let alarm = match computed - computed.min(*seen.computed.get_or_insert(computed)) {
-            COMPUTING_MAX.. => None,
-            _ if seen.asleep >= ASLEEP_MAX => Some(call()),
-            _ => return,
+
+        let alarm = if computed >= *seen.computed.get_or_insert(computed) + COMPUTING_MAX {
+            Alarm::Computes
+        } else if seen.asleep >= ASLEEP_MAX {
+            let call = read("syscall");
+            let call = call.split(' ').next().and_then(|number| Sysno::new(number.parse().ok()?));
+            Alarm::Sleeps(call.map_or("(unknown)", |call| call.name()))
+        } else {
+            return;
         };
         let _ = self.alarm.set(alarm);
         sys::kill(Pid::from_raw(thread), nix::libc::SIGKILL);

@@ -212,6 +212,11 @@ impl Backend for Stdio {
 
     fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
         LazyLock::force(&INTERRUPTED);
+        #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+        if self.is_virtual {
+            tracer::dedicate_thread();
+        }
+
         let prepare = || {
             let dir = Scratch::create()?;
             let mut runtime = Builder::new_current_thread();

@@ -1,6 +1,7 @@
 //! A node in virtual time. The crate `tracer` does the work; this file chooses its environment.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::task::Context;
@@ -10,7 +11,7 @@ use rand::Rng as _;
 use testbed::run::repeat::Inputs;
 use testbed::seed::stream;
 use testbed::spec::system::Program;
-use tracer::{Command, Error, Isolation, Tracee};
+use tracer::{Command, Config, Error, Isolation, Machine, ProgramId, Tracer};
 
 use super::{DATA_DIR, Fatal, Instance, Start, State, Streams};
 use crate::host::environment;
@@ -44,7 +45,8 @@ fn environment(program: &Program) -> BTreeMap<String, String> {
 }
 
 pub(super) struct Virtual {
-    tracee: Tracee,
+    tracer: Tracer,
+    program: ProgramId,
     inputs: Inputs,
 }
 
@@ -59,10 +61,6 @@ impl From<Error> for Fatal {
                 "a node loops",
                 ". If the loop waits for another thread, let it sleep or block, or use --real-time",
             ),
-            Error::Deadlock => (
-                "a node is in a deadlock",
-                ". Look for a lock that is taken twice, or is held while waiting for a reply",
-            ),
             Error::TooMany(..) => {
                 ("a node has too many threads", ". Look for a loop or a recursion that starts them")
             }
@@ -73,8 +71,19 @@ impl From<Error> for Fatal {
 
 impl Virtual {
     pub(super) fn start(start: &Start<'_>) -> Result<Self, Fatal> {
-        let (program, environment) = (start.program, environment(start.program));
+        let program = start.program;
+        let environment = environment(program);
+        let config = Config {
+            directory: start.dir.to_owned(),
+            name: start.name.to_owned(),
+            number: start.number,
+            has_private_tmp: program.has_private_tmp,
+            machines: vec![Machine::new(start.name, Ipv4Addr::LOCALHOST)],
+            ..Config::default()
+        };
+
         let mut command = Command {
+            name: "node".to_owned(),
             program: program.path.clone(),
             arguments: program.arguments.iter().map(Into::into).collect(),
             environment: environment
@@ -82,19 +91,20 @@ impl Virtual {
                 .chain(start.variables.iter().map(|(name, value)| (name, value)))
                 .map(|(name, value)| (name.into(), value.into()))
                 .collect(),
-            directory: start.dir.to_owned(),
-            name: start.name.to_owned(),
             seed: stream(start.seed, "node", start.number.into()).random(),
-            number: start.number,
-            has_private_tmp: program.has_private_tmp,
+            has_input: true,
+            ..Command::default()
         };
-        let seen = tracer::seen_directory(&command, tracer::probe()?);
+        let seen = tracer::seen_directory(&config, tracer::probe()?);
         command.environment.retain(|(name, _)| name != DATA_DIR);
         command.environment.push((DATA_DIR.into(), seen.into()));
-        let tracee = Tracee::start(&command)?;
+
+        let mut tracer = Tracer::start(config)?;
+        let started = tracer.spawn(0, &command)?;
 
         let command = [&[program.path.display().to_string()], &program.arguments[..]].concat();
-        Ok(Self { tracee, inputs: Inputs { command, environment, ..Inputs::default() } })
+        let inputs = Inputs { command, environment, ..Inputs::default() };
+        Ok(Self { tracer, program: started, inputs })
     }
 }
 
@@ -106,26 +116,34 @@ impl Instance for Virtual {
         _task: &mut Context<'_>,
     ) -> Result<State, Fatal> {
         let Streams { stdin, stdout, stderr } = std::mem::take(streams);
-        let mut lent = tracer::Streams { stdin, stdout, stderr };
-        let state = self.tracee.run(now, &mut lent);
+        *self.tracer.streams(self.program) = tracer::Streams { stdin, stdout, stderr };
+        let next = self.tracer.run(now);
+        let lent = std::mem::take(self.tracer.streams(self.program));
         *streams = Streams { stdin: lent.stdin, stdout: lent.stdout, stderr: lent.stderr };
-        Ok(match state? {
-            tracer::State::Idle(deadline) => State::Waiting(deadline),
-            tracer::State::Ended(status) => State::Ended(status),
-        })
+
+        let next = next.map_err(|stopped| stopped.error)?;
+        if let Some(status) = self.tracer.status(self.program) {
+            return Ok(State::Ended(status));
+        }
+        if self.tracer.is_deadlocked(self.program) {
+            let what = "is in a deadlock: all its threads are blocked, and none is waiting for \
+                        input or a timer. Look for a lock that is taken twice, or is held while \
+                        waiting for a reply";
+            return Err(Fatal::Misbehaved("a node is in a deadlock", what.to_owned()));
+        }
+        Ok(State::Waiting(next))
     }
 
     fn unread(&self) -> u64 {
-        self.tracee.unread()
+        self.tracer.unread(self.program)
     }
 
     fn terminate(&mut self) {
-        self.tracee.terminate();
+        self.tracer.terminate(self.program);
     }
 
     fn add_inputs(&self, inputs: &mut Option<Inputs>) {
-        let files =
-            self.tracee.opened().iter().filter(|it| !it.starts_with(self.tracee.directory()));
-        inputs.get_or_insert_with(|| self.inputs.clone()).files.extend(files.cloned());
+        let files = self.tracer.opened().iter().cloned();
+        inputs.get_or_insert_with(|| self.inputs.clone()).files.extend(files);
     }
 }

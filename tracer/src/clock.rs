@@ -1,0 +1,105 @@
+//! The clock of a machine, as its programs read it. All times are nanoseconds.
+//!
+//! Each read of the clock returns some nanoseconds more than the last, and waits end on a coarser
+//! grid. So further reads, as for a line of a log, do not move later events.
+
+use nix::libc;
+use nix::unistd::Pid;
+
+use crate::abi::{MICROSECOND, SECOND};
+
+/// What the wall clock shows at time zero, in nanoseconds: the beginning of 2026.
+pub const WALL: u64 = 1_767_225_600 * SECOND;
+
+/// What the monotonic clock shows at time zero, in nanoseconds.
+pub const UPTIME: u64 = 1000 * SECOND;
+
+/// Waits end at multiples of this.
+pub(crate) const GRID: u64 = 100 * MICROSECOND;
+
+/// Number of nanoseconds that a process can count up without a stop.
+pub(crate) const BLOCK: u64 = 64;
+
+/// A wait that is longer than ten years has no end.
+pub(crate) const WAIT_MAX: u64 = 10 * 365 * 86_400 * SECOND;
+
+/// What the clock with this id shows at time zero.
+pub(crate) fn origin(clock: libc::clockid_t) -> u64 {
+    match clock {
+        libc::CLOCK_REALTIME
+        | libc::CLOCK_REALTIME_COARSE
+        | libc::CLOCK_REALTIME_ALARM
+        | libc::CLOCK_TAI => WALL,
+        _ => UPTIME,
+    }
+}
+
+/// The time at which a wait with this deadline ends.
+pub(crate) fn due(deadline: u64) -> u64 {
+    (deadline / GRID + 1) * GRID
+}
+
+#[derive(Default)]
+pub(crate) struct Clock {
+    now: u64,
+    /// The latest time that a program may have read.
+    seen: u64,
+    /// The process whose vDSO has the block that ends there.
+    borrower: Option<Pid>,
+}
+
+impl Clock {
+    pub(crate) fn set(&mut self, now: u64) {
+        self.now = self.now.max(now);
+        if now > self.seen {
+            self.seen = now;
+            self.borrower = None;
+        }
+    }
+
+    pub(crate) fn now(&self) -> u64 {
+        self.now
+    }
+
+    /// Returns a time for a program, which is later than all that it has seen.
+    pub(crate) fn read(&mut self) -> u64 {
+        self.borrower = None;
+        self.seen += 1;
+        self.seen
+    }
+
+    /// Returns the start of a new block for the vDSO of a process, unless it has the last one.
+    pub(crate) fn lend(&mut self, process: Pid) -> Option<u64> {
+        if self.borrower.replace(process) == Some(process) {
+            return None;
+        }
+
+        let first = self.seen.next_multiple_of(BLOCK);
+        self.seen = first + BLOCK - 1;
+        Some(first)
+    }
+
+    /// Forgets who has the last block, since an `exec` has replaced that memory.
+    pub(crate) fn end_loan(&mut self) {
+        self.borrower = None;
+    }
+
+    pub(crate) fn has_passed(&self, deadline: Option<u64>) -> bool {
+        deadline.is_some_and(|deadline| due(deadline) <= self.now)
+    }
+
+    /// The deadline of a wait that begins now.
+    pub(crate) fn after(&self, length: u64) -> Option<u64> {
+        (length < WAIT_MAX).then(|| self.seen + length)
+    }
+
+    /// The time that is left until a deadline.
+    pub(crate) fn left(&self, deadline: Option<u64>) -> u64 {
+        deadline.map_or(WAIT_MAX, |deadline| deadline.saturating_sub(self.seen))
+    }
+
+    /// The time that is left until the clock with this id shows `time`.
+    pub(crate) fn until(&self, clock: libc::clockid_t, time: u64) -> u64 {
+        time.saturating_sub(origin(clock) + self.seen)
+    }
+}

@@ -1,0 +1,56 @@
+//! What all programs of a tracer share.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use world::Network;
+
+use crate::config::Machine;
+use crate::log::Log;
+use crate::watchdog::Watchdog;
+
+/// Maximum number of recorded paths.
+const OPENED_MAX: usize = 10_000;
+
+pub(crate) struct Cluster {
+    /// The time of the run.
+    pub(crate) now: Duration,
+    pub(crate) machines: Vec<Machine>,
+    pub(crate) network: Option<Network>,
+    /// The directory of the run, as programs see it.
+    pub(crate) seen_directory: PathBuf,
+    /// The paths that programs have tried to execute, or to open for reading.
+    pub(crate) opened: BTreeSet<PathBuf>,
+    /// What the running program has done that may concern the others.
+    pub(crate) notices: BTreeSet<Notice>,
+    pub(crate) log: Log,
+    pub(crate) watchdog: Arc<Watchdog>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Notice {
+    Signal(Recipient),
+    /// A futex in shared memory was woken.
+    SharedFutex,
+    ProcessEnded,
+}
+
+/// Who was sent a signal. Ids are those that programs see.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Recipient {
+    Thread(i32),
+    Process(i32),
+    /// A group, or a process that a descriptor names.
+    Any,
+}
+
+impl Cluster {
+    /// Records an absolute path as an input of the run, unless the run has made that file.
+    pub(crate) fn note_opened(&mut self, path: PathBuf) {
+        if self.opened.len() < OPENED_MAX && !path.starts_with(&self.seen_directory) {
+            self.opened.insert(path);
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The inputs of a run: its machines, what they see of the real one, and their programs.
+
+use std::ffi::OsString;
+use std::io::Write;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+use world::Network;
+
+use crate::clock::Clock;
+use crate::disk::Disk;
+
+/// The machines of a [`Tracer`](crate::Tracer), and what their programs share.
+#[derive(Default)]
+pub struct Config {
+    /// A directory that programs see at a fixed path, [`seen_directory`](crate::seen_directory).
+    pub directory: PathBuf,
+    /// The last part of that path.
+    pub name: String,
+    /// Tracers with different numbers below 300 give out different process ids.
+    pub number: u32,
+    /// Whether programs get a private `/tmp`, `/dev/shm` and System V IPC. This needs namespaces.
+    pub has_private_tmp: bool,
+    /// Paths below `/tmp` that stay visible in a private one. Other paths are ignored.
+    pub visible: Vec<PathBuf>,
+    /// The user that programs appear to run as. They keep the caller's access to files.
+    pub user: Option<User>,
+    /// The network between the machines. This needs namespaces. Without a network, a program that
+    /// uses a socket is stopped.
+    pub network: Option<Network>,
+    /// The machines. Their indexes name them.
+    pub machines: Vec<Machine>,
+    /// Receives a line for each emulated call. Two runs that repeat write the same bytes.
+    pub call_log: Option<Box<dyn Write + Send>>,
+}
+
+/// The ids of a user.
+#[derive(Clone, Copy, Debug)]
+pub struct User {
+    /// The user id.
+    pub uid: u32,
+    /// The id of the primary group.
+    pub gid: u32,
+}
+
+/// A virtual machine. It outlives the programs that run on it.
+pub struct Machine {
+    /// Its host name.
+    pub name: String,
+    /// Its address in the network.
+    pub address: Ipv4Addr,
+    /// Its time, as a function of the time of the run.
+    pub clock: world::Clock,
+    /// Its disk. Without one, all writes are durable at once.
+    pub disk: Option<Disk>,
+    /// Its time as programs read it.
+    pub(crate) time: Clock,
+}
+
+impl Machine {
+    /// A machine with an exact clock, and without a disk.
+    pub fn new(name: impl Into<String>, address: Ipv4Addr) -> Self {
+        Self {
+            name: name.into(),
+            address,
+            clock: world::Clock::default(),
+            disk: None,
+            time: Clock::default(),
+        }
+    }
+}
+
+/// A program, and every input that its behaviour may depend on.
+#[derive(Clone, Debug, Default)]
+pub struct Command {
+    /// Its name in the log of calls.
+    pub name: String,
+    /// Path of the program. `PATH` is not searched.
+    pub program: PathBuf,
+    /// Arguments, without the program name.
+    pub arguments: Vec<OsString>,
+    /// The complete environment; nothing is inherited.
+    pub environment: Vec<(OsString, OsString)>,
+    /// The working directory, as the program sees it. By default it is that of the caller.
+    pub working_dir: Option<PathBuf>,
+    /// Seed of the program's random bytes and thread schedule.
+    pub seed: u64,
+    /// Whether stdin stays open for input. Otherwise it is at its end.
+    pub has_input: bool,
+    /// Whether what it writes to stdout is collected as stderr.
+    pub merges_output: bool,
+}
+
+impl Command {
+    /// A script for `/bin/sh`.
+    pub fn shell(script: &str) -> Self {
+        Self {
+            name: "sh".to_owned(),
+            program: "/bin/sh".into(),
+            arguments: vec!["-c".into(), script.into()],
+            ..Self::default()
+        }
+    }
+}

@@ -1,0 +1,4 @@
+//! The disk of a machine.
+
+/// The disk of a machine.
+pub struct Disk;

@@ -1,0 +1,32 @@
+//! Reasons why a program cannot run in virtual time.
+
+/// Reason why a program cannot continue. Each message continues a sentence that begins with the
+/// program's name.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// This machine does not allow tracing.
+    #[error("cannot be traced: {call} fails: {source}")]
+    System {
+        /// The system call.
+        call: &'static str,
+        /// Its error.
+        source: std::io::Error,
+    },
+    /// `exec` failed.
+    #[error("cannot be started: {0}")]
+    Exec(std::io::Error),
+    /// The program does something whose outcome would depend on real time.
+    #[error("{0}, which virtual time does not support")]
+    Unsupported(String),
+    /// The program never blocks, so virtual time cannot advance.
+    #[error("is in a loop that never waits")]
+    Loop,
+    /// The program has too many processes or threads.
+    #[error("has started more than {0} {1}")]
+    TooMany(usize, &'static str),
+}
+
+/// Names the call of an error of the operating system.
+pub(crate) fn failed<E: Into<std::io::Error>>(call: &'static str) -> impl FnOnce(E) -> Error {
+    move |source| Error::System { call, source: source.into() }
+}

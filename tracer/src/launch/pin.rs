@@ -1,0 +1,64 @@
+//! Prepares a thread for tracing: a processor and a descriptor table of its own.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use nix::libc;
+use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
+
+use crate::watchdog;
+
+/// The number of tracing threads on each processor.
+static PINNED: Mutex<BTreeMap<usize, usize>> = Mutex::new(BTreeMap::new());
+
+thread_local! {
+    static PIN: Pin = Pin::new();
+}
+
+/// Keeps a thread and its tracees on one processor. They take turns, and waking another processor
+/// for each turn would cost more than the turn.
+struct Pin(usize);
+
+impl Pin {
+    fn new() -> Self {
+        let mut pinned = PINNED.lock().unwrap_or_else(PoisonError::into_inner);
+        let allowed = sched_getaffinity(None).unwrap_or_default();
+        let current = sched_getcpu();
+
+        let cpus = (0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu));
+        let load = |cpu: &usize| (pinned.get(cpu).copied().unwrap_or(0), *cpu != current);
+        let cpu = cpus.min_by_key(load).unwrap_or(current);
+
+        let mut only = CpuSet::new();
+        only.set(cpu);
+        let _ = sched_setaffinity(None, &only); // Without it, runs are only slower.
+        *pinned.entry(cpu).or_default() += 1;
+        Self(cpu)
+    }
+}
+
+impl Drop for Pin {
+    fn drop(&mut self) {
+        let mut pinned = PINNED.lock().unwrap_or_else(PoisonError::into_inner);
+        pinned.entry(self.0).and_modify(|count| *count -= 1);
+    }
+}
+
+/// Pins the calling thread to a processor, and gives it a descriptor table of its own.
+///
+/// The tracer holds copies of its programs' descriptors. In a shared table, the `fork` of another
+/// thread would inherit them, and keep a pipe or a file lock open for a moment of real time.
+///
+/// From now on the thread must not exchange descriptors with other threads. It keeps what is open
+/// now until it ends, so call this first in a new thread. Starting a tracer calls it, too.
+#[expect(unsafe_code)]
+pub fn dedicate_thread() {
+    // The watchdog outlives this thread, so it must inherit neither its processor nor its table.
+    watchdog::start();
+    PIN.with(|_| ());
+
+    // Containers allow this call, unlike `unshare`.
+    let none = u32::MAX as usize;
+    // SAFETY: The range has no descriptor, so nothing is closed.
+    unsafe { libc::syscall(libc::SYS_close_range, none, none, libc::CLOSE_RANGE_UNSHARE as usize) };
+}

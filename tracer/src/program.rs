@@ -1,0 +1,343 @@
+//! A program: a process with all its descendants, from their creation to their end.
+
+pub(crate) mod descriptor;
+mod exec;
+mod spin;
+pub(crate) mod stdio;
+pub(crate) mod thread;
+pub(crate) mod timer;
+
+use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher as _};
+use std::os::fd::OwnedFd;
+use std::process::ExitStatus;
+
+use nix::libc;
+use nix::sys::ptrace;
+use nix::unistd::Pid;
+use rand::{RngCore as _, SeedableRng as _};
+use rand_chacha::ChaCha12Rng;
+use rustix::process::{PidfdGetfdFlags, pidfd_getfd};
+use siphasher::sip::SipHasher13;
+
+use self::descriptor::{DescriptionId, Descriptions, Poller};
+use self::stdio::Stdio;
+pub use self::stdio::Streams;
+use self::thread::{Event, Number, Thread, Wait, Woken};
+use self::timer::{SignalTimer, TimerId};
+use crate::abi::{Fd, Ptr};
+use crate::cluster::{Cluster, Notice, Recipient};
+use crate::config::Command;
+use crate::error::Error;
+use crate::launch::Child;
+use crate::sys::{self, Resume, Status, Stop};
+
+const PROCESSES_MAX: usize = 200;
+const THREADS_MAX: usize = 5000;
+
+/// The number of the first process.
+const MAIN: Number = 1;
+
+pub(crate) struct Program {
+    pub(crate) name: String,
+    /// The index of its machine.
+    pub(crate) machine: usize,
+    pub(crate) threads: BTreeMap<Number, Thread>,
+    pub(crate) processes: BTreeMap<Number, Process>,
+    pub(crate) descriptions: Descriptions,
+    pub(crate) stdio: Stdio,
+    /// How its first process has ended.
+    pub(crate) status: Option<ExitStatus>,
+    /// The source of the random bytes that it reads.
+    pub(crate) random: ChaCha12Rng,
+    /// Numbers of writes to stdout, and of waits for a futex.
+    pub(crate) writes: u64,
+    pub(crate) futex_waits: u64,
+    seed: u64,
+    last_thread: Number,
+}
+
+pub(crate) struct Process {
+    pub(crate) pid: Pid,
+    /// Its id as programs see it.
+    pub(crate) inner_id: i32,
+    /// Its emulated descriptors.
+    pub(crate) descriptors: BTreeMap<Fd, DescriptionId>,
+    pub(crate) timers: BTreeMap<TimerId, SignalTimer>,
+    /// The word from which its vDSO reads the time, or null.
+    pub(crate) clock_word: Ptr<u64>,
+    pidfd: OwnedFd,
+}
+
+impl Process {
+    fn new(pid: Pid, inner_id: i32) -> Result<Self, Error> {
+        Ok(Self {
+            pid,
+            inner_id,
+            descriptors: BTreeMap::new(),
+            timers: BTreeMap::new(),
+            clock_word: Ptr::NULL,
+            pidfd: sys::pidfd(pid)?,
+        })
+    }
+
+    /// Copies one of its descriptors. Calls on the copy act on the same open file.
+    pub(crate) fn copy(&self, fd: Fd) -> rustix::io::Result<OwnedFd> {
+        pidfd_getfd(&self.pidfd, fd, PidfdGetfdFlags::empty())
+    }
+}
+
+impl Program {
+    pub(crate) fn new(
+        child: Child,
+        command: &Command,
+        machine: usize,
+        cluster: &mut Cluster,
+    ) -> Result<Self, Error> {
+        let inner_id = Status::of(child.pid).inner_id();
+        let mut program = Self {
+            name: command.name.clone(),
+            machine,
+            threads: BTreeMap::from([(MAIN, Thread::new(child.pid, inner_id, MAIN))]),
+            processes: BTreeMap::from([(MAIN, Process::new(child.pid, inner_id)?)]),
+            descriptions: Descriptions::default(),
+            stdio: Stdio::new(child, command)?,
+            status: None,
+            random: ChaCha12Rng::seed_from_u64(command.seed),
+            writes: 0,
+            futex_waits: 0,
+            seed: command.seed,
+            last_thread: MAIN,
+        };
+        program.on_exec(MAIN, cluster);
+        Ok(program)
+    }
+
+    pub(crate) fn thread(&mut self, number: Number) -> &mut Thread {
+        self.threads.get_mut(&number).expect("the thread lives")
+    }
+
+    /// A number that depends only on the seed and on a key.
+    pub(crate) fn draw(&self, key: impl Hash) -> u64 {
+        let mut hasher = SipHasher13::new();
+        (self.seed, key).hash(&mut hasher);
+        hasher.finish()
+    }
+
+    pub(crate) fn poller<'a>(&'a self, thread: &'a Thread, cluster: &'a Cluster) -> Poller<'a> {
+        Poller {
+            descriptions: &self.descriptions,
+            network: cluster.network.as_ref(),
+            clock: &cluster.machines[self.machine].time,
+            thread: thread.pid,
+            signals: &thread.pending_signals,
+        }
+    }
+
+    /// Lets a thread run until its next stop. If that ends its process, all of it is gone
+    /// afterwards.
+    pub(crate) fn resume(
+        &mut self,
+        number: Number,
+        how: Resume,
+        cluster: &mut Cluster,
+    ) -> Result<Stop, Error> {
+        let Thread { pid, process, last_call, .. } = *self.thread(number);
+
+        cluster.watchdog.arm(pid);
+        sys::resume(pid, how);
+        let stop = self.wait_for(number, cluster);
+        cluster.watchdog.disarm()?;
+
+        if matches!(stop, Ok(Stop::Ended(_))) && last_call != libc::SYS_exit {
+            self.wait_for_end(process, cluster)?;
+        }
+        stop
+    }
+
+    /// Waits until a thread stops or ends. Threads that have been killed may end before.
+    fn wait_for(&mut self, number: Number, cluster: &mut Cluster) -> Result<Stop, Error> {
+        let Thread { pid, process, last_call, .. } = *self.thread(number);
+
+        // The first thread of a process ends after the others, and an `exec` changes the id.
+        let is_sibling = |other: &Thread| other.process == process && other.pid != pid;
+        let is_tied = matches!(last_call, libc::SYS_execve | libc::SYS_execveat)
+            || (self.processes[&process].pid == pid && self.threads.values().any(is_sibling));
+
+        loop {
+            let is_ours = |changed| self.threads.values().any(|thread| thread.pid == changed);
+            let (changed, stop) = sys::wait((!is_tied).then_some(pid), is_ours)?;
+            if let Stop::Ended(status) = stop {
+                self.on_end(changed, status, cluster);
+            }
+            if changed == pid || stop == Stop::Exec {
+                return Ok(stop);
+            }
+        }
+    }
+
+    /// Waits until all threads of a dying process have ended.
+    fn wait_for_end(&mut self, process: Number, cluster: &mut Cluster) -> Result<(), Error> {
+        // The newest comes first, so that no wait needs to take the threads of another process.
+        while let Some((&number, _)) = self.threads.iter().rfind(|(_, of)| of.process == process) {
+            self.wait_for(number, cluster)?;
+        }
+        Ok(())
+    }
+
+    fn on_end(&mut self, pid: Pid, status: ExitStatus, cluster: &mut Cluster) {
+        let ended = self.threads.extract_if(.., |_, thread| thread.pid == pid).next();
+        let (_, Thread { process: number, .. }) = ended.expect("the thread was ours");
+        self.wake_changed_futexes();
+        if self.processes[&number].pid != pid {
+            return;
+        }
+
+        let process = self.processes.remove(&number).expect("the process lives");
+        for description in process.descriptors.into_values() {
+            self.descriptions.release(description, cluster.network.as_mut());
+        }
+        if number == MAIN {
+            self.status = Some(status);
+        }
+
+        cluster.notices.insert(Notice::ProcessEnded);
+        self.release_parent(number);
+        for thread in self.threads.values_mut() {
+            thread.alert();
+            if matches!(thread.awaited(), Some(Event::Child)) {
+                thread.wake(Woken::Event);
+            }
+        }
+    }
+
+    /// Wakes the thread that has created a process with `vfork`.
+    fn release_parent(&mut self, child: Number) {
+        for thread in self.threads.values_mut() {
+            if matches!(thread.awaited(), Some(Event::Exec(awaited)) if *awaited == child) {
+                thread.wake(Woken::Event);
+            }
+        }
+    }
+
+    /// Adds the thread or the process that a thread has created.
+    pub(crate) fn on_clone(
+        &mut self,
+        parent: Number,
+        is_vfork: bool,
+        cluster: &mut Cluster,
+    ) -> Result<(), Error> {
+        let Ok(pid) = ptrace::getevent(self.thread(parent).pid) else { return Ok(()) };
+        let pid = Pid::from_raw(pid as i32);
+        let status = Status::of(pid);
+        self.last_thread += 1;
+        let number = self.last_thread;
+
+        let mut process = self.thread(parent).process;
+        if status.is_main_thread() {
+            let original = &self.processes[&process];
+            let copy = Process {
+                descriptors: original.descriptors.clone(),
+                clock_word: original.clock_word,
+                ..Process::new(pid, status.inner_id())?
+            };
+            copy.descriptors
+                .values()
+                .for_each(|description| self.descriptions.retain(*description));
+            self.processes.insert(number, copy);
+            process = number;
+        }
+        if is_vfork {
+            self.thread(parent).wait = Some(Wait::uninterruptible(Event::Exec(number), None));
+        }
+        self.threads.insert(number, Thread::new(pid, status.inner_id(), process));
+        self.wait_for(number, cluster)?;
+
+        if self.processes.len() > PROCESSES_MAX {
+            return Err(Error::TooMany(PROCESSES_MAX, "processes"));
+        }
+        if self.threads.len() > THREADS_MAX {
+            return Err(Error::TooMany(THREADS_MAX, "threads"));
+        }
+        Ok(())
+    }
+
+    /// Follows the `exec` of a thread.
+    pub(crate) fn on_exec(&mut self, number: Number, cluster: &mut Cluster) {
+        let owner = self.thread(number).process;
+        self.release_parent(owner);
+        let process = self.processes.get_mut(&owner).expect("the process lives");
+
+        // The thread takes the id of its process, whose other threads are gone.
+        self.threads.retain(|_, thread| thread.process != owner);
+        self.threads.insert(number, Thread::new(process.pid, process.inner_id, owner));
+
+        // The kernel knows which descriptors had `FD_CLOEXEC`.
+        for (fd, description) in std::mem::take(&mut process.descriptors) {
+            if process.copy(fd).is_ok() {
+                process.descriptors.insert(fd, description);
+            } else {
+                self.descriptions.release(description, cluster.network.as_mut());
+            }
+        }
+        process.timers.retain(|id, _| *id == TimerId::Alarm);
+
+        let mut random = [0; 16];
+        self.random.fill_bytes(&mut random);
+        process.clock_word = exec::prepare(process.pid, random).unwrap_or(Ptr::NULL);
+        cluster.machines[self.machine].time.end_loan();
+    }
+
+    /// Notes that a signal was sent. Returns whether the recipient may be in this program.
+    pub(crate) fn on_signal(
+        &mut self,
+        recipient: Recipient,
+        cluster: &mut Cluster,
+    ) -> Result<bool, Error> {
+        let mut concerned = Vec::new();
+        for thread in self.threads.values_mut() {
+            let is_recipient = match recipient {
+                Recipient::Thread(id) => thread.inner_id == id,
+                Recipient::Process(id) => self.processes[&thread.process].inner_id == id,
+                Recipient::Any => true,
+            };
+            if is_recipient {
+                thread.alert();
+                concerned.push((thread.process, thread.pid));
+            }
+        }
+
+        // `SIGKILL` ends the stop of a thread. Its process must be gone before another turn begins.
+        for &(process, thread) in &concerned {
+            if ptrace::getevent(thread).is_err() {
+                self.wait_for_end(process, cluster)?;
+            }
+        }
+        Ok(!concerned.is_empty())
+    }
+
+    /// Wakes the threads whose shared futex has changed, and returns whether there are any. Another
+    /// process may see the futex at another address, and the kernel changes one when a thread ends.
+    pub(crate) fn wake_changed_futexes(&mut self) -> bool {
+        let mut has_woken = false;
+        for thread in self.threads.values_mut() {
+            if let Some(futex) = thread.futex().filter(|futex| futex.is_shared)
+                && sys::read(thread.pid, futex.word) != Ok(futex.value)
+            {
+                thread.wake(Woken::Event);
+                has_woken = true;
+            }
+        }
+        has_woken
+    }
+
+    /// Kills all processes. They end one after the other, and so do their connections.
+    pub(crate) fn kill(&mut self, cluster: &mut Cluster) {
+        while let Some((&number, process)) = self.processes.last_key_value() {
+            sys::kill(process.pid, libc::SIGKILL);
+            if self.wait_for_end(number, cluster).is_err() {
+                return; // The end of `init` takes the rest.
+            }
+        }
+    }
+}

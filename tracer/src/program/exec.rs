@@ -1,0 +1,56 @@
+//! Removes real time and randomness from what the kernel gives a new program.
+
+use bytemuck::{Pod, Zeroable};
+use nix::errno::Errno;
+use nix::libc;
+use nix::sys::ptrace;
+use nix::unistd::Pid;
+
+use crate::abi::Ptr;
+use crate::{sys, vdso};
+
+/// An entry of the auxiliary vector (`getauxval(3)`).
+#[derive(Clone, Copy, Pod, Zeroable)]
+#[repr(C)]
+struct Entry {
+    key: u64,
+    value: u64,
+}
+
+/// Replaces the random bytes and the vDSO of a process that has just called `exec`. Returns the
+/// address from which the vDSO reads the time, or null.
+pub(super) fn prepare(pid: Pid, random: [u8; 16]) -> Result<Ptr<u64>, Errno> {
+    // The stack has the number of arguments, the arguments, null, the environment, and null.
+    let stack = Ptr::<u64>::new(ptrace::getregs(pid)?.rsp);
+    let mut variable = stack.at(sys::read(pid, stack)? as usize + 2);
+    while sys::read(pid, variable)? != 0 {
+        variable = variable.at(1);
+    }
+
+    let hide = |entry| sys::write(pid, entry, &[Entry { key: libc::AT_IGNORE, value: 0 }]);
+    let mut vdso = None;
+    let mut clock_word = Ptr::NULL;
+    for entry in (0..).map(|index| variable.at(1).cast::<Entry>().at(index)) {
+        let Entry { key, value } = sys::read(pid, entry)?;
+        match key {
+            libc::AT_NULL => break,
+            libc::AT_SYSINFO_EHDR => vdso = Some((entry, value)),
+            // No program needs this entry, so its value is memory that is free for the clock.
+            libc::AT_FLAGS => {
+                hide(entry)?;
+                clock_word = entry.cast::<u64>().at(1);
+            }
+            libc::AT_RANDOM => sys::write(pid, Ptr::new(value), &random)?,
+            _ => {}
+        }
+    }
+
+    // Without a vDSO the program makes system calls, which is only slower.
+    if let Some((entry, address)) = vdso
+        && (clock_word.is_null()
+            || sys::write_code(pid, address, &vdso::image(clock_word.address)).is_err())
+    {
+        hide(entry)?;
+    }
+    Ok(clock_word)
+}

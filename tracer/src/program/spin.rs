@@ -1,0 +1,48 @@
+//! Loops that wait by spinning.
+//!
+//! Computing takes no virtual time, so a thread that keeps asking whether something has happened
+//! would stop the clock. Such a thread is made to wait.
+
+use crate::abi::MILLISECOND;
+use crate::clock::GRID;
+
+/// Counts the calls with which a thread has only asked. Each count returns a deadline if the thread
+/// must wait.
+#[derive(Default)]
+pub(crate) struct Spin {
+    empty_polls: u32,
+    questions: u32,
+    /// Number of forced waits in a row.
+    pub(crate) waits: u64,
+    has_ever_waited: bool,
+}
+
+impl Spin {
+    /// The thread has waited by itself, or has had input or output.
+    pub(crate) fn rest(&mut self) {
+        *self = Self { has_ever_waited: self.has_ever_waited, ..Self::default() };
+    }
+
+    /// Counts a poll that found nothing, or a yield.
+    pub(crate) fn poll(&mut self, now: u64) -> Option<u64> {
+        let allowed = if self.has_ever_waited { 4 } else { 20 };
+        self.empty_polls += 1;
+        (self.empty_polls > allowed).then(|| self.wait(now))
+    }
+
+    /// Counts a call that useful work makes often, too: a read of the clock, or a poll that finds a
+    /// file writable.
+    pub(crate) fn ask(&mut self, now: u64) -> Option<u64> {
+        let allowed = if self.waits > 0 { 8 } else { 400 };
+        self.questions += 1;
+        (self.questions > allowed).then(|| self.wait(now))
+    }
+
+    /// The waits grow from 1 to 10 milliseconds.
+    fn wait(&mut self, now: u64) -> u64 {
+        self.waits += 1;
+        self.questions = 0;
+        self.has_ever_waited = true;
+        now + self.waits.div_ceil(2).min(10) * MILLISECOND - GRID
+    }
+}

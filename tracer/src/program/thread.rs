@@ -1,0 +1,173 @@
+//! A thread of a program. Except while it has its turn, it is stopped by `ptrace`.
+
+use nix::unistd::Pid;
+
+use super::descriptor::{PendingSignals, Watch};
+use super::spin::Spin;
+use crate::abi::{Ptr, SignalSet};
+use crate::sys::Registers;
+
+/// The position of a thread in the order in which its program has created them. Unlike a real id,
+/// it is the same in every run. A process has the number of its first thread.
+pub(crate) type Number = u64;
+
+pub(crate) struct Thread {
+    pub(crate) pid: Pid,
+    /// Its id as programs see it.
+    pub(crate) inner_id: i32,
+    pub(crate) process: Number,
+    /// The call at whose entry it stands. The handler runs when the thread gets its next turn.
+    pub(crate) attempt: Option<Attempt>,
+    /// The number of its last emulated call.
+    pub(crate) last_call: i64,
+    /// What keeps it from running, if anything.
+    pub(crate) wait: Option<Wait>,
+    /// The signal to deliver when it resumes, or 0.
+    pub(crate) signal: i32,
+    /// Whether a signal may have come that would end its wait.
+    pub(crate) may_have_signal: bool,
+    pub(crate) pending_signals: PendingSignals,
+    pub(crate) spin: Spin,
+}
+
+/// A system call, and what its handler remembers while the thread waits.
+pub(crate) struct Attempt {
+    pub(crate) registers: Registers,
+    /// The end of its last wait. `None` until it has waited.
+    pub(crate) woken: Option<Woken>,
+    /// The deadline of that wait.
+    pub(crate) deadline: Option<u64>,
+    /// How far the handler has come, such as the number of bytes that it has written. If this is
+    /// positive, it is the result of a call that a signal interrupts.
+    pub(crate) progress: usize,
+}
+
+/// Why a wait has ended.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Woken {
+    Event,
+    Deadline,
+    Signal,
+}
+
+pub(crate) struct Wait {
+    pub(crate) event: Event,
+    /// The time on the clock of the machine at which it ends, in nanoseconds.
+    pub(crate) deadline: Option<u64>,
+    pub(crate) on_signal: OnSignal,
+    /// The signals that are blocked meanwhile, or null for the usual ones.
+    pub(crate) mask: Ptr<SignalSet>,
+}
+
+/// What a thread waits for, besides its deadline and signals.
+pub(crate) enum Event {
+    None,
+    /// The end of the turns of all other threads.
+    Yield,
+    Futex(Futex),
+    Files(Vec<Watch>),
+    /// One of these signals, even if it is blocked.
+    Signal(SignalSet),
+    /// The end of a child.
+    Child,
+    /// The `exec` or the end of this child of `vfork`.
+    Exec(Number),
+}
+
+/// What a signal handler does to a blocked call, as `signal(7)` lists it.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum OnSignal {
+    /// The call is made again if the handler has `SA_RESTART`, and otherwise fails with `EINTR`.
+    Restart,
+    /// The call fails with `EINTR`.
+    Fail,
+    /// The handler runs only after the call.
+    Defer,
+}
+
+pub(crate) struct Futex {
+    pub(crate) word: Ptr<u32>,
+    pub(crate) value: u32,
+    pub(crate) bits: u32,
+    /// Whether other processes, or the kernel, may wake it.
+    pub(crate) is_shared: bool,
+    /// Position in the order in which threads began to wait.
+    pub(crate) turn: u64,
+}
+
+impl Wait {
+    /// A wait that a signal interrupts. As on Linux, one with a deadline is not restarted.
+    pub(crate) fn new(event: Event, deadline: Option<u64>) -> Self {
+        let on_signal = if deadline.is_some() { OnSignal::Fail } else { OnSignal::Restart };
+        Self { event, deadline, on_signal, mask: Ptr::NULL }
+    }
+
+    /// A wait that no signal interrupts.
+    pub(crate) fn uninterruptible(event: Event, deadline: Option<u64>) -> Self {
+        Self { on_signal: OnSignal::Defer, ..Self::new(event, deadline) }
+    }
+
+    /// The time that a call or a computation takes.
+    pub(crate) fn delay(deadline: u64) -> Self {
+        Self::uninterruptible(Event::None, Some(deadline))
+    }
+}
+
+impl Attempt {
+    pub(crate) fn new(registers: Registers) -> Self {
+        Self { registers, woken: None, deadline: None, progress: 0 }
+    }
+
+    pub(crate) fn arguments(&self) -> [u64; 6] {
+        let Registers { rdi, rsi, rdx, r10, r8, r9, .. } = self.registers;
+        [rdi, rsi, rdx, r10, r8, r9]
+    }
+}
+
+impl Thread {
+    pub(crate) fn new(pid: Pid, inner_id: i32, process: Number) -> Self {
+        Self {
+            pid,
+            inner_id,
+            process,
+            attempt: None,
+            last_call: -1,
+            wait: None,
+            signal: 0,
+            may_have_signal: false,
+            pending_signals: PendingSignals::default(),
+            spin: Spin::default(),
+        }
+    }
+
+    pub(crate) fn awaited(&self) -> Option<&Event> {
+        self.wait.as_ref().map(|wait| &wait.event)
+    }
+
+    pub(crate) fn deadline(&self) -> Option<u64> {
+        self.wait.as_ref()?.deadline
+    }
+
+    /// The files that it waits for.
+    pub(crate) fn watches(&self) -> &[Watch] {
+        if let Some(Event::Files(watches)) = self.awaited() { watches } else { &[] }
+    }
+
+    pub(crate) fn futex(&self) -> Option<&Futex> {
+        if let Some(Event::Futex(futex)) = self.awaited() { Some(futex) } else { None }
+    }
+
+    /// Ends its wait.
+    pub(crate) fn wake(&mut self, why: Woken) {
+        if let (Some(wait), Some(attempt)) = (self.wait.take(), &mut self.attempt) {
+            attempt.woken = Some(why);
+            attempt.deadline = wait.deadline;
+        }
+    }
+
+    /// Notes that a signal may have been sent to it.
+    pub(crate) fn alert(&mut self) {
+        self.may_have_signal = true;
+        self.pending_signals.forget();
+    }
+}

@@ -1,0 +1,210 @@
+//! Runs the handler of a system call, and gives the thread its outcome.
+//!
+//! `table.rs` says what happens at each call. A handler has the name and the arguments of its
+//! manual page.
+
+mod descriptor;
+mod epoll;
+mod file;
+mod futex;
+mod io;
+mod machine;
+mod poll;
+mod process;
+mod random;
+mod rule;
+mod signal;
+mod socket;
+mod table;
+mod time;
+mod timer;
+
+use std::fmt;
+use std::sync::LazyLock;
+
+use nix::errno::Errno;
+use nix::sys::ptrace;
+use seccompiler::BpfProgram;
+use syscalls::Sysno;
+
+use self::rule::Rule;
+use crate::call::{Call, Failure, Handled, Outcome, unsupported};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::program::Program;
+use crate::program::thread::{Attempt, Event, Number, OnSignal, Wait, Woken};
+use crate::sys::{self, Registers, Resume, Status, Stop};
+
+/// Results with which the kernel decides, when it delivers a signal, whether the call fails with
+/// `EINTR` or is made again. Programs never see them.
+const ERESTARTSYS: i64 = 512;
+const ERESTARTNOHAND: i64 = 514;
+
+/// Length of the instruction `syscall`.
+const INSTRUCTION_BYTES: u64 = 2;
+
+/// The rule of each call, by its number.
+static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| {
+    let numbers = 0..=Sysno::last().id() as usize;
+    numbers.map(|number| Sysno::new(number).map_or(Rule::Refuse, table::rule)).collect()
+});
+
+/// The seccomp filter. It stops a thread at every call that the table does not pass.
+pub(crate) static FILTER: LazyLock<BpfProgram> = LazyLock::new(|| rule::filter(&RULES));
+
+/// Handles the call at whose entry a thread stands.
+pub(crate) fn handle(
+    program: &mut Program,
+    cluster: &mut Cluster,
+    number: Number,
+    attempt: Attempt,
+) -> Result<(), Error> {
+    let id = attempt.registers.orig_rax;
+    let rule = RULES.get(id as usize).unwrap_or(&Rule::Refuse);
+    let thread = program.thread(number);
+    thread.last_call = id.cast_signed();
+
+    let mut call = Call { pid: thread.pid, program, cluster, number, attempt, is_performed: false };
+    let handled = match rule {
+        Rule::Emulate(emulation) => emulation.run(&mut call),
+        Rule::Pass => Ok(Outcome::Pass),
+        Rule::Fail(errno) => Err((*errno).into()),
+        Rule::Refuse => unsupported(format!("makes the system call {}", name(id))),
+    };
+    record(&mut call, rule, &handled);
+
+    match conclude(call, handled) {
+        Err(Failure::Fatal(error)) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+fn name(id: u64) -> String {
+    Sysno::new(id as usize).map_or_else(|| id.to_string(), |call| call.name().to_owned())
+}
+
+fn conclude(mut call: Call, handled: Handled) -> Result<(), Failure> {
+    match handled {
+        Ok(Outcome::Pass) => assert!(!call.is_performed, "a performed call needs its result"),
+        Ok(Outcome::Return(result)) => finish(&call, result),
+        Ok(Outcome::ReturnAfter(result, wait)) => {
+            finish(&call, result);
+            call.thread().wait = Some(wait);
+        }
+        Ok(Outcome::Block(wait)) => block(call, wait)?,
+        Err(Failure::Errno(errno)) => finish(&call, -(errno as i64)),
+        Err(failure) => return Err(failure),
+    }
+    Ok(())
+}
+
+/// Gives a call its result. This also restores the registers that a handler has changed.
+fn finish(call: &Call, result: i64) {
+    let rax = result.cast_unsigned();
+    let registers = Registers { orig_rax: sys::NO_CALL, rax, ..call.attempt.registers };
+    let _ = ptrace::setregs(call.pid, registers);
+}
+
+/// Parks a thread at the entry of its call, unless it has a signal.
+fn block(mut call: Call, wait: Wait) -> Result<(), Failure> {
+    let has_signal = call.attempt.woken == Some(Woken::Signal)
+        || (call.is_performed && Status::of(call.pid).has_signal(None));
+    if has_signal {
+        return interrupt(call, &wait);
+    }
+
+    if call.is_performed {
+        return_to_entry(&mut call)?;
+    }
+    let thread = call.program.thread(call.number);
+    // These waits can end by a signal that was blocked until now.
+    thread.may_have_signal |= !wait.mask.is_null() || matches!(wait.event, Event::Signal(_));
+    thread.wait = Some(wait);
+    thread.attempt = Some(call.attempt);
+    Ok(())
+}
+
+/// Lets a thread that stands at the exit of its call make the call again.
+fn return_to_entry(call: &mut Call) -> Result<(), Failure> {
+    rewind(call)?;
+    loop {
+        match call.program.resume(call.number, Resume::With(0), call.cluster)? {
+            Stop::Entry => return Ok(()),
+            Stop::Ended(_) => return Err(Failure::Gone),
+            _ => {} // Only signals that it ignores are pending.
+        }
+    }
+}
+
+fn rewind(call: &Call) -> Result<(), Errno> {
+    let mut registers = call.attempt.registers;
+    registers.rip -= INSTRUCTION_BYTES;
+    registers.rax = std::mem::replace(&mut registers.orig_rax, sys::NO_CALL);
+    ptrace::setregs(call.pid, registers)
+}
+
+/// Ends a blocked call for a pending signal, as the kernel would.
+fn interrupt(mut call: Call, wait: &Wait) -> Result<(), Failure> {
+    let result = match wait.on_signal {
+        // The thread cannot return to the entry without running the handler.
+        OnSignal::Defer => return Ok(rewind(&call)?),
+        _ if call.attempt.progress > 0 => call.attempt.progress as i64,
+        OnSignal::Restart => -ERESTARTSYS,
+        OnSignal::Fail => -ERESTARTNOHAND,
+    };
+
+    // The kernel restarts only calls that it has entered. These two return at once, and the first
+    // keeps its mask until the handler has run.
+    if !call.is_performed {
+        let stand_in = if wait.mask.is_null() { Sysno::getpid } else { Sysno::rt_sigsuspend };
+        match call.perform_as(stand_in, &[wait.mask.address, 8]) {
+            Ok(_) | Err(Failure::Errno(_)) => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+
+    let registers = Registers { rax: result.cast_unsigned(), ..call.attempt.registers };
+    Ok(ptrace::setregs(call.pid, registers)?)
+}
+
+/// An outcome, as the log has it.
+#[derive(Hash)]
+enum Logged {
+    Value(i64),
+    Errno(i32),
+    Other(&'static str),
+}
+
+impl fmt::Display for Logged {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Value(value) => value.fmt(f),
+            Self::Errno(errno) => write!(f, "{:?}", Errno::from_raw(*errno)),
+            Self::Other(what) => f.write_str(what),
+        }
+    }
+}
+
+fn record(call: &mut Call, rule: &Rule, handled: &Handled) {
+    let result = match handled {
+        Ok(Outcome::Return(value) | Outcome::ReturnAfter(value, _)) => Logged::Value(*value),
+        Ok(Outcome::Pass) => Logged::Other("passed"),
+        Ok(Outcome::Block(_)) => Logged::Other("waits"),
+        Err(Failure::Errno(errno)) => Logged::Errno(*errno as i32),
+        Err(Failure::Gone | Failure::Fatal(_)) => Logged::Other("ends"),
+    };
+
+    let Call { program, cluster, number, attempt, .. } = call;
+    let id = attempt.registers.orig_rax;
+    let describe = || {
+        format!(
+            "{:.6} {} {} {number} {}({})",
+            cluster.now.as_secs_f64(),
+            cluster.machines[program.machine].name,
+            program.name,
+            name(id),
+            rule.describe(attempt.arguments())
+        )
+    };
+    cluster.log.call((cluster.now, program.machine, *number, id), result, describe);
+}

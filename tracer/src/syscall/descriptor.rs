@@ -1,0 +1,48 @@
+//! Calls that copy or close descriptors. The kernel performs them, and the table of emulated files
+//! follows.
+
+use nix::libc;
+
+use crate::abi::Fd;
+use crate::call::{Call, Handled, Outcome};
+
+/// The commands of `fcntl` that need a stop.
+pub(super) const COMMANDS: &[i32] = &[libc::F_DUPFD, libc::F_DUPFD_CLOEXEC];
+
+pub(super) fn close(call: &mut Call, fd: Fd) -> Handled {
+    call.set_descriptor(fd, None);
+    Ok(Outcome::Pass)
+}
+
+pub(super) fn close_range(call: &mut Call, first: u32, last: u32, flags: u32) -> Handled {
+    call.perform()?;
+
+    if flags & libc::CLOSE_RANGE_CLOEXEC == 0 {
+        let open = call.process().descriptors.keys().copied();
+        let closed: Vec<Fd> = open.filter(|fd| (first..=last).contains(&(*fd as u32))).collect();
+        closed.into_iter().for_each(|fd| call.set_descriptor(fd, None));
+    }
+    Ok(Outcome::Return(0))
+}
+
+/// Also `dup2` and `dup3`: the result is the new descriptor.
+pub(super) fn dup(call: &mut Call, old: Fd) -> Handled {
+    if call.process().descriptors.is_empty() {
+        return Ok(Outcome::Pass);
+    }
+
+    let new = call.perform()?;
+    let description = call.description_id(old);
+    if let Some(description) = description {
+        call.program.descriptions.retain(description);
+    }
+    call.set_descriptor(new as Fd, description);
+    Ok(Outcome::Return(new))
+}
+
+pub(super) fn fcntl(call: &mut Call, fd: Fd, command: i32, _argument: u64) -> Handled {
+    match command {
+        libc::F_DUPFD | libc::F_DUPFD_CLOEXEC => dup(call, fd),
+        _ => Ok(Outcome::Pass),
+    }
+}

@@ -1,0 +1,78 @@
+//! Futexes, on which all locks, conditions and joins are built. `futex(2)` allows spurious wakeups.
+
+use nix::errno::Errno;
+use nix::libc;
+
+use crate::abi::{Ptr, TimeSpec};
+use crate::call::{Call, Handled, Outcome, unsupported};
+use crate::cluster::Notice;
+use crate::program::thread::{Event, Futex, Thread, Wait, Woken};
+
+/// The set of bits that matches any other.
+const ANY: u32 = u32::MAX;
+
+pub(super) fn futex(
+    call: &mut Call,
+    word: Ptr<u32>,
+    operation: i32,
+    value: u32,
+    timeout: Ptr<TimeSpec>,
+    _second_word: Ptr<u32>,
+    third_value: u32,
+) -> Handled {
+    match call.attempt.woken {
+        Some(Woken::Event) => return Ok(Outcome::Return(0)),
+        Some(Woken::Deadline) => return Err(Errno::ETIMEDOUT.into()),
+        Some(Woken::Signal) | None => {}
+    }
+
+    let is_shared = operation & libc::FUTEX_PRIVATE_FLAG == 0;
+    let futex = Futex { word, value, bits: ANY, is_shared, turn: call.program.futex_waits };
+    match operation & libc::FUTEX_CMD_MASK {
+        libc::FUTEX_WAIT => wait(call, futex, call.read_timeout(timeout)?),
+        libc::FUTEX_WAIT_BITSET => {
+            let is_wall = operation & libc::FUTEX_CLOCK_REALTIME != 0;
+            let clock = if is_wall { libc::CLOCK_REALTIME } else { libc::CLOCK_MONOTONIC };
+            let timeout = call.read_timeout(timeout)?.map(|time| call.clock().until(clock, time));
+            wait(call, Futex { bits: third_value, ..futex }, timeout)
+        }
+        libc::FUTEX_WAKE => wake(call, &futex, value),
+        libc::FUTEX_WAKE_BITSET => wake(call, &Futex { bits: third_value, ..futex }, value),
+        libc::FUTEX_CMP_REQUEUE if call.read(word)? != third_value => Err(Errno::EAGAIN.into()),
+        // A thread that is woken instead of being moved waits again by itself.
+        libc::FUTEX_REQUEUE | libc::FUTEX_CMP_REQUEUE => wake(call, &futex, u32::MAX),
+        operation => unsupported(format!("uses the futex operation {operation}")),
+    }
+}
+
+fn wait(call: &mut Call, futex: Futex, timeout: Option<u64>) -> Handled {
+    if call.read(futex.word)? != futex.value {
+        return Err(Errno::EAGAIN.into());
+    }
+
+    call.program.futex_waits += 1;
+    call.made_progress();
+    Ok(Outcome::Block(Wait::new(Event::Futex(futex), call.deadline(timeout))))
+}
+
+/// Wakes the threads that have waited longest, and returns their number.
+fn wake(call: &mut Call, futex: &Futex, most: u32) -> Handled {
+    let process = call.thread().process;
+    let matches = |awaited: &Futex| {
+        awaited.word.address == futex.word.address && awaited.bits & futex.bits != 0
+    };
+    let is_waiting =
+        |thread: &&mut Thread| thread.process == process && thread.futex().is_some_and(matches);
+
+    let mut waiting: Vec<_> = call.program.threads.values_mut().filter(is_waiting).collect();
+    waiting.sort_by_key(|thread| thread.futex().map(|awaited| awaited.turn));
+    waiting.truncate(most.max(1) as usize);
+    waiting.iter_mut().for_each(|thread| thread.wake(Woken::Event));
+    let woken = waiting.len();
+
+    if futex.is_shared {
+        call.program.wake_changed_futexes();
+        call.cluster.notices.insert(Notice::SharedFutex);
+    }
+    Ok(Outcome::Return(woken as i64))
+}

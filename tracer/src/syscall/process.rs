@@ -1,0 +1,84 @@
+//! New programs, the end of threads, and waits for children.
+
+use bytemuck::{Pod, Zeroable};
+use nix::libc;
+use syscalls::Sysno;
+
+use super::time::Usage;
+use crate::abi::{Fd, Ptr};
+use crate::call::{Call, Handled, Outcome, unsupported};
+use crate::program::thread::Event;
+
+/// The beginning of the `siginfo_t` of `waitid`.
+#[derive(Clone, Copy, Pod, Zeroable)]
+#[repr(C)]
+pub(super) struct ChildInfo {
+    _header: [i32; 4],
+    /// 0 if no child has ended.
+    pid: i32,
+}
+
+pub(super) fn execve(call: &mut Call, path: Ptr<u8>) -> Handled {
+    execveat(call, libc::AT_FDCWD, path)
+}
+
+pub(super) fn execveat(call: &mut Call, directory: Fd, path: Ptr<u8>) -> Handled {
+    let path = call.read_path_at(directory, path)?;
+    call.cluster.note_opened(path);
+    Ok(Outcome::Pass)
+}
+
+pub(super) fn exit(call: &mut Call, _status: i32) -> Handled {
+    let process = call.thread().process;
+    let threads = call.program.threads.values().filter(|thread| thread.process == process);
+
+    // The kernel would report its end only after theirs.
+    if call.process().pid == call.pid && threads.count() > 1 {
+        return unsupported("ends its main thread before its other threads");
+    }
+    Ok(Outcome::Pass)
+}
+
+pub(super) fn wait4(
+    call: &mut Call,
+    pid: i32,
+    status: Ptr<i32>,
+    options: i32,
+    usage: Ptr<Usage>,
+) -> Handled {
+    let at_once = (options | libc::WNOHANG) as u64;
+    let child = call.perform_as(Sysno::wait4, &[pid as u64, status.address, at_once])?;
+    if child == 0 {
+        return wait_for_child(call, options);
+    }
+
+    call.write_unless_null(usage, Usage::default())?;
+    call.made_progress();
+    Ok(Outcome::Return(child))
+}
+
+pub(super) fn waitid(
+    call: &mut Call,
+    kind: u32,
+    id: u32,
+    info: Ptr<ChildInfo>,
+    options: i32,
+    usage: Ptr<Usage>,
+) -> Handled {
+    // Only the info shows whether there was a child. The stack is free beyond its red zone.
+    let info = if info.is_null() { Ptr::new(call.attempt.registers.rsp - 256) } else { info };
+    let at_once = (options | libc::WNOHANG) as u64;
+    call.perform_as(Sysno::waitid, &[kind.into(), id.into(), info.address, at_once])?;
+    if call.read(info)?.pid == 0 {
+        return wait_for_child(call, options);
+    }
+
+    call.write_unless_null(usage, Usage::default())?;
+    call.made_progress();
+    Ok(Outcome::Return(0))
+}
+
+fn wait_for_child(call: &mut Call, options: i32) -> Handled {
+    let timeout = (options & libc::WNOHANG != 0).then_some(0);
+    Ok(call.wait(Event::Child, timeout).map_or(Outcome::Return(0), Outcome::Block))
+}

@@ -1,0 +1,170 @@
+//! What happens at each system call: it is emulated, passed or refused.
+//!
+//! A call may pass only if it never waits, and if its result is the same in every run. A call that
+//! is not listed ends the run. To add one, write its handler, name it here, and give it a case in
+//! `tests/`.
+
+use nix::errno::Errno;
+use nix::libc;
+use syscalls::Sysno;
+
+use super::rule::Condition::{HasAnyOf, IsOneOf};
+use super::rule::Rule::{self, Fail, Pass, Refuse};
+use super::rule::{emulate, emulate_if};
+
+pub(super) fn rule(call: Sysno) -> Rule {
+    use Sysno::*;
+
+    use super::{
+        descriptor, epoll, file, futex, io, machine, poll, process, random, signal, socket, time,
+        timer,
+    };
+
+    match call {
+        // Time.
+        clock_gettime => emulate(time::clock_gettime),
+        gettimeofday => emulate(time::gettimeofday),
+        time => emulate(time::time),
+        times => emulate(time::times),
+        getrusage => emulate(time::getrusage),
+        nanosleep => emulate(time::nanosleep),
+        clock_nanosleep => emulate(time::clock_nanosleep),
+        sched_yield => emulate(time::sched_yield),
+        alarm => emulate(timer::alarm),
+        setitimer => emulate(timer::setitimer),
+        getitimer => emulate(timer::getitimer),
+        timer_create => emulate(timer::timer_create),
+        timer_settime => emulate(timer::timer_settime),
+        timer_gettime => emulate(timer::timer_gettime),
+        timer_delete => emulate(timer::timer_delete),
+        timerfd_create => emulate(timer::timerfd_create),
+        timerfd_settime => emulate(timer::timerfd_settime),
+        timerfd_gettime => emulate(timer::timerfd_gettime),
+        clock_getres | timer_getoverrun => Pass,
+
+        // Threads and processes. `ptrace` reports new ones without the filter.
+        futex => emulate(futex::futex),
+        execve => emulate(process::execve),
+        execveat => emulate(process::execveat),
+        exit => emulate(process::exit),
+        wait4 => emulate(process::wait4),
+        waitid => emulate(process::waitid),
+        clone | clone3 | fork | vfork | exit_group | set_tid_address | set_robust_list
+        | get_robust_list | arch_prctl | prctl | personality | pidfd_open | getpid | getppid
+        | gettid | getpgid | getpgrp | getsid | setpgid | setsid | getrlimit | setrlimit
+        | prlimit64 => Pass,
+        getuid | geteuid | getresuid | getgid | getegid | getresgid | getgroups | capget
+        | setuid | setreuid | setresuid | setfsuid | setgid | setregid | setresgid | setfsgid
+        | setgroups | capset => Pass,
+        getpriority
+        | setpriority
+        | ioprio_get
+        | ioprio_set
+        | sched_getparam
+        | sched_setparam
+        | sched_getscheduler
+        | sched_setscheduler
+        | sched_getattr
+        | sched_setattr
+        | sched_get_priority_max
+        | sched_get_priority_min => Pass,
+
+        // Signals.
+        kill | rt_sigqueueinfo => emulate(signal::kill),
+        tgkill | rt_tgsigqueueinfo => emulate(signal::tgkill),
+        tkill => emulate(signal::tkill),
+        pidfd_send_signal => emulate(signal::pidfd_send_signal),
+        pause => emulate(signal::pause),
+        rt_sigsuspend => emulate(signal::rt_sigsuspend),
+        rt_sigtimedwait => emulate(signal::rt_sigtimedwait),
+        signalfd | signalfd4 => emulate(signal::signalfd),
+        rt_sigaction | rt_sigprocmask | rt_sigreturn | rt_sigpending | sigaltstack => Pass,
+
+        // Memory.
+        mmap => emulate_if(file::mmap, [HasAnyOf { argument: 3, bits: libc::MAP_SHARED }]),
+        brk | munmap | mremap | mprotect | madvise | mincore | membarrier | mlock | mlock2
+        | munlock | mlockall | munlockall | mbind | get_mempolicy | set_mempolicy | pkey_alloc
+        | pkey_free | pkey_mprotect | shmget | shmat | shmdt | shmctl | semget | semctl
+        | process_vm_readv => Pass,
+
+        // Descriptors.
+        close => emulate(descriptor::close),
+        close_range => emulate(descriptor::close_range),
+        dup | dup2 | dup3 => emulate(descriptor::dup),
+        fcntl => {
+            emulate_if(descriptor::fcntl, [IsOneOf { argument: 1, values: descriptor::COMMANDS }])
+        }
+        read => emulate(io::read),
+        readv => emulate(io::readv),
+        write => emulate(io::write),
+        writev => emulate(io::writev),
+        poll => emulate(poll::poll),
+        ppoll => emulate(poll::ppoll),
+        select => emulate(poll::select),
+        pselect6 => emulate(poll::pselect6),
+        epoll_create | epoll_create1 => emulate(epoll::epoll_create),
+        epoll_ctl => emulate(epoll::epoll_ctl),
+        epoll_wait => emulate(epoll::epoll_wait),
+        epoll_pwait => emulate(epoll::epoll_pwait),
+        epoll_pwait2 => emulate(epoll::epoll_pwait2),
+        pipe | pipe2 | eventfd | eventfd2 | memfd_create | inotify_init | inotify_init1
+        | inotify_add_watch | inotify_rm_watch => Pass,
+
+        // Files.
+        open => emulate(file::open),
+        openat => emulate(file::openat),
+        fsync | fdatasync | sync | syncfs | sync_file_range | msync => emulate(file::sync),
+        creat | pwrite64 | pwritev | truncate | ftruncate | fallocate | rename | renameat
+        | renameat2 | link | linkat | symlink | symlinkat | unlink | unlinkat | mkdir | mkdirat
+        | rmdir | mknod | mknodat | flock | stat | lstat | fstat | newfstatat | statx | statfs
+        | fstatfs | utime | utimes | futimesat | utimensat | getdents | getdents64 => Pass,
+        copy_file_range | openat2 | pwritev2 => Fail(Errno::ENOSYS),
+        pread64 | preadv | lseek | readahead | fadvise64 | access | faccessat | faccessat2
+        | readlink | readlinkat | getcwd | chdir | fchdir | umask | chmod | fchmod | fchmodat
+        | fchmodat2 | chown | fchown | lchown | fchownat | getxattr | lgetxattr | fgetxattr
+        | listxattr | llistxattr | flistxattr | setxattr | lsetxattr | fsetxattr | removexattr
+        | lremovexattr | fremovexattr => Pass,
+
+        // The machine.
+        getrandom => emulate(random::getrandom),
+        uname => emulate(machine::uname),
+        sysinfo => emulate(machine::sysinfo),
+        getcpu => emulate(machine::getcpu),
+        sched_getaffinity => emulate(machine::sched_getaffinity),
+        sched_setaffinity => emulate(machine::sched_setaffinity),
+
+        // Sockets.
+        connect | bind => emulate(socket::connect),
+        socket | socketpair | listen | accept | accept4 | shutdown | getsockname | getpeername
+        | getsockopt | setsockopt | sendto | sendmsg | sendmmsg | recvfrom | recvmsg | recvmmsg
+        | ioctl => Pass,
+        sendfile => Fail(Errno::ENOSYS),
+
+        // As on a kernel without these. Programs then use calls that are emulated.
+        io_uring_setup
+        | io_setup
+        | rseq
+        | futex_waitv
+        | splice
+        | vmsplice
+        | tee
+        | preadv2
+        | userfaultfd
+        | perf_event_open
+        | name_to_handle_at
+        | cachestat
+        | mseal
+        | statmount
+        | listmount
+        | landlock_create_ruleset
+        | add_key
+        | request_key
+        | keyctl => Fail(Errno::ENOSYS),
+
+        // As in a container without privileges.
+        clock_settime | settimeofday | adjtimex | clock_adjtime | sethostname | setdomainname
+        | syslog | reboot | bpf => Fail(Errno::EPERM),
+
+        _ => Refuse,
+    }
+}

@@ -1,0 +1,84 @@
+//! Clocks and sleeps.
+
+use nix::libc::{self, clockid_t};
+
+use crate::abi::{MILLISECOND, Ptr, SECOND, TimeSpec, TimeVal};
+use crate::call::{Call, Handled, Outcome};
+use crate::clock::{GRID, UPTIME, WALL, origin};
+use crate::program::thread::{Event, OnSignal, Wait, Woken};
+
+/// Minimum length of a sleep. Go's runtime would otherwise wake every 20 microseconds.
+const SLEEP_MIN: u64 = MILLISECOND;
+
+/// The unit of `times`.
+const TICK: u64 = 10 * MILLISECOND;
+
+/// `struct rusage`. Computing takes no time, so it is always zero.
+pub(super) type Usage = [u64; 18];
+
+pub(super) fn clock_gettime(call: &mut Call, clock: clockid_t, time: Ptr<TimeSpec>) -> Handled {
+    let now = origin(clock) + call.machine().time.read();
+    call.write(time, TimeSpec::from_nanos(now))?;
+    call.answer(0)
+}
+
+pub(super) fn gettimeofday(call: &mut Call, time: Ptr<TimeVal>, zone: Ptr<u64>) -> Handled {
+    let now = WALL + call.machine().time.read();
+    call.write_unless_null(time, TimeVal::from_nanos(now))?;
+    call.write_unless_null(zone, 0)?;
+    call.answer(0)
+}
+
+pub(super) fn time(call: &mut Call, copy: Ptr<u64>) -> Handled {
+    let seconds = (WALL + call.machine().time.read()) / SECOND;
+    call.write_unless_null(copy, seconds)?;
+    call.answer(seconds.cast_signed())
+}
+
+pub(super) fn times(call: &mut Call, times: Ptr<[u64; 4]>) -> Handled {
+    let ticks = (UPTIME + call.machine().time.read()) / TICK;
+    call.write_unless_null(times, [0; 4])?;
+    call.answer(ticks.cast_signed())
+}
+
+pub(super) fn getrusage(call: &mut Call, _who: i32, usage: Ptr<Usage>) -> Handled {
+    call.write(usage, Usage::default())?;
+    call.answer(0)
+}
+
+pub(super) fn nanosleep(call: &mut Call, length: Ptr<TimeSpec>, left: Ptr<TimeSpec>) -> Handled {
+    clock_nanosleep(call, libc::CLOCK_MONOTONIC, 0, length, left)
+}
+
+pub(super) fn clock_nanosleep(
+    call: &mut Call,
+    clock: clockid_t,
+    flags: i32,
+    time: Ptr<TimeSpec>,
+    left: Ptr<TimeSpec>,
+) -> Handled {
+    if call.has_timed_out() {
+        return Ok(Outcome::Return(0));
+    }
+
+    let is_absolute = flags & libc::TIMER_ABSTIME != 0;
+    let time = call.read(time)?.nanos()?;
+    let length = if is_absolute { call.clock().until(clock, time) } else { time };
+    let deadline = call.deadline(Some(length));
+    if call.attempt.woken == Some(Woken::Signal) && !is_absolute {
+        call.write_unless_null(
+            left,
+            TimeSpec::from_nanos(call.clock().left(deadline).min(length)),
+        )?;
+    }
+
+    call.made_progress();
+    let earliest = call.clock().now() + SLEEP_MIN - GRID;
+    let wait = Wait::new(Event::None, deadline.map(|deadline| deadline.max(earliest)));
+    Ok(Outcome::Block(Wait { on_signal: OnSignal::Fail, ..wait }))
+}
+
+pub(super) fn sched_yield(call: &mut Call) -> Handled {
+    let wait = call.wait(Event::None, Some(0));
+    Ok(Outcome::ReturnAfter(0, wait.unwrap_or(Wait::uninterruptible(Event::Yield, None))))
+}

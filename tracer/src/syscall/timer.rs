@@ -1,0 +1,194 @@
+//! Alarms, POSIX timers and timerfds. The kernel creates them, but they are set only here.
+
+use bytemuck::{Pod, Zeroable};
+use nix::errno::Errno;
+use nix::libc::{self, clockid_t};
+use rustix::event::PollFlags;
+
+use crate::abi::{Fd, IoVec, MICROSECOND, Ptr, SECOND, Time};
+use crate::call::{Call, Handled, Outcome};
+use crate::clock::WAIT_MAX;
+use crate::program::descriptor::Description;
+use crate::program::timer::{SignalTimer, Timer, TimerId};
+
+/// The setting of a timer. A value of zero stops it.
+#[derive(Clone, Copy, Pod, Zeroable)]
+#[repr(C, packed)]
+pub(super) struct Setting<const UNIT: u64> {
+    interval: Time<UNIT>,
+    value: Time<UNIT>,
+}
+
+type ITimerSpec = Setting<1>;
+type ITimerVal = Setting<MICROSECOND>;
+
+/// The beginning of `struct sigevent`.
+#[derive(Clone, Copy, Pod, Zeroable)]
+#[repr(C, packed)]
+pub(super) struct SigEvent {
+    value: u64,
+    signal: i32,
+    notify: i32,
+    thread: i32,
+}
+
+/// The timer that a call names.
+#[derive(Clone, Copy)]
+enum Named {
+    OfProcess(TimerId),
+    File(Fd),
+}
+
+fn find<'c>(call: &'c mut Call, named: Named) -> Result<&'c mut Timer, Errno> {
+    match named {
+        Named::OfProcess(TimerId::Alarm) => {
+            let timer = Timer::new(libc::CLOCK_MONOTONIC);
+            let unset = SignalTimer { timer, signal: libc::SIGALRM, value: 0, thread: None };
+            Ok(&mut call.process_mut().timers.entry(TimerId::Alarm).or_insert(unset).timer)
+        }
+        Named::OfProcess(id) => {
+            Ok(&mut call.process_mut().timers.get_mut(&id).ok_or(Errno::EINVAL)?.timer)
+        }
+        Named::File(fd) => match call.description(fd) {
+            Some(Description::Timer(timer)) => Ok(timer),
+            _ => Err(Errno::EINVAL),
+        },
+    }
+}
+
+/// Stores the setting of a timer at `old`, and replaces it by `new`. Either may be null.
+fn exchange<const UNIT: u64>(
+    call: &mut Call,
+    named: Named,
+    flags: i32,
+    new: Ptr<Setting<UNIT>>,
+    old: Ptr<Setting<UNIT>>,
+) -> Handled {
+    let mut previous = *find(call, named)?;
+    previous.take_expirations(call.clock());
+
+    if !new.is_null() {
+        let Setting { interval, value } = call.read(new)?;
+        let deadline = match value.nanos()? {
+            0 => None,
+            length if flags & libc::TIMER_ABSTIME == 0 => call.clock().after(length),
+            time => call.clock().after(call.clock().until(previous.clock, time)),
+        };
+        *find(call, named)? =
+            Timer { deadline, interval: interval.nanos()?.min(WAIT_MAX), ..previous };
+    }
+
+    let left = previous.deadline.map_or(0, |deadline| call.clock().left(Some(deadline)).max(UNIT));
+    let interval = Time::from_nanos(previous.interval);
+    call.write_unless_null(old, Setting { interval, value: Time::from_nanos(left) })?;
+    Ok(Outcome::Return(0))
+}
+
+pub(super) fn alarm(call: &mut Call, seconds: u32) -> Handled {
+    let deadline = call.clock().after(u64::from(seconds) * SECOND).filter(|_| seconds > 0);
+    let timer = find(call, Named::OfProcess(TimerId::Alarm))?;
+    timer.interval = 0;
+    let previous = std::mem::replace(&mut timer.deadline, deadline);
+
+    let left = previous.map_or(0, |_| call.clock().left(previous).div_ceil(SECOND).max(1));
+    Ok(Outcome::Return(left.cast_signed()))
+}
+
+pub(super) fn setitimer(
+    call: &mut Call,
+    which: i32,
+    new: Ptr<ITimerVal>,
+    old: Ptr<ITimerVal>,
+) -> Handled {
+    // The other timers count processor time, and none passes.
+    if which != libc::ITIMER_REAL {
+        call.write_unless_null(old, Setting::zeroed())?;
+        return Ok(Outcome::Return(0));
+    }
+    exchange(call, Named::OfProcess(TimerId::Alarm), 0, new, old)
+}
+
+pub(super) fn getitimer(call: &mut Call, which: i32, current: Ptr<ITimerVal>) -> Handled {
+    setitimer(call, which, Ptr::NULL, current)
+}
+
+pub(super) fn timer_create(
+    call: &mut Call,
+    clock: clockid_t,
+    event: Ptr<SigEvent>,
+    id: Ptr<i32>,
+) -> Handled {
+    call.perform()?;
+    let id = call.read(id)?;
+    let SigEvent { value, signal, notify, thread } = if event.is_null() {
+        SigEvent { value: id as u64, signal: libc::SIGALRM, notify: libc::SIGEV_SIGNAL, thread: 0 }
+    } else {
+        call.read(event)?
+    };
+
+    let counts_computing =
+        matches!(clock, ..0 | libc::CLOCK_PROCESS_CPUTIME_ID | libc::CLOCK_THREAD_CPUTIME_ID);
+    let signal = if notify == libc::SIGEV_NONE || counts_computing { 0 } else { signal };
+    let recipient = call.program.threads.values().find(|other| other.inner_id == thread);
+    let thread = recipient.filter(|_| notify == libc::SIGEV_THREAD_ID).map(|thread| thread.pid);
+
+    let timer = SignalTimer { timer: Timer::new(clock), signal, value, thread };
+    call.process_mut().timers.insert(TimerId::Posix(id), timer);
+    Ok(Outcome::Return(0))
+}
+
+pub(super) fn timer_settime(
+    call: &mut Call,
+    id: i32,
+    flags: i32,
+    new: Ptr<ITimerSpec>,
+    old: Ptr<ITimerSpec>,
+) -> Handled {
+    exchange(call, Named::OfProcess(TimerId::Posix(id)), flags, new, old)
+}
+
+pub(super) fn timer_gettime(call: &mut Call, id: i32, current: Ptr<ITimerSpec>) -> Handled {
+    timer_settime(call, id, 0, Ptr::NULL, current)
+}
+
+pub(super) fn timer_delete(call: &mut Call, id: i32) -> Handled {
+    call.process_mut().timers.remove(&TimerId::Posix(id));
+    Ok(Outcome::Pass)
+}
+
+pub(super) fn timerfd_create(call: &mut Call, clock: clockid_t, _flags: i32) -> Handled {
+    let fd = call.perform()?;
+    call.install(fd as Fd, Description::Timer(Timer::new(clock)));
+    Ok(Outcome::Return(fd))
+}
+
+pub(super) fn timerfd_settime(
+    call: &mut Call,
+    fd: Fd,
+    flags: i32,
+    new: Ptr<ITimerSpec>,
+    old: Ptr<ITimerSpec>,
+) -> Handled {
+    exchange(call, Named::File(fd), flags, new, old)
+}
+
+pub(super) fn timerfd_gettime(call: &mut Call, fd: Fd, current: Ptr<ITimerSpec>) -> Handled {
+    timerfd_settime(call, fd, 0, Ptr::NULL, current)
+}
+
+/// Reads how often a timerfd has fired.
+pub(super) fn read(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
+    if IoVec::total(buffers) < size_of::<u64>() {
+        return Err(Errno::EINVAL.into());
+    }
+
+    let mut timer = *find(call, Named::File(fd))?;
+    let count = timer.take_expirations(call.clock());
+    if count == 0 {
+        return call.block_on(fd, PollFlags::IN, None);
+    }
+
+    *find(call, Named::File(fd))? = timer;
+    call.made_progress();
+    Ok(Outcome::Return(call.scatter(buffers, 0, &count.to_ne_bytes())? as i64))
+}

@@ -1,0 +1,319 @@
+//! Machines and their programs: which program runs next, and when.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+use nix::libc;
+use world::Network;
+
+use crate::abi::MILLISECOND;
+use crate::cluster::{Cluster, Notice};
+use crate::config::{Command, Config, Machine};
+use crate::error::Error;
+use crate::launch::{Init, Isolation, seen_directory};
+use crate::log::Log;
+use crate::program::thread::Thread;
+use crate::program::{Program, Streams};
+use crate::scheduler::{Rest, Scheduler};
+use crate::watchdog::Watchdog;
+use crate::{sys, syscall};
+
+/// Number of times in a row that a program may be busy without reading input. It continues a
+/// millisecond later, and twice as late after each further time.
+const BUSY_MAX: u32 = 12;
+
+/// Names a program of a [`Tracer`]: a process with all its descendants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ProgramId(u64);
+
+/// A program that cannot continue. The tracer must then be dropped.
+#[derive(Debug, thiserror::Error)]
+#[error("a program {error}")]
+pub struct Stopped {
+    /// The program.
+    pub program: ProgramId,
+    /// The index of its machine.
+    pub machine: usize,
+    /// What it has done.
+    pub error: Error,
+}
+
+/// Machines that run programs in virtual time. Dropping it kills all their processes.
+///
+/// Only the thread that started it may use it. That thread is
+/// [dedicated](crate::dedicate_thread), and must not have other children that exit meanwhile. A
+/// method panics if its program was removed.
+pub struct Tracer {
+    jobs: BTreeMap<ProgramId, Job>,
+    spawned: u64,
+    cluster: Cluster,
+    init: Init,
+}
+
+/// A program, and when it runs next.
+struct Job {
+    program: Program,
+    is_paused: bool,
+    /// Whether something has happened that a thread may be waiting for.
+    has_news: bool,
+    /// The time on the clock of its machine at which it runs in any case.
+    deadline: Option<u64>,
+    /// Number of stops in the present step.
+    stops: u32,
+    /// Number of times in a row that it was busy. Meanwhile it runs only at its deadline.
+    busy: u32,
+}
+
+impl Job {
+    fn is_listening(&self) -> bool {
+        !self.is_paused && self.busy == 0
+    }
+
+    fn is_due(&self, cluster: &Cluster) -> bool {
+        let now = cluster.machines[self.program.machine].time.now();
+        let is_late = self.deadline.is_some_and(|deadline| deadline <= now);
+        (self.is_listening() && self.has_news) || (!self.is_paused && is_late)
+    }
+
+    fn run(&mut self, cluster: &mut Cluster) -> Result<(), Error> {
+        let input =
+            |program: &Program| program.stdio.unread() + program.stdio.streams.stdin.len() as u64;
+        let input_before = if self.busy > 0 { input(&self.program) } else { 0 };
+        self.has_news = false;
+
+        let scheduler = Scheduler { program: &mut self.program, cluster, stops: &mut self.stops };
+        if let Rest::Idle(deadline) = scheduler.run()? {
+            self.busy = 0;
+            self.deadline = deadline;
+            return Ok(());
+        }
+
+        self.busy = if input(&self.program) < input_before { 1 } else { self.busy + 1 };
+        if self.busy > BUSY_MAX {
+            return Err(Error::Loop);
+        }
+        let now = cluster.machines[self.program.machine].time.now();
+        self.deadline = Some(now + (MILLISECOND << (self.busy - 1)));
+        Ok(())
+    }
+}
+
+impl Tracer {
+    pub(crate) fn start_with(mut config: Config, isolation: Isolation) -> Result<Self, Error> {
+        let init = Init::start(&config, isolation, &syscall::FILTER)?;
+        if let Some(network) = &mut config.network {
+            config.machines.iter().for_each(|machine| network.add_host(machine.address));
+        }
+
+        let cluster = Cluster {
+            now: Duration::ZERO,
+            seen_directory: seen_directory(&config, isolation),
+            machines: config.machines,
+            network: config.network,
+            opened: BTreeSet::new(),
+            notices: BTreeSet::new(),
+            log: Log::new(config.call_log),
+            watchdog: Watchdog::new(),
+        };
+        Ok(Self { jobs: BTreeMap::new(), spawned: 0, cluster, init })
+    }
+
+    /// Loads a program on a machine. It starts executing in the next [`run`](Self::run).
+    ///
+    /// # Errors
+    /// If its `exec` fails, or the real machine has no room for it.
+    pub fn spawn(&mut self, machine: usize, command: &Command) -> Result<ProgramId, Error> {
+        let child = self.init.spawn(command)?;
+        let program = Program::new(child, command, machine, &mut self.cluster)?;
+        self.cluster.opened.extend(std::path::absolute(&command.program));
+
+        self.spawned += 1;
+        let job =
+            Job { program, is_paused: false, has_news: true, deadline: None, stops: 0, busy: 0 };
+        self.jobs.insert(ProgramId(self.spawned), job);
+        Ok(ProgramId(self.spawned))
+    }
+
+    /// Takes one step: sets the time of the run, which must not go back, and runs the programs
+    /// until all wait. Returns the time of the next event. Call it again at that time, and after
+    /// any change.
+    ///
+    /// # Errors
+    /// If a program cannot continue.
+    pub fn run(&mut self, now: Duration) -> Result<Option<Duration>, Stopped> {
+        self.cluster.now = now;
+        for machine in &mut self.cluster.machines {
+            machine.time.set(machine.clock.at(now).as_nanos() as u64);
+        }
+        if let Some(network) = &mut self.cluster.network {
+            network.advance(now);
+        }
+        for job in self.jobs.values_mut() {
+            job.stops = 0;
+            job.has_news |= job.program.stdio.feed();
+        }
+
+        loop {
+            self.spread_news()?;
+            let due = self.jobs.iter_mut().find(|(_, job)| job.is_due(&self.cluster));
+            let Some((&program, job)) = due else { return Ok(self.next_event()) };
+
+            let machine = job.program.machine;
+            job.run(&mut self.cluster).map_err(|error| Stopped { program, machine, error })?;
+            self.poll_other_programs(program);
+        }
+    }
+
+    /// Tells the programs what the network and the other programs have done.
+    fn spread_news(&mut self) -> Result<(), Stopped> {
+        while let Some(notice) = self.cluster.notices.pop_first() {
+            if notice == Notice::ProcessEnded {
+                self.init.reap();
+            }
+
+            for (&id, Job { program, has_news, .. }) in &mut self.jobs {
+                *has_news |= match notice {
+                    Notice::Signal(recipient) => {
+                        program.on_signal(recipient, &mut self.cluster).map_err(|error| {
+                            Stopped { program: id, machine: program.machine, error }
+                        })?
+                    }
+                    Notice::SharedFutex => program.wake_changed_futexes(),
+                    Notice::ProcessEnded => true,
+                };
+            }
+        }
+
+        let woken = self.cluster.network.as_mut().map(Network::take_woken).unwrap_or_default();
+        for job in self.jobs.values_mut() {
+            job.has_news |= woken.contains(&self.cluster.machines[job.program.machine].address);
+        }
+        Ok(())
+    }
+
+    /// Finds the programs that one has reached through the kernel, as with a Unix socket.
+    fn poll_other_programs(&mut self, sender: ProgramId) {
+        let mut files = Vec::new();
+        let mut owners = Vec::new();
+        for (&id, job) in &self.jobs {
+            if id != sender && job.is_listening() && !job.has_news {
+                let watches = job.program.threads.values().flat_map(Thread::watches);
+                files.extend(watches.filter_map(|watch| job.program.descriptions.in_kernel(watch)));
+                owners.resize(files.len(), id);
+            }
+        }
+
+        sys::poll(&mut files);
+        let ready = owners.into_iter().zip(files).filter(|(_, file)| !file.revents().is_empty());
+        for owner in ready.map(|(owner, _)| owner).collect::<Vec<_>>() {
+            self.job(owner).has_news = true;
+        }
+    }
+
+    fn next_event(&self) -> Option<Duration> {
+        let deadlines = self.jobs.values().filter(|job| !job.is_paused).filter_map(|job| {
+            let clock = self.cluster.machines[job.program.machine].clock;
+            clock.when(Duration::from_nanos(job.deadline?))
+        });
+        deadlines.chain(self.cluster.network.as_ref().and_then(Network::next_event)).min()
+    }
+
+    fn job(&mut self, program: ProgramId) -> &mut Job {
+        self.jobs.get_mut(&program).expect("the program is not removed")
+    }
+
+    /// The standard streams of a program. The caller must take the output: with 16 MiB of it, the
+    /// program does not continue.
+    pub fn streams(&mut self, program: ProgramId) -> &mut Streams {
+        &mut self.job(program).program.stdio.streams
+    }
+
+    /// Number of unread bytes in the pipe of a program's stdin.
+    pub fn unread(&self, program: ProgramId) -> u64 {
+        self.jobs[&program].program.stdio.unread()
+    }
+
+    /// How the first process of a program has ended, if it has.
+    pub fn status(&self, program: ProgramId) -> Option<ExitStatus> {
+        self.jobs[&program].program.status
+    }
+
+    /// Whether a program has any process left.
+    pub fn is_alive(&self, program: ProgramId) -> bool {
+        !self.jobs[&program].program.processes.is_empty()
+    }
+
+    /// Whether all threads of a program are blocked, and none waits for a file or a time.
+    pub fn is_deadlocked(&self, program: ProgramId) -> bool {
+        let job = &self.jobs[&program];
+        let is_stuck = |thread: &Thread| thread.wait.is_some() && thread.watches().is_empty();
+        self.is_alive(program)
+            && job.deadline.is_none()
+            && job.program.threads.values().all(is_stuck)
+    }
+
+    /// Sends `SIGTERM` to the processes of a program. They receive it in the next run.
+    pub fn terminate(&mut self, program: ProgramId) {
+        let job = self.job(program);
+        job.program.processes.values().for_each(|process| sys::kill(process.pid, libc::SIGTERM));
+        job.program.threads.values_mut().for_each(Thread::alert);
+        job.has_news = true;
+    }
+
+    /// Pauses or resumes a program. Its clock and its connections go on, as after `SIGSTOP`.
+    pub fn set_paused(&mut self, program: ProgramId, is_paused: bool) {
+        let job = self.job(program);
+        job.is_paused = is_paused;
+        job.has_news = true;
+    }
+
+    /// Kills the processes of a program. Its status and its streams stay.
+    pub fn kill(&mut self, program: ProgramId) {
+        let job = self.jobs.get_mut(&program).expect("the program is not removed");
+        job.program.kill(&mut self.cluster);
+        job.deadline = None;
+    }
+
+    /// Kills a program, and forgets it.
+    pub fn remove(&mut self, program: ProgramId) {
+        self.kill(program);
+        self.jobs.remove(&program);
+    }
+
+    /// The machine with this index in [`Config::machines`].
+    pub fn machine(&mut self, index: usize) -> &mut Machine {
+        &mut self.cluster.machines[index]
+    }
+
+    /// The network.
+    ///
+    /// # Panics
+    /// If the config had none.
+    pub fn network(&mut self) -> &mut Network {
+        self.cluster.network.as_mut().expect("the tracer has a network")
+    }
+
+    /// The paths outside the directory of the run that programs have tried to execute or to read.
+    pub fn opened(&self) -> &BTreeSet<PathBuf> {
+        &self.cluster.opened
+    }
+
+    /// A hash of all emulated calls so far, with their times, their results and the bytes sent.
+    pub fn digest(&self) -> u64 {
+        self.cluster.log.digest()
+    }
+
+    /// The number of those calls.
+    pub fn calls(&self) -> u64 {
+        self.cluster.log.calls
+    }
+}
+
+impl Drop for Tracer {
+    fn drop(&mut self) {
+        self.jobs.values_mut().for_each(|job| job.program.kill(&mut self.cluster));
+        self.init.reap();
+    }
+}

@@ -1,0 +1,51 @@
+//! Waits, signals, processes, and what a program learns about its machine.
+
+use splitbrain_tracer::{Command, Error};
+
+use crate::harness::{compile, native, one_machine, traced};
+
+#[test]
+#[ignore = "needs virtual time"]
+fn every_way_to_wait_takes_its_time_and_behaves_as_on_linux() {
+    let program = compile("cc", "waits.c", &["-static", "-pthread"]);
+    let cases = include_str!("../programs/waits.c").split("strcmp(name, \"").skip(1);
+
+    // Natively, each case takes three real seconds.
+    std::thread::scope(|scope| {
+        for case in cases.filter_map(|rest| rest.split('"').next()) {
+            let arguments = vec![case.into()];
+            let command = Command { program: program.clone(), arguments, ..Command::default() };
+            scope.spawn(move || {
+                let ran = traced(one_machine(), &command);
+                let ran = ran.unwrap_or_else(|error| panic!("{case} {error}"));
+                assert!(
+                    (3000..3020).contains(&ran.time.as_millis()),
+                    "{case} takes {:?}",
+                    ran.time
+                );
+                assert_eq!(ran.stdout, native(&command), "{case}");
+            });
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn ids_times_and_randomness_come_from_the_seed() {
+    let script = "echo $$; date +%s.%N; od -N16 /dev/urandom; shuf -i 1-999999 -n 3; cd /proc; \
+                  cat sys/kernel/random/uuid stat meminfo uptime self/stat self/status | cksum";
+    let [first, again, other] = [1, 1, 2]
+        .map(|seed| traced(one_machine(), &Command { seed, ..Command::shell(script) }).unwrap());
+    assert_eq!(first, again);
+    assert_ne!(first.stdout, other.stdout);
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn call_that_the_table_lacks_is_named() {
+    let error = traced(one_machine(), &Command::shell("ipcmk --queue")).unwrap_err();
+    assert!(matches!(&error, Error::Unsupported(what) if what.contains("msgget")), "{error}");
+
+    let missing = Command { program: "/no/program".into(), ..Command::default() };
+    assert!(matches!(traced(one_machine(), &missing), Err(Error::Exec(_))));
+}

@@ -1,0 +1,67 @@
+//! Runs a program natively, or alone on a virtual machine.
+
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use splitbrain_tracer::{Command, Config, Error, Machine, Tracer};
+
+/// What a program that has succeeded shows.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Ran {
+    pub(crate) time: Duration,
+    pub(crate) stdout: String,
+    pub(crate) digest: u64,
+}
+
+/// One machine without a network.
+pub(crate) fn one_machine() -> Config {
+    Config {
+        directory: env!("CARGO_TARGET_TMPDIR").into(),
+        name: "n1".into(),
+        machines: vec![Machine::new("n1", Ipv4Addr::new(10, 77, 0, 1))],
+        ..Config::default()
+    }
+}
+
+/// Runs a program on the first machine. Unless the tracer stops it, it must succeed.
+pub(crate) fn traced(config: Config, command: &Command) -> Result<Ran, Error> {
+    let mut tracer = Tracer::start(config)?;
+    let program = tracer.spawn(0, command)?;
+
+    let mut time = Duration::ZERO;
+    while let Some(next) = tracer.run(time).map_err(|stopped| stopped.error)?
+        && tracer.status(program).is_none()
+    {
+        time = next;
+    }
+
+    let status = tracer.status(program);
+    let streams = std::mem::take(tracer.streams(program));
+    let stdout = String::from_utf8(streams.stdout).unwrap();
+    assert!(
+        status.is_some_and(|status| status.success()),
+        "{:?} gives {status:?}: {stdout}{}",
+        command.arguments,
+        String::from_utf8_lossy(&streams.stderr)
+    );
+    Ok(Ran { time, stdout, digest: tracer.digest() })
+}
+
+/// Runs a program without the tracer. It must succeed. Returns its stdout.
+pub(crate) fn native(command: &Command) -> String {
+    let mut process = std::process::Command::new(&command.program);
+    process.args(&command.arguments).env_clear().envs(command.environment.iter().cloned());
+    let output = process.output().unwrap();
+    assert!(output.status.success(), "natively, {:?} gives {output:?}", command.arguments);
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Compiles a file of `tests/programs`.
+pub(crate) fn compile(compiler: &str, file: &str, flags: &[&str]) -> PathBuf {
+    let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join(file).with_extension("");
+    let mut compiler = std::process::Command::new(compiler);
+    compiler.args(flags).arg(Path::new("tests/programs").join(file)).arg("-o").arg(&program);
+    assert!(compiler.status().unwrap().success());
+    program
+}

@@ -1,0 +1,6 @@
+//! Programs under the tracer. Each test of a call also runs natively, with the same result.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![cfg(all(target_os = "linux", target_arch = "x86_64"))]
+
+mod calls;
+mod harness;
