@@ -11,6 +11,8 @@ mod junit;
 mod program;
 #[cfg(not(madsim))]
 mod project;
+#[cfg(not(madsim))]
+mod repeats;
 mod replay;
 mod run;
 mod seeds;
@@ -150,13 +152,24 @@ enum Command {
     #[command(hide = cfg!(not(madsim)))]
     Demo,
     /// Replay one seed, and print its timeline, verdicts and evidence
+    ///
+    /// Example: splitbrain replay leader-isolated --system redis --seed 3 --around verdict
     #[command(
-        after_help = "Exit codes: 0 every guarantee holds, 1 a guarantee is violated or the run \
-                      failed, 2 usage error or unreadable input, 3 a guarantee could not be \
-                      checked."
+        after_help = "Exit codes: 0 every guarantee holds or --until has stopped the run, 1 a \
+                      guarantee is violated or the run failed, 2 usage error, unreadable input \
+                      or a system that does not start, 3 a guarantee could not be checked."
     )]
     Replay(replay::ReplayFlags),
+    /// Check whether seeds repeat the runs of a system, and find the cause if they do not
+    ///
+    /// Example: splitbrain repeats --system ./mine.toml
+    #[cfg(not(madsim))]
+    #[command(after_help = "Exit codes: 0 every seed repeats, 1 a seed does not, 2 usage error, \
+                      unreadable input or a system that does not run in virtual time.")]
+    Repeats(repeats::Flags),
     /// Reduce a failing run to a small scenario file that violates the same guarantee
+    ///
+    /// Example: splitbrain shrink leader-isolated --system redis --seed 3
     #[command(
         after_help = "Exit codes: 0 the file was written, 2 usage error, unreadable input, or no \
                       violation to shrink."
@@ -224,6 +237,8 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
         Some(Command::History(command)) => Ok(history::run(command)),
         Some(Command::Demo) => demo(host).map(exit_code),
         Some(Command::Replay(flags)) => replay::run(host, &flags),
+        #[cfg(not(madsim))]
+        Some(Command::Repeats(flags)) => repeats::run(&flags),
         Some(Command::Shrink(flags)) => shrink::run(host, &flags),
         Some(Command::Soak(flags)) => soak::run(host, &flags),
         Some(Command::Merge(flags)) => soak::merge(&flags),

@@ -107,12 +107,12 @@ impl<'a> PageData<'a> {
             operations,
         }
     }
+}
 
-    /// The data as JSON that can be part of an HTML page: no text in it can end the element.
-    pub(crate) fn json(&self) -> String {
-        let json = serde_json::to_string(self).expect("every field has a text form");
-        json.replace('<', "\\u003c")
-    }
+/// Data as JSON that can be part of an HTML page: no text in it can end the element.
+pub(crate) fn embedded(data: &impl Serialize) -> String {
+    let json = serde_json::to_string(data).expect("every field has a text form");
+    json.replace('<', "\\u003c")
 }
 
 /// End of each operation. One without a completion lasts until its client begins the next, or until

@@ -12,6 +12,7 @@ mod diagram;
 pub mod drawing;
 mod faults;
 mod findings;
+mod logs;
 mod nodes;
 mod page;
 mod run;

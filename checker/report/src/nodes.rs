@@ -68,9 +68,13 @@ pub(crate) fn lanes(run: &Run) -> Vec<NodeLane> {
     for (node, since) in down {
         lanes.entry(node).or_default().down.push((since, end));
     }
-    let (times, printing) = (run.times_of_evidence(), run.printed.iter().map(|line| line.node));
-    for node in printing.collect::<BTreeSet<u64>>() {
-        let lines = run.printed_near(&times, EVENTS_MAX, |line| line.node == node);
+
+    // The logs of servers are too dense for a lane. They have their own section.
+    let times = run.times_of_evidence();
+    let printing = run.printed.iter().filter(|line| line.node > 0 || line.source.is_none());
+    for node in printing.map(|line| line.node).collect::<BTreeSet<u64>>() {
+        let lines =
+            run.printed_near(&times, EVENTS_MAX, |line| line.node == node && line.source.is_none());
         let lines = lines.into_iter().map(|line| (line.time, shortened(&line.text, LINE_MAX)));
         lanes.entry(node).or_default().events.extend(lines);
     }

@@ -10,21 +10,21 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use crate::{
     cycle,
-    data::PageData,
+    data::{PageData, embedded},
     diagram::{Diagram, diagram},
     drawing::COLOURS,
     faults::faults,
     findings::{Finding, findings, replaced_writers},
-    nodes::{LINE_MAX, NodeLane, lanes},
+    logs,
+    nodes::{NodeLane, lanes},
     run::{Counts, Order, Run},
 };
 use checker::{
     Verdict,
     history::{Access, EventKind},
     maelstrom::Promise,
-    messages::Printed,
     registry,
-    text::{counted, printable, quoted, shortened},
+    text::{counted, printable, quoted},
 };
 
 const STYLE: &str = include_str!("page/style.css");
@@ -45,19 +45,17 @@ const CYCLE: &str = "A cycle of dependencies between transactions";
 /// Maximum number of operations that are shown of an order.
 const ORDER_SHOWN_MAX: usize = 12;
 
-/// Maximum number of lines of stderr that are shown.
-const PRINTED_MAX: usize = 50;
-
 /// Renders the report of a run as one self-contained HTML page.
 pub fn page(run: &Run) -> String {
     let (lanes, faults) = (lanes(run), faults(run));
     let findings = findings(run, &lanes, &faults);
-    let data = PageData::new(run, &lanes, &faults, &findings).json();
+    let data = embedded(&PageData::new(run, &lanes, &faults, &findings));
     let file = Path::new(run.history.file()).file_name().unwrap_or_default();
     let title =
         printable(&run.about.scenario.as_deref().map_or(file.to_string_lossy(), Into::into))
             .into_owned();
     let has_operations = !run.operations.is_empty();
+    let has_logs = !run.printed.is_empty();
     let body = html! {
         header {
             h1 { (title) }
@@ -67,6 +65,9 @@ pub fn page(run: &Run) -> String {
             @for line in run.analysis.iter().flat_map(|it| &it.reading).filter(|_| run.about.scenario.is_none()) {
                 p.muted { "Reading: " (line) }
             }
+        }
+        @if let Some(time) = &run.about.stopped_at {
+            h2 { "Stopped at " (time) ", without a verdict" }
         }
         @for error in run.errors.iter().chain(&run.about.failures) {
             p.error role="alert" { @for line in error.lines() { (line) " " br; } }
@@ -80,17 +81,19 @@ pub fn page(run: &Run) -> String {
                 (verdicts(run, &findings))
             }
         }
+        @if has_operations { (timeline(run, !faults.is_empty())) }
+        @if has_logs { (logs::section(run, &faults, &findings)) }
         @if has_operations {
-            (timeline(run, !faults.is_empty()))
             @if run.clock.is_time { (charts()) }
             @if !findings.is_empty() && (run.messages.is_some() || !run.events.is_empty()) { (messages(run, &lanes, &findings)) }
             @if let Some(order) = &run.order { (order_section(run, order)) }
         }
-        @if !run.printed.is_empty() { (printed(run, &findings)) }
         (commands(run, !findings.is_empty() || !run.about.failures.is_empty()))
         script #data type="application/json" { (PreEscaped(&data)) }
     };
-    document(&title, &body, if has_operations { SCRIPT } else { "" })
+
+    let scripts = [has_operations.then_some(SCRIPT), has_logs.then_some(logs::SCRIPT)];
+    document(&title, &body, &scripts.into_iter().flatten().collect::<String>())
 }
 
 /// Wraps `body` in an HTML document with the shared style. Its content security policy allows only
@@ -360,28 +363,6 @@ fn messages(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Markup {
                     "a node that is down or paused. A message that ends in a cross was lost."
                 }
             }
-        }
-    }
-}
-
-/// The lines of stderr around the evidence, with the steps of the first violation among them.
-fn printed(run: &Run, findings: &[Finding]) -> Markup {
-    let lines = run.printed_near(&run.times_of_evidence(), PRINTED_MAX, |_| true);
-    let row =
-        |it: &&Printed| (it.time, false, format!("n{}", it.node), shortened(&it.text, LINE_MAX));
-    let mut rows: Vec<_> = lines.iter().map(row).collect();
-    let steps = findings.iter().take(1).flat_map(|it| &it.steps);
-    rows.extend(steps.map(|it| (it.to, true, it.actor.clone(), it.text.clone())));
-    rows.sort_by_key(|row| row.0);
-    html! {
-        section #printed {
-            h2 { "Node output" }
-            div.printed { table {
-                @for (time, is_step, actor, text) in rows {
-                    tr.evidence[is_step] { td { (run.clock.text(time)) " " } td { (actor) " " } td { (text) } }
-                }
-            } }
-            p.muted { (lines.len()) " of " (counted(run.printed.len(), "line")) " on stderr. The full output is in the logs directory, next to the history." }
         }
     }
 }

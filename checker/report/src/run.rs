@@ -70,6 +70,8 @@ pub(crate) struct About {
     pub(crate) variant: Option<String>,
     /// Whether the run has failed in such a way that it shows no guarantee to hold.
     pub(crate) inconclusive: bool,
+    /// The time at which the run was stopped before its end.
+    pub(crate) stopped_at: Option<String>,
     pub(crate) seed: Option<u64>,
     pub(crate) failures: Vec<String>,
     pub(crate) replay: Option<String>,
@@ -130,6 +132,13 @@ impl Run {
             |event: &NodeEvent| matches!(event.kind.node_event(), Some(Transition::ShardRecord(_)));
         run.has_unknown_protocol =
             run.about.scenario.is_some() && !run.events.iter().any(is_shard_record);
+
+        // Without its final reads and logs, a part of a run would get wrong verdicts.
+        if run.about.stopped_at.is_some() {
+            run.analysis = None;
+            run.order = None;
+            run.errors.clear();
+        }
 
         // Another history in the directory of a run has not got the verdicts of that run.
         let told = std::mem::take(&mut run.about.guarantees);

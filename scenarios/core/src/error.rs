@@ -20,12 +20,10 @@ pub enum Error {
     #[error("{0}")]
     Usage(String),
     /// A replay needs a seed.
-    #[error("no seed given; choose a run with --seed N: `{program} replay {address} --seed 1`")]
+    #[error("no seed given; choose a run with --seed N: `{command}`")]
     WhichSeed {
-        /// This program.
-        program: &'static str,
-        /// The scenario.
-        address: String,
+        /// The command with some seed.
+        command: String,
     },
     /// The run to shrink does not violate the guarantee.
     #[error(

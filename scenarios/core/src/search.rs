@@ -1,5 +1,6 @@
 //! Which runs come next: seeds until one fails, and then ever smaller scenarios that fail alike.
 
 pub mod batch;
+mod second_run;
 pub mod shrink;
 pub mod soak;

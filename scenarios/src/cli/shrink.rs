@@ -21,6 +21,9 @@ use super::replay::MemoryLimit;
 use super::selection::{Saving, Selection};
 use super::{Host, print, runs_dir};
 
+/// Number of runs of servers between two lines of progress.
+pub(super) const RUNS_PER_LINE: u64 = 5;
+
 /// Flags of `shrink`.
 #[derive(Debug, Args)]
 pub(super) struct ShrinkFlags {
@@ -33,9 +36,9 @@ pub(super) struct ShrinkFlags {
     seed: Option<u64>,
     /// Preserve the violation of this guarantee, such as `linearizable`
     ///
-    /// Default: a violated guarantee, preferably one that the scenario expects to be violated. If
-    /// there is none, a panic or another failure of the run. If there is none either, a guarantee
-    /// that could not be checked.
+    /// Default: a violated guarantee, preferably one that the scenario expects to be violated; of
+    /// servers, a broken promise or a lost write. If there is none, a panic or another failure of
+    /// the run. If there is none either, a guarantee that could not be checked.
     #[arg(long, value_name = "GUARANTEE")]
     guarantee: Option<Check>,
     /// Write this file [default: `runs/shrunk/NAME-VARIANT-SEED-GUARANTEE.toml`]
@@ -66,6 +69,10 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let shrunk = shrink(backend, &scenario, seed, options, &|progress| {
         bar.set_message(format!("{} runs: {}", progress.runs, progress.size));
         bar.tick();
+        // Runs of servers are slow enough to need a line where no spinner is shown.
+        if bar.is_hidden() && scenario.has_servers() && progress.runs % RUNS_PER_LINE == 0 {
+            eprintln!("{}", bar.message());
+        }
         ControlFlow::Continue(())
     });
     bar.finish_and_clear();
@@ -97,7 +104,14 @@ fn failing_run(
         Some(seed) => vec![seed],
         None => (1..=SEEDS_TO_SHOW_VIOLATION as u64).collect(),
     };
+    if let ([only], [seed]) = (variants, &seeds[..]) {
+        return (only.clone(), *seed);
+    }
+
     let fails = |(scenario, seed): &(Arc<Scenario>, u64)| {
+        if scenario.has_servers() {
+            eprintln!("looking for a failure of {} with seed {seed}", scenario.label());
+        }
         let (report, _) = run_seed(backend, scenario, *seed);
         match flags.guarantee {
             _ if check_not_aborted(&report).is_err() => true, // Shrinking it reports the reason.

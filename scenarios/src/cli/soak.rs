@@ -12,13 +12,18 @@ use clap::Args;
 use indicatif::{FormattedDuration, ProgressBar, ProgressStyle};
 use serde_json::json;
 use testbed::error::Error;
+use testbed::run::backend::Backend;
 use testbed::run::fit::fit;
+use testbed::run::repeat::hash;
 use testbed::search::soak::{self, Keep, Plan, Tally};
+use testbed::spec::scenario::Scenario;
+use testbed::spec::system::System;
 use testbed::units::HumanDuration;
 
 use super::backend::{Inspection, repeatable};
 use super::replay::MemoryLimit;
-use super::selection::{Saving, Selection};
+use super::selection::{Saving, Selected, Selection};
+use super::shrink::RUNS_PER_LINE;
 use super::{Host, default_suite, print, runs_dir, stop};
 
 /// Flags of `soak`.
@@ -53,7 +58,7 @@ pub(super) struct SoakFlags {
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Record this commit in findings [default: HEAD of the repository in which the program was
-    /// built; with --bin, a hash of that program]
+    /// built; with --bin or --system, a hash of that file]
     #[arg(long, value_name = "ID")]
     commit: Option<String>,
     #[command(flatten)]
@@ -103,28 +108,12 @@ impl FromStr for Slice {
 pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
     let selected = flags.selection.system(host, &Saving::default())?;
     let backend = repeatable(host, &flags.selection, &Inspection::default())?;
-    let is_suite = flags.scenarios.is_empty();
-    let suite = default_suite(host).names().filter(|_| is_suite).map(str::to_owned);
-    let mut scenarios = Vec::new();
-    for name in flags.scenarios.iter().cloned().chain(suite) {
-        let mut scenario = selected.find_one(&name)?;
-        if selected.variants.is_empty() {
-            scenario = scenario.under(&selected.subject.system.base().name);
-        }
-        // A scenario that was named is refused, with the reason.
-        if !is_suite || scenario.variants().contains(&scenario.variant) {
-            match fit(backend, scenario, flags.limit.bytes) {
-                Err(Error::Refused { .. }) if is_suite => {}
-                fitted => scenarios.push(Arc::new(fitted?)),
-            }
-        }
-    }
+    let scenarios = scenarios(host, flags, &selected, backend)?;
+
     // Far from the small seeds that are usually tried, and short enough to type.
     let start = flags.start.unwrap_or_else(|| fresh() >> 24);
     let cores = testbed::search::batch::cores();
-    let program = selected.subject.system.program.as_ref();
-    let program =
-        program.map(|it| testbed::run::repeat::hash((std::fs::read(&it.path).ok(), &it.arguments)));
+    let tested = host.is_none().then(|| hash_of(selected.subject.system));
     let plan = Plan {
         scenarios,
         start,
@@ -133,7 +122,7 @@ pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
         jobs: flags.jobs.map_or(cores, usize::from),
         keep: flags.keep,
         out: flags.out.clone().unwrap_or_else(|| runs_dir().join("soak")),
-        commit: flags.commit.clone().or(program).unwrap_or_else(commit),
+        commit: flags.commit.clone().or(tested).unwrap_or_else(commit),
     };
     soak::open(&plan.out)?; // Before any output: a directory of another version is a usage error.
     let asked = stop::requested().map_err(Error::NoSignals)?;
@@ -150,12 +139,64 @@ pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
             tally.runs, tally.found, tally.behaviours
         ));
         bar.tick();
+        if bar.is_hidden() && plan.scenarios[0].has_servers() && tally.runs % RUNS_PER_LINE == 0 {
+            eprintln!("{}", bar.message());
+        }
     });
     let elapsed = bar.elapsed();
     bar.finish_and_clear();
     let tally = tally?;
     print(&summary(&tally, elapsed, &plan.out));
     Ok(ExitCode::from(u8::from(tally.found > 0)))
+}
+
+/// The named scenarios, or else those of the suite that apply to the system.
+fn scenarios(
+    host: Host,
+    flags: &SoakFlags,
+    selected: &Selected,
+    backend: &dyn Backend,
+) -> Result<Vec<Arc<Scenario>>, Error> {
+    let read = |name: &str| {
+        let mut scenario = selected.find_one(name)?;
+        if selected.variants.is_empty() && scenario.is_simulated() {
+            scenario = scenario.under(&selected.subject.system.base().name);
+        }
+        fit(backend, scenario, flags.limit.bytes).map(Arc::new)
+    };
+    if !flags.scenarios.is_empty() {
+        return flags.scenarios.iter().map(|name| read(name)).collect();
+    }
+
+    let mut scenarios = Vec::new();
+    let mut left_out = Vec::new();
+    for name in default_suite(host).names() {
+        match read(name) {
+            Ok(scenario) if scenario.has_servers() && scenario.untolerated().is_some() => {}
+            Ok(scenario) => scenarios.push(scenario),
+            Err(Error::Refused { .. } | Error::NeedsVariant { .. }) => {}
+            // A system may lack the role or the workload that a scenario needs.
+            Err(error) if host.is_none() => left_out.push((name, error)),
+            Err(error) => return Err(error),
+        }
+    }
+
+    if scenarios.is_empty() {
+        let why = left_out.first().map_or(String::new(), |(_, error)| format!(": {error}"));
+        return Err(Error::Usage(format!("no scenario of the suite applies{why}")));
+    }
+    for (name, error) in left_out {
+        eprintln!("left out: {name}: {error}");
+    }
+    Ok(scenarios)
+}
+
+/// A hash that tells the versions of a user's program or system file apart.
+fn hash_of(system: &System) -> String {
+    match &system.program {
+        Some(program) => hash((std::fs::read(&program.path).ok(), &program.arguments)),
+        None => hash((&system.text, json!(system.settings).to_string())),
+    }
 }
 
 /// Summary of a soak.

@@ -1,4 +1,4 @@
-//! The shipped systems, with real servers, as an ordinary user.
+//! The shipped systems, with real servers in real time, as an ordinary user.
 //!
 //! Goal: the known results come out, nothing else is reported, and no process survives a run.
 
@@ -6,6 +6,8 @@ use std::process::{Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::program::{Site, processes, violates, wait_until};
+
+const LOCAL: &str = "--backend=local";
 
 /// Lets one test at a time run its clusters. Some guarantees have time limits, which six clusters
 /// on two cores do not keep.
@@ -20,7 +22,7 @@ fn systems_show_their_known_results() {
     let _alone = alone();
     let site = Site::new();
     let systems = "etcd:linearizable,etcd:serializable,redis:plain";
-    let batches = site.batches(&["leader-isolated", "--system", systems, "--jobs", "2"]);
+    let batches = site.batches(&["leader-isolated", "--system", systems, LOCAL, "--jobs", "2"]);
     assert!(!violates(&batches[0], "linearizable"));
     assert!(violates(&batches[1], "linearizable") && !violates(&batches[1], "no_lost_write"));
     assert!(violates(&batches[2], "no_lost_write"));
@@ -29,7 +31,7 @@ fn systems_show_their_known_results() {
         assert!(link.starts_with("data:") || site.path("runs").join(link).exists(), "{link}");
     }
 
-    let batches = site.batches(&["follower-isolated", "--system", "zookeeper"]);
+    let batches = site.batches(&["follower-isolated", "--system", "zookeeper", LOCAL]);
     assert!(violates(&batches[0], "linearizable") && !violates(&batches[0], "no_lost_write"));
 }
 
@@ -41,8 +43,12 @@ fn our_store_keeps_its_promises_and_its_messages_are_recorded() {
     site.install("kv");
     let scenarios = ["writer-isolated", "pause-past-lease", "leader-disk-full"];
     site.run(
-        &[&["run"], &scenarios[..], &["--system", "kv", "--jobs", "3", "--rate-factor", "5"]]
-            .concat(),
+        &[
+            &["run"],
+            &scenarios[..],
+            &["--system", "kv", LOCAL, "--jobs", "3", "--rate-factor", "5"],
+        ]
+        .concat(),
     )
     .assert(0, &[]);
     let messages = site.path("runs/local/writer-isolated/kv-epoch/1/messages.jsonl");
@@ -55,7 +61,7 @@ fn our_store_counts_and_scans_through_failovers_and_moves() {
     let _alone = alone();
     let site = Site::new();
     site.install("kv");
-    let flags = ["--system", "kv", "--jobs", "2", "--rate-factor", "1"];
+    let flags = ["--system", "kv", LOCAL, "--jobs", "2", "--rate-factor", "1"];
     site.run(&[&["run", "counter", "scans"], &flags[..]].concat()).assert(0, &[]);
 }
 
@@ -118,7 +124,7 @@ fn nothing_survives_a_killed_runner() {
     let server = format!("[[process]]\nrun = 'setsid sleep {mark} & sleep {mark}'\n");
     site.write("x.toml", &format!("{server}[probe]\nready = 'false'\n[client]\nbuiltin = 'etcd'"));
     let count = || processes(|it| it == format!("sleep\0{mark}\0"));
-    let mut run = site.command(&["run", "no-faults", "--system", "x.toml"]);
+    let mut run = site.command(&["run", "no-faults", "--system", "x.toml", LOCAL]);
     let mut runner = run.stderr(Stdio::null()).spawn().unwrap();
     wait_until("the servers run", || count() == 6);
     runner.kill().unwrap();
@@ -133,7 +139,7 @@ fn partition_that_cuts_nothing_fails_the_run() {
     let site = Site::new();
     let fault = "[[fault]]\nat = '1s'\npartition = { isolate = 'all' }";
     site.write("x.toml", &format!("name = 'x'\n[workload]\nduration = '2s'\nmin_ok = 1\n{fault}"));
-    site.run(&["run", "x.toml", "--system", "etcd"]).assert(1, &["affects no link"]);
+    site.run(&["run", "x.toml", "--system", "etcd", LOCAL]).assert(1, &["affects no link"]);
 }
 
 #[test]

@@ -46,7 +46,8 @@ pub(super) fn arrows(run: &Run, finding: &Finding) -> Vec<Arrow> {
         let is_at = |(at, time): &(Column, u64)| {
             *at == Column::Node(line.node) && time.abs_diff(line.time) <= AFTER_NS
         };
-        moments.iter().any(is_at)
+        // The line of a server begins with a date and a level, which would fill the label.
+        line.source.is_none() && moments.iter().any(is_at)
     });
     // Of a line and a message at the same time, the line usually comes first.
     let first = 2 * operations.len();

@@ -26,6 +26,7 @@ function show(from, to) {
   view.from = Math.max(0, Math.min(middle - length / 2, END - length));
   view.to = view.from + length;
   redraw();
+  dispatchEvent(new CustomEvent("timeline-moved", { detail: middle }));
 }
 
 function zoom(factor, at = (view.from + view.to) / 2) {
@@ -199,6 +200,10 @@ function showOnly(key) {
 }
 
 // From the texts to the timeline.
+addEventListener("show-time", ({ detail: time }) => {
+  show(time - run.end / 60, time + run.end / 60);
+  scrollToTimeline();
+});
 for (const details of document.querySelectorAll("[data-finding]")) {
   const finding = run.findings[details.dataset.finding];
   if (details.open) marked.finding = finding;

@@ -19,6 +19,7 @@ use crate::run::repeat;
 use crate::run::result::{RunResult, SeedReport};
 use crate::spec::scenario::Scenario;
 use crate::spec::system::text;
+use crate::units::HumanDuration;
 use crate::workload::Check;
 
 /// Name of the page in the directory of a run.
@@ -233,6 +234,9 @@ struct VerdictFile<'a> {
     variant: &'static str,
     /// Whether the failures leave no guarantee shown.
     inconclusive: bool,
+    /// The time at which `replay --until` has stopped the run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stopped_at: Option<String>,
     seed: u64,
     ok_reads: u64,
     ok_writes: u64,
@@ -310,6 +314,7 @@ impl<'a> VerdictFile<'a> {
             variant: scenario.variant,
             statistics: report.statistics.iter().flat_map(|it| it.lines()).collect(),
             inconclusive: !scenario.is_simulated() && !report.failures.is_empty(),
+            stopped_at: result.stopped_at.map(|time| HumanDuration(time).to_string()),
             seed: report.seed,
             ok_reads: report.ok_reads,
             ok_writes: report.ok_writes,

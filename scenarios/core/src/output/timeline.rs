@@ -41,7 +41,7 @@ pub fn render_around(
     result: &RunResult,
 ) -> Option<String> {
     let evidence = evidence(report);
-    if scenario.has_stdio_nodes() && *around == Around::Verdict && evidence.is_empty() {
+    if !scenario.is_simulated() && *around == Around::Verdict && evidence.is_empty() {
         // A node that misbehaves ends the run.
         let last = result.history.iter().rev().take(if report.failures.is_empty() { 0 } else { 4 });
         return Some(render_kept(
@@ -118,6 +118,10 @@ fn render_kept(
         timeline.body(result)
     };
     body.expect("a string takes everything");
+    if let Some(time) = result.stopped_at {
+        let time = HumanDuration(time);
+        timeline.text += &format!("\nStopped at {time}. A part of a run gets no verdict.");
+    }
     timeline.verdict(scenario, report).expect("a string takes everything");
     timeline.text
 }
@@ -181,7 +185,7 @@ impl TimelineWriter {
         let workload = &scenario.workload;
         let text = &mut self.text;
         writeln!(text, "{}: {}", scenario.id, scenario.title)?;
-        if scenario.has_stdio_nodes() {
+        if !scenario.is_simulated() && scenario.description().events.is_none() {
             let (seed, cluster, duration) = (
                 report.seed,
                 scenario.subject.rules.describe(scenario),
@@ -336,6 +340,9 @@ impl TimelineWriter {
         let text = &mut self.text;
         let (reads, writes) = (report.ok_reads, report.ok_writes);
         writeln!(text, "\n{reads} reads and {writes} writes of the workload succeeded.")?;
+        for note in report.notes.iter().filter(|_| !scenario.is_simulated()) {
+            writeln!(text, "Note: {note}")?;
+        }
         for failure in &report.failures {
             writeln!(text, "THE RUN FAILED: {failure}")?;
         }

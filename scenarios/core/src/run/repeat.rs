@@ -1,6 +1,9 @@
 //! Checks that a run of user programs is deterministic: records the inputs of a run, and compares
 //! two runs event by event.
 
+pub mod calls;
+pub mod suspects;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::hash::{Hash, Hasher as _};
@@ -15,6 +18,7 @@ use siphasher::sip::SipHasher13;
 
 use crate::cluster::messages::Message;
 use crate::run::result::RunResult;
+use crate::spec::scenario::Scenario;
 
 /// Name of the file with the fingerprint, in the directory of a run.
 pub(crate) const FILE: &str = "inputs.json";
@@ -67,8 +71,6 @@ fn hash_of_file(path: &Path) -> Option<String> {
 
 impl Inputs {
     pub(crate) fn fingerprint(&self) -> Fingerprint {
-        let is_file =
-            |path: &&PathBuf| !["/proc", "/sys", "/dev"].iter().any(|it| path.starts_with(it));
         let file = |path: &PathBuf| {
             Some((
                 path.components().collect::<PathBuf>().display().to_string(),
@@ -83,7 +85,12 @@ impl Inputs {
                 .iter()
                 .map(|(name, it)| (name.clone(), hash(it)))
                 .collect(),
-            files: self.files.iter().filter(is_file).filter_map(file).collect(),
+            files: self
+                .files
+                .iter()
+                .filter(|path| !suspects::is_of_kernel(path))
+                .filter_map(file)
+                .collect(),
         }
     }
 }
@@ -143,28 +150,49 @@ fn difference(first: &[(u64, String)], second: &[(u64, String)]) -> Option<Strin
 }
 
 /// Where a second run differs from the first, if it does.
-pub(crate) fn divergence(first: &RunResult, second: &RunResult) -> Option<String> {
-    let [a, b] = [first, second].map(|it| observations(&it.history, &it.messages));
-    let other_end = || (first.failures != second.failures).then(|| "ends differently".to_owned());
-    difference(&a, &b).or_else(other_end)
+#[must_use]
+pub fn divergence(first: &RunResult, second: &RunResult) -> Option<String> {
+    let [before, now] = [first, second].map(|run| observations(&run.history, &run.messages));
+    if let Some(difference) = difference(&before, &now) {
+        Some(difference)
+    } else if first.failures != second.failures {
+        Some("ends differently".to_owned())
+    } else if first.digest != second.digest {
+        Some("has the same operations, but other system calls or output".to_owned())
+    } else {
+        None
+    }
 }
 
 /// Compares a replay with the run that is recorded in a directory. `None` if there is none.
-pub fn compare(dir: &Path, replay: &RunResult) -> Option<String> {
+pub fn compare(dir: &Path, scenario: &Scenario, replay: &RunResult) -> Option<String> {
     fn lines<T: DeserializeOwned>(path: &Path) -> Vec<T> {
         let bytes = fs::read(path).unwrap_or_default();
         serde_json::Deserializer::from_slice(&bytes).into_iter().map_while(Result::ok).collect()
     }
     let recorded: Fingerprint = serde_json::from_slice(&fs::read(dir.join(FILE)).ok()?).ok()?;
     let mut changes = recorded.changes(&replay.inputs.as_ref()?.fingerprint());
+    if fs::read_to_string(dir.join("system.toml")).ok() != scenario.system().text {
+        changes.insert(0, "the system file".to_owned());
+    }
+    if fs::read_to_string(dir.join("scenario.toml")).ok() != Some(scenario.to_toml()) {
+        changes.insert(0, "the scenario or its flags".to_owned());
+    }
     if changes.len() > NAMED_MAX {
         let more = changes.split_off(NAMED_MAX).len();
         changes.push(format!("and {more} more"));
     }
-    let first =
-        observations(&lines(&dir.join("history.jsonl")), &lines(&dir.join("messages.jsonl")));
-    let (difference, dir) =
-        (difference(&first, &observations(&replay.history, &replay.messages)), dir.display());
+
+    // Of the messages between servers, the directory has only a selection.
+    let (compared, before, now) = if scenario.has_stdio_nodes() {
+        ("operations and messages", lines(&dir.join("messages.jsonl")), &replay.messages[..])
+    } else {
+        ("operations", Vec::new(), &[][..])
+    };
+    let first = observations(&lines(&dir.join("history.jsonl")), &before);
+    let difference = difference(&first, &observations(&replay.history, now));
+
+    let dir = dir.display();
     let mut text = String::new();
     if !changes.is_empty() {
         text += &format!(
@@ -173,11 +201,7 @@ pub fn compare(dir: &Path, replay: &RunResult) -> Option<String> {
         );
     }
     Some(match difference {
-        None => {
-            text + &format!(
-                "The replay has the same operations and messages as the run in {dir}.\n"
-            )
-        }
+        None => text + &format!("The replay has the same {compared} as the run in {dir}.\n"),
         Some(difference) => {
             text + &format!("Compared with the run in {dir}, the replay {difference}\n")
         }

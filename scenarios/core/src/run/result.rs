@@ -62,6 +62,13 @@ impl RunResult {
         self.history.iter().filter(|it| it.key.as_deref() == Some(key)).find_map(|it| it.shard)
     }
 
+    /// Removes the copy of the nodes' data, if the run is not saved.
+    pub fn discard_data(&self) {
+        if let Some(copy) = &self.data {
+            let _ = std::fs::remove_dir_all(copy); // What is left does no harm.
+        }
+    }
+
     /// Result of a run that failed without a history.
     #[must_use]
     pub fn failed(failure: Failure) -> Self {
@@ -89,7 +96,7 @@ pub struct SeedReport {
     pub longest_gap: Option<Gap>,
     /// For stdio nodes: the statistics.
     pub statistics: Option<Statistics>,
-    /// For stdio nodes: where a second run of the seed has differed.
+    /// Where a second run of the seed has differed.
     pub divergence: Option<String>,
 }
 

@@ -149,3 +149,13 @@ pub fn check_not_aborted(report: &SeedReport) -> Result<(), Error> {
         _ => Ok(()),
     })
 }
+
+/// Fails if servers have not started. That is an error in their setup, and no finding of a test.
+pub fn check_started(scenario: &Scenario, report: &SeedReport) -> Result<(), Error> {
+    match report.failures.first() {
+        Some(failure @ Failure::NotReady { .. }) if scenario.has_servers() => {
+            Err(Error::Backend(failure.reason()))
+        }
+        _ => Ok(()),
+    }
+}

@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
+use super::second_run;
 use crate::error::Error;
 use crate::output::run_dir::{self, Reproduction};
 use crate::run::backend::Backend;
-use crate::run::repeat;
 use crate::run::result::{RunResult, SeedReport};
 use crate::run::runner::{Batch, check_not_aborted, run_seed};
 use crate::spec::scenario::Scenario;
@@ -60,14 +60,13 @@ pub fn run_all(
             let scenario = &batches[*batch].scenario.drawn(*seed);
             let (mut report, result) = run_seed(backend, scenario, *seed);
             let kept = check_not_aborted(&report).and_then(|()| {
-                if result.inputs.is_some() && report.is_worth_keeping() {
-                    let (again, second) = run_seed(backend, scenario, *seed);
-                    check_not_aborted(&again)?;
-                    report.divergence = repeat::divergence(&result, &second);
+                if report.is_worth_keeping() {
+                    report.divergence = second_run::divergence(backend, scenario, *seed, &result)?;
                 }
                 keep(config, scenario, &report, &result)
             });
             if let Err(error) = kept {
+                result.discard_data();
                 next.store(work.len(), Ordering::Relaxed); // The others stop, too.
                 first_error.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
                 return;

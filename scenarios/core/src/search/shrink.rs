@@ -27,12 +27,12 @@ pub use ddmin::minimise;
 pub use shrunk::{Shrunk, Size};
 pub use symptom::Symptom;
 
+use super::second_run;
 use crate::error::Error;
 use crate::output::run_dir::command;
 use crate::run::backend::Backend;
-use crate::run::repeat::divergence;
 use crate::run::result::{Failure, RunResult, SeedReport};
-use crate::run::runner::{check_not_aborted, run_seed};
+use crate::run::runner::{check_not_aborted, check_started, run_seed};
 use crate::spec::scenario::{Expected, Scenario};
 use crate::workload::{Check, WorkloadKind};
 
@@ -78,16 +78,19 @@ pub fn shrink(
     let scenario = &*Arc::new(scenario.clone()).drawn(seed);
     let run = run_seed(backend, &Arc::new(scenario.clone()), seed);
     check_not_aborted(&run.0)?;
+    check_started(scenario, &run.0)?;
+    let is_traced = run.1.inputs.is_some();
+
     let shown = match options.symptom.clone() {
         Some(symptom) => symptom.why(&run.0).is_some().then_some(symptom),
         None => Symptom::of(scenario, &run.0),
     };
     let Some(symptom) = shown else {
         let wanted = options.symptom.as_ref().map(Symptom::name);
-        if scenario.has_stdio_nodes() {
+        if !scenario.is_simulated() {
             let run = command("run", scenario, seed).replacen(
                 &format!("--seed {seed}"),
-                "--seeds 1..1000",
+                if scenario.has_servers() { "--seeds 1..100" } else { "--seeds 1..1000" },
                 1,
             );
             return Err(Error::Usage(format!(
@@ -104,8 +107,8 @@ pub fn shrink(
     };
     confirm(backend, scenario, seed, &run.1)?;
     let mut best = scenario.clone();
-    // The file of programs keeps its expectations: it fails until their bug is fixed.
-    if !scenario.has_stdio_nodes() {
+    // The file of a user's programs keeps its expectations: it fails until their bug is fixed.
+    if !is_traced {
         best.expect = symptom.expected(scenario.variant);
     }
     best.workload.stated_min_ok = Some(0); // Fewer operations are the goal.
@@ -118,11 +121,18 @@ pub fn shrink(
         best,
         seed,
         runs: 1,
+        neighbours: if is_traced && scenario.has_servers() { 1 } else { NEIGHBOURS },
         last: run,
         is_stopped: false,
     };
     let before = shrinker.size();
-    shrinker.reduce();
+    if scenario.has_stdio_nodes() {
+        shrinker.reduce_programs();
+    } else if is_traced {
+        shrinker.reduce_servers();
+    } else {
+        shrinker.reduce();
+    }
     if !shrinker.is_stopped {
         confirm(backend, &shrinker.best, shrinker.seed, &shrinker.last.1)?;
     }
@@ -136,15 +146,10 @@ fn confirm(
     seed: u64,
     first: &RunResult,
 ) -> Result<(), Error> {
-    if first.inputs.is_none() {
-        return Ok(());
-    }
-    let (report, second) = run_seed(backend, &Arc::new(scenario.clone()), seed);
-    check_not_aborted(&report)?;
-    divergence(first, &second).map_or(Ok(()), |it| {
+    second_run::divergence(backend, scenario, seed, first)?.map_or(Ok(()), |divergence| {
         Err(Error::Usage(format!(
             "the run is not deterministic, so it cannot be shrunk: a second run of seed {seed} \
-             {it}"
+             {divergence}"
         )))
     })
 }
@@ -161,14 +166,13 @@ struct Shrinker<'a> {
     seed: u64,
     last: (SeedReport, RunResult),
     runs: u64,
+    /// Number of seeds that are tried for a smaller scenario.
+    neighbours: u64,
     is_stopped: bool,
 }
 
 impl Shrinker<'_> {
     fn reduce(&mut self) {
-        if self.best.has_stdio_nodes() {
-            return self.reduce_programs();
-        }
         self.drop_faults();
         // A few failures disappear when times are rounded to milliseconds. For them, microseconds
         // are precise enough.
@@ -179,7 +183,7 @@ impl Shrinker<'_> {
         let has_scripts = self.best.workload.kind == WorkloadKind::REGISTER;
         let is_scripted = has_scripts
             && UNITS.into_iter().any(|unit| {
-                let scripted = candidates::scripted(&self.best, &self.last.1, unit);
+                let scripted = candidates::scripted(&self.best, &self.last.1.history, unit);
                 // A run that panicked has no recorded operations.
                 !scripted.workload.script.is_empty() && self.attempt(&scripted)
             });
@@ -202,6 +206,35 @@ impl Shrinker<'_> {
                 break;
             }
         }
+    }
+
+    /// A run of servers takes seconds, and another seed elects another leader. So the seed stays,
+    /// and the largest steps come first: most violations need only the operations that prove them.
+    fn reduce_servers(&mut self) {
+        // A single fault keeps its role, which says more than the name of a node.
+        if self.best.faults.len() > 1 {
+            self.attempt(&candidates::aimed(&self.best, &self.last.1));
+        }
+        if self.best.workload.kind != WorkloadKind::REGISTER {
+            return self.reduce_programs();
+        }
+
+        let proof = self.symptom.invocations(&self.last.0);
+        let pinned = candidates::pinned(&self.best, &self.last.1, UNITS[0]);
+        let scripts = [&proof, &self.last.1.history]
+            .map(|events| candidates::scripted(&pinned, events, UNITS[0]));
+        let mut scripts = scripts.iter().filter(|scripted| !scripted.workload.script.is_empty());
+        if self.best.workload.script.is_empty() && !scripts.any(|scripted| self.attempt(scripted)) {
+            return self.reduce_programs();
+        }
+
+        self.drop_faults();
+        self.drop_steps();
+        self.shorten();
+        if !self.attempt(&candidates::renumbered(&self.best, true)) {
+            self.attempt(&candidates::one_client_per_node(&self.best));
+        }
+        self.attempt(&candidates::rounded(&self.best, Duration::from_millis(100)));
     }
 
     /// Programs have no scripts. Their runs take longer, but a change affects only what comes after
@@ -233,7 +266,7 @@ impl Shrinker<'_> {
 
     /// Runs a smaller scenario with a few seeds, and keeps it if it still shows the symptom.
     fn attempt(&mut self, candidate: &Scenario) -> bool {
-        self.attempt_with(candidate, NEIGHBOURS)
+        self.attempt_with(candidate, self.neighbours)
     }
 
     fn attempt_with(&mut self, candidate: &Scenario, seeds: u64) -> bool {
@@ -281,11 +314,20 @@ impl Shrinker<'_> {
 
     fn size(&self) -> Size {
         let workload = &self.best.workload;
-        let scripted = candidates::scripted(&self.best, &self.last.1, UNITS[0]);
+        let scripted = candidates::scripted(&self.best, &self.last.1.history, UNITS[0]);
         Size {
             faults: self.best.faults.len(),
             operations: match workload.script.len() {
                 0 if let Some(statistics) = &self.last.0.statistics => statistics.operations,
+                0 if workload.kind != WorkloadKind::REGISTER => {
+                    let invocations = self
+                        .last
+                        .1
+                        .history
+                        .iter()
+                        .filter(|event| event.kind == checker::EventKind::Invoke);
+                    invocations.filter(|event| self.best.is_of_workload(event.process)).count()
+                }
                 0 => scripted.workload.script.len(),
                 steps => steps,
             },
@@ -300,7 +342,10 @@ impl Shrinker<'_> {
         minimise(&start, |faults| {
             let mut candidate = self.best.clone();
             candidate.faults = faults.to_vec();
-            self.attempt_with(&candidate, if candidate.has_stdio_nodes() { 1 } else { NEIGHBOURS })
+            self.attempt_with(
+                &candidate,
+                if candidate.has_stdio_nodes() { 1 } else { self.neighbours },
+            )
         });
     }
 

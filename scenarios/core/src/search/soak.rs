@@ -26,10 +26,12 @@ use std::thread;
 
 use checker::Verdict;
 
+use super::second_run;
 use crate::error::Error;
+use crate::output::run_dir::replay_command;
 use crate::run::backend::Backend;
-use crate::run::result::SeedReport;
-use crate::run::runner::{check_not_aborted, run_seed};
+use crate::run::result::{RunResult, SeedReport};
+use crate::run::runner::{check_not_aborted, check_started, run_seed};
 use crate::search::shrink::{self, Symptom, shrink};
 use crate::spec::scenario::{Expected, Scenario};
 
@@ -41,6 +43,8 @@ pub use merge::{Kind, merge, table, write_joined};
 const SHRUNK_MAX: u64 = 3;
 /// Maximum number of runs for shrinking one failure.
 const SHRINK_RUNS_MAX: u64 = 1000;
+/// The same for servers, whose runs take seconds.
+const SHRINK_RUNS_OF_SERVERS_MAX: u64 = 100;
 
 /// Scenarios, seeds and limits of a soak.
 #[derive(Clone, Debug)]
@@ -209,6 +213,11 @@ impl Soak<'_> {
             Err(Error::Interrupted) => return Ok(()), // The same signal stops the soak.
             other => other?,
         }
+        // Once the servers have started with one seed, a failure to start is a finding.
+        if locked(&self.tally).runs == 0 {
+            check_started(scenario, &report)?;
+        }
+
         let behaviours = {
             let behaviour = &mut locked(&self.schedule).behaviour;
             behaviour.add(index, &result.events);
@@ -216,7 +225,7 @@ impl Soak<'_> {
         };
         let symptom = worth_keeping(self.plan.keep, scenario, &report);
         if let Some(symptom) = &symptom {
-            self.keep(scenario, &report, symptom)?;
+            self.keep(scenario, &report, &result, symptom)?;
         }
         let mut tally = locked(&self.tally);
         tally.runs += 1;
@@ -235,16 +244,26 @@ impl Soak<'_> {
         &self,
         scenario: &Scenario,
         report: &SeedReport,
+        result: &RunResult,
         symptom: &Symptom,
     ) -> Result<(), Error> {
         let seed = report.seed;
-        let shrunk = self.shrink(scenario, seed, symptom);
-        let mut itself = scenario.clone();
-        itself.seed = Some(seed);
+        let itself = Scenario { seed: Some(seed), ..scenario.saved_as("scenario.toml") };
+        let (remark, shrunk) = match second_run::divergence(self.backend, scenario, seed, result) {
+            Ok(None) => (replay_command(&itself, seed), self.shrink(scenario, seed, symptom)),
+            Ok(Some(divergence)) => (format!("No replay: a second run {divergence}"), None),
+            Err(error) => (format!("The seed has run only once: {error}"), None),
+        };
+        let remark: String = remark.lines().map(|line| format!("# {line}\n")).collect();
+
         let finished = shrunk.as_ref().filter(|shrunk| shrunk.is_finished);
         let finding = Finding {
             scenario: scenario.id.clone(),
-            variant: scenario.variant.to_owned(),
+            variant: if scenario.has_servers() {
+                scenario.label()
+            } else {
+                scenario.variant.to_owned()
+            },
             seed,
             commit: self.plan.commit.clone(),
             what: symptom.name(),
@@ -253,7 +272,7 @@ impl Soak<'_> {
         };
         let dir = dir::found(&self.plan.out).join(finding.dir_name());
         let mut files = vec![
-            ("scenario.toml", itself.to_toml()),
+            ("scenario.toml", remark + &itself.to_toml()),
             ("finding.json", format!("{:#}\n", serde_json::json!(finding))),
         ];
         if let Some(shrunk) = &shrunk {
@@ -275,7 +294,9 @@ impl Soak<'_> {
             *count += 1;
             *count - 1
         };
-        let options = shrink::Options { symptom: Some(symptom.clone()), runs_max: SHRINK_RUNS_MAX };
+        let runs_max =
+            if scenario.has_servers() { SHRINK_RUNS_OF_SERVERS_MAX } else { SHRINK_RUNS_MAX };
+        let options = shrink::Options { symptom: Some(symptom.clone()), runs_max };
         let go_on =
             |_| if (self.stop)() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
         let shrunk = || shrink(self.backend, scenario, seed, options, &go_on).ok();

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use checker::{EventKind, NodeEvent, NodeEventKind, Verdict, Witness};
+use checker::{Event, EventKind, NodeEvent, NodeEventKind, Verdict, Witness};
 use serde_json::Value;
 
 use crate::run::result::{RunResult, SeedReport};
@@ -27,9 +27,9 @@ fn nearest(time: Duration, unit: Duration) -> Duration {
 
 /// Converts the operations of a run to a script, with times rounded to a unit. A compare-and-set
 /// becomes a write, and scans are left out.
-pub(super) fn scripted(scenario: &Scenario, result: &RunResult, unit: Duration) -> Scenario {
+pub(super) fn scripted(scenario: &Scenario, history: &[Event], unit: Duration) -> Scenario {
     let clients = u64::from(scenario.workload.clients);
-    let asked = result.history.iter().filter_map(|event| {
+    let asked = history.iter().filter_map(|event| {
         let session = event.session.filter(|session| *session < clients)?;
         (event.kind == EventKind::Invoke).then_some(Step {
             at: nearest(Duration::from_nanos(event.time), unit),
@@ -87,6 +87,12 @@ pub(super) fn aimed(scenario: &Scenario, result: &RunResult) -> Scenario {
             group
         });
     }
+
+    // A drawn fault may be skipped, but one in a file would fail the run.
+    let fired: BTreeSet<usize> = result.events.iter().filter_map(begun).collect();
+    let is_kept = |index: usize| fired.contains(&index) || !scenario.drawn.contains(index);
+    let faults = smaller.faults.into_iter().enumerate();
+    smaller.faults = faults.filter_map(|(index, fault)| is_kept(index).then_some(fault)).collect();
     smaller
 }
 
@@ -150,8 +156,9 @@ pub(super) const FEWER: [fn(&Scenario) -> Option<Scenario>; 4] = [
 fn without_nodes(scenario: &Scenario, count: u16) -> Option<Scenario> {
     let mut smaller = scenario.clone();
     smaller.cluster.nodes = smaller.cluster.nodes.checked_sub(count).filter(|it| *it > 0)?;
-    if scenario.has_groups() {
-        return None; // The other nodes would change their groups.
+    // The other nodes would change their groups, or no longer fit the config of the servers.
+    if scenario.has_groups() || scenario.has_servers() {
+        return None;
     }
     let last = u16::try_from(*smaller.nodes().end()).ok()?;
     for scheduled in &mut smaller.faults {
@@ -263,6 +270,17 @@ pub(super) fn renumbered(scenario: &Scenario, keys_too: bool) -> Scenario {
     let keys = script.iter().map(number).max().unwrap_or(0) + 1;
     smaller.workload.clients = u32::try_from(clients.len()).unwrap_or(u32::MAX);
     smaller.workload.keys = keys;
+    smaller
+}
+
+/// Renumbers the keys, and gives each operation to the first client that asks the same node.
+pub(super) fn one_client_per_node(scenario: &Scenario) -> Scenario {
+    let mut smaller = renumbered(scenario, true);
+    let script = &mut smaller.workload.script;
+    for (step, original) in script.iter_mut().zip(&scenario.workload.script) {
+        step.client = original.client % u32::from(scenario.cluster.nodes);
+    }
+    smaller.workload.clients = script.iter().map(|step| step.client + 1).max().unwrap_or(1);
     smaller
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use checker::{Guarantee, Verdict};
+use checker::{Event, Guarantee, Verdict, Witness};
 
 use crate::run::result::{Failure, SeedReport};
 use crate::spec::scenario::{Expectations, Expected, Scenario};
@@ -33,6 +33,15 @@ impl Symptom {
         // Linearizability comes first: clients see its violation. Other violations may show only in
         // logs.
         all.sort_by_key(|guarantee| (!expected(guarantee), *guarantee != Guarantee::Linearizable));
+        // Of servers, a broken promise matters most. Without their logs as evidence, a lost write is
+        // one that clients have seen, and explains the other violations.
+        if scenario.has_servers() && scenario.description().events.is_none() {
+            all.sort_by_key(|check| *check != Guarantee::NoLostWrite);
+        }
+        if scenario.has_servers() {
+            all.sort_by_key(|check| scenario.expected(*check) != Expected::Holds);
+        }
+
         let failed = || {
             let mut failures = report.failures.iter().cloned().map(Self::Failed);
             failures.find(Self::can_shrink)
@@ -70,6 +79,20 @@ impl Symptom {
                 same.map(ToString::to_string)
             }
         }
+    }
+
+    /// The invocations of the operations that prove the symptom, in the order of their times.
+    pub(super) fn invocations(&self, report: &SeedReport) -> Vec<Event> {
+        let Self::Violated(check) = self else { return Vec::new() };
+        let Some(Verdict::Violated(evidence)) = report.verdict(*check) else { return Vec::new() };
+
+        let invocations = evidence.events.iter().filter_map(|witness| match witness {
+            Witness::Operation { invoke, .. } => Some(Event::clone(invoke)),
+            Witness::Node(_) => None,
+        });
+        let mut invocations: Vec<Event> = invocations.collect();
+        invocations.sort_by_key(|event| event.time);
+        invocations
     }
 
     /// Name under which failures are counted.

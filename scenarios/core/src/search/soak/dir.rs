@@ -35,7 +35,7 @@ impl Version {
 pub struct Finding {
     /// The scenario.
     pub scenario: String,
-    /// The variant of the system.
+    /// The variant of the system. That of servers includes their name, as in `redis:plain`.
     pub variant: String,
     /// The seed.
     pub seed: u64,
@@ -57,7 +57,7 @@ impl Finding {
         let Self { scenario, variant, seed, commit, .. } = self;
         let commit: String = commit.chars().take(COMMIT_LETTERS).collect();
         // A finding may come from another machine, and its name must not lead out of the directory.
-        format!("{scenario}-{variant}-{seed}-{commit}").replace(['/', '\\'], "_")
+        format!("{scenario}-{variant}-{seed}-{commit}").replace(['/', '\\', ':'], "_")
     }
 }
 

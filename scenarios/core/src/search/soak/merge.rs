@@ -120,15 +120,18 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
 /// Formats the types of failure as a table.
 #[must_use]
 pub fn table(kinds: &[Kind]) -> String {
+    let width = kinds.iter().map(|kind| kind.example.variant.len()).fold("variant".len(), Ord::max);
     let mut text = format!(
-        "{:>6}  {:<28} {:<7} {:<26} {:<20} directory\n",
+        "{:>6}  {:<28} {:<width$} {:<26} {:<20} directory\n",
         "count", "scenario", "variant", "what", "seed"
     );
     for kind in kinds {
         let Finding { scenario, variant, what, seed, form, .. } = &kind.example;
         let (count, dir) = (kind.count, kind.dir.display());
-        let line =
-            writeln!(text, "{count:>6}  {scenario:<28} {variant:<7} {what:<26} {seed:<20} {dir}");
+        let line = writeln!(
+            text,
+            "{count:>6}  {scenario:<28} {variant:<width$} {what:<26} {seed:<20} {dir}"
+        );
         line.expect("a string takes everything");
         if let Some(form) = form {
             let line = writeln!(text, "        {form}");

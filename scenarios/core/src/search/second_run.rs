@@ -1,0 +1,32 @@
+//! Runs a seed again before any output promises that it can be replayed.
+
+use std::sync::Arc;
+
+use crate::error::Error;
+use crate::output::run_dir::command;
+use crate::run::backend::Backend;
+use crate::run::repeat::{self, suspects::Suspects};
+use crate::run::result::RunResult;
+use crate::run::runner::{check_not_aborted, run_seed};
+use crate::spec::scenario::Scenario;
+
+/// Returns where and why a second run differs, as the end of "a second run …". Only a run with
+/// inputs from this machine is run again: a simulation has none, and real time promises nothing.
+pub(super) fn divergence(
+    backend: &dyn Backend,
+    scenario: &Scenario,
+    seed: u64,
+    first: &RunResult,
+) -> Result<Option<String>, Error> {
+    let Some(inputs) = &first.inputs else { return Ok(None) };
+    let suspects = Suspects::new(&inputs.files);
+
+    let (report, second) = run_seed(backend, &Arc::new(scenario.clone()), seed);
+    second.discard_data();
+    check_not_aborted(&report)?;
+
+    Ok(repeat::divergence(first, &second).map(|mut text| {
+        text.extend(suspects.causes(&[]).iter().map(|cause| format!("\npossible cause: {cause}")));
+        text + "\nfind the first call that differs: " + &command("repeats", scenario, seed)
+    }))
+}

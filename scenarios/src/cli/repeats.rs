@@ -1,0 +1,181 @@
+//! `repeats`: runs seeds twice, and compares all their system calls.
+
+use std::fs::{self, File};
+use std::io::BufReader;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::thread;
+
+use checker::text::{counted, printable};
+use clap::Args;
+use testbed::error::Error;
+use testbed::output::run_dir;
+use testbed::run::fit::fit;
+use testbed::run::repeat::calls::{self, Comparison};
+use testbed::run::repeat::divergence;
+use testbed::run::repeat::suspects::Suspects;
+use testbed::run::result::{Failure, RunResult};
+use testbed::run::runner::{check_not_aborted, run_seed};
+use testbed::search::batch::cores;
+use testbed::spec::scenario::Scenario;
+
+use super::backend::Inspection;
+use super::backend::programs::in_virtual_time;
+use super::replay::MemoryLimit;
+use super::seeds::Seeds;
+use super::selection::{Saving, Selection};
+use super::{print, runs_dir};
+
+/// Flags of `repeats`.
+#[derive(Debug, Args)]
+pub(super) struct Flags {
+    /// Built-in scenario name or scenario file
+    #[arg(value_name = "NAME|FILE", default_value = "random")]
+    scenario: String,
+    /// Run the seeds A..B, both ends included [default: the one in the file, or 1..4]
+    #[arg(long, value_name = "A..B")]
+    seeds: Option<Seeds>,
+    /// Run a single seed
+    #[arg(long, value_name = "N", conflicts_with = "seeds")]
+    seed: Option<u64>,
+    /// Run up to N seeds in parallel [default: one per core]
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    jobs: Option<u16>,
+    /// Keep the logs of runs that differ in this directory [default: `runs/repeats`]
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    #[command(flatten)]
+    limit: MemoryLimit,
+    #[command(flatten)]
+    selection: Selection,
+}
+
+/// Default number of seeds. One pair of runs may be equal by chance.
+const SEEDS: u32 = 4;
+
+/// The result of two runs of a seed.
+enum Pair {
+    Equal { calls: u64 },
+    Different { explanation: String },
+}
+
+/// Compares the runs of each seed, up to the first seed that does not repeat.
+pub(super) fn run(flags: &Flags) -> Result<ExitCode, Error> {
+    let selected = flags.selection.system(None, &Saving::default())?;
+    let backend = in_virtual_time(&flags.selection, &Inspection::default())?;
+    let scenario =
+        &Arc::new(fit(&*backend, selected.find_one(&flags.scenario)?, flags.limit.bytes)?);
+    let label = scenario.label();
+
+    let single = flags.seed.or(scenario.seed).map(|seed| Seeds::counted(seed, 1));
+    let seeds: Vec<u64> =
+        flags.seeds.or(single).unwrap_or(Seeds::counted(1, SEEDS)).iter().collect();
+    let all = counted(seeds.len(), "seed");
+    eprintln!("{all} of {} on {label}, each run twice", scenario.id);
+
+    for seeds in seeds.chunks(flags.jobs.map_or(cores(), usize::from)) {
+        let pairs: Vec<_> = thread::scope(|scope| {
+            let start = |&seed| scope.spawn(move || run_twice(flags, scenario, seed));
+            let threads: Vec<_> = seeds.iter().map(start).collect();
+            threads
+                .into_iter()
+                .map(|thread| thread.join().expect("a run catches its panics"))
+                .collect()
+        });
+
+        for (seed, pair) in seeds.iter().zip(pairs) {
+            match pair? {
+                Pair::Equal { calls } => {
+                    print(&format!("seed {seed}: the same {calls} system calls\n"))
+                }
+                Pair::Different { explanation } => {
+                    print(&format!("seed {seed}: {explanation}{label} does not repeat.\n"));
+                    return Ok(ExitCode::FAILURE);
+                }
+            }
+        }
+    }
+
+    print(&format!("{label} repeats on this machine, in {all} of {}.\n", scenario.id));
+    Ok(ExitCode::SUCCESS)
+}
+
+fn run_twice(flags: &Flags, scenario: &Arc<Scenario>, seed: u64) -> Result<Pair, Error> {
+    let out = flags.out.clone().unwrap_or_else(|| runs_dir().join("repeats"));
+    let dir = run_dir::path(&out, scenario, seed);
+    let unwritable = |source| Error::Unwritable { path: dir.clone(), source };
+    fs::create_dir_all(&dir).map_err(unwritable)?;
+    let logs = ["first.log", "second.log"].map(|name| dir.join(name));
+
+    // One after the other, so that the second run meets what the first has left behind.
+    let first = run_with_log(flags, scenario, seed, &logs[0])?;
+    let suspects = Suspects::new(&first.inputs.clone().unwrap_or_default().files);
+    let second = run_with_log(flags, scenario, seed, &logs[1])?;
+
+    let open = |path| File::open(path).map(BufReader::new).map_err(unwritable);
+    let comparison = calls::compare(open(&logs[0])?, open(&logs[1])?).map_err(unwritable)?;
+    let divergence = divergence(&first, &second);
+    if comparison.difference.is_none() && divergence.is_none() {
+        logs.iter().try_for_each(fs::remove_file).map_err(unwritable)?;
+        let _ = fs::remove_dir(&dir); // It may hold a saved run, too.
+        return Ok(Pair::Equal { calls: comparison.equal });
+    }
+
+    let mut explanation = explain(&comparison, divergence, &suspects);
+    explanation += &format!("Both logs: {}\n", dir.display());
+    Ok(Pair::Different { explanation })
+}
+
+fn run_with_log(
+    flags: &Flags,
+    scenario: &Arc<Scenario>,
+    seed: u64,
+    log: &Path,
+) -> Result<RunResult, Error> {
+    let inspection = Inspection { calls: Some(log.to_owned()), ..Inspection::default() };
+    let (report, result) =
+        run_seed(&*in_virtual_time(&flags.selection, &inspection)?, scenario, seed);
+    check_not_aborted(&report)?;
+
+    // Two runs that do not get going are equal, but say nothing about the system.
+    match report.failures.first() {
+        Some(
+            failure
+            @ (Failure::NotReady { .. } | Failure::Broken { .. } | Failure::Panicked { .. }),
+        ) => Err(Error::Backend(format!("seed {seed}: {failure}"))),
+        _ => Ok(result),
+    }
+}
+
+/// Describes the first difference and its causes.
+fn explain(comparison: &Comparison, divergence: Option<String>, suspects: &Suspects) -> String {
+    let mut lines = Vec::new();
+    let mut opened = &[][..];
+    if let Some(difference) = &comparison.difference {
+        lines.push(format!("system call {} differs", comparison.equal + 1));
+        lines
+            .extend(difference.context.iter().map(|call| format!("  both:   {}", printable(call))));
+        for (label, call) in [("first: ", &difference.first), ("second:", &difference.second)] {
+            lines.push(format!(
+                "  {label} {}",
+                printable(call.as_deref().unwrap_or("no more calls"))
+            ));
+        }
+        opened = &difference.opened;
+    }
+    lines.extend(divergence.map(|divergence| format!("The second run {divergence}")));
+
+    match &suspects.causes(opened)[..] {
+        [] => lines.push(
+            "No cause was found. Look for a use of inode numbers, of the order of a directory, or \
+             of the instructions rdrand and cpuid."
+                .to_owned(),
+        ),
+        [likely, others @ ..] => {
+            lines.push(format!("Likely cause: {likely}"));
+            lines.extend(others.iter().map(|cause| format!("Also possible: {cause}")));
+        }
+    }
+    lines.join("\n") + "\n"
+}
