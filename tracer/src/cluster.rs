@@ -1,5 +1,7 @@
 //! What all programs of a tracer share.
 
+mod passed;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,6 +9,7 @@ use std::time::Duration;
 
 use world::Network;
 
+pub(crate) use self::passed::PassedSockets;
 use crate::config::Machine;
 use crate::log::Log;
 use crate::watchdog::Watchdog;
@@ -19,6 +22,9 @@ pub(crate) struct Cluster {
     pub(crate) now: Duration,
     pub(crate) machines: Vec<Machine>,
     pub(crate) network: Option<Network>,
+    /// The devices and inodes of the Unix sockets that programs have bound.
+    pub(crate) unix_sockets: BTreeSet<(u64, u64)>,
+    pub(crate) passed_sockets: PassedSockets,
     /// The directory of the run, as programs see it.
     pub(crate) seen_directory: PathBuf,
     /// The paths that programs have tried to execute, or to open for reading.

@@ -21,6 +21,15 @@ pub enum Error {
     /// The program never blocks, so virtual time cannot advance.
     #[error("is in a loop that never waits")]
     Loop,
+    /// The program opens a TCP connection to an address that no machine has.
+    #[error("connects to {0}, which is outside the run")]
+    Outside(std::net::SocketAddr),
+    /// The programs send messages faster than a run can follow.
+    #[error(
+        "takes part in a storm of messages: more than {} in one virtual second",
+        world::network::MESSAGES_PER_SECOND_MAX
+    )]
+    Storm,
     /// The program has too many processes or threads.
     #[error("has started more than {0} {1}")]
     TooMany(usize, &'static str),

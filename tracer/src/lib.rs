@@ -42,7 +42,7 @@
 //! | `syscall/` | the handlers |
 //! | `call.rs` | a call as its handler sees it |
 //! | `program.rs` | processes, threads, descriptors and timers |
-//! | `cluster.rs`, `log.rs` | what all programs share; the log of calls |
+//! | `cluster.rs`, `log.rs`, `capture.rs` | what all programs share; records of calls and packets |
 //! | `launch.rs`, `config.rs` | namespaces, and `exec` |
 //! | `disk.rs`, `vdso.rs`, `clock.rs` | the disk and the clock of a machine |
 //! | `watchdog.rs` | threads that never reach their next call |
@@ -51,6 +51,7 @@
 
 mod abi;
 mod call;
+mod capture;
 mod clock;
 mod cluster;
 mod config;

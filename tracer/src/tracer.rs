@@ -1,6 +1,7 @@
 //! Machines and their programs: which program runs next, and when.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -9,7 +10,8 @@ use nix::libc;
 use world::Network;
 
 use crate::abi::MILLISECOND;
-use crate::cluster::{Cluster, Notice};
+use crate::capture::Capture;
+use crate::cluster::{Cluster, Notice, PassedSockets};
 use crate::config::{Command, Config, Machine};
 use crate::error::Error;
 use crate::launch::{Init, Isolation, seen_directory};
@@ -50,6 +52,7 @@ pub struct Tracer {
     spawned: u64,
     cluster: Cluster,
     init: Init,
+    capture: Option<Capture>,
 }
 
 /// A program, and when it runs next.
@@ -112,12 +115,14 @@ impl Tracer {
             seen_directory: seen_directory(&config, isolation),
             machines: config.machines,
             network: config.network,
+            unix_sockets: BTreeSet::new(),
+            passed_sockets: PassedSockets::default(),
             opened: BTreeSet::new(),
             notices: BTreeSet::new(),
             log: Log::new(config.call_log),
             watchdog: Watchdog::new(),
         };
-        Ok(Self { jobs: BTreeMap::new(), spawned: 0, cluster, init })
+        Ok(Self { jobs: BTreeMap::new(), spawned: 0, cluster, init, capture: None })
     }
 
     /// Loads a program on a machine. It starts executing in the next [`run`](Self::run).
@@ -186,7 +191,13 @@ impl Tracer {
             }
         }
 
-        let woken = self.cluster.network.as_mut().map(Network::take_woken).unwrap_or_default();
+        let Some(network) = &mut self.cluster.network else { return Ok(()) };
+        self.cluster.passed_sockets.close_lost(network);
+        if let Some(capture) = &mut self.capture {
+            capture.write(network.take_captured());
+        }
+
+        let woken = network.take_woken();
         for job in self.jobs.values_mut() {
             job.has_news |= woken.contains(&self.cluster.machines[job.program.machine].address);
         }
@@ -293,6 +304,27 @@ impl Tracer {
     /// If the config had none.
     pub fn network(&mut self) -> &mut Network {
         self.cluster.network.as_mut().expect("the tracer has a network")
+    }
+
+    /// Writes all further packets of the [network](Self::network) in the pcap format.
+    ///
+    /// # Errors
+    /// If the header cannot be written. [`finish_capture`](Self::finish_capture) has later errors.
+    pub fn capture(&mut self, output: Box<dyn Write + Send>) -> io::Result<()> {
+        self.capture = Some(Capture::new(output)?);
+        self.network().set_capturing(true);
+        Ok(())
+    }
+
+    /// Ends the capture, if there is one.
+    ///
+    /// # Errors
+    /// If any part of it could not be written.
+    pub fn finish_capture(&mut self) -> io::Result<()> {
+        let Some(mut capture) = self.capture.take() else { return Ok(()) };
+        capture.write(self.network().take_captured());
+        self.network().set_capturing(false);
+        capture.finish()
     }
 
     /// The paths outside the directory of the run that programs have tried to execute or to read.

@@ -6,7 +6,7 @@
 //! ready, the tracer copies its descriptor (`pidfd_getfd`) and polls the copy.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::os::fd::{AsFd as _, OwnedFd};
 
 use nix::libc;
@@ -28,6 +28,8 @@ pub(crate) struct DescriptionId(u64);
 
 pub(crate) enum Description {
     Socket(SocketId),
+    /// A netlink socket, with the replies that wait in it.
+    Netlink(VecDeque<Vec<u8>>),
     Epoll(Epoll),
     Timer(Timer),
     /// A signalfd. The kernel performs its reads. A poll of a copy would show the tracer's signals.
@@ -217,6 +219,11 @@ impl Poller<'_> {
         match description {
             Description::Socket(socket) => {
                 self.network.expect("a socket has a network").readiness(*socket)
+            }
+            Description::Netlink(replies) => {
+                let Readiness { events, wakeups } =
+                    readable(!replies.is_empty(), replies.len() as u64);
+                Readiness { events: events | Readiness::WRITABLE, wakeups }
             }
             Description::Epoll(epoll) => {
                 readable(epoll.interests.iter().any(|interest| self.report(interest).is_some()), 0)

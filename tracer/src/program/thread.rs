@@ -37,6 +37,8 @@ pub(crate) struct Attempt {
     pub(crate) woken: Option<Woken>,
     /// The deadline of that wait.
     pub(crate) deadline: Option<u64>,
+    /// The deadline of the whole call, if its waits may have earlier ones.
+    pub(crate) gives_up_at: Option<u64>,
     /// How far the handler has come, such as the number of bytes that it has written. If this is
     /// positive, it is the result of a call that a signal interrupts.
     pub(crate) progress: usize,
@@ -115,7 +117,7 @@ impl Wait {
 
 impl Attempt {
     pub(crate) fn new(registers: Registers) -> Self {
-        Self { registers, woken: None, deadline: None, progress: 0 }
+        Self { registers, woken: None, deadline: None, gives_up_at: None, progress: 0 }
     }
 
     pub(crate) fn arguments(&self) -> [u64; 6] {

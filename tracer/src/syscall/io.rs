@@ -36,7 +36,9 @@ pub(super) fn writev(call: &mut Call, fd: Fd, buffers: Ptr<IoVec>, count: usize)
 
 fn read_into(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
     let events = match call.description(fd) {
-        Some(&mut Description::Socket(socket)) => return socket::read(call, fd, socket, buffers),
+        Some(Description::Socket(_) | Description::Netlink(_)) => {
+            return socket::read(call, fd, buffers);
+        }
         Some(Description::Timer(_)) => return timer::read(call, fd, buffers),
         Some(Description::Epoll(_)) => return Ok(Outcome::Pass), // It fails.
         Some(Description::Signals(_)) => call.poller().events(&call.watch(fd, PollFlags::IN)?),
@@ -45,6 +47,7 @@ fn read_into(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
             let status = fstat(&copy)?;
             match FileType::from_raw_mode(status.st_mode) {
                 FileType::RegularFile => return Ok(Outcome::Pass),
+                FileType::Socket => return socket::read(call, fd, buffers),
                 _ if random::is_device(&status) => return random::read(call, buffers),
                 _ => sys::events(copy.as_fd(), PollFlags::IN),
             }
@@ -62,8 +65,8 @@ fn read_into(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
 }
 
 fn write_from(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
-    if let Some(&mut Description::Socket(socket)) = call.description(fd) {
-        return socket::write(call, fd, socket, buffers);
+    if let Some(Description::Socket(_) | Description::Netlink(_)) = call.description(fd) {
+        return socket::write(call, fd, buffers);
     }
 
     let copy = call.copy(fd)?;
@@ -73,9 +76,8 @@ fn write_from(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
     }
     match FileType::from_raw_mode(status.st_mode) {
         FileType::RegularFile => file::write(call, &copy, &status, buffers),
-        FileType::Fifo | FileType::Socket if call.is_blocking(fd)? => {
-            write_in_parts(call, fd, &copy, buffers)
-        }
+        FileType::Socket => socket::write(call, fd, buffers),
+        FileType::Fifo if call.is_blocking(fd)? => write_in_parts(call, fd, &copy, buffers),
         _ => Ok(Outcome::Pass),
     }
 }

@@ -117,6 +117,8 @@ fn substitute(call: &mut Call, path: &Path) -> Option<String> {
         ["etc", "resolv.conf"] => "nameserver 127.0.0.1\n".to_owned(),
         ["proc", "sys", "kernel", "random", "uuid"] => uuid(call.program.random.random()),
         ["proc", "sys", "kernel", "random", "boot_id"] => uuid(call.program.machine as u128),
+        // Java uses IPv6 only if this lists an address.
+        ["proc", "net", "if_inet6"] => format!("{:032x} 01 80 10 80       lo\n", 1),
         ["proc", "sys", ..] => return None,
         ["proc", file] => of_machine(call, file)?,
         ["proc", process, file] | ["proc", _, "task", process, file] => {

@@ -134,18 +134,34 @@ pub(super) fn rule(call: Sysno) -> Rule {
         sched_setaffinity => emulate(machine::sched_setaffinity),
 
         // Sockets.
-        connect | bind => emulate(socket::connect),
-        socket | socketpair | listen | accept | accept4 | shutdown | getsockname | getpeername
-        | getsockopt | setsockopt | sendto | sendmsg | sendmmsg | recvfrom | recvmsg | recvmmsg
-        | ioctl => Pass,
-        sendfile => Fail(Errno::ENOSYS),
+        socket => emulate(socket::socket),
+        bind => emulate(socket::bind),
+        listen => emulate(socket::listen),
+        accept => emulate(socket::accept),
+        accept4 => emulate(socket::accept4),
+        connect => emulate(socket::connect),
+        shutdown => emulate(socket::shutdown),
+        getsockname => emulate(socket::getsockname),
+        getpeername => emulate(socket::getpeername),
+        getsockopt => emulate(socket::getsockopt),
+        setsockopt => emulate(socket::setsockopt),
+        sendto => emulate(socket::sendto),
+        sendmsg => emulate(socket::sendmsg),
+        sendmmsg => emulate(socket::sendmmsg),
+        sendfile => emulate(socket::sendfile),
+        recvfrom => emulate(socket::recvfrom),
+        recvmsg => emulate(socket::recvmsg),
+        recvmmsg => emulate(socket::recvmmsg),
+        ioctl => emulate_if(socket::ioctl, [IsOneOf { argument: 1, values: socket::REQUESTS }]),
+        socketpair => Pass,
+        // As for files that cannot be spliced. Go falls back to `read` only after this error.
+        splice => Fail(Errno::EINVAL),
 
         // As on a kernel without these. Programs then use calls that are emulated.
         io_uring_setup
         | io_setup
         | rseq
         | futex_waitv
-        | splice
         | vmsplice
         | tee
         | preadv2

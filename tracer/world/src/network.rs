@@ -146,9 +146,9 @@ impl Network {
         self.drive_all(host, |_, _| {});
     }
 
-    /// Keeps a copy of each packet that is sent from now on, also of those that are then lost.
-    pub fn start_capture(&mut self) {
-        self.captured.get_or_insert_default();
+    /// Sets whether a copy is kept of each packet that is sent, also of those that are then lost.
+    pub fn set_capturing(&mut self, is_capturing: bool) {
+        self.captured = is_capturing.then(Vec::new);
     }
 
     /// The packets captured since the last call, with the times at which they were sent.

@@ -53,7 +53,7 @@ pub(super) struct Virtual {
 impl From<Error> for Fatal {
     fn from(error: Error) -> Self {
         let (kind, advice) = match error {
-            Error::System { .. } | Error::Unsupported(_) => {
+            Error::System { .. } | Error::Unsupported(_) | Error::Outside(_) | Error::Storm => {
                 return Self::NeedsRealTime(error.to_string());
             }
             Error::Exec(_) => ("a node cannot start", ""),

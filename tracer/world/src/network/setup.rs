@@ -284,9 +284,20 @@ impl Network {
         }
     }
 
-    /// `close` of the last descriptor of a socket. Its connection still delivers what was written.
+    /// Adds a reference to a socket, which then needs one more [`Self::close`].
+    pub fn retain(&mut self, id: SocketId) {
+        self.socket_mut(id).references += 1;
+    }
+
+    /// `close`. The socket's connection still delivers what was written.
     pub fn close(&mut self, id: SocketId) {
-        self.socket_mut(id).owner = Owner::Nobody;
+        let socket = self.socket_mut(id);
+        socket.references -= 1;
+        if socket.references > 0 {
+            return;
+        }
+
+        socket.owner = Owner::Nobody;
         self.release_port(id);
 
         if self.drive(id, Connection::close).is_none() {

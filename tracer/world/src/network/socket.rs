@@ -71,6 +71,8 @@ pub(super) struct Socket {
     pub(super) host: Ipv4Addr,
     pub(super) family: Family,
     pub(super) owner: Owner,
+    /// Number of calls of `close` after which it is closed.
+    pub(super) references: usize,
     pub(super) state: State,
     pub(super) options: Options,
     /// The address that the program gave to `bind`.
@@ -94,6 +96,7 @@ impl Socket {
             host,
             family,
             owner: Owner::Program,
+            references: 1,
             state,
             options: Options::default(),
             requested: unbound,

@@ -81,7 +81,7 @@ fn echo_under_faults(seed: u64) -> Vec<(Duration, Packet)> {
     network.link(SERVER, CLIENT).conditions = conditions;
     let small = Options { send_buffer: 9000, receive_buffer: 5000, ..Options::default() };
     network.set_options(client, small);
-    network.start_capture();
+    network.set_capturing(true);
 
     let stream: Vec<u8> = (0..251).collect::<Vec<u8>>().repeat(1300);
     let mut rest = &stream[..];

@@ -1,0 +1,62 @@
+//! Emulated sockets that are on their way over a Unix socket (`SCM_RIGHTS`).
+//!
+//! The kernel passes the placeholder. Meanwhile this list keeps the socket open, and afterwards it
+//! recognizes the placeholder by its inode.
+
+use std::os::fd::{AsFd as _, OwnedFd};
+
+use rustix::event::{PollFlags, epoll};
+use rustix::fs::fstat;
+use rustix::io::Result;
+use world::{Network, SocketId};
+
+use crate::sys;
+
+#[derive(Default)]
+pub(crate) struct PassedSockets(Vec<Passed>);
+
+pub(crate) struct Passed {
+    pub(crate) socket: SocketId,
+    /// The index of the socket's machine.
+    pub(crate) machine: usize,
+    /// The device and the inode of the placeholder.
+    identity: (u64, u64),
+    /// An epoll instance with the placeholder, which is always ready. Unlike a copy, it does not
+    /// keep the placeholder open, so it is readable just as long as the placeholder exists.
+    witness: OwnedFd,
+}
+
+fn identity(file: &OwnedFd) -> Result<(u64, u64)> {
+    fstat(file).map(|status| (status.st_dev, status.st_ino))
+}
+
+impl PassedSockets {
+    /// Takes over one reference to a socket.
+    pub(crate) fn add(
+        &mut self,
+        placeholder: &OwnedFd,
+        socket: SocketId,
+        machine: usize,
+    ) -> Result<()> {
+        let witness = epoll::create(epoll::CreateFlags::CLOEXEC)?;
+        epoll::add(&witness, placeholder, epoll::EventData::new_u64(0), epoll::EventFlags::OUT)?;
+
+        self.0.push(Passed { socket, machine, identity: identity(placeholder)?, witness });
+        Ok(())
+    }
+
+    /// Gives the reference back, if a received file is a placeholder.
+    pub(crate) fn take(&mut self, file: &OwnedFd) -> Option<Passed> {
+        let identity = identity(file).ok()?;
+        self.0.extract_if(.., |passed| passed.identity == identity).next()
+    }
+
+    /// Closes the sockets that nobody can receive any more, as after the end of the receiver.
+    pub(crate) fn close_lost(&mut self, network: &mut Network) {
+        let is_lost =
+            |passed: &mut Passed| sys::events(passed.witness.as_fd(), PollFlags::IN).is_empty();
+        for lost in self.0.extract_if(.., is_lost) {
+            network.close(lost.socket);
+        }
+    }
+}

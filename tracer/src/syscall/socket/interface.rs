@@ -1,0 +1,54 @@
+//! The two interfaces that each machine shows.
+
+use std::net::Ipv4Addr;
+
+use nix::libc;
+use world::network::{NETMASK, broadcast_address};
+
+use crate::capture::hardware_address;
+
+pub(super) const ETHERNET_MTU: u32 = 1500;
+
+pub(super) struct Interface {
+    pub(super) index: u32,
+    pub(super) name: &'static str,
+    /// Its `IFF_*` flags.
+    pub(super) flags: i32,
+    pub(super) mtu: u32,
+    /// Its `ARPHRD_*` type.
+    pub(super) hardware: u16,
+    pub(super) hardware_address: [u8; 6],
+    pub(super) address: Ipv4Addr,
+    pub(super) netmask: Ipv4Addr,
+    pub(super) broadcast: Option<Ipv4Addr>,
+}
+
+impl Interface {
+    /// The loopback and the Ethernet interface of the machine with this address.
+    pub(super) fn of(machine: Ipv4Addr) -> [Self; 2] {
+        let up = libc::IFF_UP | libc::IFF_RUNNING | libc::IFF_LOWER_UP;
+        let loopback = Self {
+            index: 1,
+            name: "lo",
+            flags: up | libc::IFF_LOOPBACK,
+            mtu: 1 << 16,
+            hardware: libc::ARPHRD_LOOPBACK,
+            hardware_address: [0; 6],
+            address: Ipv4Addr::LOCALHOST,
+            netmask: Ipv4Addr::new(255, 0, 0, 0),
+            broadcast: None,
+        };
+        let ethernet = Self {
+            index: 2,
+            name: "eth0",
+            flags: up | libc::IFF_BROADCAST | libc::IFF_MULTICAST,
+            mtu: ETHERNET_MTU,
+            hardware: libc::ARPHRD_ETHER,
+            hardware_address: hardware_address(machine),
+            address: machine,
+            netmask: NETMASK,
+            broadcast: Some(broadcast_address(machine)),
+        };
+        [loopback, ethernet]
+    }
+}

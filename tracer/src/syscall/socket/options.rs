@@ -1,0 +1,294 @@
+//! `getsockopt` and `setsockopt` of TCP and UDP sockets.
+//!
+//! An option has an effect on the network, or is only stored, or fails with `ENOPROTOOPT` as on a
+//! kernel without it.
+
+use std::mem::offset_of;
+use std::net::{IpAddr, Ipv4Addr};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use bytemuck::{Pod, Zeroable, bytes_of};
+use nix::errno::Errno;
+use nix::libc::{self, SOL_IP, SOL_IPV6, SOL_SOCKET, SOL_TCP};
+use world::network::{Family, MSS, Options, Protocol, Status, TcpState};
+use world::{Network, SocketId};
+
+use super::address::leading;
+use super::interface::ETHERNET_MTU;
+use crate::abi::{Fd, Ptr, TimeVal};
+use crate::call::{Call, Failure, Handled, Outcome};
+
+/// No option has a longer value.
+const VALUE_MAX: usize = 256;
+
+/// The sizes that a buffer can be given, in bytes.
+const BUFFER_BYTES: RangeInclusive<usize> = 4608..=8 << 20;
+
+/// Linux's limits of the times of keep-alive, in seconds, and of the numbers of probes and SYNs.
+const SECONDS: RangeInclusive<i32> = 1..=32767;
+const COUNTS: RangeInclusive<i32> = 1..=127;
+
+/// The congestion control that sockets claim, and its window in segments.
+const CONGESTION_CONTROL: &[u8; 16] = b"cubic\0\0\0\0\0\0\0\0\0\0\0";
+const CONGESTION_WINDOW: u32 = 10;
+
+/// `struct linger`.
+#[derive(Clone, Copy, Pod, Zeroable)]
+#[repr(C)]
+struct Linger {
+    is_on: i32,
+    seconds: u32,
+}
+
+/// The type of an option that is only stored.
+enum Stored {
+    /// It is off by default.
+    Flag,
+    Number {
+        default: i32,
+    },
+}
+
+fn stored(level: i32, name: i32) -> Result<Stored, Errno> {
+    use libc::*;
+
+    Ok(match (level, name) {
+        (SOL_SOCKET, SO_DEBUG | SO_DONTROUTE | SO_OOBINLINE | SO_TIMESTAMP)
+        | (SOL_TCP, TCP_NODELAY | TCP_CORK | TCP_THIN_LINEAR_TIMEOUTS)
+        | (SOL_IP, IP_PKTINFO | IP_RECVERR | IP_RECVTOS | IP_RECVTTL)
+        | (SOL_IP, IP_FREEBIND | IP_BIND_ADDRESS_NO_PORT)
+        | (SOL_IPV6, IPV6_RECVPKTINFO | IPV6_RECVERR | IPV6_RECVTCLASS | IPV6_DONTFRAG) => {
+            Stored::Flag
+        }
+
+        (SOL_SOCKET, SO_PRIORITY | SO_MARK | SO_BUSY_POLL | SO_INCOMING_CPU)
+        | (SOL_TCP, TCP_DEFER_ACCEPT | TCP_FASTOPEN | TCP_NOTSENT_LOWAT | TCP_WINDOW_CLAMP)
+        | (SOL_IP, IP_TOS | IP_MULTICAST_IF)
+        | (SOL_IPV6, IPV6_TCLASS | IPV6_MULTICAST_IF) => Stored::Number { default: 0 },
+
+        (SOL_SOCKET, SO_RCVLOWAT | SO_SNDLOWAT)
+        | (SOL_TCP, TCP_QUICKACK)
+        | (SOL_IP, IP_MTU_DISCOVER | IP_MULTICAST_TTL | IP_MULTICAST_ALL)
+        | (SOL_IPV6, IPV6_MTU_DISCOVER | IPV6_MULTICAST_HOPS | IPV6_MULTICAST_ALL) => {
+            Stored::Number { default: 1 }
+        }
+
+        (SOL_IP, IP_TTL) | (SOL_IPV6, IPV6_UNICAST_HOPS) => Stored::Number { default: 64 },
+        (SOL_TCP, TCP_LINGER2) => Stored::Number { default: 60 },
+        (SOL_TCP, TCP_MAXSEG) => Stored::Number { default: MSS as i32 },
+        _ => return Err(Errno::ENOPROTOOPT),
+    })
+}
+
+fn has_level(network: &Network, socket: SocketId, level: i32) -> bool {
+    match level {
+        SOL_TCP => network.protocol(socket) == Protocol::Tcp,
+        SOL_IPV6 => network.family(socket) == Family::V6,
+        _ => true,
+    }
+}
+
+pub(in crate::syscall) fn setsockopt(
+    call: &mut Call,
+    fd: Fd,
+    level: i32,
+    name: i32,
+    value: Ptr<u8>,
+    length: u32,
+) -> Handled {
+    let Some(socket) = call.inet_socket(fd) else { return Ok(Outcome::Pass) };
+    let value = call.read_array(value, VALUE_MAX.min(length as usize))?;
+    let network = call.network();
+
+    if !has_level(network, socket, level) {
+        return Err(Errno::ENOPROTOOPT.into());
+    }
+    if (level, name) == (SOL_IPV6, libc::IPV6_V6ONLY) && network.local_address(socket).port() != 0 {
+        return Err(Errno::EINVAL.into());
+    }
+
+    let mut options = network.options(socket).clone();
+    set(&mut options, level, name, &value)?;
+    network.set_options(socket, options);
+    Ok(Outcome::Return(0))
+}
+
+fn set(options: &mut Options, level: i32, name: i32, value: &[u8]) -> Result<(), Errno> {
+    let timeout = || {
+        let nanos = leading::<TimeVal>(value)?.nanos()?;
+        Ok::<_, Errno>((nanos > 0).then(|| Duration::from_nanos(nanos)))
+    };
+    let group = || {
+        let address = IpAddr::V4(Ipv4Addr::from(leading::<[u8; 4]>(value)?));
+        address.is_multicast().then_some(address).ok_or(Errno::EINVAL)
+    };
+
+    match (level, name) {
+        (SOL_SOCKET, libc::SO_RCVTIMEO) => options.receive_timeout = timeout()?,
+        (SOL_SOCKET, libc::SO_SNDTIMEO) => options.send_timeout = timeout()?,
+        (SOL_SOCKET, libc::SO_LINGER) => {
+            let Linger { is_on, seconds } = leading(value)?;
+            options.linger = (is_on != 0).then(|| Duration::from_secs(seconds.into()));
+        }
+        (SOL_IP, libc::IP_ADD_MEMBERSHIP) => drop(options.groups.insert(group()?)),
+        (SOL_IP, libc::IP_DROP_MEMBERSHIP) => drop(options.groups.remove(&group()?)),
+        (SOL_SOCKET, libc::SO_BINDTODEVICE) | (SOL_TCP, libc::TCP_CONGESTION) => {}
+        // The options of IPv4 also take a single byte.
+        (SOL_IP, _) if value.len() == 1 => set_number(options, level, name, value[0].into())?,
+        _ => set_number(options, level, name, leading(value)?)?,
+    }
+    Ok(())
+}
+
+fn set_number(options: &mut Options, level: i32, name: i32, value: i32) -> Result<(), Errno> {
+    let is_on = value != 0;
+    let within = |range: RangeInclusive<i32>| {
+        range.contains(&value).then_some(value.cast_unsigned()).ok_or(Errno::EINVAL)
+    };
+    let seconds = || within(SECONDS).map(|seconds| Duration::from_secs(seconds.into()));
+    // Linux doubles the size, for its own bookkeeping.
+    let bytes = (2 * value as u32 as usize).clamp(*BUFFER_BYTES.start(), *BUFFER_BYTES.end());
+
+    match (level, name) {
+        (SOL_SOCKET, libc::SO_REUSEADDR) => options.reuses_address = is_on,
+        (SOL_SOCKET, libc::SO_REUSEPORT) => options.reuses_port = is_on,
+        (SOL_SOCKET, libc::SO_BROADCAST) => options.may_broadcast = is_on,
+        (SOL_SOCKET, libc::SO_KEEPALIVE) => options.keeps_alive = is_on,
+        (SOL_SOCKET, libc::SO_SNDBUF | libc::SO_SNDBUFFORCE) => options.send_buffer = bytes,
+        (SOL_SOCKET, libc::SO_RCVBUF | libc::SO_RCVBUFFORCE) => options.receive_buffer = bytes,
+        (SOL_TCP, libc::TCP_KEEPIDLE) => options.keep_alive_idle = seconds()?,
+        (SOL_TCP, libc::TCP_KEEPINTVL) => options.keep_alive_interval = seconds()?,
+        (SOL_TCP, libc::TCP_KEEPCNT) => options.keep_alive_count = within(COUNTS)?,
+        (SOL_TCP, libc::TCP_SYNCNT) => options.syn_retries = within(COUNTS)?,
+        (SOL_TCP, libc::TCP_USER_TIMEOUT) => {
+            let timeout = Duration::from_millis(within(0..=i32::MAX)?.into());
+            options.user_timeout = is_on.then_some(timeout);
+        }
+        (SOL_IP, libc::IP_MULTICAST_LOOP) | (SOL_IPV6, libc::IPV6_MULTICAST_LOOP) => {
+            options.loops_multicast = is_on;
+        }
+        (SOL_IPV6, libc::IPV6_V6ONLY) => options.is_v6_only = is_on,
+        _ => {
+            let value = match stored(level, name)? {
+                Stored::Flag => is_on.into(),
+                Stored::Number { .. } => value,
+            };
+            options.others.insert((level, name), value);
+        }
+    }
+    Ok(())
+}
+
+pub(in crate::syscall) fn getsockopt(
+    call: &mut Call,
+    fd: Fd,
+    level: i32,
+    name: i32,
+    value: Ptr<u8>,
+    length: Ptr<u32>,
+) -> Handled {
+    let Some(socket) = call.inet_socket(fd) else { return Ok(Outcome::Pass) };
+    if !has_level(call.network(), socket, level) {
+        return Err(Errno::EOPNOTSUPP.into());
+    }
+
+    let mut bytes = get(call.network(), socket, level, name)?;
+    bytes.truncate(call.read(length)? as usize);
+    call.write_array(value, &bytes)?;
+    call.write(length, bytes.len() as u32)?;
+    call.answer(0)
+}
+
+fn get(network: &mut Network, socket: SocketId, level: i32, name: i32) -> Result<Vec<u8>, Failure> {
+    let options = network.options(socket);
+    let timeout = |timeout: Option<Duration>| {
+        bytes_of(&TimeVal::from_nanos(timeout.unwrap_or_default().as_nanos() as u64)).to_vec()
+    };
+
+    Ok(match (level, name) {
+        (SOL_SOCKET, libc::SO_RCVTIMEO) => timeout(options.receive_timeout),
+        (SOL_SOCKET, libc::SO_SNDTIMEO) => timeout(options.send_timeout),
+        (SOL_SOCKET, libc::SO_LINGER) => {
+            let seconds = options.linger.unwrap_or_default().as_secs() as u32;
+            bytes_of(&Linger { is_on: options.linger.is_some().into(), seconds }).to_vec()
+        }
+        (SOL_SOCKET, libc::SO_BINDTODEVICE) | (SOL_IP, libc::IP_OPTIONS) => Vec::new(),
+        (SOL_TCP, libc::TCP_CONGESTION) => CONGESTION_CONTROL.to_vec(),
+        (SOL_TCP, libc::TCP_INFO) => tcp_info(network.status(socket)),
+        _ => get_number(network, socket, level, name)?.to_ne_bytes().to_vec(),
+    })
+}
+
+fn get_number(
+    network: &mut Network,
+    socket: SocketId,
+    level: i32,
+    name: i32,
+) -> Result<i32, Failure> {
+    let options = network.options(socket);
+    let is_tcp = network.protocol(socket) == Protocol::Tcp;
+
+    Ok(match (level, name) {
+        (SOL_SOCKET, libc::SO_ERROR) => match network.take_error(socket).map(Failure::from) {
+            None => 0,
+            Some(Failure::Errno(errno)) => errno as i32,
+            Some(failure) => return Err(failure),
+        },
+        (SOL_SOCKET, libc::SO_TYPE) if is_tcp => libc::SOCK_STREAM,
+        (SOL_SOCKET, libc::SO_TYPE) => libc::SOCK_DGRAM,
+        (SOL_SOCKET, libc::SO_PROTOCOL) if is_tcp => libc::IPPROTO_TCP,
+        (SOL_SOCKET, libc::SO_PROTOCOL) => libc::IPPROTO_UDP,
+        (SOL_SOCKET, libc::SO_DOMAIN) if network.family(socket) == Family::V4 => libc::AF_INET,
+        (SOL_SOCKET, libc::SO_DOMAIN) => libc::AF_INET6,
+        (SOL_SOCKET, libc::SO_ACCEPTCONN) => {
+            (network.status(socket).state == TcpState::Listen).into()
+        }
+        (SOL_SOCKET, libc::SO_REUSEADDR) => options.reuses_address.into(),
+        (SOL_SOCKET, libc::SO_REUSEPORT) => options.reuses_port.into(),
+        (SOL_SOCKET, libc::SO_BROADCAST) => options.may_broadcast.into(),
+        (SOL_SOCKET, libc::SO_KEEPALIVE) => options.keeps_alive.into(),
+        (SOL_SOCKET, libc::SO_SNDBUF) => options.send_buffer as i32,
+        (SOL_SOCKET, libc::SO_RCVBUF) => options.receive_buffer as i32,
+        (SOL_TCP, libc::TCP_KEEPIDLE) => options.keep_alive_idle.as_secs() as i32,
+        (SOL_TCP, libc::TCP_KEEPINTVL) => options.keep_alive_interval.as_secs() as i32,
+        (SOL_TCP, libc::TCP_KEEPCNT) => options.keep_alive_count as i32,
+        (SOL_TCP, libc::TCP_SYNCNT) => options.syn_retries as i32,
+        (SOL_TCP, libc::TCP_USER_TIMEOUT) => {
+            options.user_timeout.unwrap_or_default().as_millis() as i32
+        }
+        (SOL_IP, libc::IP_MULTICAST_LOOP) | (SOL_IPV6, libc::IPV6_MULTICAST_LOOP) => {
+            options.loops_multicast.into()
+        }
+        (SOL_IP, libc::IP_MTU) | (SOL_IPV6, libc::IPV6_MTU) => ETHERNET_MTU as i32,
+        (SOL_IPV6, libc::IPV6_V6ONLY) => options.is_v6_only.into(),
+        _ => match (options.others.get(&(level, name)), stored(level, name)?) {
+            (Some(value), _) => *value,
+            (None, Stored::Flag) => 0,
+            (None, Stored::Number { default }) => default,
+        },
+    })
+}
+
+/// `struct tcp_info`, with zero in the fields that the network does not model.
+fn tcp_info(status: Status) -> Vec<u8> {
+    use libc::tcp_info as Info;
+
+    let mut info = vec![0; size_of::<Info>()];
+    info[offset_of!(Info, tcpi_state)] = status.state as u8;
+    info[offset_of!(Info, tcpi_retransmits)] = status.retries.try_into().unwrap_or(u8::MAX);
+
+    let segments_in_flight = (status.unacknowledged - status.unsent).div_ceil(MSS);
+    for (offset, value) in [
+        (offset_of!(Info, tcpi_rto), status.timeout.as_micros() as u32),
+        (offset_of!(Info, tcpi_rtt), status.round_trip.as_micros() as u32),
+        (offset_of!(Info, tcpi_unacked), segments_in_flight as u32),
+        (offset_of!(Info, tcpi_snd_mss), MSS as u32),
+        (offset_of!(Info, tcpi_rcv_mss), MSS as u32),
+        (offset_of!(Info, tcpi_pmtu), ETHERNET_MTU),
+        (offset_of!(Info, tcpi_snd_cwnd), CONGESTION_WINDOW),
+    ] {
+        info[offset..][..size_of::<u32>()].copy_from_slice(&value.to_ne_bytes());
+    }
+    info
+}

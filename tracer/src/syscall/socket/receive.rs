@@ -1,0 +1,273 @@
+//! The calls that receive.
+
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
+
+use nix::errno::Errno;
+use nix::libc;
+use rustix::event::PollFlags;
+use rustix::net::RecvFlags;
+use world::{Readiness, SocketId};
+
+use super::endpoint::{Endpoint, Kind};
+use super::interface::Interface;
+use super::message::{BatchEntry, Header, control_message};
+use super::{address, netlink, unix};
+use crate::abi::{Fd, IoVec, Ptr, TimeSpec};
+use crate::call::{Call, Failure, Handled, Outcome};
+
+/// Bytes that the tracer takes from a socket of the kernel in one step.
+const STEP_BYTES: usize = 64 << 10;
+
+/// Where the caller wants to learn more about a message than its bytes.
+#[derive(Clone, Copy)]
+enum Details {
+    None,
+    Sender { address: Ptr<u8>, length: Ptr<u32> },
+    Header(Ptr<Header>),
+}
+
+/// A datagram, or a part of a stream.
+#[derive(Default)]
+struct Message {
+    bytes: Vec<u8>,
+    /// Number of further bytes of a datagram, which did not fit.
+    truncated: usize,
+    /// The encoded address of its sender, and its encoded control messages.
+    sender: Vec<u8>,
+    control: Vec<u8>,
+}
+
+/// `read` and `readv`.
+pub(in crate::syscall) fn read(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
+    if IoVec::total(buffers) == 0 {
+        return Ok(Outcome::Return(0));
+    }
+    receive(call, fd, buffers, Details::None, 0)
+}
+
+pub(in crate::syscall) fn recvfrom(
+    call: &mut Call,
+    fd: Fd,
+    buffer: Ptr<u8>,
+    size: usize,
+    flags: i32,
+    address: Ptr<u8>,
+    length: Ptr<u32>,
+) -> Handled {
+    let details =
+        if address.is_null() { Details::None } else { Details::Sender { address, length } };
+    receive(call, fd, &[IoVec::new(buffer, size)], details, flags)
+}
+
+pub(in crate::syscall) fn recvmsg(
+    call: &mut Call,
+    fd: Fd,
+    header: Ptr<Header>,
+    flags: i32,
+) -> Handled {
+    let buffers = call.read(header)?.buffers(call)?;
+    receive(call, fd, &buffers, Details::Header(header), flags)
+}
+
+fn receive(call: &mut Call, fd: Fd, buffers: &[IoVec], details: Details, flags: i32) -> Handled {
+    let endpoint = Endpoint::of(call, fd)?;
+    check_queue(flags)?;
+    let wants_all = flags & (libc::MSG_WAITALL | libc::MSG_PEEK) == libc::MSG_WAITALL;
+    let wanted = if wants_all && endpoint.is_stream(call)? { IoVec::total(buffers) } else { 1 };
+
+    endpoint.transfer(call, PollFlags::IN, flags, wanted, |call, done| match &endpoint.kind {
+        // The tracer adds only the rest of a stream that was not there at once.
+        Kind::Kernel(copy) if done == 0 => {
+            let length = perform_if_ready(call, &endpoint, copy)?;
+            if let Details::Header(header) = details {
+                unix::on_rights_received(call, &call.read(header)?.rights(call)?, flags)?;
+            }
+            Ok(length)
+        }
+        _ if done == 0 => receive_part(call, &endpoint, buffers, 0, details, flags),
+        _ => receive_part(call, &endpoint, buffers, done, Details::None, flags),
+    })
+}
+
+pub(in crate::syscall) fn recvmmsg(
+    call: &mut Call,
+    fd: Fd,
+    entries: Ptr<BatchEntry>,
+    count: u32,
+    mut flags: i32,
+    timeout: Ptr<TimeSpec>,
+) -> Handled {
+    let endpoint = Endpoint::of(call, fd)?;
+    check_queue(flags)?;
+    if count == 0 {
+        return Ok(Outcome::Return(0));
+    }
+
+    if let Kind::Kernel(copy) = &endpoint.kind {
+        return endpoint.transfer(call, PollFlags::IN, flags, 1, |call, _| {
+            let received = perform_if_ready(call, &endpoint, copy)?;
+            for index in 0..received {
+                let header: Header = call.read(entries.at(index).cast())?;
+                unix::on_rights_received(call, &header.rights(call)?, flags)?;
+            }
+            Ok(received)
+        });
+    }
+
+    // Linux checks the timeout only after a datagram, so it merely limits the size of a batch.
+    if !timeout.is_null() {
+        flags |= libc::MSG_WAITFORONE;
+    }
+    endpoint.transfer(call, PollFlags::IN, flags, count as usize, |call, done| {
+        let header = entries.at(done).cast::<Header>();
+        let buffers = call.read(header)?.buffers(call)?;
+        let length = receive_part(call, &endpoint, &buffers, 0, Details::Header(header), flags)?;
+        BatchEntry::set_length(call, entries.at(done), length)?;
+        Ok(1)
+    })
+}
+
+/// No socket has urgent data or queued errors, and a call never waits for those.
+fn check_queue(flags: i32) -> Result<(), Errno> {
+    match flags & (libc::MSG_OOB | libc::MSG_ERRQUEUE) {
+        0 => Ok(()),
+        libc::MSG_OOB => Err(Errno::EINVAL),
+        _ => Err(Errno::EAGAIN),
+    }
+}
+
+/// A poll is much cheaper than a call that fails and must be made again.
+fn perform_if_ready(
+    call: &mut Call,
+    endpoint: &Endpoint,
+    copy: &OwnedFd,
+) -> Result<usize, Failure> {
+    let events = endpoint.events(call, PollFlags::IN | PollFlags::RDHUP)?;
+    if events.is_empty() {
+        return Err(Errno::EAGAIN.into());
+    }
+
+    // After `shutdown`, a datagram socket reports its end only to a call that may block.
+    if events.contains(PollFlags::RDHUP) {
+        return Ok(call.perform()? as usize);
+    }
+    unix::perform_without_blocking(call, copy)
+}
+
+/// Fills some buffers after their first `skip` bytes with what is there. Returns the call's result.
+fn receive_part(
+    call: &mut Call,
+    endpoint: &Endpoint,
+    buffers: &[IoVec],
+    skip: usize,
+    details: Details,
+    flags: i32,
+) -> Result<usize, Failure> {
+    let limit = IoVec::total(buffers) - skip;
+    let message = match &endpoint.kind {
+        Kind::Inet(socket) => take_from_network(call, endpoint, *socket, limit, flags)?,
+        Kind::Netlink => {
+            let mut bytes = netlink::receive(call, endpoint.fd, flags & libc::MSG_PEEK != 0)?;
+            let truncated = bytes.split_off(limit.min(bytes.len())).len();
+            let sender = netlink::address(netlink::KERNEL_PORT);
+            Message { bytes, truncated, sender, ..Message::default() }
+        }
+        Kind::Kernel(copy) => {
+            let mut bytes = vec![0; limit.min(STEP_BYTES)];
+            let (length, _) = rustix::net::recv(copy, &mut bytes[..], RecvFlags::DONTWAIT)?;
+            bytes.truncate(length);
+            Message { bytes, ..Message::default() }
+        }
+    };
+
+    // `MSG_TRUNC` discards the bytes of a stream, and asks for the full length of a datagram.
+    let truncates = flags & libc::MSG_TRUNC != 0;
+    if !(truncates && endpoint.is_stream(call)?) {
+        call.scatter(buffers, skip, &message.bytes)?;
+    }
+    write_details(call, details, &message)?;
+    Ok(message.bytes.len() + if truncates { message.truncated } else { 0 })
+}
+
+fn take_from_network(
+    call: &mut Call,
+    endpoint: &Endpoint,
+    socket: SocketId,
+    limit: usize,
+    flags: i32,
+) -> Result<Message, Failure> {
+    let peeks = flags & libc::MSG_PEEK != 0;
+    let received = call.network().receive(socket, limit, peeks)?;
+
+    // A peek cannot be continued, so one that waits for all bytes starts again.
+    if peeks
+        && flags & (libc::MSG_WAITALL | libc::MSG_DONTWAIT) == libc::MSG_WAITALL
+        && received.bytes.len() < limit
+        && call.network().readiness(socket).events & Readiness::READ_CLOSED == 0
+        && endpoint.is_stream(call)?
+        && call.is_blocking(endpoint.fd)?
+    {
+        return Err(Errno::EAGAIN.into());
+    }
+
+    Ok(Message {
+        bytes: received.bytes,
+        truncated: received.truncated,
+        sender: received.source.map(address::encode).unwrap_or_default(),
+        control: received.destination.map(|to| packet_info(call, socket, to)).unwrap_or_default(),
+    })
+}
+
+/// The control messages with the destination of a datagram, if the socket has asked for them.
+fn packet_info(call: &mut Call, socket: SocketId, destination: IpAddr) -> Vec<u8> {
+    let [loopback, ethernet] = Interface::of(call.machine().address);
+    let interface = if destination.is_loopback() { loopback } else { ethernet };
+    let index = interface.index.to_ne_bytes();
+
+    let options = &call.network().options(socket).others;
+    let is_set = |level, name| options.get(&(level, name)).is_some_and(|value| *value != 0);
+    let mut control = Vec::new();
+
+    if is_set(libc::SOL_IPV6, libc::IPV6_RECVPKTINFO) {
+        let address = match destination {
+            IpAddr::V4(address) => address.to_ipv6_mapped(),
+            IpAddr::V6(address) => address,
+        };
+        let info = [&address.octets()[..], &index].concat();
+        control.extend(control_message(libc::SOL_IPV6, libc::IPV6_PKTINFO, &info));
+    }
+    if let IpAddr::V4(address) = destination
+        && is_set(libc::SOL_IP, libc::IP_PKTINFO)
+    {
+        let info = [index, interface.address.octets(), address.octets()].concat();
+        control.extend(control_message(libc::SOL_IP, libc::IP_PKTINFO, &info));
+    }
+    control
+}
+
+fn write_details(call: &Call, details: Details, message: &Message) -> Result<(), Errno> {
+    match details {
+        Details::None => Ok(()),
+        Details::Sender { address, length } => {
+            address::write(call, &message.sender, address, length)
+        }
+        Details::Header(pointer) => {
+            let mut header = call.read(pointer)?;
+            if header.name != 0 {
+                let room = IoVec { base: header.name, length: header.name_length as usize };
+                call.scatter(&[room], 0, &message.sender)?;
+                header.name_length = message.sender.len() as u32;
+            }
+
+            header.flags = if message.truncated > 0 { libc::MSG_TRUNC } else { 0 };
+            if message.control.len() <= header.control.length {
+                header.control.length = call.scatter(&[header.control], 0, &message.control)?;
+            } else {
+                header.control.length = 0;
+                header.flags |= libc::MSG_CTRUNC;
+            }
+            call.write(pointer, header)
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The kernel's sockets. They must not wait in real time, nor reach a process outside the run.
+//!
+//! The caller itself makes each call, because the kernel resolves paths, passes descriptors and
+//! reports credentials in its name. The network namespace confines abstract addresses.
+
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+use nix::errno::Errno;
+use nix::libc;
+use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl, stat};
+
+use super::address::Address;
+use crate::abi::Fd;
+use crate::call::{Call, Failure, unsupported};
+use crate::program::descriptor::Description;
+
+/// Where the C library looks for services of names and users. It works without them.
+const OPTIONAL_SERVICES: [&str; 2] = ["/var/run/nscd", "/run/systemd"];
+
+/// Performs the call with `O_NONBLOCK`. No other thread runs meanwhile, so none can see the flag.
+pub(super) fn perform_without_blocking(call: &mut Call, copy: &OwnedFd) -> Result<usize, Failure> {
+    let flags = fcntl_getfl(copy)?;
+    fcntl_setfl(copy, flags | OFlags::NONBLOCK)?;
+    let result = call.perform();
+    fcntl_setfl(copy, flags)?;
+    Ok(result? as usize)
+}
+
+pub(super) fn bind(call: &mut Call, address: &Address) -> Result<(), Failure> {
+    check_network(call, address)?;
+    call.perform()?;
+
+    if let Address::Path(path) = address {
+        call.cluster.unix_sockets.extend(identity(call, path));
+    }
+    Ok(())
+}
+
+/// To a program, a socket that was not bound during the run is one whose server has ended.
+pub(super) fn check_destination(call: &Call, address: &Address) -> Result<(), Failure> {
+    let Address::Path(path) = address else { return check_network(call, address) };
+    if OPTIONAL_SERVICES.iter().any(|service| path.starts_with(service)) {
+        return Err(Errno::ENOENT.into());
+    }
+    check_network(call, address)?;
+
+    if identity(call, path).is_some_and(|file| !call.cluster.unix_sockets.contains(&file)) {
+        return Err(Errno::ECONNREFUSED.into());
+    }
+    Ok(())
+}
+
+fn check_network(call: &Call, address: &Address) -> Result<(), Failure> {
+    if call.cluster.network.is_none() && !matches!(address, Address::Netlink) {
+        return unsupported("opens a socket");
+    }
+    Ok(())
+}
+
+/// The device and the inode of a path of the caller.
+fn identity(call: &Call, path: &Path) -> Option<(u64, u64)> {
+    let process = Path::new("/proc").join(call.pid.to_string());
+    let path = match path.strip_prefix("/") {
+        Ok(below_root) => process.join("root").join(below_root),
+        Err(_) => process.join("cwd").join(path),
+    };
+    stat(path).ok().map(|status| (status.st_dev, status.st_ino))
+}
+
+/// Follows descriptors that the caller has sent.
+pub(super) fn on_rights_sent(call: &mut Call, rights: &[Fd]) -> Result<(), Failure> {
+    for &fd in rights {
+        if let Some(socket) = call.inet_socket(fd) {
+            call.cluster.passed_sockets.add(&call.copy(fd)?, socket, call.program.machine)?;
+            call.network().retain(socket);
+        } else if call.description_id(fd).is_some() {
+            return unsupported(
+                "passes an epoll, timer, signal or netlink descriptor over a Unix socket",
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Follows descriptors that the caller has received with these `MSG_*` flags.
+pub(super) fn on_rights_received(
+    call: &mut Call,
+    rights: &[Fd],
+    flags: i32,
+) -> Result<(), Failure> {
+    for &fd in rights {
+        let Some(passed) = call.cluster.passed_sockets.take(&call.copy(fd)?) else { continue };
+        if passed.machine != call.program.machine {
+            return unsupported("receives a socket of another machine over a Unix socket");
+        }
+
+        call.install(fd, Description::Socket(passed.socket));
+        if flags & libc::MSG_PEEK != 0 {
+            on_rights_sent(call, &[fd])?; // It is still on its way, too.
+        }
+    }
+    Ok(())
+}
