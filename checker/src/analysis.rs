@@ -92,7 +92,11 @@ pub struct Options {
 /// The verdicts that an analysis has reached so far. Clones share them, so another thread can
 /// report them if the analysis does not end within its limits.
 #[derive(Clone, Debug, Default)]
-pub struct Interim(Arc<sync::Mutex<Vec<Named>>>);
+pub struct Interim {
+    verdicts: Arc<sync::Mutex<Vec<Named>>>,
+    /// Whether `holds` is left out, because the analysis may still turn it into `unknown`.
+    omits_holds: bool,
+}
 
 impl Interim {
     /// The verdicts of the latest analysis, in the order in which they were reached.
@@ -100,8 +104,14 @@ impl Interim {
         self.lock().clone()
     }
 
+    fn add(&self, named: &Named) {
+        if !(self.omits_holds && named.checked.verdict.holds()) {
+            self.lock().push(named.clone());
+        }
+    }
+
     fn lock(&self) -> sync::MutexGuard<'_, Vec<Named>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.verdicts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -165,7 +175,7 @@ impl Analysis {
 
     fn add(&mut self, guarantee: &str, checked: Checked, options: &Options) {
         let named = Named { guarantee: guarantee.to_owned(), checked };
-        options.interim.lock().push(named.clone());
+        options.interim.add(&named);
         self.verdicts.push(named);
     }
 
@@ -199,21 +209,28 @@ fn analyse(
     options: &Options,
 ) -> Result<Analysis, Error> {
     let model = options.model.map_or_else(|| ModelName::infer(history), Ok)?;
-    let analysis = analyse_as(model, history, events, options)?;
-    let rival = match model {
-        _ if options.model.is_some() || history.has_final_field() => return Ok(analysis),
-        ModelName::Set => ModelName::Broadcast,
-        ModelName::Counter => ModelName::PnCounter,
-        _ => return Ok(analysis),
-    };
 
     // Jepsen's sets and counters have the same operations as Maelstrom's, but other promises. With
     // final reads, the history may be of either.
+    let rival = match model {
+        _ if options.model.is_some() || history.has_final_field() => None,
+        ModelName::Set => Some(ModelName::Broadcast),
+        ModelName::Counter => Some(ModelName::PnCounter),
+        _ => None,
+    };
+    let has_final_reads =
+        || history.has_final_reads() || history.with_inferred_final_reads().is_some();
+    let Some(rival) = rival.filter(|_| has_final_reads()) else {
+        return analyse_as(model, history, events, options);
+    };
+
+    // No verdict is certain before both models have been checked.
+    let options = &Options { interim: Interim::default(), ..options.clone() };
+    let analysis = analyse_as(model, history, events, options)?;
     let is_violated = |analysis: &Analysis| {
         analysis.verdicts.iter().any(|named| named.checked.verdict.is_violated())
     };
-    if (history.has_final_reads() || history.with_inferred_final_reads().is_some())
-        && let Ok(other) = analyse_as(rival, history, events, options)
+    if let Ok(other) = analyse_as(rival, history, events, options)
         && is_violated(&other) != is_violated(&analysis)
     {
         return Err(ambiguous(history, model, rival));
@@ -228,6 +245,10 @@ fn analyse_as(
     events: Option<&[NodeEvent]>,
     options: &Options,
 ) -> Result<Analysis, Error> {
+    let doubt = doubts::nothing_observed(history, model);
+    let interim = Interim { omits_holds: doubt.is_some(), ..options.interim.clone() };
+    let options = &Options { interim, ..options.clone() };
+
     let needs_final_reads = matches!(model, ModelName::Broadcast | ModelName::PnCounter);
     let marked = needs_final_reads.then(|| history.with_inferred_final_reads()).flatten();
     let mut analysis = run_checks(model, marked.as_ref().unwrap_or(history), events, options)?;
@@ -237,7 +258,7 @@ fn analyse_as(
     }
 
     let is_violated = analysis.verdicts.iter().any(|named| named.checked.verdict.is_violated());
-    if !is_violated && let Some(reason) = doubts::nothing_observed(history, model) {
+    if !is_violated && let Some(reason) = doubt {
         // The other guarantees of registers are about what the nodes have recorded.
         let has_node_events = events.is_some() && model.is_of_registers(history);
         for named in &mut analysis.verdicts {
