@@ -24,7 +24,7 @@ mod refutation;
 mod replay;
 mod search;
 
-use std::time::Instant;
+use std::{sync::OnceLock, time::Instant};
 
 pub(super) use self::refutation::Refutation;
 use self::{
@@ -70,17 +70,20 @@ enum Point {
 
 /// The resources of one attempt.
 #[derive(Clone, Copy)]
-struct Budget {
+struct Budget<'l> {
     /// `None` if it is too far away to count.
     deadline: Option<Instant>,
     /// Bytes for the table of `prune.rs`.
     memory: usize,
     conflicts: u64,
+    /// See [`Limits::reached`].
+    reached: &'l OnceLock<Limit>,
 }
 
-impl Budget {
-    fn is_late(&self) -> bool {
-        self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
+impl Budget<'_> {
+    fn must_stop(&self) -> bool {
+        self.reached.get().is_some()
+            || self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 }
 
@@ -99,6 +102,7 @@ pub(super) fn check(analysis: &Analysis<'_>, rules: Rules, limits: &Limits) -> O
         deadline: now.checked_add(limits.time),
         memory: limits.memory / 4,
         conflicts: u64::MAX,
+        reached: &limits.reached,
     };
     let flow = Flow::new(analysis);
 
@@ -113,6 +117,9 @@ pub(super) fn check(analysis: &Analysis<'_>, rules: Rules, limits: &Limits) -> O
         if let Ok(points) = solve(&mut polygraph, budget) {
             drop((polygraph, flow));
             return verified(analysis, &points, rules);
+        }
+        if limits.reached.get().is_some() {
+            return stopped(limits);
         }
     }
 
@@ -130,15 +137,21 @@ pub(super) fn check(analysis: &Analysis<'_>, rules: Rules, limits: &Limits) -> O
             let cases = Refutation::find(analysis, &smallest, rules, budget);
             Outcome::Refuted(smallest.transactions, cases)
         }
-        Err(Failure::OutOfBudget) => Outcome::Unknown(format!(
-            "the search for an order of the writes has reached its {}; raise {}",
-            limits.describe(Limit::Time),
-            Limit::Time.flag()
-        )),
+        Err(Failure::OutOfBudget) => stopped(limits),
     }
 }
 
-fn solve(polygraph: &mut Polygraph, budget: Budget) -> Result<Vec<Point>, Failure> {
+/// The outcome of a search that has reached a limit.
+fn stopped(limits: &Limits) -> Outcome {
+    let limit = limits.reached.get().copied().unwrap_or(Limit::Time);
+    Outcome::Unknown(format!(
+        "the search for an order of the writes has reached its {}; raise {}",
+        limits.describe(limit),
+        limit.flag()
+    ))
+}
+
+fn solve(polygraph: &mut Polygraph, budget: Budget<'_>) -> Result<Vec<Point>, Failure> {
     polygraph.sort_by_hints()?;
     if !polygraph.has_overlaps() {
         return Ok(polygraph.points());

@@ -21,7 +21,7 @@ pub(super) struct Pruning {
 }
 
 impl Pruning {
-    pub(super) fn new(polygraph: &Polygraph, budget: Budget) -> Self {
+    pub(super) fn new(polygraph: &Polygraph, budget: Budget<'_>) -> Self {
         let ancestors = Ancestors::new(polygraph, budget.memory.min(TABLE_BYTES_MAX));
         Self { made: Set::default(), ancestors }
     }
@@ -32,13 +32,13 @@ impl Pruning {
         &mut self,
         polygraph: &mut Polygraph,
         share: f64,
-        budget: Budget,
+        budget: Budget<'_>,
     ) -> Result<(), Failure> {
         loop {
             let before = self.made.len();
             self.ancestors.compute(polygraph);
             for index in 0..polygraph.rivals.len() {
-                if budget.is_late() {
+                if budget.must_stop() {
                     return Err(Failure::OutOfBudget);
                 }
                 polygraph.sort_rivals(index);

@@ -35,12 +35,12 @@ pub(super) fn minimize(
     analysis: &Analysis<'_>,
     mut flow: Flow,
     rules: Rules,
-    budget: Budget,
+    budget: Budget<'_>,
 ) -> Flow {
     let mut length = flow.transactions.len().div_ceil(2);
     loop {
         let mut start = 0;
-        while start < flow.transactions.len() && !budget.is_late() {
+        while start < flow.transactions.len() && !budget.must_stop() {
             let (before, rest) = flow.transactions.split_at(start);
             let smaller =
                 flow.among(&before.iter().chain(rest.iter().skip(length)).copied().collect());
@@ -62,7 +62,7 @@ impl Refutation {
         analysis: &Analysis<'_>,
         flow: &Flow,
         rules: Rules,
-        budget: Budget,
+        budget: Budget<'_>,
     ) -> Option<Self> {
         let mut polygraph = Polygraph::new(analysis, flow, rules);
         if let Err(Failure::Impossible(core)) = polygraph.sort_by_hints() {
@@ -96,15 +96,15 @@ struct Proved {
     assumed: BTreeSet<usize>,
 }
 
-struct Prover {
+struct Prover<'l> {
     polygraph: Polygraph,
     /// One choice for each pair of chains.
     pairs: Vec<Choice>,
     trials: usize,
-    budget: Budget,
+    budget: Budget<'l>,
 }
 
-impl Prover {
+impl Prover<'_> {
     /// Refutes the choices that are made so far.
     fn refute(&mut self) -> Option<Proved> {
         let choice = self.next_case()?;
@@ -163,7 +163,7 @@ impl Prover {
                 best = Some((failures, both[usize::from(fails[1])]));
             }
         }
-        best.filter(|_| self.trials < TRIALS_MAX && !self.budget.is_late())
+        best.filter(|_| self.trials < TRIALS_MAX && !self.budget.must_stop())
             .map(|(_, choice)| choice)
     }
 

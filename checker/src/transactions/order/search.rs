@@ -22,7 +22,7 @@ type Culprits = BTreeSet<usize>;
 
 struct Search<'p> {
     polygraph: &'p mut Polygraph,
-    budget: Budget,
+    budget: Budget<'p>,
     /// Number of the choices of pruning, which are never taken back.
     fixed: usize,
     /// The choices of the search in their order. Each is a guess, or follows from earlier ones.
@@ -35,7 +35,7 @@ struct Search<'p> {
 }
 
 /// Sorts the graph so that no chains overlap. After a failure it has only the edges of before.
-pub(super) fn search(polygraph: &mut Polygraph, budget: Budget) -> Result<(), Failure> {
+pub(super) fn search(polygraph: &mut Polygraph, budget: Budget<'_>) -> Result<(), Failure> {
     let mut search = Search {
         fixed: polygraph.choices.len(),
         polygraph,
@@ -102,7 +102,7 @@ impl Search<'_> {
         if displacement == 0 {
             return Ok(());
         }
-        if self.budget.is_late() {
+        if self.budget.must_stop() {
             return Err(Failure::OutOfBudget);
         }
 
@@ -127,7 +127,7 @@ impl Search<'_> {
                 (guess, None) => break (place, *guess),
             }
         };
-        if self.nogoods.len() as u64 >= self.budget.conflicts || self.budget.is_late() {
+        if self.nogoods.len() as u64 >= self.budget.conflicts || self.budget.must_stop() {
             return Err(Failure::OutOfBudget);
         }
 
