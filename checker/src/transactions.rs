@@ -27,12 +27,15 @@ mod rw_register;
 pub(crate) mod transaction;
 mod visibility;
 
+use std::collections::BTreeSet;
+
 use clap::ValueEnum;
 
 pub use self::anomaly::Consistency;
 use self::{
     analysis::Analysis,
     anomaly::{Cycle, Kind},
+    flow::Flow,
     graph::Graph,
     order::{Outcome, Rules},
     transaction::Datatype,
@@ -42,7 +45,7 @@ use crate::{
     error::Invalid,
     history::History,
     limits::Limits,
-    verdict::{Evidence, Verdict},
+    verdict::{Dependency, Evidence, Verdict},
 };
 
 /// Checks transactions over lists, with the steps `["append", key, element]` and
@@ -103,15 +106,39 @@ fn conclude(mut analysis: Analysis<'_>, level: Consistency, limits: &Limits) -> 
     let is_ruled_out = |level: &&Consistency| found.keys().any(|kind| level.forbids(*kind));
     let ruled_out = Consistency::value_variants().iter().filter(is_ruled_out);
     let ruled_out = ruled_out.map(Consistency::to_string).collect();
-    let anomalies = found.into_iter();
-    let anomalies =
-        anomalies.map(|(kind, it)| Anomaly::new(&kind.to_string(), level.forbids(kind), it));
-    let mut checked = Checked { ruled_out, ..anomalies.collect::<Vec<_>>().into() };
+
+    // A cycle can have two names, of which the level forbids only one: a fractured read is also a
+    // G-single.
+    let forbidden = found.iter().filter(|(kind, _)| level.forbids(**kind));
+    let forbidden: Vec<Evidence> = forbidden.map(|(_, evidence)| evidence.clone()).collect();
+    found.retain(|kind, evidence| {
+        level.forbids(*kind) || !forbidden.iter().any(|other| is_same_cycle(evidence, other))
+    });
+
+    let anomalies: Vec<_> = found
+        .into_iter()
+        .map(|(kind, evidence)| Anomaly::new(&kind.to_string(), level.forbids(kind), evidence))
+        .collect();
+    let mut checked = Checked { ruled_out, ..anomalies.into() };
     checked.verdict = unknown.unwrap_or(checked.verdict);
     if !has_invocations {
         checked.notes.push("the history has no invocations, so it has no real-time order".into());
     }
     checked
+}
+
+/// Whether two cycles have the same dependencies between the same transactions.
+fn is_same_cycle(one: &Evidence, other: &Evidence) -> bool {
+    let edges = |evidence: &Evidence| -> BTreeSet<_> {
+        let positions: Vec<u32> = evidence.positions().collect();
+        let edge = |Dependency { from, to, kind, .. }: &Dependency| {
+            // The order of a session is also one in real time.
+            let kind = if kind == "session" { "realtime" } else { kind };
+            (positions[*from], positions[*to], kind.to_owned())
+        };
+        evidence.cycle.iter().map(edge).collect()
+    };
+    !one.cycle.is_empty() && edges(one) == edges(other)
 }
 
 /// Decides a level for a history in which the first stages have found nothing that it forbids.
@@ -161,10 +188,13 @@ fn prove_visibility(
     level: Consistency,
     limits: &Limits,
 ) -> Result<Option<(Kind, Evidence)>, String> {
+    let flow = Flow::new(analysis);
     for kind in
         [Kind::FracturedRead, Kind::Causality].into_iter().filter(|kind| level.forbids(*kind))
     {
-        if let Some(violation) = visibility::check(analysis, kind == Kind::Causality, limits)? {
+        if let Some(violation) =
+            visibility::check(analysis, &flow, kind == Kind::Causality, limits)?
+        {
             return Ok(Some((kind, explanation::of_visibility(analysis, violation))));
         }
     }

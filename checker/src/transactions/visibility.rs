@@ -49,14 +49,14 @@ struct Visibility<'a, 'h> {
 /// The reason why there is no result.
 pub(super) fn check(
     analysis: &Analysis<'_>,
+    flow: &Flow,
     is_causal: bool,
     limits: &Limits,
 ) -> Result<Option<Violation>, String> {
-    let flow = Flow::new(analysis);
     let count = analysis.steps.len();
     let mut visibility = Visibility {
         analysis,
-        flow: &flow,
+        flow,
         sees: vec![Vec::new(); count],
         follows: vec![Vec::new(); count],
     };

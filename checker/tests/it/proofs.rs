@@ -1,10 +1,15 @@
 //! Histories of transactions that once got a wrong verdict, or that only a search can decide.
 
-use std::{fmt::Write as _, time::Duration};
+use std::{
+    fmt::Write as _,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use clap::ValueEnum as _;
 use splitbrain_checker::{
     Analysis, Checked, Consistency, History, Limits, Options, Verdict, history::Reading,
+    limits::Limit,
 };
 
 /// A history in which each transaction has a session of its own. Steps are written as in EDN.
@@ -136,4 +141,33 @@ fn a_search_without_time_has_no_verdict() {
     let history = history(&without_a_forced_choice(), &Reading::default());
     let limits = Limits { time: Duration::ZERO, ..Limits::default() };
     assert!(check_within(&history, "serializable", limits).verdict.is_unknown());
+}
+
+/// Regression: the search went on after the check as a whole had reached a limit.
+#[test]
+fn a_search_stops_at_a_limit_of_the_whole_check() {
+    let history = history(&without_a_forced_choice(), &Reading::default());
+    for level in ["serializable", "strong-session-serializable"] {
+        for limit in [Limit::Time, Limit::Memory] {
+            let limits = Limits { reached: Arc::new(OnceLock::from(limit)), ..Limits::default() };
+            let verdict = check_within(&history, level, limits).verdict;
+            assert!(
+                verdict.is_unknown() && verdict.to_string().contains(limit.flag()),
+                "{verdict}"
+            );
+        }
+    }
+}
+
+/// Regression: a fractured read was listed again, as an allowed G-single.
+#[test]
+fn a_forbidden_cycle_is_not_listed_as_allowed() {
+    let fractured = [SETUP, "[:r :x 1] [:r :y nil]"];
+    let write_skew = ["[:r :a nil] [:w :b 1]", "[:r :b nil] [:w :a 1]"];
+    let history = history(&[fractured, write_skew].concat(), &Reading::default());
+
+    let checked = check_within(&history, "read-atomic", Limits::default());
+    let names: Vec<_> = checked.anomalies.iter().map(|anomaly| &anomaly.name).collect();
+    assert_eq!(names, ["fractured-read", "G2"]);
+    assert!(checked.ruled_out.iter().any(|level| level == "snapshot-isolation"));
 }
