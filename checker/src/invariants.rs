@@ -5,7 +5,7 @@
 //! need not agree on one order.
 
 mod bank;
-mod counter;
+pub(crate) mod counter;
 mod queue;
 pub(crate) mod set;
 

@@ -11,6 +11,9 @@ use crate::{
     verdict::Verdict,
 };
 
+/// Maximum number of adds in the evidence of a wrong count.
+const SHOWN_ADDS_MAX: usize = 6;
+
 /// Checks a counter with the operations `add` and `read`. It starts at 0.
 ///
 /// A read must include every `add` that was acknowledged before the read began. It may include any
@@ -39,6 +42,24 @@ impl Check for Counter {
         }
         Ok(checked)
     }
+}
+
+/// Selects the adds that a read may include, as its evidence. If there are too many, returns the
+/// last ones, and says so at the end of `why`.
+pub(crate) fn shown_adds<'h>(
+    operations: impl IntoIterator<Item = &'h Operation>,
+    read: &Operation,
+    why: &mut String,
+) -> Vec<&'h Operation> {
+    let mut adds: Vec<_> = operations
+        .into_iter()
+        .filter(|add| add.f() == "add" && !add.is_failed() && !read.precedes(add))
+        .collect();
+
+    if adds.len() > SHOWN_ADDS_MAX {
+        *why += &format!("; the evidence has the last {SHOWN_ADDS_MAX} of {} adds", adds.len());
+    }
+    adds.split_off(adds.len().saturating_sub(SHOWN_ADDS_MAX))
 }
 
 /// Sums of the positive and of the negative amounts.
@@ -72,18 +93,17 @@ fn check_key<'h>(history: &'h History, key: KeyId, tally: &mut Tally<'h>) -> Res
         events.extend(operation.is_ok().then_some((operation.completed, operation, number)));
     }
     events.sort_by_key(|(position, ..)| *position);
-    let (mut begun, mut done, mut last_done) = (Sums::default(), Sums::default(), None);
-    let mut reads: Map<u32, (Sums, Option<&Operation>)> = Map::default();
+
+    let mut begun = Sums::default();
+    let mut done = Sums::default();
+    let mut reads: Map<u32, Sums> = Map::default();
     for (position, operation, number) in events {
         match (operation.f() == "add", position == operation.invoked) {
             (true, true) => begun.add(number),
-            (true, false) => {
-                done.add(number);
-                last_done = Some(operation);
-            }
-            (false, true) => drop(reads.insert(position, (done, last_done))),
+            (true, false) => done.add(number),
+            (false, true) => drop(reads.insert(position, done)),
             (false, false) => {
-                let (before, last) = reads.swap_remove(&operation.invoked).unwrap_or_default();
+                let before = reads.swap_remove(&operation.invoked).unwrap_or_default();
                 let (least, greatest) = (before.up + begun.down, before.down + begun.up);
                 let (name, bound) = match i128::from(number) {
                     sum if sum < least => ("too-low", format!("at least {least}")),
@@ -91,7 +111,7 @@ fn check_key<'h>(history: &'h History, key: KeyId, tally: &mut Tally<'h>) -> Res
                     _ => continue,
                 };
                 tally.add(name, || {
-                    let why = format!(
+                    let mut why = format!(
                         "a read{} returned {number}, but it must be {bound}: the adds that were \
                          acknowledged before it began sum to {}, and the others that had begun \
                          can add {} or subtract {}",
@@ -100,7 +120,8 @@ fn check_key<'h>(history: &'h History, key: KeyId, tally: &mut Tally<'h>) -> Res
                         begun.up - before.up,
                         before.down - begun.down,
                     );
-                    (why, last.into_iter().chain([operation]).collect())
+                    let adds = shown_adds(history.on_key(key), operation, &mut why);
+                    (why, adds.into_iter().chain([operation]).collect())
                 });
             }
         }

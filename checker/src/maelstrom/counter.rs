@@ -5,6 +5,7 @@ use super::{Replier, is_read, node, time};
 use crate::{
     error::Invalid,
     history::{History, Operation},
+    invariants::counter::shown_adds,
     map::Map,
     outcome::sums,
     text::counted,
@@ -63,8 +64,9 @@ pub(super) fn final_count(history: &History) -> Result<Verdict, Invalid> {
         None if reads.len() > 1 => why += "; all nodes agree on it",
         None => {}
     }
-    let last = adds.iter().rfind(|it| it.0.is_ok());
-    let proof = last.into_iter().chain(other).map(|it| it.0).chain([read]);
+
+    let shown = shown_adds(history.operations(), read, &mut why);
+    let proof = shown.into_iter().chain(other.map(|(other, _)| *other)).chain([read]);
     Ok(Verdict::Violated(history.evidence(why, proof)))
 }
 
@@ -77,12 +79,13 @@ pub(super) fn possible_counts(history: &History) -> Result<Verdict, Invalid> {
             *if amount < 0 { &mut least } else { &mut most } += amount;
         }
         if !(least..=most).contains(&count) {
-            let why = format!(
+            let mut why = format!(
                 "{} returned {count} at {}, but the adds until then allow only {least} to {most}",
                 node(read),
                 time(read)
             );
-            return Ok(Verdict::Violated(history.evidence(why, [read])));
+            let proof = shown_adds(history.operations(), read, &mut why).into_iter().chain([read]);
+            return Ok(Verdict::Violated(history.evidence(why, proof)));
         }
     }
     Ok(Verdict::Holds)

@@ -7,6 +7,7 @@ use super::losses::{final_phase, names};
 use crate::{
     error::Invalid,
     history::{History, KeyId, Operation},
+    invariants::counter::shown_adds,
     text::counted,
     value::Value,
     verdict::Verdict,
@@ -162,7 +163,7 @@ fn violation(
         why += &format!(", which the {open} with an unknown outcome cannot explain");
     }
 
-    let last_add = adds.iter().map(|(add, _)| *add).rfind(|add| add.precedes(first.read));
+    let shown = shown_adds(history.on_key(key), first.read, &mut why);
     let reads = wrong.iter().take(3).map(|count| count.read);
-    history.violation(why, [], last_add.into_iter().chain(reads))
+    history.violation(why, [], shown.into_iter().chain(reads))
 }

@@ -71,7 +71,7 @@ pub(super) const ALL: &[Entry] = &[
             subset of the indeterminate (info) ones. Failed adds do not count.",
         source: MAELSTROM,
         needs: "A final read at each node.",
-        evidence: "The last add, and the final read with the wrong sum.",
+        evidence: "The last adds, and the final read with the wrong sum.",
     },
     Entry {
         name: "possible_counts",
@@ -80,7 +80,7 @@ pub(super) const ALL: &[Entry] = &[
             positive adds that had begun when the read ended, and did not fail.",
         source: STRICT,
         needs: "A history of a counter.",
-        evidence: "The read.",
+        evidence: "The last adds, and the read.",
     },
     Entry {
         name: "truthful_errors",
@@ -275,7 +275,7 @@ pub(super) const ALL: &[Entry] = &[
             fail. Its result lies between the least and the greatest such sum.",
         source: JEPSEN,
         needs: "A history of add and read, with an ok read.",
-        evidence: "The last acknowledged add, and the read.",
+        evidence: "The last adds, and the read.",
     },
     Entry {
         name: "queue",

@@ -231,3 +231,29 @@ fn times_that_contradict_the_lines_are_reported() {
     let ordered = history.replace("10000000", "30000000");
     assert!(!report(&ordered, None).contains("contradict that order"));
 }
+
+/// Regression: a check that ended at a limit could print a `holds` that it would have withdrawn.
+#[test]
+fn interim_verdicts_do_not_hold_without_an_observation_or_a_certain_model() {
+    let late_read = |process, result| ok(process, "read, :time 11000000000", "nil", result);
+    let ambiguous = [ok(0, "add, :time 1000", "7", "7"), late_read(1, "[]"), late_read(0, "[7]")];
+
+    for text in [ok(0, "write", "1", "1"), ambiguous.concat()] {
+        let options = Options::default();
+        drop(Analysis::new(&parse(&text), None, &options));
+
+        let interim = options.interim.verdicts();
+        assert!(!interim.iter().any(|named| named.checked.verdict.holds()), "{interim:?}");
+    }
+}
+
+/// Regression: the evidence had only the last add, and did not say so.
+#[test]
+fn evidence_of_a_counter_has_all_adds_or_their_number() {
+    let counter =
+        |adds| ok(0, "add", "1", "1").repeat(adds) + &ok(1, "read, :final? true", "nil", "0");
+    for model in [Some(ModelName::Counter), Some(ModelName::PnCounter)] {
+        assert_eq!(report(&counter(3), model).matches("add 1  ok").count(), 3);
+        assert_reports(&counter(100), model, "of 100 adds");
+    }
+}
