@@ -46,6 +46,8 @@ const KINDS: [(&str, bool); 9] = [
 #[derive(Default)]
 struct Log<'h> {
     sends: Map<&'h Value, Sent<'h>>,
+    /// The first send of each message.
+    first_sends: Map<&'h Value, &'h Operation>,
     /// The message at each offset, and the first operation that showed it.
     at: BTreeMap<i64, (&'h Value, &'h Operation)>,
     /// The reverse.
@@ -104,6 +106,7 @@ impl<'h> Log<'h> {
     fn add_send(&mut self, sent: Sent<'h>, tally: &mut Tally<'h>) {
         let Sent { operation, key, message, offset } = sent;
         self.sends.insert(message, sent);
+        self.first_sends.entry(message).or_insert(operation);
         let Some(offset) = offset else { return };
         self.show((key, offset, message), operation, tally);
 
@@ -120,7 +123,7 @@ impl<'h> Log<'h> {
         }
     }
 
-    fn check_poll(&self, poll: &Poll<'h>, tally: &mut Tally<'h>) {
+    fn check_poll(&self, history: &History, poll: &Poll<'h>, tally: &mut Tally<'h>) {
         let &Poll { operation, key, from, .. } = poll;
         let asked = || {
             let (node, time) = (node(operation), time(operation));
@@ -135,7 +138,13 @@ impl<'h> Log<'h> {
                 Some(send) if send.is_failed() => {
                     tally.add("failed-send", || (with("whose send failed"), vec![send, operation]));
                 }
-                Some(_) => {}
+                Some(_) => {
+                    let send = self.first_sends[message];
+                    if history.source.has_invocations && operation.precedes(send) {
+                        let why = with("before any client had sent it");
+                        tally.add("invented", || (why, vec![operation, send]));
+                    }
+                }
             }
             match last.replace(offset) {
                 Some(last) if offset <= last => tally.add("poll-goes-back", || {
@@ -202,7 +211,7 @@ pub(super) fn consistent_log(history: &History) -> Result<Checked, Invalid> {
         }
     }
 
-    polls.iter().for_each(|poll| logs[poll.key].check_poll(poll, &mut tally));
+    polls.iter().for_each(|poll| logs[poll.key].check_poll(history, poll, &mut tally));
     let unsought: usize = logs.iter().map(|(key, log)| log.check_sends(key, &mut tally)).sum();
     let mut checked = Checked::from(tally.anomalies(history, &KINDS, "cases"));
 

@@ -149,8 +149,8 @@ const OTHERS: &[(&str, &str)] = &[
     ("duplicate", "One message of a log is at two offsets."),
     (
         "invented",
-        "A poll returned a message that no client sent. Or an element came out of a queue that no \
-         client had begun to enqueue, or whose enqueues all failed.",
+        "A poll returned a message that no client had begun to send. Or an element came out of a \
+         queue that no client had begun to enqueue, or whose enqueues all failed.",
     ),
     ("failed-send", "A poll returned a message whose send failed."),
     (

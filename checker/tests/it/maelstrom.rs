@@ -43,6 +43,8 @@ fn anomalies_of_a_log_have_names() {
         (json!([a, send(2, json!(3))]), "shared-offset"),
         (json!([a, poll("poll", 0, json!([[3, 1], [4, 1]]))]), "duplicate"),
         (json!([a, both]), "invented"),
+        // Regression: a poll could return a message that was sent only later.
+        (json!([a, both, b]), "invented"),
         (json!([a, send(2, json!("fail")), both]), "failed-send"),
         (json!([a, b, poll("poll", 0, json!([[9, 2]]))]), "lost"),
         (json!([a, b, both, poll("poll", 4, json!([[3, 1]]))]), "poll-goes-back"),
