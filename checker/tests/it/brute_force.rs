@@ -203,14 +203,15 @@ pub(crate) fn config(cases: u32) -> ProptestConfig {
     ProptestConfig { cases: config.cases.max(cases), ..config }
 }
 
-proptest! {
-    #![proptest_config(config(2_000))]
-
-    #[test]
-    fn registers_agree_with_brute_force(
-        simulation in simulation(13, 6), values in 0..4i64, functions in functions(), damage in damage(),
-        reading in reading(), versions in prop::collection::vec(0..8u64, 0..30),
-    ) {
+fn compare_registers(cases: u32) {
+    proptest!(config(cases), |(
+        simulation in simulation(13, 6),
+        values in 0..4i64,
+        functions in functions(),
+        damage in damage(),
+        reading in reading(),
+        versions in prop::collection::vec(0..8u64, 0..30),
+    )| {
         let mut events = damaged(simulation.registers(values, functions), &damage);
         for (event, offset) in events.iter_mut().zip(versions) {
             event.version = (offset > 0).then_some((1, offset).into());
@@ -219,10 +220,20 @@ proptest! {
         for has_hints in [false, true] {
             agree(&Linearizable(Plain { has_hints }), &events, &Reading::default());
         }
-    }
+    });
+}
 
-    #[test]
-    fn strings_agree_with_brute_force(simulation in simulation(9, 5), damage in damage(), repeats: bool) {
+#[test]
+fn registers_agree_with_brute_force() {
+    compare_registers(2_000);
+}
+
+fn compare_strings(cases: u32) {
+    proptest!(config(cases), |(
+        simulation in simulation(9, 5),
+        damage in damage(),
+        repeats in any::<bool>(),
+    )| {
         let mut events = damaged(simulation.strings(), &damage);
         for event in events.iter_mut().filter(|_| repeats) {
             let short = |text: &str| text.chars().filter_map(|c| c.to_digit(10)).map(|it| ["a", "b", "ab"][it as usize % 3]).collect::<String>();
@@ -230,10 +241,19 @@ proptest! {
         }
         agree(&Linearizable(Kv::default()), &events, &Reading::default());
         agree(&Linearizable(Plain { has_hints: true }), &events, &Reading::default());
-    }
+    });
+}
 
-    #[test]
-    fn locks_agree_with_brute_force(simulation in simulation(13, 6), damage in damage()) {
+#[test]
+fn strings_agree_with_brute_force() {
+    compare_strings(2_000);
+}
+
+fn compare_locks(cases: u32) {
+    proptest!(config(cases), |(
+        simulation in simulation(13, 6),
+        damage in damage(),
+    )| {
         let generate = |rng: &mut rand::rngs::StdRng, _: &Value| {
             (if rand::Rng::random(rng) { "acquire" } else { "release" }, Value::Null)
         };
@@ -242,7 +262,20 @@ proptest! {
             Some(Value::Null)
         });
         agree(&Linearizable(Mutex), &damaged(events, &damage), &Reading::default());
-    }
+    });
+}
+
+#[test]
+fn locks_agree_with_brute_force() {
+    compare_locks(2_000);
+}
+
+#[test]
+#[ignore = "nightly"]
+fn linearizability_agrees_with_brute_force_on_many_histories() {
+    compare_registers(20_000);
+    compare_strings(20_000);
+    compare_locks(20_000);
 }
 
 proptest! {

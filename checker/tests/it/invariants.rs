@@ -1,6 +1,8 @@
 //! The checks of sets, counters and banks agree in both directions with their definitions, which
 //! are evaluated here by brute force on small random histories.
 
+mod workloads;
+
 use std::collections::BTreeSet;
 
 use rand::{Rng, SeedableRng, rngs::StdRng};
