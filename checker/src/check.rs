@@ -86,7 +86,7 @@ pub struct Checked {
     /// One example of each kind of anomaly that was found, if the check knows several kinds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub anomalies: Vec<Anomaly>,
-    /// The consistency levels that the anomalies rule out.
+    /// The consistency levels that the anomalies rule out. The history may violate others, too.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ruled_out: Vec<String>,
     /// What a reader must know to understand the verdict.

@@ -182,7 +182,7 @@ fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
     };
     html! {
         @for checked in run.verdicts().iter().map(|named| &named.checked) {
-            @if !checked.ruled_out.is_empty() { p { "Ruled out: " (checked.ruled_out.join(", ")) } }
+            @if !checked.ruled_out.is_empty() { p { "Ruled out, at least: " (checked.ruled_out.join(", ")) } }
             @for note in &checked.notes { p.muted { "Note: " (note) } }
         }
         @for (number, finding) in findings.iter().enumerate() {
@@ -201,6 +201,9 @@ fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
                 }
                 @if let Some(summary) = meaning(&finding.guarantee).filter(|_| finding.is_violation) {
                     p.muted { "Violated guarantee: " (summary) }
+                }
+                @if !finding.evidence.premises.is_empty() {
+                    p { b { "Why the writes are in this order" } " (an arrow means \"must come before\"):" }
                 }
                 @for premise in &finding.evidence.premises { p.premise { (printable(premise)) } }
                 @if let Some(Diagram { drawing, size }) = cycle::diagram(run, finding) {

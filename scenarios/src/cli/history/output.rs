@@ -40,11 +40,28 @@ pub(crate) fn text(
     lines.push(format!("model: {}{inferred}", analysis.model));
     lines.extend(analysis.reading.iter().map(|line| format!("reading: {line}")));
     lines.extend(verdict_lines(&analysis.verdicts));
+    lines.extend(strictness_note(analysis));
     if names_unchecked && !analysis.not_checked.is_empty() {
         let names: Vec<&str> = analysis.not_checked.iter().map(|it| it.name()).collect();
         lines.push(format!("not checked: {}; select them with --guarantee", names.join(", ")));
     }
     lines.join("\n") + "\n"
+}
+
+/// Explains why Maelstrom may accept a history, if only checks that it lacks are violated.
+fn strictness_note(analysis: &Analysis) -> Option<String> {
+    let violations = analysis.verdicts.iter().filter(|named| named.checked.verdict.is_violated());
+    let names: Vec<&str> = violations.map(|named| named.guarantee.as_str()).collect();
+
+    let promises = analysis.model.promises();
+    let is_strict =
+        |name: &&str| promises.iter().any(|promise| promise.is_strict() && promise.name() == *name);
+    (!names.is_empty() && names.iter().all(is_strict)).then(|| {
+        format!(
+            "note: Maelstrom does not check {}, so it may accept this history",
+            names.join(" or ")
+        )
+    })
 }
 
 /// The verdicts of a check that was given up, as human-readable text.
@@ -67,7 +84,7 @@ fn verdict_lines(verdicts: &[Named]) -> Vec<String> {
             });
         }
         if !checked.ruled_out.is_empty() {
-            lines.push(format!("ruled out: {}", checked.ruled_out.join(", ")));
+            lines.push(format!("ruled out, at least: {}", checked.ruled_out.join(", ")));
         }
         lines.extend(checked.notes.iter().map(|note| format!("note: {note}")));
     }
