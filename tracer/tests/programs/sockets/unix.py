@@ -96,3 +96,14 @@ def passed_connection(left, right):
     send_fds(left, [b"x"], [server.fileno()])
     server.close()
     yield read_all(client), os.wait()[1]
+
+
+@case(socketpair)
+def connection_that_is_never_received(left, right):
+    _, client, server = connection()
+    send_fds(left, [b"x"], [server.fileno()])
+    server.close()
+    settle()
+    yield events(client)
+    right.close()
+    yield client.recv(9)
