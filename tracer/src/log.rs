@@ -5,7 +5,7 @@
 
 use std::fmt::{self, Write as _};
 use std::hash::{Hash, Hasher as _};
-use std::io::{BufWriter, Write};
+use std::io::{LineWriter, Write};
 
 use siphasher::sip::SipHasher13;
 
@@ -15,14 +15,15 @@ const SHOWN_MAX: usize = 48;
 pub(crate) struct Log {
     pub(crate) calls: u64,
     digest: SipHasher13,
-    file: Option<BufWriter<Box<dyn Write + Send>>>,
+    /// Each line is written at once, since the tracers of several nodes may share the file.
+    file: Option<LineWriter<Box<dyn Write + Send>>>,
     /// The paths and the bytes of the present call.
     details: String,
 }
 
 impl Log {
     pub(crate) fn new(file: Option<Box<dyn Write + Send>>) -> Self {
-        let file = file.map(BufWriter::new);
+        let file = file.map(LineWriter::new);
         Self { calls: 0, digest: SipHasher13::new(), file, details: String::new() }
     }
 

@@ -53,6 +53,41 @@ fn reader_gets_from_a_verdict_to_its_evidence() {
     assert_eq!(browser.errors("file:"), [&Value::Null; 0]);
 }
 
+#[test]
+#[ignore = "long, needs Chromium"]
+fn long_logs_are_filtered_and_follow_the_timeline() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let line = |number: u64| {
+        let text = format!("</script> line {number}.");
+        json!({"time": number * 500_000, "node": number % 2 + 1, "source": "db", "text": text})
+    };
+    let lines: String = (0..20_000).map(|number| format!("{}\n", line(number))).collect();
+    fs::write(dir.path().join("stderr.jsonl"), lines).expect("a file");
+    let file = dir.path().join("report.html");
+    fs::write(&file, page(&crate::report::split_brain::read(dir.path()))).expect("a file");
+
+    let mut browser = Chromium::start(&dir.path().join("browser"));
+    browser.open(&format!("file://{}", file.display()));
+    browser.run("show(4e9, 6e9)");
+    let rows = "document.getElementById('log-rows')";
+    assert_eq!(browser.run(&format!("{rows}.textContent.includes('line 10000.')")), true);
+    assert_eq!(browser.run(&format!("{rows}.children.length < 100")), true);
+
+    for (id, value, count) in [("log-origin", "n1", 10_000), ("log-text", "LINE 4000.|line 7.", 1)]
+    {
+        let field =
+            format!("Object.assign(document.getElementById('{id}'), {{ value: '{value}' }})");
+        browser.run(&format!("{field}.dispatchEvent(new Event('input'))"));
+        let status = browser.run("document.getElementById('log-count').textContent");
+        assert_eq!(status, format!("{count} of 20000 lines"));
+    }
+
+    browser.run(&format!("{rows}.querySelector('[class=\"\"] > button').click()"));
+    let shown = browser.run(SHOWN);
+    assert!((number(&shown, "from")..number(&shown, "to")).contains(&2e9), "{shown}");
+    assert_eq!(browser.errors("file:"), [&Value::Null; 0]);
+}
+
 /// Regression test: a step read "280.000 msprocess 2".
 #[test]
 #[ignore = "long, needs Chromium"]

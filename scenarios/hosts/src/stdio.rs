@@ -42,7 +42,7 @@ mod tracee;
 mod transcript;
 
 use std::collections::VecDeque;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::sync::{Arc, LazyLock};
 use std::task::Context;
@@ -68,12 +68,16 @@ const NODES_MAX: u16 = 200;
 const DATA_DIR: &str = "SPLITBRAIN_DATA_DIR";
 
 /// Runs programs as nodes.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Stdio {
     /// Whether time is virtual, so that a seed repeats a run.
     pub is_virtual: bool,
     /// What is printed on stderr during a run.
     pub log: Log,
+    /// The time since the start of the workload at which the run stops.
+    pub until: Option<Duration>,
+    /// In virtual time, the file that gets a line for each system call.
+    pub call_log: Option<PathBuf>,
 }
 
 /// What is printed during a run.
@@ -103,10 +107,10 @@ impl Stdio {
         Err("virtual time needs Linux on x86-64".to_owned())
     }
 
-    fn start(self, start: &Start<'_>) -> Result<Box<dyn Instance>, Fatal> {
+    fn start(&self, start: &Start<'_>) -> Result<Box<dyn Instance>, Fatal> {
         #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
         if self.is_virtual {
-            return Ok(Box::new(tracee::Virtual::start(start)?));
+            return Ok(Box::new(tracee::Virtual::start(start, self.call_log.as_deref())?));
         }
         Ok(Box::new(process::Real::start(start)?))
     }
@@ -219,6 +223,10 @@ impl Backend for Stdio {
 
         let prepare = || {
             let dir = Scratch::create()?;
+            if let Some(path) = &self.call_log {
+                std::fs::File::create(path)?; // Each start of a node appends to it.
+            }
+
             let mut runtime = Builder::new_current_thread();
             if self.is_virtual {
                 runtime.enable_time().start_paused(true)
@@ -229,9 +237,20 @@ impl Backend for Stdio {
         };
         match prepare() {
             Ok((runtime, dir)) => {
-                let result =
-                    runtime.block_on(run(*self, Arc::new(scenario.clone()), dir.path(), seed));
+                let mut result = runtime.block_on(run(
+                    self.clone(),
+                    Arc::new(scenario.clone()),
+                    dir.path(),
+                    seed,
+                ));
                 drop(runtime);
+
+                if let Some(parent) = &scenario.system().keep_data_in {
+                    match copy_data(dir.path(), parent) {
+                        Ok(copy) => result.data = Some(copy),
+                        Err(why) => eprintln!("warning: the data of the nodes is not kept: {why}"),
+                    }
+                }
                 result
             }
             Err(error) => RunResult::failed(Failure::NotReady {
@@ -241,7 +260,16 @@ impl Backend for Stdio {
     }
 }
 
+/// Copies the directories of all nodes into a new one below `parent`.
+fn copy_data(dir: &Path, parent: &Path) -> Result<PathBuf, String> {
+    let copy = tempfile::Builder::new().prefix(".data-").tempdir_in(parent);
+    let copy = copy.map_err(crate::host::sandbox::unusable(parent))?;
+    crate::real::disk::replace(copy.path(), Some(dir))?;
+    Ok(copy.keep())
+}
+
 async fn run(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> RunResult {
+    let until = backend.until;
     let cluster = Arc::new(StdioCluster::new(backend, scenario.clone(), course::ROLES, dir, seed));
     let mut driver = std::pin::pin!(cluster.drive());
     tokio::select! {
@@ -263,6 +291,10 @@ async fn run(backend: Stdio, scenario: Arc<Scenario>, dir: &Path, seed: u64) -> 
     let failure = tokio::select! {
         biased;
         failure = driver => Some(failure),
+        () = tokio::time::sleep(until.unwrap_or_default()), if until.is_some() => {
+            // A node that is busy at this moment is not one that hangs at the end of a run.
+            return RunResult { failures: Vec::new(), ..cluster.finish(run.stop(Vec::new())) };
+        }
         () = phases => None,
     };
     // All else would follow from a node that does not work.

@@ -53,7 +53,7 @@ impl ProgramFlags {
         if let Some(limit) = Stdio::probe_virtual_time().map_err(Error::NeedsRealTime)? {
             eprintln!("note: {limit}");
         }
-        Ok(Stdio { is_virtual: true, log: self.log })
+        Ok(Stdio { is_virtual: true, log: self.log, ..Stdio::default() })
     }
 
     /// Does some work in virtual time if that is wanted and possible, and otherwise in real time.
@@ -71,6 +71,6 @@ impl ProgramFlags {
                 done => return done,
             }
         }
-        work(Stdio { is_virtual: false, log: self.log })
+        work(Stdio { is_virtual: false, log: self.log, ..Stdio::default() })
     }
 }

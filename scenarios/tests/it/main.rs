@@ -13,6 +13,7 @@ mod nodes;
 mod own_system;
 mod program;
 mod project;
+mod replay;
 mod runner;
 mod systems;
 

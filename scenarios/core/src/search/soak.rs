@@ -259,7 +259,7 @@ impl Soak<'_> {
         let finished = shrunk.as_ref().filter(|shrunk| shrunk.is_finished);
         let finding = Finding {
             scenario: scenario.id.clone(),
-            variant: if scenario.has_servers() {
+            variant: if scenario.has_servers() && result.inputs.is_some() {
                 scenario.label()
             } else {
                 scenario.variant.to_owned()

@@ -98,7 +98,6 @@ impl Scheduler {
         queue.schedule(WATCH_INTERVAL, Event::Watch);
 
         Self {
-            backend,
             now: Duration::ZERO,
             nodes: scenario.nodes().map(|id| (id, Node::default())).collect(),
             network: Network::new(&scenario, backend.is_virtual, seed),
@@ -119,6 +118,7 @@ impl Scheduler {
             dir: dir.to_owned(),
             seed,
             scenario,
+            backend,
         }
     }
 

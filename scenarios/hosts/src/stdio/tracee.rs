@@ -70,15 +70,21 @@ impl From<Error> for Fatal {
 }
 
 impl Virtual {
-    pub(super) fn start(start: &Start<'_>) -> Result<Self, Fatal> {
+    pub(super) fn start(start: &Start<'_>, call_log: Option<&Path>) -> Result<Self, Fatal> {
         let program = start.program;
         let environment = environment(program);
+        let call_log = call_log.map(|path| std::fs::File::options().append(true).open(path));
+        let call_log = call_log.transpose().map_err(|error| {
+            Fatal::Misbehaved("a node cannot start", format!("cannot log its calls: {error}"))
+        })?;
+
         let config = Config {
             directory: start.dir.to_owned(),
             name: start.name.to_owned(),
             number: start.number,
             has_private_tmp: program.has_private_tmp,
             machines: vec![Machine::new(start.name, Ipv4Addr::LOCALHOST)],
+            call_log: call_log.map(|file| Box::new(file) as _),
             ..Config::default()
         };
 

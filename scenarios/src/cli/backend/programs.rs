@@ -1,6 +1,7 @@
 //! The backends of real programs, and the flags that choose between virtual and real time.
 
 use hosts::real::RealBackend;
+use hosts::stdio::Stdio;
 use hosts::traced::Virtual;
 use testbed::error::Error;
 use testbed::run::backend::Backend;
@@ -66,7 +67,7 @@ pub(in crate::cli) fn in_virtual_time(
                 .to_owned(),
         ));
     }
-    Ok(Box::new(selection.program.virtual_time()?))
+    Ok(Box::new(Stdio { until, call_log, ..selection.program.virtual_time()? }))
 }
 
 /// Whether a system can run without containers.

@@ -67,6 +67,19 @@ fn run_that_does_not_repeat_gets_no_replay() {
     let ended = site.line(&format!("{ECHO} --bin ./bad.py outside"));
     ended.assert(1, &["no replay", "diverges at"]);
     assert!(!ended.text.contains("splitbrain replay"));
+
+    let explained = site.line(ended.after("that differs: "));
+    explained.assert(1, &["n0 node", "write("]);
+    assert!(explained.after("Likely cause: ").contains("random/uuid"), "{explained:?}");
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn replay_stops_at_a_time_and_keeps_the_files_of_the_nodes() {
+    let site = site();
+    let ended = site.line("replay no-faults -w lin-kv --bin ./raft.py --seed 1 --until 2s");
+    ended.assert(0, &["Stopped at 2s"]);
+    assert!(site.path(ended.after("Files of n1: ")).read_dir().unwrap().count() > 0);
 }
 
 #[test]

@@ -61,11 +61,9 @@ impl Suspects {
             )
         });
 
+        // A file whose content the tracer replaces is not among those of the run.
         let is_live = |path: &PathBuf| {
-            is_of_kernel(path)
-                && !path.starts_with("/dev")
-                && self.files.contains_key(path)
-                && path.exists()
+            is_of_kernel(path) && !path.starts_with("/dev") && self.files.contains_key(path)
         };
         let live = named(recent.iter().filter(|path| is_live(path))).map(|files| {
             format!("a program has read the state of the real machine in {files}; turn off the feature that reads it")

@@ -1,0 +1,166 @@
+//! The commands that repeat runs of servers, and the choice between virtual and real time.
+//!
+//! Goal: a printed command gives the same run, and none is printed for a run that does not repeat.
+//! Method: servers and clients of one line of shell.
+
+use std::fs;
+
+use crate::program::Site;
+
+/// A server that writes a line to its log and to its data in each second.
+const TICKS: &str = "while sleep 1; do echo {word}; echo {word} >> {dir}/data/ticks; done";
+
+/// A system whose client acknowledges everything, and finds no key.
+const FORGETFUL: &str = r#"
+nodes = 2
+start_timeout = "2s"
+variant_parameter = "mode"
+parameters.word = "tick"
+client.run = """sed -u 's/.*"type":"\\([a-z]*\\)".*/{"type":"\\1_ok","value":null}/'"""
+[variant.one]
+[variant.two]
+"#;
+
+const SHORT: &str = "name = 'short'\n[workload]\nduration = '3s'\nclients = 3\n\
+                     recovery_timeout = '1s'\n";
+
+fn site(server: &str) -> Site {
+    let site = Site::new();
+    site.write("mine.toml", &format!("{FORGETFUL}[[process]]\nrun = '{server}'"));
+    site.write("short.toml", SHORT);
+    site
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn printed_commands_replay_and_shrink_the_same_run() {
+    let site = site(TICKS);
+    let flags = "--system mine.toml:two --set word=tock --rate-factor 2 -w register";
+    let found = site.line(&format!("run short.toml {flags} --seeds 1..2 --out elsewhere"));
+    found.assert(1, &["2 runs in virtual time"]);
+
+    let replayed = site.line(found.after("replay: "));
+    replayed.assert(1, &["has the same operations as the run in elsewhere"]);
+    assert!(!replayed.text.contains("inputs differ"), "{replayed:?}");
+
+    let shrunk = site.line(&format!("shrink short.toml {flags} --seed 1"));
+    shrunk.assert(0, &["still violates no_lost_write", "After:  faults 0, operations 1,"]);
+    // The file fails for as long as the promise is broken.
+    site.line(&format!("run{}", shrunk.after("# splitbrain run"))).assert(1, &["no_lost_write"]);
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn stopped_replay_keeps_files_and_logs_and_gives_no_verdict() {
+    let site = site(TICKS);
+    let ticks_until = |time: &str| {
+        let flags = format!("--until {time} --report --calls calls.log --pcap run.pcap");
+        let ended = site.line(&format!("replay short.toml --system mine.toml --seed 1 {flags}"));
+        ended.assert(0, &["Stopped at"]);
+        assert!(!ended.text.contains("holds") && !ended.text.contains("VIOLATED"), "{ended:?}");
+
+        let page = fs::read_to_string(site.path(ended.after("Page: "))).unwrap();
+        assert!(page.contains(r#""text":"tick""#) && !page.contains(r#"id="verdicts""#));
+        let ticks = site.path(ended.after("Files of n2: ")).join("ticks");
+        fs::read_to_string(ticks).unwrap().lines().count()
+    };
+
+    assert_eq!(ticks_until("1.5s") + 1, ticks_until("2.5s"));
+    assert!(fs::read_to_string(site.path("calls.log")).unwrap().contains("data/ticks"));
+    assert!(site.path("run.pcap").metadata().unwrap().len() > 0);
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn system_that_differs_only_in_its_log_gets_no_replay_but_a_cause() {
+    site(TICKS).line("repeats short.toml --system mine.toml --seed 1").assert(0, &["repeats on"]);
+
+    for (reads, cause) in [
+        ("echo $(cat /proc/sys/kernel/random/uuid)", "random/uuid"),
+        ("echo >> starts; wc -l starts", "starts changed"),
+    ] {
+        let site = site(&format!("{reads}; sleep 600"));
+        let ended = site.line("run short.toml --system mine.toml");
+        ended.assert(1, &["no replay"]);
+        assert!(!ended.text.contains("splitbrain replay"), "{ended:?}");
+
+        let explained = site.line(ended.after("that differs: "));
+        explained.assert(1, &["first: ", "does not repeat"]);
+        assert!(explained.after("Likely cause: ").contains(cause), "{explained:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn soaks_of_two_systems_merge_and_their_findings_replay() {
+    let site = site(TICKS);
+    fs::copy(site.path("mine.toml"), site.path("yours.toml")).unwrap();
+    for name in ["mine", "yours"] {
+        let flags = format!("--system {name}.toml --start 1 --runs 1 --out {name}");
+        site.line(&format!("soak short.toml {flags}")).assert(1, &["1 found"]);
+    }
+
+    let merged = site.line("merge mine yours");
+    merged.assert(1, &["mine:one", "yours:one"]);
+    let finding = format!("mine/found/{}/scenario.toml", merged.after(" mine/found/"));
+    site.line(&format!("replay {finding} --system mine.toml")).assert(1, &["VIOLATED"]);
+}
+
+#[test]
+#[ignore = "long, needs servers"]
+fn system_that_starts_only_in_real_time_falls_back_unless_virtual_time_is_needed() {
+    let site = site("case {dir} in /tmp/splitbrain-nodes/*) exit 9; esac; sleep 600");
+    let ended = site.line("run short.toml --system mine.toml");
+    ended.assert(1, &["exit code 9", "on the backend local", "no_lost_write"]);
+    assert_eq!(ended.text.matches("Falling back").count(), 1, "{ended:?}");
+
+    site.write("power.toml", &format!("{SHORT}[[fault]]\nat = '1s'\npower_loss = 'any'"));
+    for command in [
+        "run short.toml --virtual-time",
+        "run short.toml --backend virtual",
+        "run power.toml",
+        "replay short.toml --seed 1",
+        "shrink short.toml",
+        "soak short.toml",
+        "repeats short.toml",
+    ] {
+        let ended = site.line(&format!("{command} --system mine.toml"));
+        ended.assert(2, &["exit code 9"]);
+        assert!(!ended.text.contains("Falling back"), "{ended:?}");
+    }
+}
+
+#[test]
+fn flags_that_exclude_virtual_time_are_refused() {
+    for (line, remedy) in [
+        ("replay no-faults --seed 1 --system etcd --backend local", "remove --backend"),
+        ("soak --system etcd --real-time", "remove --real-time"),
+        ("run --system etcd --virtual-time --backend plain", "remove one"),
+        ("shrink random --system etcd,redis", "name one"),
+        ("up --system etcd --backend virtual", "use the backend local"),
+    ] {
+        Site::new().line(line).assert(2, &[remedy]);
+    }
+}
+
+#[test]
+fn only_a_default_min_ok_follows_the_rate() {
+    let read = |text: &str| crate::subject("etcd").parse("x", "x", text).unwrap().workload;
+    let default = read(SHORT).min_ok();
+
+    for (line, follows) in [(String::new(), true), (format!("min_ok = {default}"), false)] {
+        let mut workload = read(&format!("{SHORT}{line}"));
+        workload.ops_per_second *= 8.0;
+        assert_eq!(workload.min_ok() > default, follows);
+    }
+}
+
+#[test]
+#[ignore = "long, needs servers"]
+fn lost_write_of_sentinel_shrinks_to_one_fault_and_few_operations() {
+    let shrunk = Site::new().line("shrink leader-isolated --system redis --runs 2");
+    shrunk.assert(0, &["still violates no_lost_write"]);
+
+    let operations = shrunk.after("After:  faults 1, operations ").split(',').next().unwrap();
+    assert!(operations.parse::<u32>().unwrap() < 10, "{shrunk:?}");
+}
