@@ -11,6 +11,7 @@ use world::Network;
 
 pub(crate) use self::passed::PassedSockets;
 use crate::config::Machine;
+use crate::footprint::Footprint;
 use crate::log::Log;
 use crate::watchdog::Watchdog;
 
@@ -29,6 +30,8 @@ pub(crate) struct Cluster {
     pub(crate) seen_directory: PathBuf,
     /// The paths that programs have tried to execute, or to open for reading.
     pub(crate) opened: BTreeSet<PathBuf>,
+    /// All paths of all calls, if they are recorded.
+    pub(crate) footprint: Option<Footprint>,
     /// What the running program has done that may concern the others.
     pub(crate) notices: BTreeSet<Notice>,
     pub(crate) log: Log,

@@ -32,6 +32,8 @@ pub struct Config {
     pub machines: Vec<Machine>,
     /// Receives a line for each emulated call. Two runs that repeat write the same bytes.
     pub call_log: Option<Box<dyn Write + Send>>,
+    /// Whether every call with a path stops, for [`footprint`](crate::Tracer::footprint).
+    pub records_footprint: bool,
 }
 
 /// The ids of a user.

@@ -119,6 +119,11 @@ impl Init {
         Ok(init)
     }
 
+    /// The root directory of the programs, with their mounts.
+    pub(crate) fn root(&self) -> PathBuf {
+        format!("/proc/{}/root", self.pid).into()
+    }
+
     /// Starts a program.
     pub(crate) fn spawn(&mut self, command: &Command) -> Result<Child, Error> {
         let address = registers(self.pid)?.rdi;

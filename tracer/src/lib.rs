@@ -43,6 +43,7 @@
 //! | `call.rs` | a call as its handler sees it |
 //! | `program.rs` | processes, threads, descriptors and timers |
 //! | `cluster.rs`, `log.rs`, `capture.rs` | what all programs share; records of calls and packets |
+//! | `footprint.rs` | the files of the machine that programs have used, for a cache |
 //! | `launch.rs`, `config.rs` | namespaces, and `exec` |
 //! | `disk.rs`, `vdso.rs`, `clock.rs` | the disk and the clock of a machine |
 //! | `watchdog.rs` | threads that never reach their next call |
@@ -57,6 +58,7 @@ mod cluster;
 mod config;
 mod disk;
 mod error;
+mod footprint;
 mod launch;
 mod log;
 mod probe;
@@ -72,6 +74,7 @@ pub use self::clock::{UPTIME, WALL};
 pub use self::config::{Command, Config, Machine, User};
 pub use self::disk::Disk;
 pub use self::error::Error;
+pub use self::footprint::{Footprint, Look};
 pub use self::launch::{Isolation, MOUNT_POINT, dedicate_thread, seen_directory};
 pub use self::probe::{probe, probe_network};
 pub use self::program::Streams;

@@ -9,6 +9,7 @@ mod file;
 mod futex;
 mod io;
 mod machine;
+mod paths;
 mod poll;
 mod process;
 mod random;
@@ -50,7 +51,12 @@ static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| {
 });
 
 /// The seccomp filter. It stops a thread at every call that the table does not pass.
-pub(crate) static FILTER: LazyLock<BpfProgram> = LazyLock::new(|| rule::filter(&RULES));
+pub(crate) static FILTER: LazyLock<BpfProgram> = LazyLock::new(|| rule::filter(&RULES, |_| false));
+
+/// The filter that also stops at every call with a path.
+pub(crate) static FOOTPRINT_FILTER: LazyLock<BpfProgram> = LazyLock::new(|| {
+    rule::filter(&RULES, |number| Sysno::new(number).is_some_and(paths::is_recorded))
+});
 
 /// Handles the call at whose entry a thread stands.
 pub(crate) fn handle(
@@ -65,6 +71,7 @@ pub(crate) fn handle(
     thread.last_call = id.cast_signed();
 
     let mut call = Call { pid: thread.pid, program, cluster, number, attempt, is_performed: false };
+    paths::record(&mut call, id);
     let handled = match rule {
         Rule::Emulate(emulation) => emulation.run(&mut call),
         Rule::Pass => Ok(Outcome::Pass),

@@ -14,6 +14,7 @@ use crate::capture::Capture;
 use crate::cluster::{Cluster, Notice, PassedSockets};
 use crate::config::{Command, Config, Machine};
 use crate::error::Error;
+use crate::footprint::Footprint;
 use crate::launch::{Init, Isolation, seen_directory};
 use crate::log::Log;
 use crate::program::thread::Thread;
@@ -105,7 +106,9 @@ impl Job {
 
 impl Tracer {
     pub(crate) fn start_with(mut config: Config, isolation: Isolation) -> Result<Self, Error> {
-        let init = Init::start(&config, isolation, &syscall::FILTER)?;
+        let filter =
+            if config.records_footprint { &syscall::FOOTPRINT_FILTER } else { &syscall::FILTER };
+        let init = Init::start(&config, isolation, filter)?;
         if let Some(network) = &mut config.network {
             config.machines.iter().for_each(|machine| network.add_host(machine.address));
         }
@@ -118,6 +121,7 @@ impl Tracer {
             unix_sockets: BTreeSet::new(),
             passed_sockets: PassedSockets::default(),
             opened: BTreeSet::new(),
+            footprint: config.records_footprint.then(Footprint::default),
             notices: BTreeSet::new(),
             log: Log::new(config.call_log),
             watchdog: Watchdog::new(),
@@ -148,13 +152,7 @@ impl Tracer {
     /// # Errors
     /// If a program cannot continue.
     pub fn run(&mut self, now: Duration) -> Result<Option<Duration>, Stopped> {
-        self.cluster.now = now;
-        for machine in &mut self.cluster.machines {
-            machine.time.set(machine.clock.at(now).as_nanos() as u64);
-        }
-        if let Some(network) = &mut self.cluster.network {
-            network.advance(now);
-        }
+        self.set_time(now);
         for job in self.jobs.values_mut() {
             job.stops = 0;
             job.has_news |= job.program.stdio.feed();
@@ -168,6 +166,17 @@ impl Tracer {
             let machine = job.program.machine;
             job.run(&mut self.cluster).map_err(|error| Stopped { program, machine, error })?;
             self.poll_other_programs(program);
+        }
+    }
+
+    /// Sets the time of the run, at most to the next event, for a change between two steps.
+    pub fn set_time(&mut self, now: Duration) {
+        self.cluster.now = now;
+        for machine in &mut self.cluster.machines {
+            machine.time.set(machine.clock.at(now).as_nanos() as u64);
+        }
+        if let Some(network) = &mut self.cluster.network {
+            network.advance(now);
         }
     }
 
@@ -330,6 +339,15 @@ impl Tracer {
     /// The paths outside the directory of the run that programs have tried to execute or to read.
     pub fn opened(&self) -> &BTreeSet<PathBuf> {
         &self.cluster.opened
+    }
+
+    /// How the programs have used the files of the machine so far.
+    ///
+    /// # Panics
+    /// Without [`Config::records_footprint`].
+    pub fn footprint(&self) -> Footprint {
+        let all = self.cluster.footprint.as_ref().expect("the footprint is recorded");
+        all.outside(&self.cluster.seen_directory, &self.init.root())
     }
 
     /// A hash of all emulated calls so far, with their times, their results and the bytes sent.

@@ -7,13 +7,14 @@
 //! | `program.rs` | a command that runs on a host, in real or virtual time |
 //! | `process.rs`, `strays.rs` | a process and its descendants |
 //! | `environment.rs` | the variables of programs in virtual time |
-//! | `excerpt.rs` | the lines of a log that a message shows |
+//! | `excerpt.rs`, `printed.rs` | the lines of a log that a message shows; those of a page |
 //! | `user.rs` | the user of servers that refuse root |
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 pub(crate) mod environment;
 mod excerpt;
 pub mod layout;
+pub(crate) mod printed;
 pub(crate) mod process;
 pub(crate) mod program;
 pub mod sandbox;

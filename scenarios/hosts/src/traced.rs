@@ -1,11 +1,65 @@
 //! The backend `virtual`: the servers of a system file in virtual time.
+//!
+//! ```text
+//!  sessions, nemesis ─► cluster ─► machines ─► driver ─► tracer ─► servers, clients, probes
+//! └──── as in real time ───────┘
+//! ```
+//!
+//! A run has one thread, and a runtime whose clock is paused. Every command of the system file runs
+//! under one tracer, which has the network, the clocks and the disks.
+//!
+//! | file | content |
+//! |---|---|
+//! | `run.rs` | a run, from its directory to its result |
+//! | `machines.rs`, `clock.rs` | hosts and their faults; the order of their events |
+//! | `driver.rs`, `shared.rs` | the tracer on the clock of the runtime |
+//! | `job.rs`, `view.rs` | a program's output; its environment, its user and its `/tmp` |
+//! | `setup.rs`, `cache.rs` | `setup` ahead of the run, and the cache of its result |
+
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod cache;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod clock;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod driver;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod job;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod machines;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod run;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod setup;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod shared;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod view;
+
+#[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
+mod run {
+    use testbed::run::result::Failure;
+
+    use super::{RunResult, Scenario, Virtual};
+
+    const UNAVAILABLE: &str = "virtual time needs Linux on x86-64";
+
+    pub(super) fn probe() -> Result<(), String> {
+        Err(UNAVAILABLE.to_owned())
+    }
+
+    pub(super) fn run(_: &Virtual, _: &Scenario, _seed: u64) -> Result<RunResult, Failure> {
+        Err(Failure::NeedsRealTime { what: UNAVAILABLE.to_owned() })
+    }
+}
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use testbed::run::backend::Backend;
-use testbed::run::result::{Failure, RunResult};
-use testbed::spec::scenario::{FaultKind, Scenario};
+use testbed::run::result::RunResult;
+use testbed::spec::scenario::{Fault, FaultKind, Scenario};
+
+use crate::real::RealBackend;
 
 /// Runs the servers of a system file in virtual time, so that a seed repeats a run.
 #[derive(Clone, Debug, Default)]
@@ -18,15 +72,13 @@ pub struct Virtual {
     pub call_log: Option<PathBuf>,
 }
 
-const UNAVAILABLE: &str = "virtual time needs Linux on x86-64";
-
 impl Virtual {
     /// Checks whether servers can run in virtual time on this machine.
     ///
     /// # Errors
     /// The reason why they cannot.
     pub fn probe() -> Result<(), String> {
-        Err(UNAVAILABLE.to_owned())
+        run::probe()
     }
 }
 
@@ -35,11 +87,25 @@ impl Backend for Virtual {
         "virtual"
     }
 
-    fn unsupported(&self, _kind: FaultKind) -> Option<String> {
-        None
+    fn unsupported(&self, kind: FaultKind) -> Option<String> {
+        match kind {
+            FaultKind::Clone | FaultKind::SlowDisk => RealBackend::Local.unsupported(kind),
+            _ => None,
+        }
     }
 
-    fn run(&self, _scenario: &Scenario, _seed: u64) -> RunResult {
-        RunResult::failed(Failure::NeedsRealTime { what: UNAVAILABLE.to_owned() })
+    fn unsupported_fault(&self, fault: &Fault) -> Option<String> {
+        match fault {
+            Fault::Disk { .. } => RealBackend::Plain.unsupported_fault(fault),
+            _ => RealBackend::Local.unsupported_fault(fault),
+        }
+    }
+
+    fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {
+        RealBackend::Local.unsupported_cluster(scenario)
+    }
+
+    fn run(&self, scenario: &Scenario, seed: u64) -> RunResult {
+        run::run(self, scenario, seed).unwrap_or_else(RunResult::failed)
     }
 }

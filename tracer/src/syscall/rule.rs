@@ -131,11 +131,11 @@ impl Condition {
 }
 
 /// The filter for the rules of all calls, in the order of their numbers. It lists what passes, so
-/// an unknown call stops.
-pub(super) fn filter(rules: &[Rule]) -> BpfProgram {
+/// an unknown call stops. So do the calls for whose numbers `must_stop` holds.
+pub(super) fn filter(rules: &[Rule], must_stop: fn(usize) -> bool) -> BpfProgram {
     let passed = (0..).zip(rules).filter_map(|(number, rule)| Some((number, rule.passes()?)));
     let filter = SeccompFilter::new(
-        passed.collect(),
+        passed.filter(|(number, _)| !must_stop(*number as usize)).collect(),
         SeccompAction::Trace(0),
         SeccompAction::Allow,
         TargetArch::x86_64,

@@ -95,11 +95,17 @@ impl Layout {
         seed: u64,
     ) -> Result<Self, String> {
         let layout = Self { scenario, subnet, seed, sandbox, seen_at, user: None };
-        let data = layout.hosts().map(|host| layout.data(host));
-        for dir in data.chain([layout.dir(Endpoint::Clients)]) {
+        layout.create_dirs()?;
+        Ok(layout)
+    }
+
+    /// Creates the directories that are missing.
+    pub(crate) fn create_dirs(&self) -> Result<(), String> {
+        let data = self.hosts().map(|host| self.data(host));
+        for dir in data.chain([self.dir(Endpoint::Clients)]) {
             DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(unusable(&dir))?;
         }
-        Ok(layout)
+        Ok(())
     }
 
     pub(crate) fn scenario(&self) -> &Arc<Scenario> {

@@ -1,0 +1,212 @@
+//! Keeps the tracer in step with the paused clock of the runtime.
+//!
+//! The runner's tasks act at whole milliseconds, and the tracer's events lie between them. Before a
+//! task looks at the tracer, all events up to the present are handled. What it changes takes effect
+//! a moment later. So every event is clearly before or after every act of the runner.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::Ordering;
+use std::task::Waker;
+use std::time::Duration;
+
+use checker::text::{seconds, shortened};
+use testbed::cluster::messages::Printed;
+use testbed::run::result::Failure;
+use testbed::units::nanoseconds;
+use tracer::{Command, Error, ProgramId, Stopped, Tracer};
+
+use super::job::Job;
+use crate::host::printed::Lines;
+use crate::real::INTERRUPTED;
+
+/// Time after which the programs notice a change. The runner's stamps, one nanosecond apart, fit in
+/// between.
+const REACTION: Duration = Duration::from_micros(20);
+
+/// Real time between two lines about the progress of a slow run.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Maximum length of a command in a message.
+const COMMAND_CHARS_MAX: usize = 60;
+
+/// The tracer, its programs and its time.
+pub(super) struct Driver {
+    pub(super) tracer: Tracer,
+    jobs: BTreeMap<ProgramId, Job>,
+    /// The time up to which all events are handled.
+    pub(super) now: Duration,
+    /// The time of the next event.
+    pub(super) next: Option<Duration>,
+    /// Wakes the task that waits for that time.
+    pub(super) waker: Waker,
+    /// The time at which the workload began.
+    pub(super) origin: Option<Duration>,
+    /// Why the run cannot continue.
+    pub(super) failure: Option<Failure>,
+    /// Whether time has stopped for good.
+    is_over: bool,
+    printed: Lines,
+    progress: Progress,
+}
+
+/// What a line about the progress needs.
+struct Progress {
+    /// Names the run.
+    title: String,
+    began: std::time::Instant,
+    /// The real time since then at which the next line is due.
+    due: Duration,
+}
+
+impl Driver {
+    pub(super) fn new(tracer: Tracer, title: String) -> Self {
+        Self {
+            tracer,
+            jobs: BTreeMap::new(),
+            now: Duration::ZERO,
+            next: None,
+            waker: Waker::noop().clone(),
+            origin: None,
+            failure: None,
+            is_over: false,
+            printed: Lines::default(),
+            progress: Progress { title, began: std::time::Instant::now(), due: PROGRESS_INTERVAL },
+        }
+    }
+
+    /// Handles all events up to a time.
+    pub(super) fn advance(&mut self, to: Duration) {
+        while !self.is_over {
+            let Some(next) = self.next.filter(|next| *next <= to) else {
+                self.now = to;
+                return;
+            };
+            self.now = self.now.max(next);
+            self.step();
+        }
+    }
+
+    fn step(&mut self) {
+        let next = self.tracer.run(self.now);
+        for (&program, job) in &mut self.jobs {
+            job.collect(&mut self.tracer, program, self.now, &mut self.printed);
+        }
+
+        match next {
+            _ if INTERRUPTED.load(Ordering::Relaxed) => self.fail(Failure::Interrupted),
+            Ok(next) => self.next = next,
+            Err(stopped) => self.fail(self.explain(&stopped)),
+        }
+        self.show_progress();
+    }
+
+    fn fail(&mut self, failure: Failure) {
+        self.failure = Some(failure);
+        self.is_over = true;
+        self.waker.wake_by_ref();
+    }
+
+    /// Returns the tracer for a change, and plans the step in which the programs notice it.
+    pub(super) fn change(&mut self) -> &mut Tracer {
+        let soon = self.now + REACTION;
+        self.next = Some(self.next.map_or(soon, |next| next.min(soon)));
+        self.waker.wake_by_ref();
+
+        self.tracer.set_time(self.now);
+        &mut self.tracer
+    }
+
+    pub(super) fn spawn(
+        &mut self,
+        machine: usize,
+        command: &Command,
+        job: Job,
+    ) -> io::Result<ProgramId> {
+        if self.is_over {
+            return Err(io::Error::other("the run is over"));
+        }
+
+        let program = self.change().spawn(machine, command).map_err(|error| match error {
+            Error::Exec(error) => error,
+            other => io::Error::other(format!("it {other}")),
+        })?;
+        self.jobs.insert(program, job);
+        Ok(program)
+    }
+
+    /// Kills a program, and forgets it.
+    pub(super) fn remove(&mut self, program: ProgramId) {
+        self.change().remove(program);
+        if let Some(mut job) = self.jobs.remove(&program) {
+            job.end_line(self.now, &mut self.printed);
+        }
+    }
+
+    pub(super) fn job(&mut self, program: ProgramId) -> &mut Job {
+        self.jobs.get_mut(&program).expect("a program stays as long as its handle")
+    }
+
+    /// The programs that meet a condition.
+    pub(super) fn programs(&self, is_wanted: impl Fn(&Job) -> bool) -> Vec<ProgramId> {
+        self.jobs.iter().filter(|(_, job)| is_wanted(job)).map(|(program, _)| *program).collect()
+    }
+
+    /// Stops time. No program runs afterwards.
+    pub(super) fn end(&mut self) {
+        self.is_over = true;
+    }
+
+    /// Takes the lines of all logs, with their times since the start of the workload.
+    pub(super) fn take_printed(&mut self) -> Vec<Printed> {
+        self.jobs.values_mut().for_each(|job| job.end_line(self.now, &mut self.printed));
+
+        let origin = nanoseconds(self.origin.unwrap_or(self.now));
+        let mut lines = std::mem::take(&mut self.printed).merged();
+        for line in &mut lines {
+            line.before = origin.saturating_sub(line.time);
+            line.time = line.time.saturating_sub(origin);
+        }
+        lines
+    }
+
+    /// The present time, for a message.
+    fn time(&self) -> String {
+        match self.origin {
+            Some(origin) => format!("{} of virtual time", seconds(nanoseconds(self.now - origin))),
+            None => {
+                format!("{} of virtual time before the workload", seconds(nanoseconds(self.now)))
+            }
+        }
+    }
+
+    fn explain(&self, Stopped { program, error, .. }: &Stopped) -> Failure {
+        let job = &self.jobs[program];
+        let words: Vec<_> = job.script.split_whitespace().collect();
+        let command = shortened(&words.join(" "), COMMAND_CHARS_MAX);
+
+        let advice = match error {
+            Error::Loop => ". If it waits by spinning, configure it to sleep or block",
+            Error::TooMany(..) => ". Look for a loop that starts them, or configure fewer",
+            Error::Outside(_) => ". Turn that off, or run what it needs as one of the [services]",
+            Error::Storm => ". Look for a retry without a pause, or lower the load",
+            _ => "",
+        };
+        let what = format!("after {}, {} (`{command}`) {error}{advice}", self.time(), job.title());
+        Failure::NeedsRealTime { what }
+    }
+
+    fn show_progress(&mut self) {
+        let elapsed = self.progress.began.elapsed();
+        if elapsed >= self.progress.due {
+            self.progress.due = elapsed + PROGRESS_INTERVAL;
+            eprintln!(
+                "{}: still running after {} s: {}, {} system calls",
+                self.progress.title,
+                elapsed.as_secs(),
+                self.time(),
+                self.tracer.calls()
+            );
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! What the runner knows of a traced program, and where its output goes.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::task::Waker;
+use std::time::Duration;
+
+use testbed::cluster::Endpoint;
+use testbed::cluster::messages::Printed;
+use testbed::units::nanoseconds;
+use tracer::{ProgramId, Tracer};
+
+use crate::host::printed::Lines;
+use crate::host::program::{Launch, Purpose};
+
+/// Bytes of a line that the page of a run gets. The log file has all of them.
+const LINE_BYTES_MAX: usize = 4096;
+
+pub(super) struct Job {
+    pub(super) host: Endpoint,
+    pub(super) script: String,
+    pub(super) purpose: Purpose,
+    log: File,
+    /// The line of its log that has no end yet.
+    line: Vec<u8>,
+    /// The task that waits for its reply or its end.
+    pub(super) waiter: Option<Waker>,
+}
+
+impl Job {
+    pub(super) fn new(host: Endpoint, Launch { script, purpose, log }: Launch) -> Self {
+        Self { host, script, purpose, log, line: Vec::new(), waiter: None }
+    }
+
+    pub(super) fn is_server(&self) -> bool {
+        matches!(self.purpose, Purpose::Server { .. })
+    }
+
+    /// Its name in the log of calls.
+    pub(super) fn name(&self) -> String {
+        match &self.purpose {
+            Purpose::Server { name } => name.as_deref().unwrap_or("server").replace(' ', "-"),
+            Purpose::Setup { .. } => "setup".to_owned(),
+            Purpose::Client { session } => format!("client-{session}"),
+            Purpose::Helper { .. } => "command".to_owned(),
+        }
+    }
+
+    /// Its name as the subject of a sentence.
+    pub(super) fn title(&self) -> String {
+        match (&self.purpose, self.host) {
+            (Purpose::Server { .. }, host) => host.to_string(),
+            (Purpose::Setup { .. }, host) => format!("the setup of {host}"),
+            (Purpose::Client { session }, _) => format!("client {session}"),
+            (Purpose::Helper { .. }, Endpoint::Clients) => "a command".to_owned(),
+            (Purpose::Helper { .. }, host) => format!("a command on {host}"),
+        }
+    }
+
+    /// Takes what the program has written in a step. A client's replies stay until they are read.
+    pub(super) fn collect(
+        &mut self,
+        tracer: &mut Tracer,
+        program: ProgramId,
+        now: Duration,
+        printed: &mut Lines,
+    ) {
+        let streams = tracer.streams(program);
+
+        // As in real time, a log that cannot be written does not end the run.
+        if !streams.stderr.is_empty() {
+            let text = std::mem::take(&mut streams.stderr);
+            let _ = self.log.write_all(&text);
+            self.split_lines(&text, now, printed);
+        }
+        if let Purpose::Setup { stdout } | Purpose::Helper { stdout } = &mut self.purpose {
+            let _ = stdout.write_all(&std::mem::take(&mut streams.stdout));
+        }
+
+        let has_replied = !streams.stdout.is_empty();
+        if let Some(waiter) =
+            self.waiter.take_if(|_| has_replied || tracer.status(program).is_some())
+        {
+            waiter.wake();
+        }
+    }
+
+    fn split_lines(&mut self, text: &[u8], now: Duration, printed: &mut Lines) {
+        for piece in text.split_inclusive(|byte| *byte == b'\n') {
+            let room = LINE_BYTES_MAX - self.line.len();
+            self.line.extend_from_slice(&piece[..piece.len().min(room)]);
+            if piece.ends_with(b"\n") {
+                self.end_line(now, printed);
+            }
+        }
+    }
+
+    /// Records the present line of a server or a client.
+    pub(super) fn end_line(&mut self, now: Duration, printed: &mut Lines) {
+        let text = String::from_utf8_lossy(self.line.trim_ascii_end()).into_owned();
+        self.line.clear();
+
+        let source = match (&self.purpose, self.host) {
+            (Purpose::Server { name }, Endpoint::Node(_)) => name.clone(),
+            (Purpose::Server { .. } | Purpose::Client { .. }, _) => Some(self.title()),
+            (Purpose::Setup { .. } | Purpose::Helper { .. }, _) => return,
+        };
+        if !text.is_empty() {
+            let node = self.host.node().unwrap_or(0);
+            printed
+                .push(self.host, Printed { time: nanoseconds(now), before: 0, node, source, text });
+        }
+    }
+}

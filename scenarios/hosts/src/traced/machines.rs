@@ -1,0 +1,270 @@
+//! Hosts as the machines of one tracer.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use rand::Rng as _;
+use testbed::cluster::{Endpoint, ResolvedFault, Unsupported};
+use testbed::run::result::Failure;
+use testbed::seed::stream;
+use testbed::spec::scenario::LinkConditions;
+use testbed::units::nanoseconds;
+use tracer::{Config, Machine, Tracer, UPTIME};
+use world::{Clock, Conditions, Network};
+
+use super::clock::ClockHistory;
+use super::driver::Driver;
+use super::job::Job;
+use super::shared::{SharedDriver, Traced};
+use super::view::View;
+use crate::host::layout::Layout;
+use crate::host::process::Signal;
+use crate::host::program::{Launch, Log, Program};
+use crate::host::{Hardware, Hosts, LinkChange, State};
+use crate::real::clock::RunClock;
+use crate::real::lock;
+
+/// The machines of a cluster and of its clients. The fields are dropped in this order.
+pub(super) struct Machines {
+    hosts: BTreeMap<Endpoint, Mutex<Host>>,
+    pub(super) driver: SharedDriver,
+    last_stamp: Mutex<u64>,
+    seed: u64,
+    view: View,
+    layout: Arc<Layout>,
+}
+
+#[derive(Default)]
+struct Host {
+    /// The index of its machine in the tracer.
+    machine: usize,
+    /// Empty while it is down.
+    servers: Vec<Traced>,
+    is_paused: bool,
+    is_suspended: bool,
+    clock: ClockHistory,
+    /// How often each program has started here.
+    starts: BTreeMap<String, u64>,
+}
+
+/// The machine of a host at the start of a run.
+fn machine(layout: &Layout, host: Endpoint) -> Machine {
+    Machine::new(host.to_string(), layout.ip(host))
+}
+
+impl Machines {
+    /// Creates machines on which nothing runs yet. Their time begins now. `recording` says what
+    /// the tracer records.
+    pub(super) fn create(
+        layout: &Arc<Layout>,
+        view: &View,
+        seed: u64,
+        recording: Config,
+    ) -> Result<Arc<Self>, Failure> {
+        let mut config = view.config(layout, recording);
+        config.network = Some(Network::new(stream(seed, "network", 0).random()));
+
+        let mut hosts = BTreeMap::new();
+        for host in layout.hosts().chain([Endpoint::Clients]) {
+            hosts.insert(
+                host,
+                Mutex::new(Host { machine: config.machines.len(), ..Host::default() }),
+            );
+            config.machines.push(machine(layout, host));
+        }
+
+        let tracer = Tracer::start(config)
+            .map_err(|error| Failure::NeedsRealTime { what: format!("the servers {error}") })?;
+        let title = format!("{}, seed {}", layout.scenario().system().name, layout.seed());
+        Ok(Arc::new(Self {
+            hosts,
+            driver: SharedDriver::new(Driver::new(tracer, title)),
+            last_stamp: Mutex::default(),
+            seed,
+            view: view.clone(),
+            layout: layout.clone(),
+        }))
+    }
+
+    fn host(&self, host: Endpoint) -> std::sync::MutexGuard<'_, Host> {
+        lock(&self.hosts[&host])
+    }
+
+    fn launch(&self, at: Endpoint, launch: Launch) -> io::Result<Traced> {
+        let log = Log::rest_of(&launch.log)?;
+        let job = Job::new(at, launch);
+        let mut host = self.host(at);
+
+        // Its seed does not depend on the starts of other programs, which shrinking may remove.
+        let mut command = self.view.command(&self.layout, &job);
+        let starts = host.starts.entry(command.name.clone()).or_default();
+        *starts += 1;
+        command.seed =
+            stream(self.seed, &format!("program {at} {}", command.name), *starts).random();
+
+        let mut driver = self.driver.get();
+        let id = driver.spawn(host.machine, &command, job)?;
+        driver.change().set_paused(id, host.is_suspended);
+        Ok(Traced { driver: self.driver.clone(), id, log })
+    }
+
+    /// Lets those programs of a host run that no fault holds. A pause spares probes and roles.
+    fn hold_programs(&self, at: Endpoint) {
+        let host = self.host(at);
+        let mut driver = self.driver.get();
+        for program in driver.programs(|job| job.host == at) {
+            let is_held = host.is_suspended || (host.is_paused && driver.job(program).is_server());
+            driver.change().set_paused(program, is_held);
+        }
+    }
+
+    /// `change` gets the clock of a host, and the time of the run.
+    fn change_clock(&self, at: Endpoint, change: impl FnOnce(&mut Clock, Duration)) {
+        let mut host = self.host(at);
+        let mut driver = self.driver.get();
+        let now = driver.now;
+
+        let clock = &mut driver.change().machine(host.machine).clock;
+        change(clock, now);
+        host.clock.push(now, *clock);
+    }
+
+    fn set_suspended(&self, at: Endpoint, is_suspended: bool) {
+        self.host(at).is_suspended = is_suspended;
+        self.hold_programs(at);
+        self.change_clock(at, |clock, now| clock.set_stopped(now, is_suspended));
+        self.driver.get().change().network().set_suspended(self.layout.ip(at), is_suspended);
+    }
+
+    fn cut_power(&self, at: Endpoint) {
+        let mut driver = self.driver.get();
+
+        // The network goes first, so that no peer hears of the end of a connection.
+        driver.change().network().power_off(self.layout.ip(at));
+        for program in driver.programs(|job| job.host == at) {
+            driver.change().kill(program);
+        }
+    }
+}
+
+impl Hosts for Machines {
+    fn layout(&self) -> &Arc<Layout> {
+        &self.layout
+    }
+
+    fn start(&self, host: Endpoint) -> Result<(), String> {
+        if !self.host(host).servers.is_empty() {
+            return Ok(());
+        }
+        self.driver.get().change().network().power_on(self.layout.ip(host));
+
+        let servers = Launch::servers(&self.layout, host).and_then(|launches| {
+            launches.into_iter().map(|launch| self.launch(host, launch)).collect()
+        });
+        self.host(host).servers =
+            servers.map_err(|error| format!("cannot start {host}: {error}"))?;
+        self.host(host).is_paused = false;
+        Ok(())
+    }
+
+    fn kill(&self, host: Endpoint) -> Result<(), String> {
+        self.host(host).servers.clear();
+        Ok(())
+    }
+
+    fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), String> {
+        if signal == Signal::SIGTERM {
+            for server in &self.host(host).servers {
+                self.driver.get().change().terminate(server.id);
+            }
+        } else {
+            self.host(host).is_paused = signal == Signal::SIGSTOP;
+            self.hold_programs(host);
+        }
+        Ok(())
+    }
+
+    /// Signals for kills and pauses need not go ahead, since no time passes between their faults.
+    /// A stop waits for the end of its host.
+    fn signal_together(&self, mut signals: Vec<(Endpoint, Signal)>) -> Vec<(Endpoint, Signal)> {
+        signals.retain(|&(host, signal)| {
+            signal == Signal::SIGTERM && self.signal(host, signal).is_ok()
+        });
+        signals
+    }
+
+    fn states(&self) -> BTreeMap<Endpoint, State> {
+        let states = self.layout.hosts().filter_map(|host| {
+            let servers = &mut self.host(host).servers;
+            (!servers.is_empty()).then(|| (host, State::of(&self.layout, host, servers)))
+        });
+        states.collect()
+    }
+
+    fn change_link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), String> {
+        let mut driver = self.driver.get();
+        let link = driver.change().network().link(self.layout.ip(from), self.layout.ip(to));
+        match change {
+            LinkChange::Cut => link.is_cut = true,
+            LinkChange::Heal => link.is_cut = false,
+            LinkChange::Conditions(LinkConditions { loss, duplicate, reorder, delay }) => {
+                link.conditions = Conditions { loss, duplicate, reorder, delay };
+            }
+        }
+        Ok(())
+    }
+
+    fn spawn(&self, host: Endpoint, launch: Launch) -> io::Result<Box<dyn Program>> {
+        Ok(Box::new(self.launch(host, launch)?))
+    }
+
+    fn hardware(&self) -> Option<&dyn Hardware> {
+        Some(self)
+    }
+}
+
+impl Hardware for Machines {
+    fn change(&self, fault: &ResolvedFault, is_active: bool) -> Result<(), Unsupported> {
+        match *fault {
+            ResolvedFault::PowerLoss(node) if is_active => self.cut_power(Endpoint::Node(node)),
+            ResolvedFault::Suspend(node) => self.set_suspended(Endpoint::Node(node), is_active),
+            ResolvedFault::Clock { node, offset, drift_ppm } if is_active => {
+                self.change_clock(Endpoint::Node(node), |clock, now| {
+                    clock.jump(now, offset);
+                    clock.set_drift(now, drift_ppm);
+                });
+            }
+            ResolvedFault::Clock { node, .. } => {
+                self.change_clock(Endpoint::Node(node), |clock, now| clock.set_drift(now, 0));
+            }
+            _ => return Err(Unsupported),
+        }
+        Ok(())
+    }
+}
+
+impl RunClock for Machines {
+    fn origin(&self) -> u64 {
+        0
+    }
+
+    fn now(&self) -> Duration {
+        self.driver.get().now
+    }
+
+    fn stamp(&self) -> u64 {
+        let mut last = lock(&self.last_stamp);
+        *last = nanoseconds(self.now()).max(*last) + 1;
+        *last
+    }
+
+    fn moment(&self, node: Option<u64>, reading: u64) -> u64 {
+        let host = self.host(node.map_or(Endpoint::Clients, Endpoint::Node));
+        let time = host.clock.time_of(Duration::from_nanos(reading.saturating_sub(UPTIME)));
+
+        // Within a step, a clock counts its reads. It must not overtake the runner's next stamp.
+        nanoseconds(time.min(self.now()))
+    }
+}

@@ -1,0 +1,121 @@
+//! One run in virtual time, from its directory to its result.
+
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::path::Path;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use testbed::run::repeat::Inputs;
+use testbed::run::result::{Failure, RunResult};
+use testbed::spec::scenario::Scenario;
+use tokio::runtime::Builder;
+use tokio::time::sleep;
+use tracer::Config;
+
+use super::machines::Machines;
+use super::view::{View, seen_sandbox};
+use super::{Virtual, setup};
+use crate::host::layout::{Layout, OWN_SUBNET};
+use crate::host::sandbox::{Sandbox, unusable};
+use crate::host::scratch::Scratch;
+use crate::real::INTERRUPTED;
+use crate::real::clock::RunClock as _;
+use crate::real::cluster::RealCluster;
+use crate::real::probe::Setup;
+
+pub(super) fn probe() -> Result<(), String> {
+    tracer::probe_network().map_err(|error| {
+        format!(
+            "servers {error} (virtual time needs Linux 5.9, ptrace and user namespaces; on Ubuntu, \
+             sysctl kernel.apparmor_restrict_unprivileged_userns=0; in Docker, --privileged)"
+        )
+    })
+}
+
+fn not_ready(why: String) -> Failure {
+    Failure::NotReady { why }
+}
+
+pub(super) fn run(backend: &Virtual, scenario: &Scenario, seed: u64) -> Result<RunResult, Failure> {
+    LazyLock::force(&INTERRUPTED);
+    tracer::dedicate_thread();
+
+    let scratch = Scratch::create()
+        .map_err(|error| not_ready(format!("cannot prepare its directory: {error}; set TMPDIR")))?;
+    let layout = lay_out(scenario, seed, scratch.path()).map_err(not_ready)?;
+
+    // The paused clock jumps to the next timer whenever all tasks wait.
+    let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
+    runtime.expect("timers need no resources").block_on(run_cluster(backend, Arc::new(layout)))
+}
+
+fn lay_out(scenario: &Scenario, seed: u64, parent: &Path) -> Result<Layout, String> {
+    let sandbox = Sandbox::claim(Some(parent))?;
+    let layout =
+        Layout::mounted(Arc::new(scenario.clone()), sandbox, seen_sandbox(), OWN_SUBNET, seed)?;
+    layout.hosts().try_for_each(|host| layout.write_files(host))?;
+    Ok(layout)
+}
+
+async fn run_cluster(backend: &Virtual, layout: Arc<Layout>) -> Result<RunResult, Failure> {
+    let view = View::of(&layout).map_err(not_ready)?;
+    let call_log = backend.call_log.as_deref().map(create).transpose()?;
+    let done = setup::ahead(&layout, &view).await?;
+
+    let recording = Config { call_log, ..Config::default() };
+    let machines = Machines::create(&layout, &view, layout.seed(), recording)?;
+    if let Some(path) = &backend.pcap {
+        machines
+            .driver
+            .get()
+            .tracer
+            .capture(create(path)?)
+            .map_err(unusable(path))
+            .map_err(not_ready)?;
+    }
+
+    let cluster = Arc::new(RealCluster::new(machines.clone(), machines.clone()));
+    let phases = async {
+        sleep(done.as_ref().map_or(Duration::ZERO, |done| done.took)).await;
+        let setup = if done.is_some() { Setup::Done } else { Setup::Due };
+        cluster.run(setup, time_workload(&machines, backend.until)).await
+    };
+    let mut result = machines.driver.drive(phases).await.unwrap_or_else(RunResult::failed);
+
+    let mut inputs = Inputs { environment: view.environment, ..Inputs::default() };
+    inputs.files.extend(done.into_iter().flat_map(|done| done.opened));
+    add_records(backend, &machines, inputs, &mut result);
+    cluster.complete(&mut result);
+    Ok(result)
+}
+
+fn create(path: &Path) -> Result<Box<dyn Write + Send>, Failure> {
+    let file = File::create(path).map_err(unusable(path)).map_err(not_ready)?;
+    Ok(Box::new(BufWriter::new(file)))
+}
+
+/// Notes that the workload begins, and waits until the run is to stop.
+async fn time_workload(machines: &Machines, until: Option<Duration>) {
+    let now = machines.now();
+    machines.driver.get().origin = Some(now);
+
+    match until {
+        Some(until) => sleep(until).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Adds to a result what the tracer has recorded.
+fn add_records(backend: &Virtual, machines: &Machines, mut inputs: Inputs, result: &mut RunResult) {
+    let mut driver = machines.driver.get();
+    inputs.files.extend(driver.tracer.opened().iter().cloned());
+
+    result.inputs = Some(inputs);
+    result.digest = Some(driver.tracer.digest());
+    result.printed = driver.take_printed();
+
+    if let (Some(path), Err(error)) = (&backend.pcap, driver.tracer.finish_capture()) {
+        result.failures.push(Failure::Broken { what: unusable(path)(error) });
+    }
+}

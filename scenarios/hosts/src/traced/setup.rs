@@ -1,0 +1,96 @@
+//! Runs `setup` ahead of a run, so that its result can be cached.
+//!
+//! It gets machines of its own and a fixed seed. All that the run sees of it is the files and the
+//! time that it took. So a run is the same whether these come from the cache or not.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use testbed::cluster::Endpoint;
+use testbed::run::repeat::hash;
+use testbed::run::result::Failure;
+use tracer::Config;
+
+use super::cache::Entry;
+use super::machines::Machines;
+use super::view::View;
+use crate::host::Hosts;
+use crate::host::layout::Layout;
+use crate::real::disk;
+use crate::real::probe::Prober;
+
+/// A setup with fewer system calls is cheaper to run than to look up.
+const CACHED_CALLS_MIN: u64 = 2000;
+
+/// What a run needs to know of a setup besides its files.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(super) struct Done {
+    /// Its virtual time. A certificate that it has made must be valid when the servers start.
+    pub(super) took: Duration,
+    /// The paths that it has tried to read or to run.
+    pub(super) opened: BTreeSet<PathBuf>,
+}
+
+/// Sets the nodes up, unless that is possible only within the run.
+pub(super) async fn ahead(layout: &Arc<Layout>, view: &View) -> Result<Option<Done>, Failure> {
+    let not_ready = |why| Failure::NotReady { why };
+    let Some(key) = key(layout, view) else { return Ok(None) };
+    let sandbox = layout.sandbox().dir();
+
+    let entry = Entry::open(&key, sandbox);
+    if let Some(done) = entry.as_ref().map_or(Ok(None), Entry::restore).map_err(not_ready)? {
+        return Ok(Some(done));
+    }
+
+    let recording = Config { records_footprint: true, ..Config::default() };
+    let machines = Machines::create(layout, view, 0, recording)?;
+    let hosts: Arc<dyn Hosts> = machines.clone();
+    machines
+        .driver
+        .drive(Prober { layout, hosts: &hosts }.set_up_nodes())
+        .await?
+        .map_err(not_ready)?;
+
+    let driver = machines.driver.get();
+    let footprint = driver.tracer.footprint();
+    if footprint.leaves_private_files {
+        // They end with these machines, so the run has to make them again.
+        start_afresh(layout).map_err(not_ready)?;
+        return Ok(None);
+    }
+
+    let done = Done { took: driver.now, opened: driver.tracer.opened().clone() };
+    let is_cached = footprint.changed.is_empty() && driver.tracer.calls() >= CACHED_CALLS_MIN;
+    if let Some(entry) = entry.filter(|_| is_cached) {
+        let _ = entry.store(&footprint, &done); // Without a cache, runs are only slower.
+    }
+    Ok(Some(done))
+}
+
+/// A hash of all that the setup gets from the runner. `None` if there is no setup, or if it may
+/// depend on the run: on a service, or on the seed.
+fn key(layout: &Layout, view: &View) -> Option<String> {
+    let system = layout.system();
+    let setup = system.setup.as_ref()?;
+    let templates: Vec<_> = system.files.entries().chain([("", setup)]).collect();
+    if layout.services().next().is_some() || templates.iter().any(|(_, text)| text.uses("seed")) {
+        return None;
+    }
+
+    let mut texts = Vec::new();
+    for node in layout.nodes() {
+        texts.extend(templates.iter().map(|(name, text)| (name, layout.render(text, node, &[]))));
+    }
+    Some(hash((view, texts, system.start_timeout.map(|timeout| timeout.0))))
+}
+
+/// Removes what a setup has made in the directories of the hosts.
+fn start_afresh(layout: &Layout) -> Result<(), String> {
+    for host in layout.hosts().chain([Endpoint::Clients]) {
+        disk::replace(&layout.dir(host), None)?;
+    }
+    layout.create_dirs()?;
+    layout.hosts().try_for_each(|host| layout.write_files(host))
+}

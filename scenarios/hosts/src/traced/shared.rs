@@ -1,0 +1,132 @@
+//! The driver as the runner's tasks share it, and their handles of traced programs.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::process::ExitStatus;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Poll;
+
+use async_trait::async_trait;
+use testbed::run::result::Failure;
+use tokio::time::{Instant, sleep_until};
+use tracer::ProgramId;
+
+use super::driver::Driver;
+use crate::host::program::{Log, Program, REPLY_BYTES_MAX};
+use crate::real::lock;
+
+/// A driver on the clock of the runtime.
+#[derive(Clone)]
+pub(super) struct SharedDriver {
+    driver: Arc<Mutex<Driver>>,
+    began: Instant,
+}
+
+impl SharedDriver {
+    pub(super) fn new(driver: Driver) -> Self {
+        Self { driver: Arc::new(Mutex::new(driver)), began: Instant::now() }
+    }
+
+    /// Returns the driver at the present time.
+    pub(super) fn get(&self) -> MutexGuard<'_, Driver> {
+        let mut driver = lock(&self.driver);
+        if !std::thread::panicking() {
+            driver.advance(self.began.elapsed());
+        }
+        driver
+    }
+
+    /// Lets the programs run until some work is done or one of them cannot continue. Time then
+    /// stops for good.
+    pub(super) async fn drive<T>(&self, work: impl Future<Output = T>) -> Result<T, Failure> {
+        let done = tokio::select! {
+            biased;
+            failure = self.handle_events() => Err(failure),
+            result = work => Ok(result),
+        };
+
+        let mut driver = self.get();
+        driver.end();
+        driver.failure.clone().map_or(done, Err)
+    }
+
+    async fn handle_events(&self) -> Failure {
+        let mut timer = pin!(sleep_until(self.began));
+        poll_fn(|task| {
+            let mut driver = self.get();
+            if let Some(failure) = &driver.failure {
+                return Poll::Ready(failure.clone());
+            }
+
+            driver.waker.clone_from(task.waker());
+            if let Some(next) = driver.next {
+                timer.as_mut().reset(self.began + next);
+                if timer.as_mut().poll(task).is_ready() {
+                    task.waker().wake_by_ref();
+                }
+            }
+            Poll::Pending
+        })
+        .await
+    }
+}
+
+/// A program in virtual time.
+pub(super) struct Traced {
+    pub(super) driver: SharedDriver,
+    pub(super) id: ProgramId,
+    pub(super) log: Log,
+}
+
+impl Traced {
+    /// Waits until the program has ended, or a look at its stdout returns `true`.
+    async fn watch(&self, mut is_done: impl FnMut(&mut Vec<u8>) -> bool) {
+        poll_fn(|task| {
+            let mut driver = self.driver.get();
+            if is_done(&mut driver.tracer.streams(self.id).stdout)
+                || driver.tracer.status(self.id).is_some()
+            {
+                return Poll::Ready(());
+            }
+            driver.job(self.id).waiter = Some(task.waker().clone());
+            Poll::Pending
+        })
+        .await;
+    }
+}
+
+#[async_trait]
+impl Program for Traced {
+    fn ended(&mut self) -> Option<ExitStatus> {
+        self.driver.get().tracer.status(self.id)
+    }
+
+    fn is_alive(&mut self) -> bool {
+        self.driver.get().tracer.is_alive(self.id)
+    }
+
+    async fn wait(&mut self) {
+        self.watch(|_| false).await;
+    }
+
+    async fn exchange(&mut self, request: &str, reply: &mut Vec<u8>) {
+        self.driver.get().change().streams(self.id).stdin.extend(request.as_bytes());
+
+        self.watch(|stdout| {
+            let end = memchr::memchr(b'\n', stdout);
+            reply.extend(stdout.drain(..end.map_or(stdout.len(), |end| end + 1)));
+            end.is_some() || reply.len() >= REPLY_BYTES_MAX
+        })
+        .await;
+    }
+
+    fn log(&self) -> String {
+        self.log.tail()
+    }
+}
+
+impl Drop for Traced {
+    fn drop(&mut self) {
+        self.driver.get().remove(self.id);
+    }
+}

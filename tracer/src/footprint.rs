@@ -1,0 +1,79 @@
+//! The paths that programs have looked at and changed, for a caller that caches their work.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Component, Path, PathBuf};
+
+/// The directories that [`Config::has_private_tmp`](crate::Config::has_private_tmp) replaces.
+const PRIVATE: [&str; 2] = ["tmp", "dev/shm"];
+
+/// The directories that the kernel makes up.
+const SYNTHETIC: [&str; 3] = ["/proc", "/sys", "/dev"];
+
+/// How programs have used the files of the machine, outside the directory of their run.
+#[derive(Debug, Default)]
+pub struct Footprint {
+    /// The paths that their calls have named, also those that do not exist.
+    pub seen: BTreeMap<PathBuf, Look>,
+    /// The paths that they may have created, written or removed.
+    pub changed: BTreeSet<PathBuf>,
+    /// Whether they have left something in the private `/tmp` or `/dev/shm`.
+    pub leaves_private_files: bool,
+}
+
+/// How much of a path programs have seen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Look {
+    /// Whether it exists, and the content of a file.
+    Named,
+    /// The entries of a directory.
+    Listed,
+}
+
+impl Footprint {
+    /// Leaves out the paths that belong to the run. `root` is the programs' root directory.
+    pub(crate) fn outside(&self, seen_directory: &Path, root: &Path) -> Self {
+        let inside = |path: &Path| root.join(path.strip_prefix("/").unwrap_or(path));
+        let device = |path: &Path| Some(path.symlink_metadata().ok()?.dev());
+        let private_devices = PRIVATE.map(|dir| {
+            device(&root.join(dir)).filter(|own| device(&Path::new("/").join(dir)) != Some(*own))
+        });
+
+        let is_private = |path: &Path| {
+            let nearest = inside(path).ancestors().find_map(device);
+            nearest.is_some() && private_devices.contains(&nearest)
+        };
+        let is_of_run = |path: &Path| {
+            let path = without_parents(path);
+            path.starts_with(seen_directory) || seen_directory.starts_with(path)
+        };
+        let is_outside = |path: &Path| {
+            !is_of_run(path)
+                && !is_private(path)
+                && !SYNTHETIC.iter().any(|dir| path.starts_with(dir))
+        };
+        let is_left =
+            |path: &Path| !is_of_run(path) && is_private(path) && device(&inside(path)).is_some();
+
+        let mut seen = self.seen.clone();
+        seen.retain(|path, _| is_outside(path));
+        Self {
+            seen,
+            changed: self.changed.iter().filter(|path| is_outside(path)).cloned().collect(),
+            leaves_private_files: self.changed.iter().any(|path| is_left(path)),
+        }
+    }
+}
+
+/// Resolves each `..` of a path, without regard to links.
+fn without_parents(path: &Path) -> PathBuf {
+    let mut resolved = PathBuf::new();
+    for component in path.components() {
+        if component == Component::ParentDir {
+            resolved.pop();
+        } else {
+            resolved.push(component);
+        }
+    }
+    resolved
+}
