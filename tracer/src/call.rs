@@ -65,6 +65,12 @@ impl From<rustix::io::Errno> for Failure {
     }
 }
 
+impl From<std::io::Error> for Failure {
+    fn from(error: std::io::Error) -> Self {
+        Self::Errno(error.raw_os_error().map_or(Errno::EIO, Errno::from_raw))
+    }
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         Self::Fatal(error)

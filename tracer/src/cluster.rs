@@ -11,6 +11,7 @@ use world::Network;
 
 pub(crate) use self::passed::PassedSockets;
 use crate::config::Machine;
+use crate::files::Files;
 use crate::footprint::Footprint;
 use crate::log::Log;
 use crate::watchdog::Watchdog;
@@ -26,6 +27,7 @@ pub(crate) struct Cluster {
     /// The devices and inodes of the Unix sockets that programs have bound.
     pub(crate) unix_sockets: BTreeSet<(u64, u64)>,
     pub(crate) passed_sockets: PassedSockets,
+    pub(crate) files: Files,
     /// The directory of the run, as programs see it.
     pub(crate) seen_directory: PathBuf,
     /// The paths that programs have tried to execute, or to open for reading.

@@ -1,4 +1,119 @@
-//! The disk of a machine.
+//! The disk of a machine: a real directory, and the knowledge of what in it is not durable yet.
+//!
+//! Programs work on real files, which play the part of the page cache. Before each change, an undo
+//! log saves what the change destroys. A sync, or write-back by age, drops the log. A power loss
+//! applies it. So whatever the model misses or drops counts as durable: that can hide a bug, but
+//! cannot invent one. `docs/virtual-disks.md` states the model for users.
+//!
+//! | file | content |
+//! |---|---|
+//! | `cache.rs` | writes, syncs and write-back, and the faults that they meet |
+//! | `undo.rs` | the undo log of one file |
+//! | `names.rs` | the undo log of creations, renames and removals |
+//! | `damage.rs` | power losses and bit flips |
+//! | `loss.rs` | the report of what was lost |
 
-/// The disk of a machine.
-pub struct Disk;
+mod cache;
+mod damage;
+mod loss;
+mod names;
+#[cfg(test)]
+mod tests;
+mod undo;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+pub(crate) use self::cache::{Cache, OpenFile, PendingSync};
+pub use self::cache::{DiskConfig, DiskFailure};
+pub use self::loss::{BitFlip, Loss, Losses, Lost};
+pub(crate) use self::names::{NameChange, Removed};
+pub(crate) use self::undo::PAGE;
+
+/// Handle of a disk. It outlives programs and tracers, and its clones are the same disk.
+///
+/// Times are those of the run. Paths are relative to the disk's directory.
+#[derive(Clone, Debug)]
+pub struct Disk(Arc<Mutex<Cache>>);
+
+impl Disk {
+    /// Creates a disk on which every change is durable at once, until [`track`](Self::track).
+    #[must_use]
+    pub fn new(config: DiskConfig) -> Self {
+        Self(Arc::new(Mutex::new(Cache::new(config))))
+    }
+
+    pub(crate) fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.0.lock().expect("no operation of a disk panics")
+    }
+
+    /// From now on, changes can be lost. All earlier ones are durable.
+    pub fn track(&self) {
+        self.cache().is_tracking = true;
+    }
+
+    /// Sets the time that is added to each sync.
+    pub fn set_delay(&self, delay: Duration) {
+        self.cache().delay = delay;
+    }
+
+    /// Lets the disk fail at the next opportunity.
+    pub fn arm(&self, failure: DiskFailure, now: Duration) {
+        self.cache().arm(failure, now);
+    }
+
+    /// Whether a program has met a failure since it was armed.
+    #[must_use]
+    pub fn has_failed(&self, failure: DiskFailure) -> bool {
+        self.cache().has_failed(failure)
+    }
+
+    /// Ends a failure.
+    pub fn repair(&self, failure: DiskFailure) {
+        self.cache().armed.remove(&failure);
+    }
+
+    /// Undoes what is not durable: all of it, or after a [`DiskFailure::TornWrite`] a part that is
+    /// drawn from the seed. The programs of the machine must be dead.
+    ///
+    /// # Errors
+    /// The real files cannot be changed.
+    pub fn lose_power(&self, now: Duration) -> io::Result<Losses> {
+        self.cache().lose_power(now)
+    }
+
+    /// Writes everything back and empties the cache, as an orderly reboot does. Only the data of
+    /// failed syncs is lost. The programs of the machine must be dead.
+    ///
+    /// # Errors
+    /// The real files cannot be changed.
+    pub fn remount(&self, now: Duration) -> io::Result<Vec<Loss>> {
+        let mut cache = self.cache();
+        cache.write_back_all();
+        Ok(cache.lose_power(now)?.lost)
+    }
+
+    /// The regular files that are not empty, in the order of their paths.
+    #[must_use]
+    pub fn files(&self) -> Vec<PathBuf> {
+        let files = self.cache().regular_files().into_iter();
+        files.filter(|file| file.metadata.len() > 0).map(|file| file.name).collect()
+    }
+
+    /// Flips one bit of a file, which `draw` selects. The zeros at the end of a preallocated file
+    /// are spared, since nothing reads them.
+    ///
+    /// # Errors
+    /// The real file is empty, or cannot be changed.
+    pub fn flip_bit(&self, file: &Path, draw: u64) -> io::Result<BitFlip> {
+        damage::flip_bit(&self.cache().config.directory.join(file), draw)
+    }
+
+    /// Announces that the caller will replace the content of a directory. Nothing that has happened
+    /// until now will be undone.
+    pub fn release(&self, dir: &Path) {
+        self.cache().release(dir);
+    }
+}

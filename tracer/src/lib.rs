@@ -46,6 +46,7 @@
 //! | `footprint.rs` | the files of the machine that programs have used, for a cache |
 //! | `launch.rs`, `config.rs` | namespaces, and `exec` |
 //! | `disk.rs`, `vdso.rs`, `clock.rs` | the disk and the clock of a machine |
+//! | `files.rs`, `inodes.rs` | on whose disk a file is; the numbers and times that it shows |
 //! | `watchdog.rs` | threads that never reach their next call |
 //! | `sys.rs`, `abi.rs` | `ptrace`, `wait` and the memory of a thread; the types of arguments |
 #![cfg(all(target_os = "linux", target_arch = "x86_64"))]
@@ -58,7 +59,9 @@ mod cluster;
 mod config;
 mod disk;
 mod error;
+mod files;
 mod footprint;
+mod inodes;
 mod launch;
 mod log;
 mod probe;
@@ -72,7 +75,7 @@ mod watchdog;
 
 pub use self::clock::{UPTIME, WALL};
 pub use self::config::{Command, Config, Machine, User};
-pub use self::disk::Disk;
+pub use self::disk::{BitFlip, Disk, DiskConfig, DiskFailure, Loss, Losses, Lost};
 pub use self::error::Error;
 pub use self::footprint::{Footprint, Look};
 pub use self::launch::{Isolation, MOUNT_POINT, dedicate_thread, seen_directory};

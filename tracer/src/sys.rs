@@ -6,8 +6,9 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{IoSlice, IoSliceMut, Read as _};
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::ExitStatusExt as _;
+use std::path::PathBuf;
 use std::process::ExitStatus;
 
 use bytemuck::Pod;
@@ -153,6 +154,11 @@ pub(crate) fn wait(
 pub(crate) fn pidfd(process: Pid) -> Result<OwnedFd, Error> {
     let process = rustix::process::Pid::from_raw(process.as_raw()).expect("an id is positive");
     pidfd_open(process, PidfdFlags::empty()).map_err(failed("pidfd_open"))
+}
+
+/// A path at which the file of a descriptor can be opened again, even if it has no name.
+pub(crate) fn path_of(file: &impl AsRawFd) -> PathBuf {
+    format!("/proc/thread-self/fd/{}", file.as_raw_fd()).into()
 }
 
 /// Fills a buffer from the memory of a thread. Returns the number of bytes that could be read.

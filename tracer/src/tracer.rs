@@ -14,6 +14,7 @@ use crate::capture::Capture;
 use crate::cluster::{Cluster, Notice, PassedSockets};
 use crate::config::{Command, Config, Machine};
 use crate::error::Error;
+use crate::files::Files;
 use crate::footprint::Footprint;
 use crate::launch::{Init, Isolation, seen_directory};
 use crate::log::Log;
@@ -115,6 +116,7 @@ impl Tracer {
 
         let cluster = Cluster {
             now: Duration::ZERO,
+            files: Files::new(&config, seen_directory(&config, isolation)),
             seen_directory: seen_directory(&config, isolation),
             machines: config.machines,
             network: config.network,

@@ -1,10 +1,13 @@
 //! A thread of a program. Except while it has its turn, it is stopped by `ptrace`.
 
+use std::os::fd::OwnedFd;
+
 use nix::unistd::Pid;
 
 use super::descriptor::{PendingSignals, Watch};
 use super::spin::Spin;
 use crate::abi::{Ptr, SignalSet};
+use crate::disk::PendingSync;
 use crate::sys::Registers;
 
 /// The position of a thread in the order in which its program has created them. Unlike a real id,
@@ -42,6 +45,10 @@ pub(crate) struct Attempt {
     /// How far the handler has come, such as the number of bytes that it has written. If this is
     /// positive, it is the result of a call that a signal interrupts.
     pub(crate) progress: usize,
+    /// The sync that it waits for.
+    pub(crate) sync: Option<PendingSync>,
+    /// A file that stays open until the call ends.
+    pub(crate) file: Option<OwnedFd>,
 }
 
 /// Why a wait has ended.
@@ -117,7 +124,15 @@ impl Wait {
 
 impl Attempt {
     pub(crate) fn new(registers: Registers) -> Self {
-        Self { registers, woken: None, deadline: None, gives_up_at: None, progress: 0 }
+        Self {
+            registers,
+            woken: None,
+            deadline: None,
+            gives_up_at: None,
+            progress: 0,
+            sync: None,
+            file: None,
+        }
     }
 
     pub(crate) fn arguments(&self) -> [u64; 6] {

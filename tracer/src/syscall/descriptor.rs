@@ -3,11 +3,13 @@
 
 use nix::libc;
 
+use super::file;
 use crate::abi::Fd;
 use crate::call::{Call, Handled, Outcome};
 
 /// The commands of `fcntl` that need a stop.
-pub(super) const COMMANDS: &[i32] = &[libc::F_DUPFD, libc::F_DUPFD_CLOEXEC];
+pub(super) const COMMANDS: &[i32] =
+    &[libc::F_DUPFD, libc::F_DUPFD_CLOEXEC, libc::F_SETLKW, libc::F_OFD_SETLKW];
 
 pub(super) fn close(call: &mut Call, fd: Fd) -> Handled {
     call.set_descriptor(fd, None);
@@ -40,9 +42,11 @@ pub(super) fn dup(call: &mut Call, old: Fd) -> Handled {
     Ok(Outcome::Return(new))
 }
 
-pub(super) fn fcntl(call: &mut Call, fd: Fd, command: i32, _argument: u64) -> Handled {
+pub(super) fn fcntl(call: &mut Call, fd: Fd, command: i32, argument: u64) -> Handled {
     match command {
         libc::F_DUPFD | libc::F_DUPFD_CLOEXEC => dup(call, fd),
+        libc::F_SETLKW => file::wait_for_lock(call, fd, libc::F_SETLK, argument),
+        libc::F_OFD_SETLKW => file::wait_for_lock(call, fd, libc::F_OFD_SETLK, argument),
         _ => Ok(Outcome::Pass),
     }
 }

@@ -1,37 +1,29 @@
 //! Calls on regular files and paths.
+//!
+//! The kernel performs them on real files. A handler tells the [disk](crate::disk) what is about to
+//! change, and replaces the results that would differ between runs. No sync reaches the real disk.
+//!
+//! | file | content |
+//! |---|---|
+//! | `target.rs` | the file that a descriptor or a path names |
+//! | `open.rs`, `name.rs` | opening; creating, renaming and removing |
+//! | `write.rs`, `sync.rs` | changes of the content, and their durability |
+//! | `status.rs`, `list.rs` | `stat`, `statfs` and times; the entries of directories |
+//! | `lock.rs` | locks that block |
 
-use std::os::fd::OwnedFd;
+mod list;
+mod lock;
+mod name;
+mod open;
+mod status;
+mod sync;
+mod target;
+mod write;
 
-use nix::libc;
-use rustix::fs::Stat;
-
-use super::machine;
-use crate::abi::{Fd, IoVec, Ptr};
-use crate::call::{Call, Handled, Outcome};
-
-pub(super) fn open(call: &mut Call, path: Ptr<u8>, flags: i32) -> Handled {
-    openat(call, libc::AT_FDCWD, path, flags)
-}
-
-pub(super) fn openat(call: &mut Call, directory: Fd, name: Ptr<u8>, flags: i32) -> Handled {
-    let path = call.read_path_at(directory, name)?;
-    if flags & (libc::O_ACCMODE | libc::O_DIRECTORY) == 0 {
-        if let Some(fd) = machine::open_substitute(call, &path, name, flags)? {
-            return Ok(Outcome::Return(fd.into()));
-        }
-        call.cluster.note_opened(path);
-    }
-    Ok(Outcome::Pass)
-}
-
-pub(super) fn write(_call: &mut Call, _copy: &OwnedFd, _status: &Stat, _: &[IoVec]) -> Handled {
-    Ok(Outcome::Pass)
-}
-
-pub(super) fn sync(_call: &mut Call) -> Handled {
-    Ok(Outcome::Return(0))
-}
-
-pub(super) fn mmap(_call: &mut Call) -> Handled {
-    Ok(Outcome::Pass)
-}
+pub(super) use self::list::*;
+pub(super) use self::lock::*;
+pub(super) use self::name::*;
+pub(super) use self::open::*;
+pub(super) use self::status::*;
+pub(super) use self::sync::*;
+pub(super) use self::write::*;

@@ -75,7 +75,7 @@ fn write_from(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
         return write_output(call, output, buffers);
     }
     match FileType::from_raw_mode(status.st_mode) {
-        FileType::RegularFile => file::write(call, &copy, &status, buffers),
+        FileType::RegularFile => file::write(call, copy, buffers),
         FileType::Socket => socket::write(call, fd, buffers),
         FileType::Fifo if call.is_blocking(fd)? => write_in_parts(call, fd, &copy, buffers),
         _ => Ok(Outcome::Pass),

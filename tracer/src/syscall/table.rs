@@ -110,20 +110,56 @@ pub(super) fn rule(call: Sysno) -> Rule {
         pipe | pipe2 | eventfd | eventfd2 | memfd_create | inotify_init | inotify_init1
         | inotify_add_watch | inotify_rm_watch => Pass,
 
-        // Files.
+        // The content of files.
         open => emulate(file::open),
         openat => emulate(file::openat),
-        fsync | fdatasync | sync | syncfs | sync_file_range | msync => emulate(file::sync),
-        creat | pwrite64 | pwritev | truncate | ftruncate | fallocate | rename | renameat
-        | renameat2 | link | linkat | symlink | symlinkat | unlink | unlinkat | mkdir | mkdirat
-        | rmdir | mknod | mknodat | flock | stat | lstat | fstat | newfstatat | statx | statfs
-        | fstatfs | utime | utimes | futimesat | utimensat | getdents | getdents64 => Pass,
-        copy_file_range | openat2 | pwritev2 => Fail(Errno::ENOSYS),
-        pread64 | preadv | lseek | readahead | fadvise64 | access | faccessat | faccessat2
-        | readlink | readlinkat | getcwd | chdir | fchdir | umask | chmod | fchmod | fchmodat
-        | fchmodat2 | chown | fchown | lchown | fchownat | getxattr | lgetxattr | fgetxattr
-        | listxattr | llistxattr | flistxattr | setxattr | lsetxattr | fsetxattr | removexattr
-        | lremovexattr | fremovexattr => Pass,
+        creat => emulate(file::creat),
+        pwrite64 => emulate(file::pwrite64),
+        pwritev => emulate(file::pwritev),
+        pwritev2 => emulate(file::pwritev2),
+        copy_file_range => emulate(file::copy_file_range),
+        truncate => emulate(file::truncate),
+        ftruncate => emulate(file::ftruncate),
+        fallocate => emulate(file::fallocate),
+        fsync | fdatasync => emulate(file::fsync),
+        sync => emulate(file::sync),
+        syncfs => emulate(file::syncfs),
+        sync_file_range => emulate(file::sync_file_range),
+        msync => emulate(file::msync),
+        flock => emulate(file::flock),
+        openat2 => Fail(Errno::ENOSYS),
+        pread64 | preadv | lseek | readahead | fadvise64 => Pass,
+
+        // Their names and their status.
+        mkdir => emulate(file::mkdir),
+        mkdirat => emulate(file::mkdirat),
+        mknod => emulate(file::mknod),
+        mknodat => emulate(file::mknodat),
+        link => emulate(file::link),
+        linkat => emulate(file::linkat),
+        symlink => emulate(file::symlink),
+        symlinkat => emulate(file::symlinkat),
+        unlink | rmdir => emulate(file::unlink),
+        unlinkat => emulate(file::unlinkat),
+        rename => emulate(file::rename),
+        renameat => emulate(file::renameat),
+        renameat2 => emulate(file::renameat2),
+        getdents => emulate(file::getdents),
+        getdents64 => emulate(file::getdents64),
+        stat => emulate(file::stat),
+        lstat => emulate(file::lstat),
+        fstat => emulate(file::fstat),
+        newfstatat => emulate(file::newfstatat),
+        statx => emulate(file::statx),
+        statfs => emulate(file::statfs),
+        fstatfs => emulate(file::fstatfs),
+        utimes | utime => emulate(file::utimes),
+        futimesat => emulate(file::futimesat),
+        utimensat => emulate(file::utimensat),
+        access | faccessat | faccessat2 | readlink | readlinkat | getcwd | chdir | fchdir
+        | umask | chmod | fchmod | fchmodat | fchmodat2 | chown | fchown | lchown | fchownat
+        | getxattr | lgetxattr | fgetxattr | listxattr | llistxattr | flistxattr | setxattr
+        | lsetxattr | fsetxattr | removexattr | lremovexattr | fremovexattr => Pass,
 
         // The machine.
         getrandom => emulate(random::getrandom),

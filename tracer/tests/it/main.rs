@@ -3,5 +3,6 @@
 #![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 
 mod calls;
+mod files;
 mod harness;
 mod sockets;

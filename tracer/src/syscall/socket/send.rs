@@ -12,6 +12,7 @@ use super::message::{BatchEntry, Header};
 use super::{netlink, unix};
 use crate::abi::{Fd, IoVec, Ptr};
 use crate::call::{Call, Failure, Handled, unsupported};
+use crate::syscall::file;
 
 /// Bytes that one step offers to a socket whose room is unknown.
 const STEP_BYTES: usize = 64 << 10;
@@ -133,6 +134,10 @@ pub(in crate::syscall) fn sendfile(
     offset: Ptr<u64>,
     count: usize,
 ) -> Handled {
+    if FileType::from_raw_mode(fstat(call.copy(output)?)?.st_mode) == FileType::RegularFile {
+        return file::copy_file_range(call, input, offset.cast(), output, Ptr::NULL, count as u64);
+    }
+
     // After `EINVAL`, programs copy with `read` and `write`, as the manual page advises.
     let endpoint = match Endpoint::of(call, output) {
         Err(Failure::Errno(Errno::ENOTSOCK)) => Err(Errno::EINVAL.into()),

@@ -1,0 +1,347 @@
+//! The disk as programs use it: writes, syncs and write-back, and the faults that they meet.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::ops::Range;
+use std::os::fd::BorrowedFd;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nix::errno::Errno;
+use rand::{Rng as _, SeedableRng as _};
+use rand_chacha::ChaCha12Rng;
+use rustix::fs::{SeekFrom, seek};
+
+use super::names::{Entry, NameChange, NameLog, Removed};
+use super::undo::{Change, Edit, PAGE, UndoLog, tears};
+use crate::inodes::{Inodes, Serial};
+use crate::sys::path_of;
+
+/// Duration of a sync. If it took no time, no fault could fall between an early acknowledgement and
+/// its sync.
+const SYNC_MICROSECONDS: Range<u64> = 100..2000;
+
+/// Linux's `dirty_writeback_centisecs` and `dirty_expire_centisecs`: every 5 s it writes the files
+/// that have been dirty for 30 s.
+const WRITE_BACK_INTERVAL_SECONDS: u64 = 5;
+const DIRTY_EXPIRE: Duration = Duration::from_secs(30);
+
+/// Maximum bytes of the undo logs. Beyond that the oldest files are written back, as they are under
+/// Linux's `dirty_background_bytes`.
+pub(super) const MEMORY_MAX: usize = 16 << 20;
+
+/// Time for which a torn write waits for the best victim: a write across sectors, to a file that
+/// its program syncs. After that any write will do.
+const TEAR_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Config of a disk.
+#[derive(Clone, Debug, Default)]
+pub struct DiskConfig {
+    /// The real directory: that of the tracer, or one below it.
+    pub directory: PathBuf,
+    /// Seed of the durations of syncs, and of torn writes.
+    pub seed: u64,
+    /// Whether creations, renames and removals are durable only after a sync of their directory.
+    pub needs_directory_syncs: bool,
+    /// Files that no fault affects, relative to the directory.
+    pub exempt: BTreeSet<PathBuf>,
+}
+
+/// A way in which a disk fails when a program uses it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DiskFailure {
+    /// The next sync of a changed file fails with `EIO`. Its data stays readable in the cache, but
+    /// no later sync writes it.
+    FailedSync,
+    /// Whatever needs a new page fails with `ENOSPC`.
+    Full,
+    /// Syncs report success, and nothing becomes durable.
+    IgnoredSyncs,
+    /// The disk stops in the middle of a write. No sync ends until the power is lost.
+    TornWrite,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Armed {
+    since: Duration,
+    /// The sequence number of the last change when a program met the failure.
+    pub(super) met_at: Option<u64>,
+}
+
+/// A file of the disk that a program has open.
+#[derive(Clone, Copy)]
+pub(crate) struct OpenFile<'a> {
+    pub(crate) serial: Serial,
+    pub(crate) descriptor: BorrowedFd<'a>,
+    pub(crate) size: u64,
+}
+
+impl OpenFile<'_> {
+    /// Opens the file for reading. The program's descriptor may be write-only, or use `O_DIRECT`.
+    fn reopen(&self) -> Option<File> {
+        File::open(path_of(&self.descriptor)).ok()
+    }
+
+    fn read(&self, range: Range<u64>) -> Option<Vec<u8>> {
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        if !bytes.is_empty() {
+            self.reopen()?.read_exact_at(&mut bytes, range.start).ok()?;
+        }
+        Some(bytes)
+    }
+}
+
+/// A sync that has begun.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PendingSync {
+    /// The sequence number of the last change that it covers.
+    last: u64,
+    pub(crate) duration: Duration,
+}
+
+/// State of a disk.
+#[derive(Debug)]
+pub(crate) struct Cache {
+    pub(crate) config: DiskConfig,
+    pub(crate) inodes: Inodes,
+    pub(super) is_tracking: bool,
+    pub(super) delay: Duration,
+    pub(super) armed: BTreeMap<DiskFailure, Armed>,
+    pub(super) rng: ChaCha12Rng,
+    pub(super) logs: BTreeMap<Serial, UndoLog>,
+    pub(super) names: NameLog,
+    /// Bytes of the changes in `logs`.
+    pub(super) memory: usize,
+    /// Files that have had a writable shared mapping since the power came on.
+    pub(super) mapped: BTreeSet<Serial>,
+    synced: BTreeSet<Serial>,
+    /// The offset up to which `fallocate` has reserved space for a file.
+    reserved: BTreeMap<Serial, u64>,
+    /// Number of changes so far.
+    sequence: u64,
+    now: Duration,
+}
+
+impl Cache {
+    pub(super) fn new(config: DiskConfig) -> Self {
+        Self {
+            rng: ChaCha12Rng::seed_from_u64(config.seed),
+            config,
+            inodes: Inodes::default(),
+            is_tracking: false,
+            delay: Duration::ZERO,
+            armed: BTreeMap::new(),
+            logs: BTreeMap::new(),
+            names: NameLog::default(),
+            memory: 0,
+            mapped: BTreeSet::new(),
+            synced: BTreeSet::new(),
+            reserved: BTreeMap::new(),
+            sequence: 0,
+            now: Duration::ZERO,
+        }
+    }
+
+    /// Sets the time, and catches up on write-back. Every use of the disk begins with this, so
+    /// write-back needs no timer.
+    pub(crate) fn advance(&mut self, now: Duration) {
+        let round = |time: Duration| time.as_secs() - time.as_secs() % WRITE_BACK_INTERVAL_SECONDS;
+        let is_due = round(now) > round(self.now);
+        self.now = self.now.max(now);
+        if !is_due || self.is_stalled() || self.is_armed(DiskFailure::IgnoredSyncs) {
+            return;
+        }
+
+        let has_expired = |time: Duration| time + DIRTY_EXPIRE <= Duration::from_secs(round(now));
+        self.commit_where(u64::MAX, |oldest| has_expired(oldest.time));
+        self.names.commit(|entry| has_expired(entry.time));
+    }
+
+    pub(super) fn arm(&mut self, failure: DiskFailure, now: Duration) {
+        self.advance(now);
+        self.armed.insert(failure, Armed { since: now, met_at: None });
+    }
+
+    pub(crate) fn is_armed(&self, failure: DiskFailure) -> bool {
+        self.armed.contains_key(&failure)
+    }
+
+    pub(super) fn has_failed(&self, failure: DiskFailure) -> bool {
+        self.armed.get(&failure).is_some_and(|armed| armed.met_at.is_some())
+    }
+
+    /// Lets a program meet a failure. Returns `false` if it is not armed.
+    pub(crate) fn meet(&mut self, failure: DiskFailure) -> bool {
+        let armed = self.armed.get_mut(&failure);
+        armed.map(|armed| armed.met_at.get_or_insert(self.sequence)).is_some()
+    }
+
+    /// Whether no sync can end.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.has_failed(DiskFailure::TornWrite)
+    }
+
+    /// The end of the part of a range for which there is space.
+    pub(crate) fn space_for(&mut self, file: OpenFile<'_>, range: Range<u64>) -> u64 {
+        if !self.is_armed(DiskFailure::Full) {
+            return range.end;
+        }
+
+        // Reserved space looks like a hole, and so does all beyond the end of the file.
+        let start = range.start.max(self.reserved.get(&file.serial).copied().unwrap_or(0));
+        let hole = file.reopen().and_then(|file| seek(file, SeekFrom::Hole(start)).ok());
+        let allocated = hole.unwrap_or(file.size).next_multiple_of(PAGE).max(start);
+        if allocated < range.end {
+            self.meet(DiskFailure::Full);
+        }
+        allocated.min(range.end)
+    }
+
+    /// Notes that space is reserved for a file up to an offset.
+    pub(crate) fn reserve(&mut self, file: Serial, end: u64) {
+        let reserved = self.reserved.entry(file).or_default();
+        *reserved = end.max(*reserved);
+    }
+
+    /// Prepares for a write.
+    pub(crate) fn before_write(&mut self, file: OpenFile<'_>, range: Range<u64>) {
+        let is_best_victim = !tears(&range).is_empty() && self.synced.contains(&file.serial);
+        if !range.is_empty()
+            && self.record(file, Edit::Write(range))
+            && let Some(armed) = self.armed.get(&DiskFailure::TornWrite)
+            && (is_best_victim || self.now >= armed.since + TEAR_TIMEOUT)
+        {
+            self.meet(DiskFailure::TornWrite);
+        }
+    }
+
+    /// Prepares for a change of the size.
+    pub(crate) fn before_resize(&mut self, file: OpenFile<'_>, size: u64) {
+        if size < file.size {
+            self.reserved.entry(file.serial).and_modify(|reserved| *reserved = size.min(*reserved));
+        }
+        if size != file.size {
+            self.record(file, Edit::Resize(size));
+        }
+    }
+
+    /// Saves what a change will destroy. Returns `false` if the change is durable at once.
+    fn record(&mut self, file: OpenFile<'_>, edit: Edit) -> bool {
+        if !self.is_tracking || self.mapped.contains(&file.serial) {
+            return false;
+        }
+        if self.logs.get(&file.serial).is_some_and(|log| !log.explains(file.size)) {
+            self.write_back(file.serial);
+        }
+
+        let destroyed = edit.destroys(file.size);
+        let fits = destroyed.end - destroyed.start < MEMORY_MAX as u64;
+        let Some(old_bytes) = fits.then(|| file.read(destroyed)).flatten() else {
+            self.write_back(file.serial);
+            return false;
+        };
+
+        self.sequence += 1;
+        let sequence = self.sequence;
+        let change = Change { sequence, time: self.now, edit, old_size: file.size, old_bytes };
+        self.memory += change.memory();
+        self.logs.entry(file.serial).or_default().push(change);
+
+        while self.memory > MEMORY_MAX
+            && let Some(first) =
+                self.logs.values().flat_map(UndoLog::oldest).map(|oldest| oldest.sequence).min()
+        {
+            self.commit_where(u64::MAX, |oldest| oldest.sequence == first);
+        }
+        true
+    }
+
+    /// Notes that a program can change a file through a mapping.
+    pub(crate) fn map(&mut self, file: Serial) {
+        self.write_back(file);
+        self.mapped.insert(file);
+    }
+
+    /// Makes a file durable as it is, for a change that cannot be followed.
+    pub(crate) fn write_back(&mut self, file: Serial) {
+        self.memory -= self.logs.remove(&file).map_or(0, |mut log| log.commit(u64::MAX));
+    }
+
+    /// Makes all names durable as they are, for a change that cannot be followed.
+    pub(crate) fn write_back_names(&mut self) {
+        self.names = NameLog::default();
+    }
+
+    pub(super) fn write_back_all(&mut self) {
+        self.commit_where(u64::MAX, |_| true);
+        self.write_back_names();
+    }
+
+    /// Makes changes up to a sequence number durable, in the files whose oldest one is selected.
+    fn commit_where(&mut self, last: u64, is_selected: impl Fn(&Change) -> bool) {
+        self.logs.retain(|_, log| {
+            if log.oldest().is_some_and(&is_selected) {
+                self.memory -= log.commit(last);
+            }
+            !log.is_empty()
+        });
+    }
+
+    /// Whether changes of directories can be lost.
+    pub(crate) fn tracks_names(&self) -> bool {
+        self.is_tracking && self.config.needs_directory_syncs
+    }
+
+    /// Saves what is about to be removed, if its removal can be lost.
+    pub(crate) fn before_removal(&self, path: &Path) -> Option<Removed> {
+        self.tracks_names().then(|| Removed::save(&self.config.directory.join(path)))?
+    }
+
+    /// Notes that the entries of some directories have changed.
+    pub(crate) fn after_name_change(&mut self, directories: Vec<Serial>, change: NameChange) {
+        if self.tracks_names() {
+            self.sequence += 1;
+            self.names.push(Entry { sequence: self.sequence, time: self.now, directories, change });
+        }
+    }
+
+    /// Begins a sync. It covers only what has happened until now.
+    pub(crate) fn begin_sync(&mut self) -> PendingSync {
+        let duration = Duration::from_micros(self.rng.random_range(SYNC_MICROSECONDS));
+        PendingSync { last: self.sequence, duration: duration + self.delay }
+    }
+
+    /// Ends the sync of a file or a directory, or with `None` that of the whole disk.
+    pub(crate) fn end_sync(
+        &mut self,
+        PendingSync { last, .. }: PendingSync,
+        file: Option<OpenFile<'_>>,
+    ) -> Result<(), Errno> {
+        if self.meet(DiskFailure::IgnoredSyncs) {
+            return Ok(());
+        }
+        let Some(file) = file else {
+            self.commit_where(last, |_| true);
+            self.names.commit(|entry| entry.sequence <= last);
+            return Ok(());
+        };
+
+        self.synced.insert(file.serial);
+        self.names
+            .commit(|entry| entry.sequence <= last && entry.directories.contains(&file.serial));
+
+        let oldest = self.logs.get(&file.serial).and_then(UndoLog::oldest);
+        let is_dirty = oldest.is_some_and(|change| change.sequence <= last)
+            || self.mapped.contains(&file.serial);
+        let fails = is_dirty
+            && !self.has_failed(DiskFailure::FailedSync)
+            && self.meet(DiskFailure::FailedSync);
+
+        if let Some(log) = self.logs.get_mut(&file.serial) {
+            let failed = fails.then(|| log.fail(last, &file.reopen()?).ok()).flatten();
+            self.memory -= failed.unwrap_or_else(|| log.commit(last));
+        }
+        if fails { Err(Errno::EIO) } else { Ok(()) }
+    }
+}

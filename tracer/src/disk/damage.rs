@@ -1,0 +1,124 @@
+//! What happens to the files while no program runs: power losses, bit flips and replacement.
+
+use std::fs::{self, File, Metadata, Permissions};
+use std::io;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rand::Rng as _;
+use walkdir::WalkDir;
+
+use super::cache::{Cache, DiskFailure};
+use super::loss::{BitFlip, Losses};
+use super::undo::{PAGE, Survival};
+use crate::inodes::FileId;
+use crate::sys::path_of;
+
+/// A file of the disk.
+pub(super) struct Found {
+    /// Its path relative to the disk's directory.
+    pub(super) name: PathBuf,
+    /// A path at which it can be opened.
+    path: PathBuf,
+    pub(super) metadata: Metadata,
+}
+
+impl Cache {
+    /// All that is below a directory of the disk, in the order of the paths.
+    fn walk(&self, dir: &Path) -> Vec<Found> {
+        let root = &self.config.directory;
+        let entries = WalkDir::new(root.join(dir)).min_depth(1).sort_by_file_name();
+        let found = entries.into_iter().flatten().filter_map(|entry| {
+            let name = entry.path().strip_prefix(root).ok()?.to_owned();
+            Some(Found { name, metadata: entry.metadata().ok()?, path: entry.into_path() })
+        });
+        found.collect()
+    }
+
+    pub(super) fn regular_files(&self) -> Vec<Found> {
+        let mut files = self.walk(Path::new(""));
+        files.retain(|file| file.metadata.is_file() && !self.config.exempt.contains(&file.name));
+        files
+    }
+
+    pub(super) fn lose_power(&mut self, now: Duration) -> io::Result<Losses> {
+        self.advance(now);
+        let torn = self.armed.get(&DiskFailure::TornWrite).and_then(|armed| armed.met_at);
+        let survival = torn.map_or(Survival::Nothing, Survival::Torn);
+
+        let mut logs = std::mem::take(&mut self.logs);
+        let names = std::mem::take(&mut self.names);
+        let mapped = std::mem::take(&mut self.mapped);
+        self.memory = 0;
+
+        // A log knows neither a path, which may change, nor a descriptor, of which there are few.
+        let mut files = self.regular_files();
+        for (name, file) in names.removed_files() {
+            files.push(Found {
+                name: name.into(),
+                path: path_of(file),
+                metadata: file.metadata()?,
+            });
+        }
+
+        let mut losses = Losses::default();
+        for Found { name, path, metadata } in files {
+            let Some(inode) = self.inodes.find(FileId::of(&metadata), metadata.nlink()) else {
+                continue;
+            };
+            if mapped.contains(&inode.serial) {
+                losses.mapped.push(name);
+            } else if let Some(log) = logs.remove(&inode.serial)
+                && log.explains(metadata.len())
+            {
+                losses.lost.extend(log.undo(&open(&path)?, &name, survival, &mut self.rng)?);
+            }
+        }
+
+        let kept = torn.map_or(0, |_| self.rng.random_range(0..=names.len()));
+        losses.lost.extend(names.undo(kept, &self.config.directory, &mut self.inodes)?);
+        Ok(losses)
+    }
+
+    pub(super) fn release(&mut self, dir: &Path) {
+        self.write_back_all();
+        for file in self.walk(dir) {
+            self.inodes.forget(FileId::of(&file.metadata));
+        }
+    }
+}
+
+/// Opens a file for reading and writing, even if its program has made it read-only.
+fn open(path: &Path) -> io::Result<File> {
+    let permissions = fs::metadata(path)?.permissions();
+    fs::set_permissions(path, Permissions::from_mode(0o600))?;
+    let file = File::options().read(true).write(true).open(path);
+    fs::set_permissions(path, permissions)?;
+    file
+}
+
+pub(super) fn flip_bit(path: &Path, draw: u64) -> io::Result<BitFlip> {
+    let file = open(path)?;
+    let flip = BitFlip { offset: draw / 8 % used_bytes(&file)?.max(1), bit: (draw % 8) as u8 };
+
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, flip.offset)?;
+    file.write_all_at(&[byte[0] ^ 1 << flip.bit], flip.offset)?;
+    Ok(flip)
+}
+
+/// The size of a file without the zeros at its end.
+fn used_bytes(file: &File) -> io::Result<u64> {
+    const ZEROS: [u8; PAGE as usize] = [0; PAGE as usize];
+
+    for page in (0..file.metadata()?.len().div_ceil(PAGE)).rev() {
+        let mut content = ZEROS;
+        file.read_at(&mut content, page * PAGE)?;
+        if content != ZEROS {
+            let zeros = content.iter().rev().take_while(|byte| **byte == 0).count();
+            return Ok((page + 1) * PAGE - zeros as u64);
+        }
+    }
+    Ok(0)
+}

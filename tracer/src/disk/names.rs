@@ -1,0 +1,178 @@
+//! The undo log of creations, renames and removals, for the model in which they are durable only
+//! after a sync of their directory.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::fs::{AtFlags, CWD, linkat};
+
+use super::loss::{Loss, Lost};
+use crate::inodes::{FileId, Inodes, Serial};
+use crate::sys::path_of;
+
+/// Maximum number of changes, and of removed files, each of which needs a descriptor. Beyond that,
+/// the oldest changes become durable, as when a journal is full.
+const CHANGES_MAX: usize = 1024;
+const REMOVED_FILES_MAX: usize = 32;
+
+/// What is needed to bring back something that was removed.
+#[derive(Debug)]
+pub(crate) enum Removed {
+    File(File),
+    Directory(Permissions),
+    Symlink(PathBuf),
+}
+
+impl Removed {
+    /// Saves what is at a path. `None` if there is nothing, or a special file.
+    pub(super) fn save(path: &Path) -> Option<Self> {
+        let metadata = fs::symlink_metadata(path).ok()?;
+        if metadata.is_file() {
+            File::open(path).ok().map(Self::File)
+        } else if metadata.is_dir() {
+            Some(Self::Directory(metadata.permissions()))
+        } else {
+            fs::read_link(path).ok().map(Self::Symlink)
+        }
+    }
+
+    fn restore(self, path: &Path) -> io::Result<()> {
+        match self {
+            Self::File(file) => {
+                // Only a file that still has a name can get another one.
+                match linkat(CWD, path_of(&file), CWD, path, AtFlags::SYMLINK_FOLLOW) {
+                    Ok(()) => Ok(()),
+                    Err(_) => fs::copy(path_of(&file), path).map(drop),
+                }
+            }
+            Self::Directory(permissions) => {
+                fs::create_dir(path)?;
+                fs::set_permissions(path, permissions)
+            }
+            Self::Symlink(target) => std::os::unix::fs::symlink(target, path),
+        }
+    }
+}
+
+/// A change of a directory. Paths are relative to the disk's directory.
+#[derive(Debug)]
+pub(crate) enum NameChange {
+    Create { path: PathBuf },
+    Remove { path: PathBuf, removed: Removed },
+    Rename { from: PathBuf, to: PathBuf, replaced: Option<Removed> },
+}
+
+impl NameChange {
+    fn paths(&self) -> Vec<&Path> {
+        match self {
+            Self::Create { path } | Self::Remove { path, .. } => vec![path],
+            Self::Rename { from, to, .. } => vec![from, to],
+        }
+    }
+
+    fn removed_file(&self) -> Option<(&Path, &File)> {
+        match self {
+            Self::Remove { path, removed: Removed::File(file) }
+            | Self::Rename { to: path, replaced: Some(Removed::File(file)), .. } => {
+                Some((path, file))
+            }
+            _ => None,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) sequence: u64,
+    pub(super) time: Duration,
+    /// The directories whose sync makes the change durable.
+    pub(super) directories: Vec<Serial>,
+    pub(super) change: NameChange,
+}
+
+impl Entry {
+    /// Undoes the change, unless somebody else has used its names since.
+    fn undo(self, root: &Path, inodes: &mut Inodes) -> io::Result<Option<Loss>> {
+        let metadata = |path: &Path| fs::symlink_metadata(root.join(path)).ok();
+        let is_free =
+            |path: &Path| metadata(path).is_none() && path.parent().and_then(metadata).is_some();
+
+        Ok(match self.change {
+            NameChange::Create { path } => {
+                let Some(created) = metadata(&path) else { return Ok(None) };
+                let remove = if created.is_dir() { fs::remove_dir } else { fs::remove_file };
+                let is_removed = remove(root.join(&path)).is_ok();
+                inodes.forget(FileId::of(&created));
+                is_removed.then(|| Loss::new(path, Lost::Creation, self.time))
+            }
+            NameChange::Remove { path, removed } if is_free(&path) => {
+                removed.restore(&root.join(&path))?;
+                Some(Loss::new(path, Lost::Removal, self.time))
+            }
+            NameChange::Rename { from, to, replaced }
+                if is_free(&from) && metadata(&to).is_some() =>
+            {
+                fs::rename(root.join(&to), root.join(&from))?;
+                replaced.map_or(Ok(()), |replaced| replaced.restore(&root.join(&to)))?;
+                Some(Loss::new(from, Lost::Rename(to), self.time))
+            }
+            NameChange::Remove { .. } | NameChange::Rename { .. } => None,
+        })
+    }
+}
+
+/// The changes of directories that are not durable, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct NameLog(VecDeque<Entry>);
+
+impl NameLog {
+    pub(super) fn push(&mut self, entry: Entry) {
+        self.0.push_back(entry);
+        while self.0.len() > CHANGES_MAX || self.removed_files().count() > REMOVED_FILES_MAX {
+            self.0.pop_front();
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The files that may come back, with their last paths.
+    pub(super) fn removed_files(&self) -> impl Iterator<Item = (&Path, &File)> {
+        self.0.iter().filter_map(|entry| entry.change.removed_file())
+    }
+
+    /// Makes some changes durable, and with them the earlier ones that they build on: those of the
+    /// same path, or of one above or below it. So the rest can always be undone.
+    pub(super) fn commit(&mut self, is_covered: impl Fn(&Entry) -> bool) {
+        let mut durable = BTreeSet::<PathBuf>::new();
+        for index in (0..self.0.len()).rev() {
+            let is_needed = |path: &&Path| {
+                // What is below a path follows it directly in the set.
+                let next = durable.range(path.to_path_buf()..).next();
+                next.is_some_and(|next| next.starts_with(path))
+                    || path.ancestors().any(|above| durable.contains(above))
+            };
+
+            let paths = self.0[index].change.paths();
+            if is_covered(&self.0[index]) || paths.iter().any(is_needed) {
+                durable.extend(paths.into_iter().map(Path::to_owned));
+                self.0.remove(index);
+            }
+        }
+    }
+
+    /// Undoes all changes but the `kept` oldest.
+    pub(super) fn undo(
+        self,
+        kept: usize,
+        root: &Path,
+        inodes: &mut Inodes,
+    ) -> io::Result<Vec<Loss>> {
+        let lost = self.0.into_iter().skip(kept).rev();
+        lost.filter_map(|entry| entry.undo(root, inodes).transpose()).collect()
+    }
+}

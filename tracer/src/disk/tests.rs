@@ -1,0 +1,287 @@
+//! The model on real files, without a traced program.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::FileExt as _;
+
+use nix::errno::Errno;
+use rand::{Rng as _, SeedableRng as _};
+use rand_chacha::ChaCha12Rng;
+use tempfile::TempDir;
+
+use super::*;
+use crate::inodes::{FileId, Origin, Serial, Times};
+
+/// Does what the handlers of system calls do.
+struct Fixture {
+    dir: TempDir,
+    disk: Disk,
+}
+
+impl Fixture {
+    fn new(config: DiskConfig) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Disk::new(DiskConfig { directory: dir.path().into(), ..config });
+        disk.track();
+        Self { dir, disk }
+    }
+
+    /// A disk with the durable file `log`.
+    fn with_log(seed: u64, content: &[u8]) -> Self {
+        let fixture = Self::new(DiskConfig { seed, ..DiskConfig::default() });
+        fs::write(fixture.path("log"), content).unwrap();
+        fixture
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    fn read(&self, name: &str) -> Vec<u8> {
+        fs::read(self.path(name)).unwrap()
+    }
+
+    fn serial(&self, path: &Path) -> Serial {
+        let id = FileId::of(&path.metadata().unwrap());
+        let inodes = &mut self.disk.cache().inodes;
+        inodes.find(id, 1).unwrap_or_else(|| inodes.add(id, Origin::Run, Times::all(0))).serial
+    }
+
+    fn with<T>(&self, name: &str, operation: impl FnOnce(&mut Cache, OpenFile<'_>) -> T) -> T {
+        let file = File::open(self.path(name)).unwrap();
+        let serial = self.serial(&self.path(name));
+        let size = file.metadata().unwrap().len();
+        operation(&mut self.disk.cache(), OpenFile { serial, descriptor: file.as_fd(), size })
+    }
+
+    fn open(&self, name: &str) -> File {
+        File::options().write(true).open(self.path(name)).unwrap()
+    }
+
+    fn write(&self, name: &str, offset: u64, bytes: &[u8]) {
+        let range = offset..offset + bytes.len() as u64;
+        self.with(name, |cache, file| cache.before_write(file, range));
+        self.open(name).write_all_at(bytes, offset).unwrap();
+    }
+
+    fn resize(&self, name: &str, size: u64) {
+        self.with(name, |cache, file| cache.before_resize(file, size));
+        self.open(name).set_len(size).unwrap();
+    }
+
+    fn sync(&self, name: &str) -> Result<(), Errno> {
+        let sync = self.disk.cache().begin_sync();
+        self.with(name, |cache, file| cache.end_sync(sync, Some(file)))
+    }
+
+    fn note(&self, names: &[&str], change: NameChange) {
+        let parents = names.iter().map(|name| self.serial(self.path(name).parent().unwrap()));
+        let parents = parents.collect();
+        self.disk.cache().after_name_change(parents, change);
+    }
+
+    fn create(&self, name: &str, content: &str) {
+        fs::write(self.path(name), content).unwrap();
+        self.note(&[name], NameChange::Create { path: name.into() });
+    }
+
+    fn rename(&self, from: &str, to: &str) {
+        let replaced = self.disk.cache().before_removal(Path::new(to));
+        fs::rename(self.path(from), self.path(to)).unwrap();
+        self.note(&[from, to], NameChange::Rename { from: from.into(), to: to.into(), replaced });
+    }
+
+    fn lose_power(&self) -> Vec<String> {
+        self.disk.lose_power(Duration::ZERO).unwrap().lost.iter().map(Loss::to_string).collect()
+    }
+}
+
+#[test]
+fn power_loss_leaves_the_content_of_the_last_sync() {
+    for seed in 0..50 {
+        let fixture = Fixture::with_log(seed, b"old");
+        let mut rng = ChaCha12Rng::seed_from_u64(seed);
+        let mut synced = fixture.read("log");
+        for step in 1..30 {
+            let offset = rng.random_range(0..20_000);
+            match rng.random_range(0..10) {
+                0 => synced = fixture.sync("log").map(|()| fixture.read("log")).unwrap(),
+                1 | 2 => fixture.resize("log", offset),
+                _ => fixture.write("log", offset, &vec![step; rng.random_range(0..6000)]),
+            }
+        }
+
+        fixture.lose_power();
+        assert!(fixture.read("log") == synced, "seed {seed}");
+    }
+}
+
+#[test]
+fn sync_covers_only_earlier_writes_and_the_report_names_the_others() {
+    let fixture = Fixture::with_log(1, b"");
+    fixture.write("log", 0, b"a");
+    let sync = fixture.disk.cache().begin_sync();
+    for second in 1..=3 {
+        fixture.disk.cache().advance(Duration::from_secs(second));
+        fixture.write("log", second, b"b");
+    }
+    fixture.with("log", |cache, file| cache.end_sync(sync, Some(file))).unwrap();
+
+    let loss = Loss::new("log", Lost::Bytes(1..4), Duration::from_secs(1));
+    let losses = fixture.disk.lose_power(Duration::from_secs(4)).unwrap();
+    assert_eq!(losses.lost, [Loss { last: Duration::from_secs(3), ..loss }]);
+    assert_eq!(fixture.read("log"), b"a");
+}
+
+#[test]
+fn file_is_written_back_within_35_seconds_of_its_first_change() {
+    for (seconds, expected) in [(34, ""), (35, "ab")] {
+        let fixture = Fixture::with_log(1, b"");
+        fixture.disk.cache().advance(Duration::from_secs(1));
+        fixture.write("log", 0, b"a");
+        fixture.disk.cache().advance(Duration::from_secs(33));
+        fixture.write("log", 1, b"b");
+
+        fixture.disk.lose_power(Duration::from_secs(seconds)).unwrap();
+        assert_eq!(fixture.read("log"), expected.as_bytes());
+    }
+}
+
+#[test]
+fn torn_write_keeps_whole_sectors_and_appends_have_no_gaps() {
+    const OLD_SIZE: usize = 4 * PAGE as usize;
+    let mut sizes = BTreeSet::new();
+    let mut has_reordered = false;
+
+    for seed in 0..40 {
+        let fixture = Fixture::with_log(seed, &[1; OLD_SIZE]);
+        fixture.sync("log").unwrap();
+        fixture.disk.arm(DiskFailure::TornWrite, Duration::ZERO);
+        fixture.write("log", 0, &[2; 2 * OLD_SIZE]);
+        assert!(fixture.disk.cache().is_stalled());
+        let lost = fixture.disk.lose_power(Duration::ZERO).unwrap().lost;
+
+        let content = fixture.read("log");
+        for (offset, sector) in (0..).step_by(512).zip(content.chunks(512)) {
+            let is_reported =
+                |loss: &Loss| matches!(&loss.what, Lost::Bytes(range) if range.contains(&offset));
+            assert_eq!(sector, [if lost.iter().any(is_reported) { 1 } else { 2 }; 512]);
+        }
+        has_reordered |= !content.iter().rev().is_sorted();
+        sizes.insert(content.len());
+    }
+    assert!(has_reordered && sizes.len() > 1 && !sizes.contains(&(2 * OLD_SIZE)));
+}
+
+#[test]
+fn data_of_a_failed_sync_is_readable_but_written_only_if_its_page_changes_again() {
+    let fixture = Fixture::with_log(1, b"old");
+    fixture.disk.arm(DiskFailure::FailedSync, Duration::ZERO);
+    fixture.write("log", 3, &[1; 5000]);
+    assert_eq!(fixture.sync("log"), Err(Errno::EIO));
+    fixture.write("log", 5003, &[1]);
+    assert_eq!(fixture.sync("log"), Ok(()));
+    assert_eq!(fixture.read("log")[3..], [1; 5001]);
+
+    assert_eq!(fixture.lose_power(), ["bytes 3..4096 of log"]);
+    assert_eq!(fixture.read("log"), [&b"old"[..], &[0; 4093], &[1; 908]].concat());
+}
+
+#[test]
+fn repeating_a_failed_sync_saves_nothing() {
+    let fixture = Fixture::with_log(1, b"old");
+    fixture.disk.arm(DiskFailure::FailedSync, Duration::ZERO);
+    fixture.write("log", 1, b"newer");
+    assert_eq!([fixture.sync("log"), fixture.sync("log")], [Err(Errno::EIO), Ok(())]);
+
+    fixture.disk.remount(Duration::ZERO).unwrap();
+    assert_eq!(fixture.read("log"), b"old");
+}
+
+#[test]
+fn full_disk_has_space_only_in_pages_that_are_used_or_reserved() {
+    let fixture = Fixture::with_log(1, b"old");
+    fixture.disk.arm(DiskFailure::Full, Duration::ZERO);
+    let space = |range| fixture.with("log", |cache, file| cache.space_for(file, range));
+    assert_eq!(space(3..100), 100);
+    assert!(!fixture.disk.has_failed(DiskFailure::Full));
+    assert_eq!([space(3..5000), space(9000..9001)], [PAGE, 9000]);
+    assert!(fixture.disk.has_failed(DiskFailure::Full));
+
+    fixture.with("log", |cache, file| cache.reserve(file.serial, 2 * PAGE));
+    assert_eq!(space(3..9000), 2 * PAGE);
+}
+
+#[test]
+fn file_that_is_mapped_or_changed_by_somebody_else_is_left_alone() {
+    let fixture = Fixture::with_log(1, b"");
+    fixture.write("log", 0, b"a");
+    fs::write(fixture.path("log"), "by the runner").unwrap();
+    fixture.create("table", "");
+    fixture.write("table", 0, b"a");
+    fixture.with("table", |cache, file| cache.map(file.serial));
+    fixture.write("table", 1, b"b");
+
+    let losses = fixture.disk.lose_power(Duration::ZERO).unwrap();
+    assert_eq!(losses, Losses { lost: vec![], mapped: vec!["table".into()] });
+    assert_eq!(fixture.read("log"), b"by the runner");
+}
+
+#[test]
+fn memory_is_bounded_by_early_write_back() {
+    let fixture = Fixture::with_log(1, b"");
+    for round in 0..20 {
+        fixture.write("log", 0, &vec![round; 1 << 20]);
+        assert!(fixture.disk.cache().memory <= cache::MEMORY_MAX);
+    }
+
+    fixture.lose_power();
+    let content = fixture.read("log");
+    assert!(content == vec![content[0]; 1 << 20]);
+}
+
+#[test]
+fn rename_is_lost_only_under_the_strict_model_without_a_sync_of_the_directory() {
+    for (is_strict, syncs, expected) in
+        [(false, false, "new"), (true, true, "new"), (true, false, "old")]
+    {
+        let fixture =
+            Fixture::new(DiskConfig { needs_directory_syncs: is_strict, ..DiskConfig::default() });
+        fs::write(fixture.path("state"), "old").unwrap();
+        fixture.write("state", 3, b", and not synced");
+        fixture.create("next", "new");
+        fixture.rename("next", "state");
+        fixture.sync(if syncs { "" } else { "state" }).unwrap();
+
+        fixture.lose_power();
+        assert_eq!(fixture.read("state"), expected.as_bytes());
+        assert_eq!(fixture.disk.files(), [Path::new("state")]);
+    }
+}
+
+#[test]
+fn sync_of_a_directory_keeps_what_its_entries_build_on_and_nothing_else() {
+    let fixture = Fixture::new(DiskConfig { needs_directory_syncs: true, ..DiskConfig::default() });
+    fs::create_dir(fixture.path("wal")).unwrap();
+    fixture.create("other", "a");
+    fixture.create("next", "b");
+    fixture.rename("next", "wal/1");
+    fixture.sync("wal").unwrap();
+
+    assert_eq!(fixture.lose_power(), ["the creation of other"]);
+    assert_eq!(fixture.disk.files(), [Path::new("wal/1")]);
+}
+
+#[test]
+fn bit_flips_in_the_used_part_of_a_file() {
+    for draw in [0, 77, u64::MAX] {
+        let fixture = Fixture::with_log(1, b"data");
+        fixture.resize("log", 3 * PAGE);
+        let mut expected = fixture.read("log");
+
+        let flip = fixture.disk.flip_bit(Path::new("log"), draw).unwrap();
+        expected[..4][flip.offset as usize] ^= 1 << flip.bit;
+        assert_eq!(fixture.read("log"), expected);
+    }
+}

@@ -1,0 +1,162 @@
+//! Finds out which file a program means, and on whose disk it is.
+//!
+//! A disk has the table of its own files, so their numbers and times survive a new tracer. One more
+//! table has all other files.
+
+use std::fs::{self, File, Metadata};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use crate::abi::SECOND;
+use crate::clock::WALL;
+use crate::config::Config;
+use crate::disk::Disk;
+use crate::inodes::{FileId, Inode, Inodes, Origin, Times};
+use crate::sys;
+
+/// The files of the run get inode numbers from here on, above those of real files.
+const FIRST_NUMBER: u64 = 1 << 44;
+
+/// A file that a program has met.
+#[derive(Clone, Copy)]
+pub(crate) struct Known {
+    pub(crate) id: FileId,
+    /// The machine on whose disk it is.
+    pub(crate) machine: Option<usize>,
+    pub(crate) inode: Inode,
+}
+
+/// A path on a disk.
+pub(crate) struct Place {
+    pub(crate) machine: usize,
+    /// Relative to the disk's directory.
+    pub(crate) path: PathBuf,
+}
+
+struct Mounted {
+    machine: usize,
+    disk: Disk,
+    /// Its directory, as programs see it.
+    seen: PathBuf,
+}
+
+/// The files of a tracer.
+pub(crate) struct Files {
+    disks: Vec<Mounted>,
+    others: Inodes,
+    /// The directory of the run, as programs see it.
+    seen_directory: PathBuf,
+    /// The device of `/`. The files of the run claim to be on it, so that a program finds their
+    /// mount point.
+    device: u64,
+}
+
+/// The path of an open file as programs see it, without symbolic links.
+pub(crate) fn seen_path(file: &File) -> PathBuf {
+    fs::read_link(sys::path_of(file)).unwrap_or_default()
+}
+
+impl Files {
+    /// # Panics
+    /// If a disk is not in the directory of the run.
+    pub(crate) fn new(config: &Config, seen_directory: PathBuf) -> Self {
+        let seen_directory = seen_directory.canonicalize().unwrap_or(seen_directory);
+
+        let mut disks = Vec::new();
+        for (machine, disk) in config.machines.iter().map(|machine| &machine.disk).enumerate() {
+            let Some(disk) = disk.clone() else { continue };
+            let real = disk.cache().config.directory.clone();
+            let below = real.strip_prefix(&config.directory).expect("a disk is in the directory");
+            disks.push(Mounted { machine, disk, seen: seen_directory.join(below) });
+        }
+
+        let device = fs::metadata("/").map_or(1, |root| root.dev());
+        Self { disks, others: Inodes::default(), seen_directory, device }
+    }
+
+    pub(crate) fn disk(&self, machine: Option<usize>) -> Option<&Disk> {
+        let mounted = self.disks.iter().find(|mounted| Some(mounted.machine) == machine)?;
+        Some(&mounted.disk)
+    }
+
+    fn with_table<T>(&mut self, machine: Option<usize>, work: impl FnOnce(&mut Inodes) -> T) -> T {
+        match self.disk(machine) {
+            Some(disk) => work(&mut disk.cache().inodes),
+            None => work(&mut self.others),
+        }
+    }
+
+    /// The place of a path that has no symbolic links, if the faults of a disk affect it.
+    pub(crate) fn place(&self, path: &Path) -> Option<Place> {
+        self.disks.iter().find_map(|Mounted { machine, disk, seen }| {
+            let path = path.strip_prefix(seen).ok()?;
+            let is_exempt = disk.cache().config.exempt.contains(path);
+            (!is_exempt).then(|| Place { machine: *machine, path: path.to_owned() })
+        })
+    }
+
+    /// Finds a file that a program has met before, and that has this number of names now.
+    pub(crate) fn find(&mut self, id: FileId, links: u64) -> Option<Known> {
+        if let Some(inode) = self.others.find(id, links) {
+            return Some(Known { id, machine: None, inode });
+        }
+        self.disks.iter().find_map(|mounted| {
+            let inode = mounted.disk.cache().inodes.find(id, links)?;
+            Some(Known { id, machine: Some(mounted.machine), inode })
+        })
+    }
+
+    /// Finds a file, or adds it under its [`seen_path`].
+    pub(crate) fn meet(&mut self, metadata: &Metadata, path: impl FnOnce() -> PathBuf) -> Known {
+        let id = FileId::of(metadata);
+        self.find(id, metadata.nlink()).unwrap_or_else(|| self.add_existing(id, &path()))
+    }
+
+    /// Adds a file that no program of this tracer has created. The real clock plays no part in
+    /// finding its origin, since its readings are too coarse to compare.
+    pub(crate) fn add_existing(&mut self, id: FileId, path: &Path) -> Known {
+        let mut times = Times::all(WALL.cast_signed());
+
+        let origin = if path.starts_with(&self.seen_directory) {
+            Origin::Run
+        } else if path.is_relative() || path.starts_with("/proc") || path.starts_with("/sys") {
+            Origin::Kernel
+        } else if let Ok(real) = fs::symlink_metadata(path)
+            && FileId::of(&real) == id
+        {
+            // Caches of compiled code depend on the times of files. Those of a directory change
+            // whenever anybody puts a file in it.
+            if real.is_file() {
+                let seconds = real.mtime().saturating_mul(SECOND.cast_signed());
+                times = Times::all(seconds.saturating_add(real.mtime_nsec()));
+            }
+            Origin::Host
+        } else {
+            Origin::Run // Only programs see it there, as in a private `/tmp`.
+        };
+        self.add(id, path, origin, times)
+    }
+
+    /// Adds a file, in place of an earlier one that had its id.
+    pub(crate) fn add(&mut self, id: FileId, path: &Path, origin: Origin, times: Times) -> Known {
+        self.others.forget(id);
+        self.disks.iter().for_each(|mounted| mounted.disk.cache().inodes.forget(id));
+
+        let machine = self.place(path).map(|place| place.machine);
+        let inode = self.with_table(machine, |table| table.add(id, origin, times));
+        Known { id, machine, inode }
+    }
+
+    pub(crate) fn update(&mut self, file: Known, change: impl FnOnce(&mut Inode)) {
+        self.with_table(file.machine, |table| table.get_mut(file.id).map(change));
+    }
+
+    /// The numbers of the device and the inode that programs see.
+    pub(crate) fn seen_id(&self, file: Known) -> FileId {
+        if file.inode.origin == Origin::Host {
+            return file.id;
+        }
+        let table = file.machine.map_or(0, |machine| machine as u64 + 1);
+        FileId { device: self.device, inode: FIRST_NUMBER + (table << 32) + file.inode.serial.0 }
+    }
+}

@@ -1,0 +1,103 @@
+//! The numbers and times that programs see of files.
+//!
+//! The kernel's inode numbers and times differ from run to run. So a file of the run is numbered
+//! when a program first meets it, and its times follow the virtual clock.
+
+use std::collections::BTreeMap;
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt as _;
+
+/// Identity of a file for the kernel, which reuses it once the file is gone. It differs between
+/// runs, so nothing that a program can notice may depend on its order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct FileId {
+    pub(crate) device: u64,
+    pub(crate) inode: u64,
+}
+
+impl FileId {
+    pub(crate) fn of(metadata: &Metadata) -> Self {
+        Self { device: metadata.dev(), inode: metadata.ino() }
+    }
+}
+
+/// Identity of a file within one [`Inodes`]. It repeats, and is never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Serial(pub(crate) u64);
+
+/// Times of a file, in nanoseconds since 1970.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Times {
+    pub(crate) created: i64,
+    /// Reads leave it alone, as with the mount option `noatime`.
+    pub(crate) accessed: i64,
+    pub(crate) modified: i64,
+    pub(crate) changed: i64,
+}
+
+impl Times {
+    pub(crate) fn all(time: i64) -> Self {
+        Self { created: time, accessed: time, modified: time, changed: time }
+    }
+
+    /// Notes a change of the content.
+    pub(crate) fn modify(&mut self, time: i64) {
+        self.modified = time;
+        self.changed = time;
+    }
+}
+
+/// Where a file comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// It is older than the run, and keeps its number.
+    Host,
+    /// The runner or a program has created it.
+    Run,
+    /// The kernel makes it up: a pipe, a socket, or a file in `/proc`.
+    Kernel,
+}
+
+/// What is known of one file.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Inode {
+    pub(crate) serial: Serial,
+    pub(crate) origin: Origin,
+    pub(crate) times: Times,
+    /// Whether it has lost its last name, so that another file may take its [`FileId`].
+    pub(crate) is_unlinked: bool,
+}
+
+/// The files that programs have met.
+#[derive(Debug, Default)]
+pub(crate) struct Inodes {
+    known: BTreeMap<FileId, Inode>,
+    added: u64,
+}
+
+impl Inodes {
+    /// Finds a file that has this number of names now.
+    pub(crate) fn find(&mut self, id: FileId, links: u64) -> Option<Inode> {
+        let inode = *self.known.get(&id)?;
+        if inode.is_unlinked && links > 0 {
+            self.forget(id); // This is another file.
+            return None;
+        }
+        Some(inode)
+    }
+
+    pub(crate) fn get_mut(&mut self, id: FileId) -> Option<&mut Inode> {
+        self.known.get_mut(&id)
+    }
+
+    pub(crate) fn add(&mut self, id: FileId, origin: Origin, times: Times) -> Inode {
+        self.added += 1;
+        let inode = Inode { serial: Serial(self.added), origin, times, is_unlinked: false };
+        self.known.insert(id, inode);
+        inode
+    }
+
+    pub(crate) fn forget(&mut self, id: FileId) {
+        self.known.remove(&id);
+    }
+}

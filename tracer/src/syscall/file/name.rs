@@ -1,0 +1,229 @@
+//! Calls that change directories: they create, rename and remove names.
+
+use std::fs::File;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use nix::errno::Errno;
+use nix::libc::{self, AT_FDCWD, AT_SYMLINK_NOFOLLOW};
+
+use super::target::{Target, file_time, resolve, with_disk};
+use crate::abi::{Fd, Ptr};
+use crate::call::{Call, Failure, Handled, Outcome};
+use crate::disk::{Cache, DiskFailure, NameChange, Removed};
+use crate::files::{Place, seen_path};
+use crate::inodes::{FileId, Origin, Times};
+
+/// An entry of a directory, which need not exist.
+struct Name {
+    directory: Target,
+    /// Its absolute path without symbolic links.
+    path: PathBuf,
+    place: Option<Place>,
+}
+
+impl Name {
+    /// `None` if the directory does not exist.
+    fn new(call: &mut Call, path: &Path) -> Option<Self> {
+        let directory = Target::at(call, path.parent()?, 0)?;
+        let path = seen_path(&directory.file).join(path.file_name()?);
+        Some(Self { directory, place: call.cluster.files.place(&path), path })
+    }
+
+    fn read(call: &mut Call, directory: Fd, path: Ptr<u8>) -> Result<Option<Self>, Errno> {
+        let path = call.read_path_at(directory, path)?;
+        Ok(Self::new(call, &path))
+    }
+
+    fn machine(&self) -> Option<usize> {
+        self.place.as_ref().map(|place| place.machine)
+    }
+
+    fn on_disk(&self) -> Option<PathBuf> {
+        self.place.as_ref().map(|place| place.path.clone())
+    }
+
+    fn target(&self, call: &mut Call) -> Option<Target> {
+        Target::at(call, &self.path, AT_SYMLINK_NOFOLLOW)
+    }
+
+    /// Saves what has this name, if its removal can be lost.
+    fn save(&self, call: &Call) -> Option<Removed> {
+        with_disk(call, self.machine(), |cache| cache.before_removal(&self.on_disk()?))?
+    }
+
+    fn note_added(&self, call: &mut Call) {
+        note_change(call, &[self], self.on_disk().map(|path| NameChange::Create { path }));
+    }
+}
+
+/// Notes that names have changed. If that cannot be undone, or involves another machine, it is
+/// durable, and so are the earlier changes, on which it may build.
+fn note_change(call: &mut Call, names: &[&Name], change: Option<NameChange>) {
+    names.iter().for_each(|name| name.directory.touch(call));
+
+    let own = Some(call.program.machine);
+    let is_own = |name: &&Name| name.machine() == own && name.directory.known.machine == own;
+    if let Some(change) = change.filter(|_| names.iter().all(is_own)) {
+        let directories = names.iter().map(|name| name.directory.known.inode.serial).collect();
+        with_disk(call, own, |cache| cache.after_name_change(directories, change));
+    } else {
+        for name in names {
+            with_disk(call, name.machine(), Cache::write_back_names);
+        }
+    }
+}
+
+/// Notes that a file has gained or lost a name.
+fn note_links(call: &mut Call, target: &Target) {
+    let is_unlinked = target.file.metadata().is_ok_and(|metadata| metadata.nlink() == 0);
+    let time = file_time(call);
+    call.cluster.files.update(target.known, |inode| {
+        inode.is_unlinked = is_unlinked;
+        inode.times.changed = time;
+    });
+}
+
+/// Notes that the caller has created a file.
+pub(super) fn note_created(call: &mut Call, file: &File) -> Result<(), Failure> {
+    let metadata = file.metadata()?;
+    let path = seen_path(file);
+    let times = Times::all(file_time(call));
+    let known = call.cluster.files.add(FileId::of(&metadata), &path, Origin::Run, times);
+
+    if metadata.nlink() == 0 {
+        call.cluster.files.update(known, |inode| inode.is_unlinked = true);
+    } else if let Some(name) = Name::new(call, &path) {
+        name.note_added(call);
+    }
+    Ok(())
+}
+
+fn create(call: &mut Call, path: &Path) -> Handled {
+    call.perform()?;
+    if let Some(file) = resolve(call, path, AT_SYMLINK_NOFOLLOW) {
+        note_created(call, &file)?;
+    }
+    Ok(Outcome::Return(0))
+}
+
+pub(in crate::syscall) fn mkdir(call: &mut Call, path: Ptr<u8>) -> Handled {
+    mkdirat(call, AT_FDCWD, path)
+}
+
+pub(in crate::syscall) fn mkdirat(call: &mut Call, directory: Fd, path: Ptr<u8>) -> Handled {
+    let name = Name::read(call, directory, path)?.filter(|name| name.target(call).is_none());
+    let Some(name) = name else { return Ok(Outcome::Pass) };
+
+    // Unlike an empty file, a directory needs a page.
+    if with_disk(call, name.machine(), |cache| cache.meet(DiskFailure::Full)) == Some(true) {
+        return Err(Errno::ENOSPC.into());
+    }
+    create(call, &name.path)
+}
+
+pub(in crate::syscall) fn mknod(call: &mut Call, path: Ptr<u8>) -> Handled {
+    mknodat(call, AT_FDCWD, path)
+}
+
+pub(in crate::syscall) fn mknodat(call: &mut Call, directory: Fd, path: Ptr<u8>) -> Handled {
+    let path = call.read_path_at(directory, path)?;
+    create(call, &path)
+}
+
+pub(in crate::syscall) fn symlink(call: &mut Call, target: Ptr<u8>, path: Ptr<u8>) -> Handled {
+    symlinkat(call, target, AT_FDCWD, path)
+}
+
+pub(in crate::syscall) fn symlinkat(
+    call: &mut Call,
+    _target: Ptr<u8>,
+    directory: Fd,
+    path: Ptr<u8>,
+) -> Handled {
+    let path = call.read_path_at(directory, path)?;
+    create(call, &path)
+}
+
+pub(in crate::syscall) fn link(call: &mut Call, old: Ptr<u8>, new: Ptr<u8>) -> Handled {
+    linkat(call, AT_FDCWD, old, AT_FDCWD, new)
+}
+
+pub(in crate::syscall) fn linkat(
+    call: &mut Call,
+    _old_directory: Fd,
+    _old: Ptr<u8>,
+    new_directory: Fd,
+    new: Ptr<u8>,
+) -> Handled {
+    let Some(name) = Name::read(call, new_directory, new)? else { return Ok(Outcome::Pass) };
+    call.perform()?;
+    name.note_added(call);
+
+    // A file of `O_TMPFILE` is known as one without a name.
+    if let Some(file) = resolve(call, &name.path, AT_SYMLINK_NOFOLLOW) {
+        let metadata = file.metadata()?;
+        if let Some(known) = call.cluster.files.find(FileId::of(&metadata), metadata.nlink() - 1) {
+            note_links(call, &Target { file, metadata, known });
+        }
+    }
+    Ok(Outcome::Return(0))
+}
+
+/// Also `rmdir`.
+pub(in crate::syscall) fn unlink(call: &mut Call, path: Ptr<u8>) -> Handled {
+    unlinkat(call, AT_FDCWD, path)
+}
+
+pub(in crate::syscall) fn unlinkat(call: &mut Call, directory: Fd, path: Ptr<u8>) -> Handled {
+    let Some(name) = Name::read(call, directory, path)? else { return Ok(Outcome::Pass) };
+    let Some(target) = name.target(call) else { return Ok(Outcome::Pass) };
+    let removed = name.save(call);
+    call.perform()?;
+
+    note_links(call, &target);
+    let change = name.on_disk().zip(removed);
+    note_change(call, &[&name], change.map(|(path, removed)| NameChange::Remove { path, removed }));
+    Ok(Outcome::Return(0))
+}
+
+pub(in crate::syscall) fn rename(call: &mut Call, old: Ptr<u8>, new: Ptr<u8>) -> Handled {
+    renameat2(call, AT_FDCWD, old, AT_FDCWD, new, 0)
+}
+
+pub(in crate::syscall) fn renameat(
+    call: &mut Call,
+    old_directory: Fd,
+    old: Ptr<u8>,
+    new_directory: Fd,
+    new: Ptr<u8>,
+) -> Handled {
+    renameat2(call, old_directory, old, new_directory, new, 0)
+}
+
+pub(in crate::syscall) fn renameat2(
+    call: &mut Call,
+    old_directory: Fd,
+    old: Ptr<u8>,
+    new_directory: Fd,
+    new: Ptr<u8>,
+    flags: u32,
+) -> Handled {
+    let Some(old) = Name::read(call, old_directory, old)? else { return Ok(Outcome::Pass) };
+    let Some(new) = Name::read(call, new_directory, new)? else { return Ok(Outcome::Pass) };
+    let Some(moved) = old.target(call) else { return Ok(Outcome::Pass) };
+    let victim = new.target(call);
+    let replaced = new.save(call);
+    call.perform()?;
+
+    victim.iter().chain([&moved]).for_each(|target| note_links(call, target));
+    if moved.known.machine != new.machine() {
+        call.cluster.files.add(moved.known.id, &new.path, Origin::Run, moved.known.inode.times);
+    }
+
+    let can_undo = flags & !libc::RENAME_NOREPLACE == 0 && victim.is_some() == replaced.is_some();
+    let paths = old.on_disk().zip(new.on_disk()).filter(|_| can_undo);
+    let change = paths.map(|(from, to)| NameChange::Rename { from, to, replaced });
+    note_change(call, &[&old, &new], change);
+    Ok(Outcome::Return(0))
+}

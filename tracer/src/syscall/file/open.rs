@@ -1,0 +1,147 @@
+//! `open`, which may create a file, truncate it, or wait for the other end of a FIFO.
+
+use std::fs::File;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::fs::FileTypeExt as _;
+use std::path::Path;
+
+use nix::errno::Errno;
+use nix::libc;
+use rustix::event::PollFlags;
+use rustix::fs::{Mode, OFlags, fcntl_getfl, fcntl_setfl};
+use syscalls::Sysno;
+
+use super::lock::try_again;
+use super::name::note_created;
+use super::sync::SYNCS_WRITES;
+use super::target::{Target, resolve};
+use crate::abi::{Fd, Ptr};
+use crate::call::{Call, Failure, Handled, Outcome};
+use crate::sys;
+use crate::syscall::machine;
+
+/// The arguments of `openat`.
+#[derive(Clone, Copy)]
+struct Request {
+    directory: Fd,
+    name: Ptr<u8>,
+    flags: i32,
+    mode: u32,
+}
+
+impl Request {
+    fn has(self, flags: i32) -> bool {
+        self.flags & flags == flags
+    }
+
+    fn perform_with(self, call: &mut Call, flags: i32) -> Result<Fd, Failure> {
+        let arguments = [self.directory as u64, self.name.address, flags as u64, self.mode.into()];
+        Ok(call.perform_as(Sysno::openat, &arguments)? as Fd)
+    }
+
+    /// Opens a regular file so that its writes never wait for the real disk.
+    fn perform(self, call: &mut Call) -> Result<Fd, Failure> {
+        let mark = if self.has(libc::O_DSYNC) { SYNCS_WRITES.bits().cast_signed() } else { 0 };
+        self.perform_with(call, self.flags & !libc::O_SYNC | mark)
+    }
+}
+
+pub(in crate::syscall) fn creat(call: &mut Call, path: Ptr<u8>, mode: u32) -> Handled {
+    open(call, path, libc::O_CREAT | libc::O_WRONLY | libc::O_TRUNC, mode)
+}
+
+pub(in crate::syscall) fn open(call: &mut Call, path: Ptr<u8>, flags: i32, mode: u32) -> Handled {
+    openat(call, libc::AT_FDCWD, path, flags, mode)
+}
+
+pub(in crate::syscall) fn openat(
+    call: &mut Call,
+    directory: Fd,
+    name: Ptr<u8>,
+    flags: i32,
+    mode: u32,
+) -> Handled {
+    let request = Request { directory, name, flags, mode };
+    let path = call.read_path_at(directory, name)?;
+    if flags & (libc::O_ACCMODE | libc::O_DIRECTORY) == 0 {
+        if let Some(fd) = machine::open_substitute(call, &path, name, flags)? {
+            return Ok(Outcome::Return(fd.into()));
+        }
+        call.cluster.note_opened(path.clone());
+    }
+
+    if request.has(libc::O_TMPFILE) || request.has(libc::O_CREAT | libc::O_EXCL) {
+        return create(call, request, &path);
+    }
+    if request.has(libc::O_PATH) || request.has(libc::O_DIRECTORY) {
+        return Ok(Outcome::Pass);
+    }
+
+    let follow = if request.has(libc::O_NOFOLLOW) { libc::AT_SYMLINK_NOFOLLOW } else { 0 };
+    match resolve(call, &path, follow) {
+        Some(file) => open_existing(call, request, file),
+        None if request.has(libc::O_CREAT) => create(call, request, &path),
+        None => Ok(Outcome::Pass),
+    }
+}
+
+fn create(call: &mut Call, request: Request, path: &Path) -> Handled {
+    let fd = request.perform(call)?;
+
+    // Otherwise the path leads through `/proc` to a file that is not new, as `/dev/stderr` does.
+    if resolve(call, path, 0).is_some() {
+        note_created(call, &call.copy(fd)?.into())?;
+    }
+    Ok(Outcome::Return(fd.into()))
+}
+
+fn open_existing(call: &mut Call, request: Request, file: File) -> Handled {
+    let kind = file.metadata()?.file_type();
+    if kind.is_fifo() && !request.has(libc::O_NONBLOCK) && !request.has(libc::O_RDWR) {
+        return open_fifo(call, request, &file);
+    }
+
+    if kind.is_file() && request.has(libc::O_TRUNC) {
+        Target::new(file, call)?.change(call, |cache, file| cache.before_resize(file, 0));
+    }
+    if kind.is_file() && request.has(libc::O_DSYNC) {
+        return Ok(Outcome::Return(request.perform(call)?.into()));
+    }
+    Ok(Outcome::Pass)
+}
+
+/// Waits until the other end is open, too.
+fn open_fifo(call: &mut Call, request: Request, fifo: &File) -> Handled {
+    let open_end = |access| {
+        let flags = access | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        rustix::fs::open(sys::path_of(fifo), flags, Mode::empty())
+    };
+
+    // The tracer stands in for a waiting reader, so that a writer finds one.
+    let is_reader = !request.has(libc::O_WRONLY);
+    if is_reader {
+        let stand_in = call.attempt.file.take().map_or_else(|| open_end(OFlags::RDONLY), Ok)?;
+        if !has_had_writer(call.attempt.file.insert(stand_in)) {
+            return try_again(call);
+        }
+    }
+
+    let fd = match request.perform_with(call, request.flags | libc::O_NONBLOCK) {
+        Err(Failure::Errno(Errno::ENXIO)) => return try_again(call),
+        opened => opened?,
+    };
+    let copy = call.copy(fd)?;
+    fcntl_setfl(&copy, fcntl_getfl(&copy)? - OFlags::NONBLOCK)?;
+
+    // The writer may be gone already. `poll` reports that only to a reader that has seen one.
+    if is_reader {
+        drop(open_end(OFlags::WRONLY));
+    }
+    Ok(Outcome::Return(fd.into()))
+}
+
+fn has_had_writer(reader: &OwnedFd) -> bool {
+    // A read of an empty FIFO fails if there is a writer, and returns 0 otherwise.
+    !sys::events(reader.as_fd(), PollFlags::IN).is_empty()
+        || rustix::io::read(reader, &mut [0]).is_err()
+}

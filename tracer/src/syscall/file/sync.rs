@@ -1,0 +1,146 @@
+//! Syncs, which take virtual time, and shared mappings, whose stores the tracer cannot see.
+
+use std::path::PathBuf;
+
+use nix::libc;
+use rustix::fs::OFlags;
+
+use super::target::{Target, with_disk};
+use crate::abi::{Fd, MILLISECOND, Ptr};
+use crate::call::{Call, Handled, Outcome};
+use crate::disk::PAGE;
+use crate::program::thread::Wait;
+
+/// The flag that an open file has in place of `O_SYNC` or `O_DSYNC`. On a regular file it has no
+/// effect and cannot be changed, and the kernel carries it through `dup`, `fork` and `exec`.
+pub(super) const SYNCS_WRITES: OFlags = OFlags::ASYNC;
+
+/// Poll interval of a sync on a disk that has stalled.
+const STALL_INTERVAL: u64 = MILLISECOND;
+
+/// Waits for the sync of a file, or else of the whole disk. Then returns the progress of the call.
+fn wait_for_sync(call: &mut Call, machine: Option<usize>, file: Option<&Target>) -> Handled {
+    let done = Outcome::Return(call.attempt.progress as i64);
+    let wait = |call: &Call, nanos| Ok(Outcome::Block(Wait::delay(call.clock().now() + nanos)));
+
+    let Some(sync) = call.attempt.sync else {
+        let Some(sync) = with_disk(call, machine, |cache| cache.begin_sync()) else {
+            return Ok(done);
+        };
+        call.attempt.sync = Some(sync);
+        call.made_progress();
+        return wait(call, sync.duration.as_nanos() as u64);
+    };
+
+    if with_disk(call, machine, |cache| cache.is_stalled()) == Some(true) {
+        return wait(call, STALL_INTERVAL);
+    }
+    with_disk(call, machine, |cache| cache.end_sync(sync, file.map(Target::open_file)))
+        .transpose()?;
+    Ok(done)
+}
+
+/// Syncs a file. When the wait ends, the handler must begin with [`resume_sync`].
+pub(super) fn sync_file(call: &mut Call, target: Target) -> Handled {
+    let handled = wait_for_sync(call, target.known.machine, Some(&target));
+    call.attempt.file = Some(target.file.into());
+    handled
+}
+
+/// Continues a sync, if one has begun. Another thread may have closed its descriptor meanwhile.
+pub(super) fn resume_sync(call: &mut Call) -> Option<Handled> {
+    let file = call.attempt.file.take()?;
+    Some(Target::new(file, call).and_then(|target| sync_file(call, target)))
+}
+
+/// Also `fdatasync`, which differs only in the times of the file.
+pub(in crate::syscall) fn fsync(call: &mut Call, fd: Fd) -> Handled {
+    if let Some(handled) = resume_sync(call) {
+        return handled;
+    }
+
+    let target = Target::of(call, fd)?;
+    if !target.metadata.is_file() && !target.metadata.is_dir() {
+        return Ok(Outcome::Pass); // It fails.
+    }
+    sync_file(call, target)
+}
+
+pub(in crate::syscall) fn sync(call: &mut Call) -> Handled {
+    wait_for_sync(call, Some(call.program.machine), None)
+}
+
+/// To a program, all files of the run are on one file system.
+pub(in crate::syscall) fn syncfs(call: &mut Call, fd: Fd) -> Handled {
+    call.copy(fd)?;
+    sync(call)
+}
+
+/// It makes nothing durable: it writes no metadata, and does not flush the cache of the drive.
+pub(in crate::syscall) fn sync_file_range(call: &mut Call, fd: Fd) -> Handled {
+    call.copy(fd)?;
+    Ok(Outcome::Return(0))
+}
+
+/// Only a shared mapping has a stop.
+pub(in crate::syscall) fn mmap(
+    call: &mut Call,
+    _address: Ptr<u8>,
+    _length: usize,
+    protection: i32,
+    flags: i32,
+    fd: Fd,
+) -> Handled {
+    if protection & libc::PROT_WRITE != 0 && flags & libc::MAP_ANONYMOUS == 0 {
+        Target::of(call, fd)?.on_disk(call, |cache, file| cache.map(file.serial));
+    }
+    Ok(Outcome::Pass)
+}
+
+pub(in crate::syscall) fn msync(
+    call: &mut Call,
+    address: Ptr<u8>,
+    _length: usize,
+    flags: i32,
+) -> Handled {
+    if let Some(handled) = resume_sync(call) {
+        return handled;
+    }
+
+    // Otherwise the call fails, or does nothing.
+    let waits =
+        flags & !libc::MS_INVALIDATE == libc::MS_SYNC && address.address.is_multiple_of(PAGE);
+    let Some(mapping) = waits.then(|| SharedMapping::find(call, address.address)).flatten() else {
+        return Ok(Outcome::Pass);
+    };
+    let Some(target) = Target::at(call, &mapping.path, 0) else { return Ok(Outcome::Return(0)) };
+
+    // `mprotect` may have made it writable, which has no stop.
+    if mapping.is_writable {
+        target.on_disk(call, |cache, file| cache.map(file.serial));
+        target.touch(call);
+    }
+    sync_file(call, target)
+}
+
+struct SharedMapping {
+    path: PathBuf,
+    is_writable: bool,
+}
+
+impl SharedMapping {
+    /// Finds the one that has an address, in lines such as `1000-3000 rw-s 0 fe:00 17 /path`.
+    fn find(call: &Call, address: u64) -> Option<Self> {
+        let maps = std::fs::read(format!("/proc/{}/maps", call.pid)).ok()?;
+        String::from_utf8_lossy(&maps).lines().find_map(|line| {
+            let mut fields = line.splitn(6, ' ');
+            let (start, end) = fields.next()?.split_once('-')?;
+            let range = u64::from_str_radix(start, 16).ok()?..u64::from_str_radix(end, 16).ok()?;
+            let permissions = fields.next()?;
+            let path = fields.last()?.trim_start();
+
+            (range.contains(&address) && permissions.ends_with('s'))
+                .then(|| Self { path: path.into(), is_writable: permissions.contains('w') })
+        })
+    }
+}

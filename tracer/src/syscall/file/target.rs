@@ -1,0 +1,133 @@
+//! The file that a descriptor or a path of the caller names, and its disk.
+
+use std::fs::{File, Metadata};
+use std::os::fd::AsFd as _;
+use std::path::{Path, PathBuf};
+
+use nix::libc;
+use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
+
+use crate::abi::{Fd, Ptr};
+use crate::call::{Call, Failure};
+use crate::clock::WALL;
+use crate::disk::{Cache, OpenFile};
+use crate::files::{Known, seen_path};
+
+/// Opens an absolute path of the caller with `O_PATH`. `flags` may have `AT_SYMLINK_NOFOLLOW`.
+/// `None` if there is no such file, or if the path leads through a link of `/proc`.
+pub(super) fn resolve(call: &Call, path: &Path, flags: i32) -> Option<File> {
+    let mut how = OFlags::PATH | OFlags::CLOEXEC;
+    let root = rustix::fs::open(format!("/proc/{}/root", call.pid), how, Mode::empty()).ok()?;
+
+    how.set(OFlags::NOFOLLOW, flags & libc::AT_SYMLINK_NOFOLLOW != 0);
+    loop {
+        match openat2(&root, path, how, Mode::empty(), ResolveFlags::IN_ROOT) {
+            // Any rename on the real machine can disturb the lookup of `..`.
+            Err(rustix::io::Errno::AGAIN) => {}
+            opened => return opened.ok().map(File::from),
+        }
+    }
+}
+
+/// The file of a call that ends in `at`, before it is looked up.
+pub(super) enum Reference {
+    Descriptor(Fd),
+    Path { path: PathBuf, flags: i32 },
+}
+
+impl Reference {
+    /// Without a path, the call is about `directory` itself.
+    pub(super) fn read(
+        call: &mut Call,
+        directory: Fd,
+        path: Ptr<u8>,
+        flags: i32,
+    ) -> Result<Self, Failure> {
+        if directory != libc::AT_FDCWD && (path.is_null() || call.read(path)? == 0) {
+            return Ok(Self::Descriptor(directory));
+        }
+        Ok(Self::Path { path: call.read_path_at(directory, path)?, flags })
+    }
+
+    pub(super) fn open(&self, call: &Call) -> Option<File> {
+        match self {
+            Self::Descriptor(fd) => call.copy(*fd).ok().map(File::from),
+            Self::Path { path, flags } => resolve(call, path, *flags),
+        }
+    }
+
+    pub(super) fn target(&self, call: &mut Call) -> Option<Target> {
+        Target::new(self.open(call)?, call).ok()
+    }
+}
+
+/// The time that the caller's changes give to a file.
+pub(super) fn file_time(call: &Call) -> i64 {
+    (WALL + call.clock().now()).cast_signed()
+}
+
+/// Uses the disk of a machine at the present time, if there is one.
+pub(super) fn with_disk<T>(
+    call: &Call,
+    machine: Option<usize>,
+    work: impl FnOnce(&mut Cache) -> T,
+) -> Option<T> {
+    let mut cache = call.cluster.files.disk(machine)?.cache();
+    cache.advance(call.cluster.now);
+    Some(work(&mut cache))
+}
+
+/// A file, as it was when the handler found it.
+pub(super) struct Target {
+    pub(super) file: File,
+    pub(super) metadata: Metadata,
+    pub(super) known: Known,
+}
+
+impl Target {
+    pub(super) fn new(file: impl Into<File>, call: &mut Call) -> Result<Self, Failure> {
+        let file = file.into();
+        let metadata = file.metadata()?;
+        let known = call.cluster.files.meet(&metadata, || seen_path(&file));
+        Ok(Self { file, metadata, known })
+    }
+
+    pub(super) fn of(call: &mut Call, fd: Fd) -> Result<Self, Failure> {
+        Self::new(call.copy(fd)?, call)
+    }
+
+    pub(super) fn at(call: &mut Call, path: &Path, flags: i32) -> Option<Self> {
+        Self::new(resolve(call, path, flags)?, call).ok()
+    }
+
+    pub(super) fn open_file(&self) -> OpenFile<'_> {
+        let serial = self.known.inode.serial;
+        OpenFile { serial, descriptor: self.file.as_fd(), size: self.metadata.len() }
+    }
+
+    /// Uses the disk of the file, if it is on one.
+    pub(super) fn on_disk<T>(
+        &self,
+        call: &Call,
+        work: impl FnOnce(&mut Cache, OpenFile<'_>) -> T,
+    ) -> Option<T> {
+        with_disk(call, self.known.machine, |cache| work(cache, self.open_file()))
+    }
+
+    /// Moves the time of the last modification.
+    pub(super) fn touch(&self, call: &mut Call) {
+        let time = file_time(call);
+        call.cluster.files.update(self.known, |inode| inode.times.modify(time));
+    }
+
+    /// Announces a change of the content. One that comes from another machine, such as an
+    /// operator's, does not pass through the cache of the disk: it is durable at once.
+    pub(super) fn change(&self, call: &mut Call, record: impl FnOnce(&mut Cache, OpenFile<'_>)) {
+        self.touch(call);
+        if self.known.machine == Some(call.program.machine) {
+            self.on_disk(call, record);
+        } else {
+            self.on_disk(call, |cache, file| cache.write_back(file.serial));
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! Calls that change the content or the size of a regular file.
+
+use std::ops::Range;
+use std::os::fd::OwnedFd;
+
+use nix::errno::Errno;
+use nix::libc;
+use rustix::fs::{OFlags, SeekFrom, fcntl_getfl, seek, tell};
+
+use super::sync::{SYNCS_WRITES, resume_sync, sync_file};
+use super::target::Target;
+use crate::abi::{Fd, IoVec, Ptr};
+use crate::call::{Call, Failure, Handled, Outcome, TRANSFER_MAX};
+use crate::disk::PAGE;
+
+/// Bytes at the start of a write that the log of calls covers. Larger writes mostly fill a file
+/// with zeros.
+const LOGGED_MAX: usize = 64 << 10;
+
+impl Target {
+    /// The flags of the descriptor, if it can change a regular file. If not, the call fails.
+    fn flags_for_writing(&self) -> Option<OFlags> {
+        let flags = fcntl_getfl(&self.file).ok()?;
+        (self.metadata.is_file() && flags.intersects(OFlags::WRONLY | OFlags::RDWR))
+            .then_some(flags)
+    }
+
+    /// The end of the part of a range for which there is space.
+    fn space_for(&self, call: &Call, range: &Range<u64>) -> u64 {
+        self.on_disk(call, |cache, file| cache.space_for(file, range.clone())).unwrap_or(range.end)
+    }
+}
+
+fn unsigned(offset: i64) -> Result<u64, Errno> {
+    u64::try_from(offset).map_err(|_| Errno::EINVAL)
+}
+
+/// `write` and `writev`.
+pub(in crate::syscall) fn write(call: &mut Call, copy: OwnedFd, buffers: &[IoVec]) -> Handled {
+    write_at(call, copy, buffers, None, 0)
+}
+
+pub(in crate::syscall) fn pwrite64(
+    call: &mut Call,
+    fd: Fd,
+    buffer: Ptr<u8>,
+    count: usize,
+    offset: i64,
+) -> Handled {
+    write_at(call, call.copy(fd)?, &[IoVec::new(buffer, count)], Some(unsigned(offset)?), 0)
+}
+
+pub(in crate::syscall) fn pwritev(
+    call: &mut Call,
+    fd: Fd,
+    buffers: Ptr<IoVec>,
+    count: usize,
+    offset: i64,
+) -> Handled {
+    write_at(call, call.copy(fd)?, &call.read_buffers(buffers, count)?, Some(unsigned(offset)?), 0)
+}
+
+pub(in crate::syscall) fn pwritev2(
+    call: &mut Call,
+    fd: Fd,
+    buffers: Ptr<IoVec>,
+    count: usize,
+    offset: i64,
+    _unused: u64,
+    flags: i32,
+) -> Handled {
+    // The C library then uses `writev`, which knows pipes and sockets.
+    let target = Target::of(call, fd)?;
+    if !target.metadata.is_file() {
+        return Err(Errno::ENOSYS.into());
+    }
+    if flags & !(libc::RWF_APPEND | libc::RWF_DSYNC | libc::RWF_SYNC) != 0 {
+        return Err(Errno::EOPNOTSUPP.into());
+    }
+
+    let offset = (offset != -1).then(|| unsigned(offset)).transpose()?;
+    write_at(call, target.file.into(), &call.read_buffers(buffers, count)?, offset, flags)
+}
+
+/// Writes at an offset, or else at the position of the file. `extra` are the flags of `pwritev2`.
+fn write_at(
+    call: &mut Call,
+    copy: OwnedFd,
+    buffers: &[IoVec],
+    offset: Option<u64>,
+    extra: i32,
+) -> Handled {
+    if let Some(handled) = resume_sync(call) {
+        return handled;
+    }
+
+    let target = Target::new(copy, call)?;
+    let length = IoVec::total(buffers) as u64;
+    let Some(flags) = target.flags_for_writing().filter(|_| length > 0) else {
+        return Ok(Outcome::Pass);
+    };
+    let appends = flags.contains(OFlags::APPEND) || extra & libc::RWF_APPEND != 0;
+    let syncs = flags.contains(SYNCS_WRITES) || extra & (libc::RWF_DSYNC | libc::RWF_SYNC) != 0;
+
+    // On Linux, even `pwrite` obeys `O_APPEND`.
+    let position = || tell(&target.file).unwrap_or(0);
+    let start = if appends { target.metadata.len() } else { offset.unwrap_or_else(position) };
+    let wanted = start..start.saturating_add(length);
+    let end = target.space_for(call, &wanted);
+    if end == start {
+        return Err(Errno::ENOSPC.into());
+    }
+
+    // The usual write needs no second stop.
+    if end == wanted.end && !syncs {
+        call.gather(buffers, 0, LOGGED_MAX)?;
+        target.change(call, |cache, file| cache.before_write(file, wanted));
+        return Ok(Outcome::Pass);
+    }
+
+    let bytes = call.gather(buffers, 0, TRANSFER_MAX.min((end - start) as usize))?;
+    target.change(call, |cache, file| cache.before_write(file, start..start + bytes.len() as u64));
+    let written = write_aligned(&target, &bytes, start)?;
+    if offset.is_none() {
+        seek(&target.file, SeekFrom::Start(start + written as u64))?;
+    }
+
+    call.attempt.progress = written;
+    if syncs { sync_file(call, target) } else { Ok(Outcome::Return(written as i64)) }
+}
+
+/// Writes for the caller, from memory that is aligned as `O_DIRECT` needs it.
+fn write_aligned(target: &Target, bytes: &[u8], offset: u64) -> rustix::io::Result<usize> {
+    let mut memory = vec![0; bytes.len() + PAGE as usize];
+    let first = memory.as_ptr().align_offset(PAGE as usize);
+    let aligned = &mut memory[first..][..bytes.len()];
+    aligned.copy_from_slice(bytes);
+    rustix::io::pwrite(&target.file, aligned, offset)
+}
+
+/// Also `sendfile` between regular files. A null offset means the position of the file.
+pub(in crate::syscall) fn copy_file_range(
+    call: &mut Call,
+    input: Fd,
+    input_offset: Ptr<i64>,
+    output: Fd,
+    output_offset: Ptr<i64>,
+    length: u64,
+) -> Handled {
+    let source = Target::of(call, input)?;
+    let target = Target::of(call, output)?;
+    let flags = target.flags_for_writing().filter(|flags| !flags.contains(OFlags::APPEND));
+    let Some(flags) = flags.filter(|_| source.metadata.is_file()) else { return Ok(Outcome::Pass) };
+
+    let position = |of: &Target, offset: Ptr<i64>| -> Result<u64, Failure> {
+        Ok(if offset.is_null() { tell(&of.file)? } else { unsigned(call.read(offset)?)? })
+    };
+    let available = source.metadata.len().saturating_sub(position(&source, input_offset)?);
+    let start = position(&target, output_offset)?;
+    let range = start..start + length.min(available);
+    if target.space_for(call, &range) < range.end {
+        return Err(Errno::ENOSPC.into());
+    }
+
+    target.change(call, |cache, file| {
+        if flags.contains(SYNCS_WRITES) {
+            cache.write_back(file.serial);
+        } else {
+            cache.before_write(file, range);
+        }
+    });
+    Ok(Outcome::Pass)
+}
+
+pub(in crate::syscall) fn truncate(call: &mut Call, path: Ptr<u8>, length: i64) -> Handled {
+    let length = unsigned(length)?;
+    let path = call.read_path_at(libc::AT_FDCWD, path)?;
+    if let Some(target) = Target::at(call, &path, 0).filter(|target| target.metadata.is_file()) {
+        target.change(call, |cache, file| cache.before_resize(file, length));
+    }
+    Ok(Outcome::Pass)
+}
+
+pub(in crate::syscall) fn ftruncate(call: &mut Call, fd: Fd, length: i64) -> Handled {
+    let length = unsigned(length)?;
+    let target = Target::of(call, fd)?;
+    if target.flags_for_writing().is_some() {
+        target.change(call, |cache, file| cache.before_resize(file, length));
+    }
+    Ok(Outcome::Pass)
+}
+
+pub(in crate::syscall) fn fallocate(
+    call: &mut Call,
+    fd: Fd,
+    mode: i32,
+    offset: i64,
+    length: i64,
+) -> Handled {
+    let target = Target::of(call, fd)?;
+    let start = unsigned(offset)?;
+    let end = start + unsigned(length)?;
+    if target.flags_for_writing().is_none() || length == 0 {
+        return Ok(Outcome::Pass);
+    }
+
+    let operation = mode & !libc::FALLOC_FL_KEEP_SIZE;
+    if matches!(operation, 0 | libc::FALLOC_FL_ZERO_RANGE) {
+        if target.space_for(call, &(start..end)) < end {
+            return Err(Errno::ENOSPC.into());
+        }
+        target.on_disk(call, |cache, file| cache.reserve(file.serial, end));
+    }
+
+    let keeps_size = mode & libc::FALLOC_FL_KEEP_SIZE != 0;
+    let size = if keeps_size { target.metadata.len() } else { target.metadata.len().max(end) };
+    target.change(call, |cache, file| match operation {
+        0 => cache.before_resize(file, size),
+        libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_ZERO_RANGE => {
+            cache.before_write(file, start..end.min(size));
+        }
+        _ => cache.write_back(file.serial), // The rest of the file moves.
+    });
+    Ok(Outcome::Pass)
+}

@@ -1,0 +1,179 @@
+//! Calls on files, and what a disk makes of them.
+
+use std::fs;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use splitbrain_tracer::{
+    Command, Config, Disk, DiskConfig, DiskFailure, Machine, probe, seen_directory,
+};
+use tempfile::TempDir;
+
+use crate::harness::{Ran, native, one_machine, traced};
+
+/// Helpers for the scripts of these tests.
+const PRELUDE: &str = "
+import mmap, os, sys, threading, time
+os.chdir(sys.argv[1])
+def put(name, text, flags=0):
+    file = os.open(name, os.O_RDWR | os.O_CREAT | flags)
+    os.write(file, text.encode())
+    return file
+";
+
+fn python(script: &str, dir: &std::path::Path) -> Command {
+    Command {
+        program: "/usr/bin/python3".into(),
+        arguments: vec!["-BSc".into(), script.into(), dir.into()],
+        ..Command::default()
+    }
+}
+
+/// A directory that is the disk of a machine.
+struct Site {
+    dir: TempDir,
+    disk: Disk,
+}
+
+impl Site {
+    fn new(config: DiskConfig) -> Self {
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let disk = Disk::new(DiskConfig { directory: dir.path().into(), ..config });
+        Self { dir, disk }
+    }
+
+    fn config(&self) -> Config {
+        let mut config = Config { directory: self.dir.path().into(), ..one_machine() };
+        config.machines[0].disk = Some(self.disk.clone());
+        config
+    }
+
+    fn run(&self, script: &str) -> Ran {
+        run(self.config(), script)
+    }
+
+    /// The content of all files that have any after a power loss.
+    fn survivors(&self) -> String {
+        self.disk.lose_power(Duration::ZERO).unwrap();
+        let read = |name| fs::read_to_string(self.dir.path().join(name)).unwrap();
+        let files = self.disk.files();
+        files.iter().map(|name| format!("{}={} ", name.display(), read(name))).collect()
+    }
+}
+
+fn run(config: Config, script: &str) -> Ran {
+    let seen = seen_directory(&config, probe().unwrap());
+    traced(config, &python(&format!("{PRELUDE}{script}"), &seen)).unwrap()
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn calls_on_files_work_as_on_linux_and_repeat() {
+    let script = include_str!("../programs/files.py");
+    let [first, second] = [(); 2].map(|()| {
+        let site = Site::new(DiskConfig { needs_directory_syncs: true, ..DiskConfig::default() });
+        site.disk.track();
+        site.run(script)
+    });
+    assert_eq!(first, second);
+
+    let natively = native(&python(script, Site::new(DiskConfig::default()).dir.path()));
+    let is_comparable = |line: &&str| !line.starts_with('~');
+    assert_eq!(
+        Vec::from_iter(first.stdout.lines().filter(is_comparable)),
+        Vec::from_iter(natively.lines().filter(is_comparable))
+    );
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn power_loss_spares_exactly_what_is_durable() {
+    let site = Site::new(DiskConfig { exempt: ["events".into()].into(), ..DiskConfig::default() });
+    site.run("for name in 'emptied', 'grown', 'overwritten': put(name, 'old')");
+    site.disk.track();
+    site.run(
+        "
+put('all', 'new'); os.sync()
+put('emptied', '', os.O_TRUNC)
+os.posix_fallocate(put('grown', 'new', os.O_APPEND), 0, 9000)
+os.pwrite(put('overwritten', ''), b'X', 1)
+os.fsync(put('next', 'new')); os.rename('next', 'renamed'); put('renamed', 'er', os.O_APPEND)
+os.write(os.dup(put('dsync', 'new', os.O_DSYNC)), b'er')
+os.copy_file_range(put('all', ''), put('copied', ''), 9)
+os.sendfile(put('sent', ''), put('all', ''), 0, 9)
+mmap.mmap(put('mapped', 'new'), 3)[0] = ord('N')
+put('events', 'new')
+",
+    );
+
+    assert_eq!(
+        site.survivors(),
+        "all=new dsync=newer emptied=old grown=old mapped=New overwritten=old renamed=new "
+    );
+    assert_eq!(fs::read(site.dir.path().join("events")).unwrap(), b"new");
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn slow_sync_lets_other_threads_run_and_does_not_cover_their_writes() {
+    let site = Site::new(DiskConfig::default());
+    site.disk.track();
+    site.disk.set_delay(Duration::from_secs(3));
+
+    let script =
+        "log = put('log', 'a'); threading.Timer(1, os.write, [log, b'b']).start(); os.fsync(log)";
+    assert_eq!(site.run(script).time.as_secs(), 3);
+    assert_eq!(site.survivors(), "log=a ");
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn strict_model_undoes_names_since_the_sync_of_their_directory() {
+    let site = Site::new(DiskConfig { needs_directory_syncs: true, ..DiskConfig::default() });
+    site.run("os.mkdir('dir'); put('dir/removed', 'old'); put('state', 'old')");
+    site.disk.track();
+    site.run(
+        "
+put('kept', 'new', os.O_SYNC); os.fsync(os.open('.', os.O_RDONLY))
+put('next', 'new', os.O_SYNC); os.rename('next', 'state')
+os.unlink('dir/removed'); os.rmdir('dir')
+os.mkdir('dir'); os.link('kept', 'dir/linked'); os.unlink('kept')
+",
+    );
+    assert_eq!(site.survivors(), "dir/removed=old kept=new state=old ");
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn program_meets_a_full_disk_and_a_failed_sync() {
+    let site = Site::new(DiskConfig::default());
+    site.disk.track();
+    site.run("put('log', 'old')");
+    site.disk.arm(DiskFailure::Full, Duration::ZERO);
+    site.disk.arm(DiskFailure::FailedSync, Duration::ZERO);
+
+    let ran = site.run(
+        "
+log = put('log', '', os.O_APPEND)
+for call in [lambda: os.write(log, bytes(5000))] * 2 + [lambda: os.fsync(log)] * 2:
+    try: print(call())
+    except OSError as error: print(error.strerror)
+print(os.statvfs('.').f_bavail)
+",
+    );
+    assert_eq!(ran.stdout, "4093\nNo space left on device\nInput/output error\nNone\n0\n");
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn change_from_another_machine_is_durable_and_a_file_keeps_its_status() {
+    let site = Site::new(DiskConfig::default());
+    site.disk.track();
+    let status = site.run("time.sleep(2); print(os.fstat(put('log', 'node')))").stdout;
+    assert_eq!(site.run("print(os.stat('log'))").stdout, status);
+
+    let mut config = site.config();
+    config.machines.insert(0, Machine::new("operator", Ipv4Addr::new(10, 77, 0, 254)));
+    run(config, "put('log', 'c')");
+    assert_eq!(site.survivors(), "log=code ");
+}
