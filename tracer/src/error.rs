@@ -26,7 +26,7 @@ pub enum Error {
     Outside(std::net::SocketAddr),
     /// The programs send messages faster than a run can follow.
     #[error(
-        "takes part in a storm of messages: more than {} in one virtual second",
+        "takes part in a storm of messages: the machines keep sending more than {} a second",
         world::network::MESSAGES_PER_SECOND_MAX
     )]
     Storm,

@@ -194,6 +194,9 @@ impl fmt::Display for Logged {
 
 fn record(call: &mut Call, rule: &Rule, handled: &Handled) {
     let result = match handled {
+        Ok(Outcome::Return(error @ -4095..0) | Outcome::ReturnAfter(error @ -4095..0, _)) => {
+            Logged::Errno(-error as i32)
+        }
         Ok(Outcome::Return(value) | Outcome::ReturnAfter(value, _)) => Logged::Value(*value),
         Ok(Outcome::Pass) => Logged::Other("passed"),
         Ok(Outcome::Block(_)) => Logged::Other("waits"),

@@ -11,6 +11,7 @@
 //! | `socket.rs`, `options.rs`, `status.rs` | a socket, and what a program sets and learns of it |
 //! | `connection.rs`, `mailbox.rs` | one end of a TCP connection; the queue of a UDP socket |
 //! | `host.rs`, `route.rs`, `packet.rs` | addresses and ports; when a packet arrives |
+//! | `storm.rs` | the limit on the rate of messages |
 
 mod connection;
 mod delivery;
@@ -22,6 +23,7 @@ mod route;
 mod setup;
 mod socket;
 mod status;
+mod storm;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -41,7 +43,8 @@ use self::route::Route;
 pub use self::socket::{Family, Protocol, SocketId};
 use self::socket::{Owner, Socket, State};
 pub use self::status::{Readiness, SocketError, Status, TcpState};
-pub use self::transfer::MESSAGES_PER_SECOND_MAX;
+pub use self::storm::MESSAGES_PER_SECOND_MAX;
+use self::storm::StormDetector;
 use crate::{Link, Queue};
 
 /// Time that a packet takes within a host. Without it, two programs that talk to each other would
@@ -70,8 +73,7 @@ pub struct Network {
     woken: BTreeSet<Ipv4Addr>,
     /// Whether packets are sent in reaction to an event, and not by a program.
     is_reacting: bool,
-    /// Number of messages that programs have sent in the current second.
-    messages: usize,
+    storms: StormDetector,
     captured: Option<Vec<(Duration, Packet)>>,
 }
 
@@ -94,10 +96,6 @@ impl Network {
 
     /// Delivers the packets and runs the timers that are due until `now`.
     pub fn advance(&mut self, now: Duration) {
-        if now.as_secs() > self.now.as_secs() {
-            self.messages = 0;
-        }
-
         self.is_reacting = true;
         while let Some((time, event)) = self.events.pop_until(now) {
             self.now = self.now.max(time);

@@ -115,7 +115,7 @@ impl Endpoint {
     pub(super) fn wait(&self, call: &mut Call, direction: PollFlags, flags: i32) -> Handled {
         let has_enough = flags & libc::MSG_WAITFORONE != 0 && call.attempt.progress > 0;
         if has_enough || flags & libc::MSG_DONTWAIT != 0 || !call.is_blocking(self.fd)? {
-            return call.block_on(self.fd, direction, Some(0));
+            return give_up(call);
         }
 
         if call.attempt.woken.is_none() {
@@ -124,7 +124,7 @@ impl Endpoint {
         }
         let deadline = call.attempt.gives_up_at;
         if call.clock().has_passed(deadline) {
-            return call.block_on(self.fd, direction, Some(0));
+            return give_up(call);
         }
 
         // A Unix socket is writable although the backlog or the queue of its destination is full.
@@ -148,6 +148,15 @@ impl Endpoint {
             (Kind::Kernel(copy), _) => socket_timeout(copy, which)?,
         };
         Ok(timeout.and_then(|timeout| timeout.as_nanos().try_into().ok()))
+    }
+}
+
+/// Ends a call that may wait no longer. Servers try many sockets in a row that are not ready, so
+/// this counts as a question, and not as a poll that has found nothing.
+fn give_up(call: &mut Call) -> Handled {
+    match call.attempt.progress {
+        0 => call.answer(-(Errno::EAGAIN as i64)),
+        progress => Ok(Outcome::Return(progress as i64)),
     }
 }
 

@@ -82,6 +82,7 @@ pub(super) struct Socket {
     pub(super) peer: Option<SocketAddr>,
     /// Whether `connect` has started a handshake, and has not yet returned its outcome.
     pub(super) is_connecting: bool,
+    pub(super) has_sent: bool,
     pub(super) timer: Option<Ticket>,
     pub(super) wakeups: u64,
 }
@@ -103,6 +104,7 @@ impl Socket {
             local: unbound,
             peer: None,
             is_connecting: false,
+            has_sent: false,
             timer: None,
             wakeups: 0,
         }

@@ -44,7 +44,7 @@ pub enum SocketError {
     WrongProtocol,
     /// A TCP connection to an address that no host has. The run cannot know what would answer.
     Outside(SocketAddr),
-    /// Programs have sent more than [`MESSAGES_PER_SECOND_MAX`](super::MESSAGES_PER_SECOND_MAX).
+    /// Programs keep exceeding [`MESSAGES_PER_SECOND_MAX`](super::MESSAGES_PER_SECOND_MAX).
     Storm,
 }
 

@@ -1,5 +1,6 @@
 //! The calls that send and receive, and those that tell whether they would succeed.
 
+use std::mem;
 use std::net::SocketAddr;
 
 use super::Network;
@@ -8,13 +9,6 @@ use super::packet::{Body, Packet};
 use super::setup::destination;
 use super::socket::{Protocol, SocketId, State};
 use super::status::{Readiness, SocketError, Status};
-
-/// Number of messages that all programs together may send in one second. Computing takes no
-/// virtual time, so nothing else would limit messages that multiply.
-pub const MESSAGES_PER_SECOND_MAX: usize = 100_000;
-
-/// A long write counts as one more message for each such number of bytes.
-const MESSAGE_BYTES: usize = 8 << 10;
 
 /// Maximum payload of a UDP datagram.
 const DATAGRAM_MAX: usize = 65_507;
@@ -59,7 +53,7 @@ impl Network {
         bytes: &[u8],
         to: Option<SocketAddr>,
     ) -> Result<usize, SocketError> {
-        if self.messages >= MESSAGES_PER_SECOND_MAX {
+        if self.storms.is_storm(self.now) {
             return Err(SocketError::Storm);
         }
 
@@ -69,7 +63,9 @@ impl Network {
                 .drive(id, |connection, context| connection.write(bytes, context))
                 .unwrap_or(Err(SocketError::BrokenPipe)),
         }?;
-        self.messages += 1 + sent / MESSAGE_BYTES;
+
+        let has_sent = mem::replace(&mut self.socket_mut(id).has_sent, true);
+        self.storms.count(sent, !has_sent && self.protocol(id) == Protocol::Tcp, self.now);
         Ok(sent)
     }
 
