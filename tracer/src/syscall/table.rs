@@ -81,7 +81,13 @@ pub(super) fn rule(call: Sysno) -> Rule {
         rt_sigaction | rt_sigprocmask | rt_sigreturn | rt_sigpending | sigaltstack => Pass,
 
         // Memory.
-        mmap => emulate_if(file::mmap, [HasAnyOf { argument: 3, bits: libc::MAP_SHARED }]),
+        mmap => emulate_if(
+            file::mmap,
+            [
+                HasAnyOf { argument: 2, bits: libc::PROT_EXEC },
+                HasAnyOf { argument: 3, bits: libc::MAP_SHARED },
+            ],
+        ),
         brk | munmap | mremap | mprotect | madvise | mincore | membarrier | mlock | mlock2
         | munlock | mlockall | munlockall | mbind | get_mempolicy | set_mempolicy | pkey_alloc
         | pkey_free | pkey_mprotect | shmget | shmat | shmdt | shmctl | semget | semctl

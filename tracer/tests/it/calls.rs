@@ -49,3 +49,14 @@ fn call_that_the_table_lacks_is_named() {
     let missing = Command { program: "/no/program".into(), ..Command::default() };
     assert!(matches!(traced(one_machine(), &missing), Err(Error::Exec(_))));
 }
+
+#[test]
+#[ignore = "needs virtual time"]
+fn random_device_of_cpp_comes_from_the_seed() {
+    let command =
+        Command { program: compile("c++", "random_device.cpp", &[]), ..Command::default() };
+    let [first, again, other] =
+        [1, 1, 2].map(|seed| traced(one_machine(), &Command { seed, ..command.clone() }).unwrap());
+    assert_eq!(first, again);
+    assert_ne!(first.stdout, other.stdout);
+}

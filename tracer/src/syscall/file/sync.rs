@@ -10,6 +10,7 @@ use crate::abi::{Fd, MILLISECOND, Ptr};
 use crate::call::{Call, Handled, Outcome};
 use crate::disk::PAGE;
 use crate::program::thread::Wait;
+use crate::syscall::random;
 
 /// The flag that an open file has in place of `O_SYNC` or `O_DSYNC`. On a regular file it has no
 /// effect and cannot be changed, and the kernel carries it through `dup`, `fork` and `exec`.
@@ -86,12 +87,21 @@ pub(in crate::syscall) fn sync_file_range(call: &mut Call, fd: Fd) -> Handled {
 pub(in crate::syscall) fn mmap(
     call: &mut Call,
     _address: Ptr<u8>,
-    _length: usize,
+    length: u64,
     protection: i32,
     flags: i32,
     fd: Fd,
+    offset: u64,
 ) -> Handled {
-    if protection & libc::PROT_WRITE != 0 && flags & libc::MAP_ANONYMOUS == 0 {
+    if flags & libc::MAP_ANONYMOUS != 0 {
+        return Ok(Outcome::Pass);
+    }
+    // The filter stops at a private mapping only if it is executable.
+    if flags & libc::MAP_SHARED == 0 {
+        return random::map_code(call, fd, offset..offset.saturating_add(length));
+    }
+
+    if protection & libc::PROT_WRITE != 0 {
         Target::of(call, fd)?.on_disk(call, |cache, file| cache.map(file.serial));
     }
     Ok(Outcome::Pass)
