@@ -16,6 +16,7 @@ mod project;
 mod replay;
 mod runner;
 mod systems;
+mod traced;
 
 use testbed::spec::scenario::Subject;
 use testbed::spec::system::System;

@@ -65,6 +65,7 @@ impl Site {
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(self.path("bin/splitbrain"));
         command.args(arguments).current_dir(self.0.path()).env("HOME", self.0.path());
+        command.env_remove("XDG_CACHE_HOME");
         // Some machines set it, and it hides a missing flush.
         command.env_remove("PYTHONUNBUFFERED");
         if nix::unistd::geteuid().is_root() {

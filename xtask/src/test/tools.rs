@@ -64,7 +64,8 @@ const TOOLS: [Tool; 15] = [
     },
     Tool {
         name: "PostgreSQL",
-        probe: "ls /usr/lib/postgresql/*/bin/initdb && python3 -c 'import psycopg2'",
+        probe: "ls /usr/lib/postgresql/*/bin/initdb && /usr/bin/python3 -c 'import psycopg2' && \
+                test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpfn true",
         packages: None,
     },
     Tool { name: "promtool", probe: "command -v promtool", packages: Some("prometheus") },

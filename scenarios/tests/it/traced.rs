@@ -1,0 +1,103 @@
+//! Real servers in virtual time, as an ordinary user.
+//!
+//! Goal: a seed repeats each system of the tested list, and our store survives on each engine.
+//! Method: `splitbrain repeats` compares all system calls of two runs, with the bytes they write.
+
+mod bad_input;
+mod setup;
+
+use std::process::Command;
+
+use crate::program::Site;
+
+const SHORT: &str = "
+name = 'short'
+workload = { duration = '4s', clients = 3, min_ok = 1 }
+fault = [{ at = '1s', pause = 'any', for = '300ms' }, { at = '2s', power_loss = 'any', for = '1s' }]
+";
+
+/// A site with the examples and our store.
+fn site() -> Site {
+    let site = Site::new();
+    site.write("short.toml", SHORT);
+    site.install("kv");
+
+    // The user may not be able to read the directory in which pip has put the library of NATS.
+    let copy = "cp -r \"$0\"/../examples/* . && \
+                { cp -r $(python3 -c 'import nats; print(*nats.__path__)') nats || true; }";
+    let mut shell = Command::new("sh");
+    shell.args(["-c", copy, env!("CARGO_MANIFEST_DIR")]).current_dir(site.path(""));
+    assert!(shell.output().unwrap().status.success());
+    site
+}
+
+fn repeats(system: &str) {
+    site().line(&format!("repeats short.toml --seed 1 --system {system}")).assert(0, &[]);
+}
+
+#[test]
+#[ignore = "long, needs servers"]
+fn etcd_repeats() {
+    repeats("etcd");
+}
+
+#[test]
+#[ignore = "long, needs servers"]
+fn redis_repeats() {
+    repeats("redis");
+}
+
+#[test]
+#[ignore = "long, needs servers"]
+fn zookeeper_repeats() {
+    repeats("zookeeper");
+}
+
+#[test]
+#[ignore = "long, needs servers"]
+fn nats_repeats() {
+    repeats("nats/nats.toml");
+}
+
+/// The second run takes the result of `initdb` from the cache.
+#[test]
+#[ignore = "long, needs PostgreSQL"]
+fn postgres_repeats() {
+    repeats("postgres/postgres.toml");
+}
+
+#[test]
+#[ignore = "long, needs servers"]
+fn our_store_repeats() {
+    repeats("kv --set shards=1 --set engine=sled");
+}
+
+#[test]
+#[ignore = "nightly, needs servers, needs PostgreSQL"]
+fn every_system_repeats_under_random_faults() {
+    for system in ["etcd", "redis", "zookeeper", "nats/nats.toml", "postgres/postgres.toml", "kv"] {
+        site().line(&format!("repeats random --seeds 1..20 --system {system}")).assert(0, &[]);
+    }
+}
+
+/// The checks of our store compare the events of the nodes with the operations of the clients.
+#[test]
+#[ignore = "long, needs servers"]
+fn events_keep_their_order_when_clocks_differ() {
+    let site = site();
+    let faults = "[{ at = '1s', clock = { node = 'writer(0)', offset = '1m' } }, \
+                   { at = '2s', suspend = 'replica(0)', for = '1s' }, \
+                   { at = '4s', kill = 'writer(0)', for = '1s' }]";
+    let workload = "{ duration = '8s', clients = 3, min_ok = 1 }";
+    site.write("x.toml", &format!("name = 'x'\nworkload = {workload}\nfault = {faults}"));
+    site.line("run x.toml --system kv --set shards=1 --seed 1 --virtual-time").assert(0, &[]);
+}
+
+#[test]
+#[ignore = "nightly, needs servers, needs RocksDB"]
+fn every_engine_survives_power_losses_while_slots_move() {
+    for engine in ["redb", "sled", "rocksdb"] {
+        let line = format!("run engines.toml --system kv --set engine={engine} --seeds 1..10");
+        site().line(&line).assert(0, &["in virtual time"]);
+    }
+}

@@ -1,0 +1,89 @@
+//! The cache of `setup`.
+//!
+//! Goal: a run is the same with and without the cache, and never gets a stale result.
+//! Method: the server prints the file that the setup has made, and exits.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+
+use crate::program::Site;
+
+/// Makes a setup costly enough to be cached.
+const WORK: &str = "dd if=/dev/zero of=/dev/null count=2000";
+
+const SERVER: &str = "cd {dir}; ls -fils data > list; echo made: $(cat data/made /tmp/left)";
+
+fn site(setup: &str, more: &str) -> Site {
+    let site = Site::new();
+    let system = format!(
+        "nodes = 1\nsetup = '{WORK}; ({setup}) > {{dir}}/data/made'\nclient.builtin = 'etcd'\n\
+         process = [{{ run = '{SERVER}' }}]\n{more}"
+    );
+    site.write("x.toml", &system);
+    site
+}
+
+fn made(site: &Site, flags: &str) -> String {
+    site.line(&format!("replay no-faults --system x.toml {flags}")).after("| made: ").to_owned()
+}
+
+/// The time at which each entry of the cache was stored.
+fn entries(site: &Site) -> Vec<(i64, i64)> {
+    let dirs = fs::read_dir(site.path(".cache/splitbrain/setup")).into_iter().flatten();
+    let dirs = dirs.map(|entry| entry.unwrap().metadata().unwrap());
+    dirs.map(|dir| (dir.ctime(), dir.ctime_nsec())).collect()
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn run_is_the_same_with_and_without_the_cache() {
+    let site = site("sleep 1; touch {dir}/data/b {dir}/data/a; od -N8 /dev/urandom", "");
+    let calls = || {
+        made(&site, "--seed 1 --calls calls.log");
+        fs::read_to_string(site.path("calls.log")).unwrap()
+    };
+    let without = calls();
+
+    // Another seed fills the cache.
+    fs::remove_dir_all(site.path(".cache")).unwrap();
+    made(&site, "--seed 2");
+    let stored = entries(&site);
+
+    assert!(calls() == without);
+    assert_eq!(entries(&site), stored);
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn every_changed_input_makes_the_setup_run_again() {
+    let site = site("cat read; test -r tested && echo found; ls listed; echo {word}", "parameters.word = 'one'");
+    fs::create_dir(site.path("listed")).unwrap();
+
+    for (file, text, wanted) in [
+        ("read", "a ", "a one"),
+        ("read", "b ", "b one"),
+        ("tested", "", "b found one"),
+        ("listed/new", "", "b found new one"),
+    ] {
+        site.write(file, text);
+        assert_eq!(made(&site, "--seed 1"), wanted);
+    }
+    assert_eq!(made(&site, "--seed 1 --set word=two"), "b found new two");
+    assert_eq!(entries(&site).len(), 2);
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn setup_that_depends_on_its_run_or_has_other_effects_is_not_cached() {
+    let service = "services.helper.run = 'echo {seed} > {shared}/seed; sleep 100'";
+    for (setup, more, wanted) in [
+        ("echo {seed}", "", ["1", "2"]),
+        ("sleep 1; cat {shared}/seed", service, ["1", "2"]),
+        ("echo >> count; wc -l < count", "", ["1", "2"]),
+        ("echo here > /tmp/left", "", ["here", "here"]),
+    ] {
+        let site = site(setup, more);
+        assert_eq!(["--seed 1", "--seed 2"].map(|seed| made(&site, seed)), wanted, "{setup}");
+        assert_eq!(entries(&site), [], "{setup}");
+    }
+}
