@@ -14,15 +14,24 @@ use crate::clock::{BLOCK, UPTIME, WALL};
 const DYNAMIC: u64 = 0xb0;
 const HASH: u64 = 0x140;
 const SYMBOLS: u64 = 0x160;
-const VERSIONS: u64 = 0x1c0;
-const STRINGS: u64 = 0x1e8;
-const TIME: u64 = STRINGS + NAMES.len() as u64;
+const VERSIONS: u64 = 0x1d8;
+const STRINGS: u64 = 0x200;
+const GETCPU: u64 = STRINGS + NAMES.len() as u64;
+const TIME: u64 = GETCPU + GETCPU_CODE.len() as u64;
 const GETTIMEOFDAY: u64 = TIME + TIME_CODE.len() as u64;
 const CLOCK_GETTIME: u64 = GETTIMEOFDAY + GETTIMEOFDAY_CODE.len() as u64;
 
-/// The names begin at 1, 17, 38, 48 and 68.
+/// The names begin at 1, 17, 38, 48, 68 and 80.
 const NAMES: &[u8] =
-    b"\0linux-vdso.so.1\0__vdso_clock_gettime\0LINUX_2.6\0__vdso_gettimeofday\0__vdso_time\0";
+    b"\0linux-vdso.so.1\0__vdso_clock_gettime\0LINUX_2.6\0__vdso_gettimeofday\0__vdso_time\0\
+      __vdso_getcpu\0";
+
+/// `getcpu(rdi, rsi)`. It only makes the call, but the crate `rustix` panics without it.
+#[rustfmt::skip]
+const GETCPU_CODE: &[u8] = &[
+    0xb8, 0x35, 0x01, 0, 0,                 //       mov eax, SYS_getcpu
+    0x0f, 0x05, 0xc3,                       //       syscall; ret
+];
 
 /// `time(rdi)`.
 #[rustfmt::skip]
@@ -99,17 +108,19 @@ pub(crate) fn image(word: u64) -> Vec<u8> {
         4, HASH, 5, STRINGS, 6, SYMBOLS, 10, NAMES.len() as u64, 11, 24, 14, 1,
         // DT_VERDEF, DT_VERSYM, DT_NULL.
         0x6fff_fffc, VERSIONS, 0x6fff_fff0, VERSIONS + 28, 0, 0,
-        // The hash table: one bucket and four symbols. The bucket has the chain 1, 2, 3.
-        1 | 4 << 32, 1, 2 | 3 << 32, 0,
+        // The hash table: one bucket and five symbols. The bucket has the chain 1, 2, 3, 4.
+        1 | 5 << 32, 1, 2 | 3 << 32, 4,
         // The symbols: name and type, address, size.
         0, 0, 0,
         17 | global_function, CLOCK_GETTIME, 0,
+        80 | global_function, GETCPU, 0,
         48 | global_function, GETTIMEOFDAY, 0,
         68 | global_function, TIME, 0,
+        80 | global_function, GETCPU, 0,
         // Version 2, with the hash of its name and that name. Then the version of each symbol.
-        1 | 2 << 32 | 1 << 48, 0x03ae_75f6 | 20 << 32, 38 << 32, 2 << 48, 2 | 2 << 16,
+        1 | 2 << 32 | 1 << 48, 0x03ae_75f6 | 20 << 32, 38 << 32, 2 << 48, 2 | 2 << 16 | 2 << 32,
     ];
 
     let tables = words.map(u64::to_le_bytes);
-    [tables.as_flattened(), NAMES, TIME_CODE, GETTIMEOFDAY_CODE, &clock_gettime(word)].concat()
+    [tables.as_flattened(), NAMES, GETCPU_CODE, TIME_CODE, GETTIMEOFDAY_CODE, &clock_gettime(word)].concat()
 }
