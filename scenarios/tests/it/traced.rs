@@ -73,7 +73,7 @@ fn our_store_repeats() {
 }
 
 #[test]
-#[ignore = "nightly, needs servers, needs PostgreSQL"]
+#[ignore = "nightly, needs PostgreSQL"]
 fn every_system_repeats_under_random_faults() {
     for system in ["etcd", "redis", "zookeeper", "nats/nats.toml", "postgres/postgres.toml", "kv"] {
         site().line(&format!("repeats random --seeds 1..20 --system {system}")).assert(0, &[]);
@@ -94,7 +94,7 @@ fn events_keep_their_order_when_clocks_differ() {
 }
 
 #[test]
-#[ignore = "nightly, needs servers, needs RocksDB"]
+#[ignore = "nightly, needs RocksDB"]
 fn every_engine_survives_power_losses_while_slots_move() {
     for engine in ["redb", "sled", "rocksdb"] {
         let line = format!("run engines.toml --system kv --set engine={engine} --seeds 1..10");

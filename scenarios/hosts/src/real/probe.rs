@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::layout::Layout;
 use super::process::{last_lines, open_log, tail};
@@ -21,6 +21,8 @@ use testbed::units::HumanDuration;
 
 /// Pause before a probe is tried again.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// In virtual time, waiting is free and probing is not. There the pause triples, up to this.
+const VIRTUAL_RETRY_MAX: Duration = Duration::from_millis(2700);
 /// Time within which `ready` must end, and a cluster must be ready by default.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -219,6 +221,7 @@ impl Prober<'_> {
         F: Future<Output = Result<(), NotYet>>,
     {
         let deadline = Instant::now() + self.start_timeout();
+        let mut pause = RETRY_AFTER;
         loop {
             let Err(NotYet { why, is_hopeless }) = attempt().await else { return Ok(()) };
             let mut states = self.hosts.states().into_iter();
@@ -241,7 +244,11 @@ impl Prober<'_> {
                     log.unwrap_or_default()
                 ));
             }
-            sleep(RETRY_AFTER).await;
+
+            sleep_until(deadline.min(Instant::now() + pause)).await;
+            if self.hosts.is_virtual() {
+                pause = (3 * pause).min(VIRTUAL_RETRY_MAX);
+            }
         }
     }
 

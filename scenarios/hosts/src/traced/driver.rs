@@ -175,7 +175,7 @@ impl Driver {
         match self.origin {
             Some(origin) => format!("{} of virtual time", seconds(nanoseconds(self.now - origin))),
             None => {
-                format!("{} of virtual time before the workload", seconds(nanoseconds(self.now)))
+                format!("{} of virtual time in the start-up", seconds(nanoseconds(self.now)))
             }
         }
     }

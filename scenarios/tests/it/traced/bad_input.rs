@@ -61,7 +61,8 @@ fn no_process_and_no_directory_survives_the_runner() {
         let site = site(&format!("setsid sleep {mark} & while sleep 0.0001; do :; done"));
         let daemons = || processes(|command| command == format!("sleep\0{mark}\0"));
         let has_directory = || {
-            let mut names = fs::read_dir(site.path("")).unwrap().map(|entry| entry.unwrap().file_name());
+            let mut names =
+                fs::read_dir(site.path("")).unwrap().map(|entry| entry.unwrap().file_name());
             names.any(|name| name.to_string_lossy().starts_with("splitbrain-"))
         };
 

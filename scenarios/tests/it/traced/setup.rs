@@ -56,7 +56,10 @@ fn run_is_the_same_with_and_without_the_cache() {
 #[test]
 #[ignore = "needs virtual time"]
 fn every_changed_input_makes_the_setup_run_again() {
-    let site = site("cat read; test -r tested && echo found; ls listed; echo {word}", "parameters.word = 'one'");
+    let site = site(
+        "cat read; test -r tested && echo found; ls listed; echo {word}",
+        "parameters.word = 'one'",
+    );
     fs::create_dir(site.path("listed")).unwrap();
 
     for (file, text, wanted) in [
