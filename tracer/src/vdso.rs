@@ -113,7 +113,6 @@ pub(crate) fn image(word: u64) -> Vec<u8> {
         // The symbols: name and type, address, size.
         0, 0, 0,
         17 | global_function, CLOCK_GETTIME, 0,
-        80 | global_function, GETCPU, 0,
         48 | global_function, GETTIMEOFDAY, 0,
         68 | global_function, TIME, 0,
         80 | global_function, GETCPU, 0,

@@ -86,7 +86,7 @@ fn every_system_repeats_under_random_faults() {
 fn events_keep_their_order_when_clocks_differ() {
     let site = site();
     let faults = "[{ at = '1s', clock = { node = 'writer(0)', offset = '1m' } }, \
-                   { at = '2s', suspend = 'replica(0)', for = '1s' }, \
+                   { at = '2s', suspend = 'replica(0, 0)', for = '1s' }, \
                    { at = '4s', kill = 'writer(0)', for = '1s' }]";
     let workload = "{ duration = '8s', clients = 3, min_ok = 1 }";
     site.write("x.toml", &format!("name = 'x'\nworkload = {workload}\nfault = {faults}"));

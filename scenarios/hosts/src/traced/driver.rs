@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 use std::task::Waker;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use checker::text::{seconds, shortened};
 use testbed::cluster::messages::Printed;
@@ -18,14 +19,18 @@ use tracer::{Command, Error, ProgramId, Stopped, Tracer};
 
 use super::job::Job;
 use crate::host::printed::Lines;
-use crate::real::INTERRUPTED;
+use crate::real::{INTERRUPTED, lock};
 
 /// Time after which the programs notice a change. The runner's stamps, one nanosecond apart, fit in
 /// between.
 const REACTION: Duration = Duration::from_micros(20);
 
-/// Real time between two lines about the progress of a slow run.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// Real time after which a run shows its progress.
+const SLOW_AFTER: Duration = Duration::from_secs(10);
+
+/// Least real time between two such lines of all runs together, and the time of the last one.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
+static LAST_PROGRESS: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// Maximum length of a command in a message.
 const COMMAND_CHARS_MAX: usize = 60;
@@ -47,16 +52,9 @@ pub(super) struct Driver {
     /// Whether time has stopped for good.
     is_over: bool,
     printed: Lines,
-    progress: Progress,
-}
-
-/// What a line about the progress needs.
-struct Progress {
-    /// Names the run.
+    /// The name of the run and its real start, for the lines about its progress.
     title: String,
-    began: std::time::Instant,
-    /// The real time since then at which the next line is due.
-    due: Duration,
+    began: Instant,
 }
 
 impl Driver {
@@ -71,7 +69,8 @@ impl Driver {
             failure: None,
             is_over: false,
             printed: Lines::default(),
-            progress: Progress { title, began: std::time::Instant::now(), due: PROGRESS_INTERVAL },
+            title,
+            began: Instant::now(),
         }
     }
 
@@ -196,13 +195,18 @@ impl Driver {
         Failure::NeedsRealTime { what }
     }
 
-    fn show_progress(&mut self) {
-        let elapsed = self.progress.began.elapsed();
-        if elapsed >= self.progress.due {
-            self.progress.due = elapsed + PROGRESS_INTERVAL;
+    fn show_progress(&self) {
+        let elapsed = self.began.elapsed();
+        if elapsed < SLOW_AFTER {
+            return;
+        }
+
+        let mut last = lock(&LAST_PROGRESS);
+        if last.is_none_or(|last| last.elapsed() >= PROGRESS_INTERVAL) {
+            *last = Some(Instant::now());
             eprintln!(
                 "{}: still running after {} s: {}, {} system calls",
-                self.progress.title,
+                self.title,
                 elapsed.as_secs(),
                 self.time(),
                 self.tracer.calls()
