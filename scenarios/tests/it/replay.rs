@@ -76,7 +76,7 @@ fn system_that_differs_only_in_its_log_gets_no_replay_but_a_cause() {
     site(TICKS).line("repeats short.toml --system mine.toml --seed 1").assert(0, &["repeats on"]);
 
     for (reads, cause) in [
-        ("echo $(cat /proc/sys/kernel/random/uuid)", "random/uuid"),
+        ("echo $(cat /proc/softirqs)", "/proc/softirqs"),
         ("echo >> starts; wc -l starts", "starts changed"),
     ] {
         let site = site(&format!("{reads}; sleep 600"));

@@ -70,7 +70,7 @@ fn run_that_does_not_repeat_gets_no_replay() {
 
     let explained = site.line(ended.after("that differs: "));
     explained.assert(1, &["n0 node", "write("]);
-    assert!(explained.after("Likely cause: ").contains("random/uuid"), "{explained:?}");
+    assert!(explained.after("Likely cause: ").contains("/proc/softirqs"), "{explained:?}");
 }
 
 #[test]
