@@ -99,6 +99,10 @@ impl Backend for RealBackend {
         true
     }
 
+    fn starts_servers(&self) -> bool {
+        true
+    }
+
     fn unsupported(&self, kind: FaultKind) -> Option<String> {
         let why = match (kind, self) {
             (FaultKind::PowerLoss, _) => {

@@ -87,6 +87,10 @@ impl Backend for Virtual {
         "virtual"
     }
 
+    fn starts_servers(&self) -> bool {
+        true
+    }
+
     fn unsupported(&self, kind: FaultKind) -> Option<String> {
         match kind {
             FaultKind::Clone | FaultKind::SlowDisk => RealBackend::Local.unsupported(kind),

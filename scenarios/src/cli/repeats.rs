@@ -15,7 +15,7 @@ use testbed::run::fit::fit;
 use testbed::run::repeat::calls::{self, Comparison};
 use testbed::run::repeat::divergence;
 use testbed::run::repeat::suspects::Suspects;
-use testbed::run::result::{Failure, RunResult};
+use testbed::run::result::RunResult;
 use testbed::run::runner::{check_not_aborted, run_seed};
 use testbed::search::batch::cores;
 use testbed::spec::scenario::Scenario;
@@ -140,10 +140,7 @@ fn run_with_log(
 
     // Two runs that do not get going are equal, but say nothing about the system.
     match report.failures.first() {
-        Some(
-            failure
-            @ (Failure::NotReady { .. } | Failure::Broken { .. } | Failure::Panicked { .. }),
-        ) => Err(Error::Backend(format!("seed {seed}: {failure}"))),
+        Some(failure) if report.ok() == 0 => Err(Error::Backend(format!("seed {seed}: {failure}"))),
         _ => Ok(result),
     }
 }

@@ -96,6 +96,11 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
         .print(&out)
         .and_then(|()| replayed.save(&out))
         .inspect_err(|_| result.discard_data())?;
+
+    // The timeline has shown the reason.
+    if check_started(backend, &report).is_err() {
+        return Ok(ExitCode::from(super::USAGE));
+    }
     Ok(exit_code(&scenario, &report))
 }
 
@@ -174,10 +179,6 @@ impl Replayed<'_> {
 }
 
 fn exit_code(scenario: &Scenario, report: &SeedReport) -> ExitCode {
-    if check_started(scenario, report).is_err() {
-        return ExitCode::from(super::USAGE);
-    }
-
     let counted = || {
         report
             .verdicts

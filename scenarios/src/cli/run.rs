@@ -206,7 +206,7 @@ fn run_with_progress(
         ProgressStyle::with_template("{elapsed_precise} [{wide_bar}] {pos}/{len} runs, {eta} left");
     bar.set_style(style.expect("the template is right").progress_chars("=> "));
 
-    let is_slow = backend.is_real() || batches.iter().any(|batch| batch.scenario.has_servers());
+    let is_slow = backend.is_real() || backend.starts_servers();
     if is_slow {
         let seconds = |it: &Batch| it.scenario.workload.duration.as_secs() * it.seeds.len() as u64;
         let (runs, seconds) =

@@ -15,6 +15,7 @@ const FORGETFUL: &str = r#"
 nodes = 2
 start_timeout = "2s"
 variant_parameter = "mode"
+probe.ready = "sleep 0.1"
 parameters.word = "tick"
 client.run = """sed -u 's/.*"type":"\\([a-z]*\\)".*/{"type":"\\1_ok","value":null}/'"""
 [variant.one]
@@ -156,9 +157,9 @@ fn only_a_default_min_ok_follows_the_rate() {
 }
 
 #[test]
-#[ignore = "long, needs servers"]
+#[ignore = "nightly, needs servers"]
 fn lost_write_of_sentinel_shrinks_to_one_fault_and_few_operations() {
-    let shrunk = Site::new().line("shrink leader-isolated --system redis --runs 2");
+    let shrunk = Site::new().line("shrink leader-isolated --system redis --seed 3");
     shrunk.assert(0, &["still violates no_lost_write"]);
 
     let operations = shrunk.after("After:  faults 1, operations ").split(',').next().unwrap();

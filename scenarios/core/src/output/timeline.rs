@@ -260,6 +260,7 @@ impl TimelineWriter {
             "read" => format!("get {key}{}", event.level.map_or("", level)),
             "write" => format!("set {key} = {}", event.value),
             "delete" => format!("delete {key}"),
+            "cas" => format!("cas {key} {}", event.value),
             other => format!("{other} {}", event.value),
         };
         let what = match event.kind {

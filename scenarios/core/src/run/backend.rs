@@ -17,6 +17,12 @@ pub trait Backend: Send + Sync {
         false
     }
 
+    /// Whether the backend starts the servers of a system file. Their runs take seconds, and their
+    /// setup may be wrong.
+    fn starts_servers(&self) -> bool {
+        false
+    }
+
     /// Returns why the backend does not support a kind of fault, or `None` if it does.
     fn unsupported(&self, kind: FaultKind) -> Option<String>;
 

@@ -151,9 +151,9 @@ pub fn check_not_aborted(report: &SeedReport) -> Result<(), Error> {
 }
 
 /// Fails if servers have not started. That is an error in their setup, and no finding of a test.
-pub fn check_started(scenario: &Scenario, report: &SeedReport) -> Result<(), Error> {
+pub fn check_started(backend: &dyn Backend, report: &SeedReport) -> Result<(), Error> {
     match report.failures.first() {
-        Some(failure @ Failure::NotReady { .. }) if scenario.has_servers() => {
+        Some(failure @ Failure::NotReady { .. }) if backend.starts_servers() => {
             Err(Error::Backend(failure.reason()))
         }
         _ => Ok(()),

@@ -78,8 +78,7 @@ pub fn shrink(
     let scenario = &*Arc::new(scenario.clone()).drawn(seed);
     let run = run_seed(backend, &Arc::new(scenario.clone()), seed);
     check_not_aborted(&run.0)?;
-    check_started(scenario, &run.0)?;
-    let is_traced = run.1.inputs.is_some();
+    check_started(backend, &run.0)?;
 
     let shown = match options.symptom.clone() {
         Some(symptom) => symptom.why(&run.0).is_some().then_some(symptom),
@@ -108,7 +107,7 @@ pub fn shrink(
     confirm(backend, scenario, seed, &run.1)?;
     let mut best = scenario.clone();
     // The file of a user's programs keeps its expectations: it fails until their bug is fixed.
-    if !is_traced {
+    if !scenario.has_stdio_nodes() && !backend.starts_servers() {
         best.expect = symptom.expected(scenario.variant);
     }
     best.workload.stated_min_ok = Some(0); // Fewer operations are the goal.
@@ -121,14 +120,14 @@ pub fn shrink(
         best,
         seed,
         runs: 1,
-        neighbours: if is_traced && scenario.has_servers() { 1 } else { NEIGHBOURS },
+        neighbours: if backend.starts_servers() { 1 } else { NEIGHBOURS },
         last: run,
         is_stopped: false,
     };
     let before = shrinker.size();
     if scenario.has_stdio_nodes() {
         shrinker.reduce_programs();
-    } else if is_traced {
+    } else if backend.starts_servers() {
         shrinker.reduce_servers();
     } else {
         shrinker.reduce();
@@ -220,7 +219,8 @@ impl Shrinker<'_> {
         }
 
         let proof = self.symptom.invocations(&self.last.0);
-        let pinned = candidates::pinned(&self.best, &self.last.1, UNITS[0]);
+        let mut pinned = candidates::pinned(&self.best, &self.last.1, UNITS[0]);
+        pinned.workload.readers = 0; // A script says who reads.
         let scripts = [&proof, &self.last.1.history]
             .map(|events| candidates::scripted(&pinned, events, UNITS[0]));
         let mut scripts = scripts.iter().filter(|scripted| !scripted.workload.script.is_empty());
@@ -229,12 +229,24 @@ impl Shrinker<'_> {
         }
 
         self.drop_faults();
+        self.drop_last_steps();
         self.drop_steps();
+        self.attempt(&candidates::rounded(&self.best, Duration::from_millis(100)));
         self.shorten();
         if !self.attempt(&candidates::renumbered(&self.best, true)) {
             self.attempt(&candidates::one_client_per_node(&self.best));
         }
-        self.attempt(&candidates::rounded(&self.best, Duration::from_millis(100)));
+    }
+
+    /// Halves the script from its end. Of several violations, the first needs the shortest run.
+    fn drop_last_steps(&mut self) {
+        loop {
+            let mut candidate = self.best.clone();
+            candidate.workload.script.truncate(self.best.workload.script.len() / 2);
+            if !self.attempt(&candidate) {
+                return;
+            }
+        }
     }
 
     /// Programs have no scripts. Their runs take longer, but a change affects only what comes after

@@ -215,7 +215,7 @@ impl Soak<'_> {
         }
         // Once the servers have started with one seed, a failure to start is a finding.
         if locked(&self.tally).runs == 0 {
-            check_started(scenario, &report)?;
+            check_started(self.backend, &report)?;
         }
 
         let behaviours = {
@@ -259,7 +259,7 @@ impl Soak<'_> {
         let finished = shrunk.as_ref().filter(|shrunk| shrunk.is_finished);
         let finding = Finding {
             scenario: scenario.id.clone(),
-            variant: if scenario.has_servers() && result.inputs.is_some() {
+            variant: if self.backend.starts_servers() {
                 scenario.label()
             } else {
                 scenario.variant.to_owned()
@@ -294,8 +294,11 @@ impl Soak<'_> {
             *count += 1;
             *count - 1
         };
-        let runs_max =
-            if scenario.has_servers() { SHRINK_RUNS_OF_SERVERS_MAX } else { SHRINK_RUNS_MAX };
+        let runs_max = if self.backend.starts_servers() {
+            SHRINK_RUNS_OF_SERVERS_MAX
+        } else {
+            SHRINK_RUNS_MAX
+        };
         let options = shrink::Options { symptom: Some(symptom.clone()), runs_max };
         let go_on =
             |_| if (self.stop)() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };

@@ -90,6 +90,10 @@ impl Backend for Trial<'_> {
         self.backend.name()
     }
 
+    fn starts_servers(&self) -> bool {
+        true
+    }
+
     fn unsupported(&self, kind: FaultKind) -> Option<String> {
         self.backend.unsupported(kind)
     }
@@ -101,8 +105,14 @@ impl Backend for Trial<'_> {
             return result;
         }
 
+        let has_served = result.ok_reads + result.ok_writes > 0;
         for failure in &mut result.failures {
-            if matches!(failure, Failure::NotReady { .. } | Failure::Broken { .. }) {
+            let does_not_work = match failure {
+                Failure::NotReady { .. } | Failure::Broken { .. } => true,
+                Failure::NodeStopped { .. } => !has_served,
+                _ => false,
+            };
+            if does_not_work {
                 // The other lines are logs. If the system is at fault, `local` prints them, too.
                 let reason = failure.reason();
                 let reason = reason.lines().next().unwrap_or_default().trim_end_matches(':');
