@@ -94,12 +94,20 @@ impl Backend for SimBackend {
     }
 
     fn unsupported_fault(&self, fault: &Fault) -> Option<String> {
+        if let Fault::Disk { fault: DiskFault::BitFlipIn(_), .. } = fault {
+            return Some("it selects files by their roles; replace `files` by `where`".to_owned());
+        }
+
         let (Fault::Kill(group) | Fault::Pause(group)) = fault else { return None };
         let why = "simulated clients cannot be killed or paused; cut them off with `partition`";
         group.0.contains(&Target::Clients).then(|| why.to_owned())
     }
 
     fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {
+        if scenario.disk_model.is_some() {
+            return Some("simulated disks have a model of their own; remove disk_model".to_owned());
+        }
+
         let engine = Settings::of(scenario).engine;
         match engine {
             EngineKind::Memory | EngineKind::Redb => None,

@@ -59,9 +59,21 @@ impl Disk {
         self.cache().delay = delay;
     }
 
-    /// Lets the disk fail at the next opportunity.
+    /// The time at which the last sync with a delay ends.
+    #[must_use]
+    pub fn delayed_until(&self) -> Duration {
+        self.cache().delayed_until
+    }
+
+    /// Lets the disk fail at the next opportunity, unless this failure is armed already.
     pub fn arm(&self, failure: DiskFailure, now: Duration) {
         self.cache().arm(failure, now);
+    }
+
+    /// Whether a failure is armed, and not repaired.
+    #[must_use]
+    pub fn is_armed(&self, failure: DiskFailure) -> bool {
+        self.cache().is_armed(failure)
     }
 
     /// Whether a program has met a failure since it was armed.

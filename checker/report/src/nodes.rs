@@ -95,6 +95,10 @@ impl NodeLane {
             let span = WriterSpan { from: at, to: end, shard: 0, epoch };
             self.writer.extend((kind == "leader").then_some(span));
         }
+        if event.kind.has_name("disk_loss") && self.events.len() < EVENTS_MAX {
+            self.events.extend(event.kind.sentence(false).map(|text| (at, text)));
+        }
+
         let NodeEventKind::Node(recorded) = &event.kind else {
             return;
         };

@@ -85,6 +85,12 @@ fn test_event(kind: &NodeEventKind, is_evidence: bool) -> Option<String> {
             let what = what.unwrap_or("?").replace(['"', '='], "");
             format!("#### STEP {}: {}", number(fields, "step"), what.replace("  ", " "))
         }
+        NodeEventKind::Other { kind, fields } if kind == "disk_loss" => {
+            format!(
+                "its disk {}",
+                fields.get("what").and_then(Value::as_str).unwrap_or("loses data")
+            )
+        }
         NodeEventKind::Other { kind, .. } if kind == "healed" => {
             "==== the workload is over and all faults are healed".to_owned()
         }

@@ -128,7 +128,13 @@ impl Run {
     pub async fn final_checks(&mut self, ending: &dyn Ending) {
         self.counts = Some(self.record.counts());
         let (scenario, record) = (&self.scenario, &self.record);
-        let phase = FinalPhase { scenario, record, cluster: &*self.cluster, seed: self.seed };
+        let phase = FinalPhase {
+            scenario,
+            record,
+            cluster: &*self.cluster,
+            damaged: &self.damaged,
+            seed: self.seed,
+        };
         let failures = phase.run(ending).await;
 
         // If the scenario does not expect recovery, only the verdict on that guarantee counts.

@@ -8,8 +8,12 @@
 //! | `process.rs`, `strays.rs` | a process and its descendants |
 //! | `environment.rs` | the variables of programs in virtual time |
 //! | `excerpt.rs`, `printed.rs` | the lines of a log that a message shows; those of a page |
+//! | `data.rs`, `disks.rs` | the data of a node; its disk in virtual time, and the faults of that |
 //! | `user.rs` | the user of servers that refuse root |
 
+pub(crate) mod data;
+#[cfg_attr(not(all(target_os = "linux", target_arch = "x86_64")), path = "host/disks/absent.rs")]
+pub(crate) mod disks;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 pub(crate) mod environment;
 mod excerpt;
@@ -26,6 +30,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use self::disks::Disks;
 use self::layout::Layout;
 use self::process::Signal;
 use self::program::{Launch, Native, Program};
@@ -92,6 +97,9 @@ pub(crate) trait Hardware: Sync {
     /// Injects or heals a fault of the hardware. After a power loss the host is down, until
     /// [`Hosts::start`].
     fn change(&self, fault: &ResolvedFault, is_active: bool) -> Result<(), Unsupported>;
+
+    /// The disks of the nodes.
+    fn disks(&self) -> &Disks;
 }
 
 /// State of a host.

@@ -19,7 +19,7 @@
 
 pub(crate) mod clock;
 pub(crate) mod cluster;
-pub(crate) mod disk;
+mod disk;
 mod docker;
 mod events;
 mod fault_log;
@@ -106,16 +106,21 @@ impl Backend for RealBackend {
     fn unsupported(&self, kind: FaultKind) -> Option<String> {
         let why = match (kind, self) {
             (FaultKind::PowerLoss, _) => {
-                "a killed process's writes survive in the page cache; use `kill`"
+                "a killed process's writes survive in the page cache; use `kill`, or the backend \
+                 virtual"
             }
-            (FaultKind::Clock, _) => "all processes on a machine share one clock",
+            (FaultKind::Clock, _) => {
+                "all processes on a machine share one clock; use the backend virtual"
+            }
             (FaultKind::Suspend, _) => {
                 "all processes on a machine share one clock, which cannot be stopped; use `pause`"
             }
             (FaultKind::Clone, _) => {
                 "two processes cannot share a node's address and data; use `disk` with `old-copy`"
             }
-            (FaultKind::SlowDisk, _) => "all processes on a machine share one disk",
+            (FaultKind::SlowDisk, _) => {
+                "all processes on a machine share one disk; use the backend virtual"
+            }
             (FaultKind::Partition | FaultKind::Network, Self::Plain) => {
                 "all nodes share the loopback device; use the backend local"
             }
@@ -139,7 +144,8 @@ impl Backend for RealBackend {
             ),
             Fault::Disk { fault, .. } if *fault != DiskFault::Full && !fault.replaces_data() => {
                 Some(format!(
-                    "a real disk cannot be made to fail with `{}`; use `full`, `replaced` or `old-copy`",
+                    "a real disk cannot be made to fail with `{}`; use `full`, `replaced` or \
+                     `old-copy`, or the backend virtual",
                     fault.name()
                 ))
             }

@@ -19,12 +19,13 @@ use std::sync::Arc;
 use futures::future::LocalBoxFuture;
 
 use crate::host::Hosts;
+use crate::host::data;
 use crate::real::layout::Layout;
+use crate::real::phases;
 use crate::real::probe::{Prober, Setup};
 pub use crate::real::process::{Process, Signal};
 use crate::real::processes::Processes;
 use crate::real::sandbox::Sandbox;
-use crate::real::{disk, phases};
 use testbed::cluster::Endpoint::Node;
 use testbed::spec::scenario::Subject;
 use testbed::spec::system::System;
@@ -132,7 +133,7 @@ impl Servers {
     /// # Errors
     /// If a file cannot be copied.
     pub fn back_up(&self, node: u64, to: &Path) -> Result<(), String> {
-        disk::replace(to, Some(&self.data(node)))
+        data::replace(to, Some(&self.data(node)))
     }
 
     /// Kills a node, and replaces its data by a backup, or by nothing.
@@ -141,7 +142,7 @@ impl Servers {
     /// If a file cannot be removed or copied.
     pub fn replace_data(&self, node: u64, backup: Option<&Path>) -> Result<(), String> {
         self.kill(node);
-        disk::replace(&self.data(node), backup)?;
+        data::replace(&self.data(node), backup)?;
         self.layout.write_files(Node(node))
     }
 }

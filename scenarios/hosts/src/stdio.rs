@@ -52,12 +52,15 @@ use testbed::run::Run;
 use testbed::run::backend::Backend;
 use testbed::run::repeat::Inputs;
 use testbed::run::result::{Failure, RunResult};
-use testbed::spec::scenario::{FaultKind, Scenario};
+use testbed::spec::scenario::{Fault, FaultKind, Scenario};
 use testbed::spec::system::Program;
 use tokio::runtime::Builder;
+use world::Clock;
 
 use self::cluster::StdioCluster;
 use super::real::INTERRUPTED;
+use crate::host::data::unsupported_in_virtual_time;
+use crate::host::disks::Disks;
 use crate::host::scratch::Scratch;
 
 /// Maximum number of nodes.
@@ -119,8 +122,10 @@ impl Stdio {
 /// What one start of a node needs.
 struct Start<'a> {
     program: &'a Program,
+    id: u64,
     name: &'a str,
     dir: &'a Path,
+    disks: Option<&'a Disks>,
     /// Environment variables besides those of the program and [`DATA_DIR`].
     variables: Vec<(String, String)>,
     seed: u64,
@@ -138,7 +143,7 @@ struct Streams {
 
 /// State of a node after its turn.
 enum State {
-    /// It needs its next turn at this time on its clock, or when it has input.
+    /// It needs its next turn at this time of the run, or when it has input.
     Waiting(Option<Duration>),
     Ended(ExitStatus),
 }
@@ -152,11 +157,12 @@ enum Fatal {
 
 /// A running node. Dropping it kills all its processes.
 trait Instance: Send {
-    /// Passes input on, lets the node work at this time on its clock, and collects its output. In
+    /// Passes input on, lets the node work at this time of the run, and collects its output. In
     /// real time, the task is woken when there is more to do.
     fn run(
         &mut self,
         now: Duration,
+        clock: Clock,
         streams: &mut Streams,
         task: &mut Context<'_>,
     ) -> Result<State, Fatal>;
@@ -188,17 +194,21 @@ impl Backend for Stdio {
             FaultKind::Clock | FaultKind::Suspend if !self.is_virtual => {
                 "nodes have their own clocks only in virtual time"
             }
-            FaultKind::PowerLoss => {
-                "a killed process's writes survive in its directory; use `kill`"
+            FaultKind::PowerLoss if !self.is_virtual => {
+                "a killed process's writes survive in its directory; use `kill`, or virtual time"
             }
             FaultKind::Clone => "two processes cannot share a node's name; use `pause`",
-            FaultKind::SlowDisk | FaultKind::Disk => {
-                "a node's directory is an ordinary directory, in which disk faults cannot be \
-                 injected"
+            FaultKind::SlowDisk | FaultKind::Disk if !self.is_virtual => {
+                "nodes have their own disks only in virtual time"
             }
             _ => return None,
         };
         Some(why.to_owned())
+    }
+
+    fn unsupported_fault(&self, fault: &Fault) -> Option<String> {
+        let Fault::Disk { fault, .. } = fault else { return None };
+        unsupported_in_virtual_time(*fault)
     }
 
     fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {
@@ -264,7 +274,7 @@ impl Backend for Stdio {
 fn copy_data(dir: &Path, parent: &Path) -> Result<PathBuf, String> {
     let copy = tempfile::Builder::new().prefix(".data-").tempdir_in(parent);
     let copy = copy.map_err(crate::host::sandbox::unusable(parent))?;
-    crate::real::disk::replace(copy.path(), Some(dir))?;
+    crate::host::data::replace(copy.path(), Some(dir))?;
     Ok(copy.keep())
 }
 

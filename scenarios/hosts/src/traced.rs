@@ -59,6 +59,7 @@ use testbed::run::backend::Backend;
 use testbed::run::result::RunResult;
 use testbed::spec::scenario::{Fault, FaultKind, Scenario};
 
+use crate::host::data::unsupported_in_virtual_time;
 use crate::real::RealBackend;
 
 /// Runs the servers of a system file in virtual time, so that a seed repeats a run.
@@ -93,14 +94,14 @@ impl Backend for Virtual {
 
     fn unsupported(&self, kind: FaultKind) -> Option<String> {
         match kind {
-            FaultKind::Clone | FaultKind::SlowDisk => RealBackend::Local.unsupported(kind),
+            FaultKind::Clone => RealBackend::Local.unsupported(kind),
             _ => None,
         }
     }
 
     fn unsupported_fault(&self, fault: &Fault) -> Option<String> {
         match fault {
-            Fault::Disk { .. } => RealBackend::Plain.unsupported_fault(fault),
+            Fault::Disk { fault, .. } => unsupported_in_virtual_time(*fault),
             _ => RealBackend::Local.unsupported_fault(fault),
         }
     }

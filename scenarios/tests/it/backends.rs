@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use hosts::real::RealBackend::{Docker, Local, Plain};
+use hosts::traced::Virtual;
 use testbed::run::backend::Backend as _;
 use testbed::run::fit::{MEMORY_LIMIT, fit};
 use testbed::spec::scenario::FaultKind;
@@ -44,7 +45,16 @@ fn common_suite_is_valid_for_every_shipped_system() {
             let scenario = subject(system).find(name).unwrap();
             let again = scenario.subject.parse(name, name, &scenario.to_toml()).unwrap();
             assert_eq!(again.faults, scenario.faults, "{name} on {system}");
-            fit(&Local, scenario, MEMORY_LIMIT).unwrap();
+            fit(&Virtual::default(), scenario.clone(), MEMORY_LIMIT).unwrap();
+
+            let of_hardware =
+                ["leader-power-loss", "power-loss", "torn-writes", "clock-jumps", "slow-disk"];
+            match fit(&Local, scenario, MEMORY_LIMIT) {
+                Err(refusal) if of_hardware.contains(&name) => {
+                    assert!(refusal.to_string().contains("the backend virtual"), "{refusal}");
+                }
+                fitted => drop(fitted.unwrap()),
+            }
         }
     }
 }

@@ -7,6 +7,7 @@
 mod backends;
 mod cases;
 mod conformance;
+mod disks;
 mod flaws;
 mod histories;
 mod nodes;

@@ -89,6 +89,7 @@ impl SimCluster {
                 (|now| now.power_cuts, what)
             }
             DiskFault::BitFlip(target) => return self.flip_bit(node, &disk, role(target)).await,
+            DiskFault::BitFlipIn(_) => unreachable!("it is refused before the run"),
             DiskFault::Replaced => {
                 self.replace_disk(node, &disk, &DiskCopy::default()).await;
                 return "the disk is replaced by an empty one".to_owned();
@@ -157,7 +158,10 @@ pub(super) fn repair(disk: &SimDisk, fault: DiskFault) {
         DiskFault::TornTail | DiskFault::PowerLossInCheckpoint | DiskFault::PowerLossInSnapshot => {
             disk.cancel_power_loss();
         }
-        DiskFault::BitFlip(_) | DiskFault::Replaced | DiskFault::OldCopy(_) => {}
+        DiskFault::BitFlip(_)
+        | DiskFault::BitFlipIn(_)
+        | DiskFault::Replaced
+        | DiskFault::OldCopy(_) => {}
     }
 }
 

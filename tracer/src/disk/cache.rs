@@ -107,6 +107,7 @@ pub(crate) struct Cache {
     pub(crate) inodes: Inodes,
     pub(super) is_tracking: bool,
     pub(super) delay: Duration,
+    pub(super) delayed_until: Duration,
     pub(super) armed: BTreeMap<DiskFailure, Armed>,
     pub(super) rng: ChaCha12Rng,
     pub(super) logs: BTreeMap<Serial, UndoLog>,
@@ -131,6 +132,7 @@ impl Cache {
             inodes: Inodes::default(),
             is_tracking: false,
             delay: Duration::ZERO,
+            delayed_until: Duration::ZERO,
             armed: BTreeMap::new(),
             logs: BTreeMap::new(),
             names: NameLog::default(),
@@ -160,7 +162,7 @@ impl Cache {
 
     pub(super) fn arm(&mut self, failure: DiskFailure, now: Duration) {
         self.advance(now);
-        self.armed.insert(failure, Armed { since: now, met_at: None });
+        self.armed.entry(failure).or_insert(Armed { since: now, met_at: None });
     }
 
     pub(crate) fn is_armed(&self, failure: DiskFailure) -> bool {
@@ -308,8 +310,11 @@ impl Cache {
 
     /// Begins a sync. It covers only what has happened until now.
     pub(crate) fn begin_sync(&mut self) -> PendingSync {
-        let duration = Duration::from_micros(self.rng.random_range(SYNC_MICROSECONDS));
-        PendingSync { last: self.sequence, duration: duration + self.delay }
+        let duration = Duration::from_micros(self.rng.random_range(SYNC_MICROSECONDS)) + self.delay;
+        if !self.delay.is_zero() {
+            self.delayed_until = self.delayed_until.max(self.now + duration);
+        }
+        PendingSync { last: self.sequence, duration }
     }
 
     /// Ends the sync of a file or a directory, or with `None` that of the whole disk.

@@ -83,8 +83,8 @@ impl Nemesis {
             if self.may_miss(scheduled) {
                 unexpected =
                     (!results.contains(&FaultResult::Fired)).then_some(FaultResult::Skipped);
-            } else if self.may_refuse_writes(fault) {
-                unexpected = Some(FaultResult::NoEffect(NOT_MET.to_owned()));
+            } else if let Some(why) = self.why_not_met(fault) {
+                unexpected = Some(FaultResult::NoEffect(why.to_owned()));
             }
         }
 
@@ -98,6 +98,16 @@ impl Nemesis {
             unexpected = unexpected.or(self.restart_after_failure(disk).await);
         }
         unexpected.unwrap_or(FaultResult::Fired)
+    }
+
+    /// Why a fault has not hit, if the user can do something about it.
+    fn why_not_met(&self, fault: DiskFault) -> Option<&'static str> {
+        match fault {
+            DiskFault::BitFlipIn(_) => Some(
+                "no file with content matches the pattern; look at the files with `replay --until`",
+            ),
+            _ => self.may_refuse_writes(fault).then_some(NOT_MET),
+        }
     }
 
     /// Waits until the disk has failed, and ensures that the node is down then.
@@ -219,8 +229,11 @@ impl Nemesis {
         if fault == DiskFault::LowSpace {
             return None;
         }
-        let is_damaged =
-            matches!(fault, DiskFault::BitFlip(BitFlipTarget::Sealed | BitFlipTarget::Engine));
+        let is_damaged = matches!(
+            fault,
+            DiskFault::BitFlip(BitFlipTarget::Sealed | BitFlipTarget::Engine)
+                | DiskFault::BitFlipIn(_)
+        );
         if is_damaged {
             active.damaged.insert(node);
         }

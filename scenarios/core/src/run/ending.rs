@@ -8,6 +8,7 @@
 //! reads are repeated while something is missing. An eventually consistent workload instead gives
 //! the nodes a fixed time to converge, as in Maelstrom.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +27,7 @@ use crate::cluster::record::RunRecorder;
 use crate::cluster::session::Session;
 use crate::seed::stream;
 use crate::spec::scenario::Scenario;
+use crate::spec::system::Serves;
 use crate::units::nanoseconds;
 use crate::workload::Invocation;
 
@@ -59,6 +61,8 @@ pub(super) struct FinalPhase<'a> {
     pub(super) scenario: &'a Arc<Scenario>,
     pub(super) record: &'a Arc<RunRecorder>,
     pub(super) cluster: &'a dyn Cluster,
+    /// Nodes that may refuse to run, because a bit of their data has flipped.
+    pub(super) damaged: &'a BTreeSet<u64>,
     pub(super) seed: u64,
 }
 
@@ -108,6 +112,9 @@ impl FinalPhase<'_> {
         let mut numbers: Vec<u64> =
             (self.scenario.workload.clients.into()..self.scenario.sessions()).collect();
         numbers.shuffle(&mut stream(self.seed, "final reads", 0));
+        if !self.damaged.is_empty() && self.scenario.description().serves() == Serves::All {
+            self.spare_damaged(&mut numbers).await;
+        }
 
         let ready = numbers.into_iter().map(|number| async move {
             let mut client = self.cluster.client(number);
@@ -115,6 +122,20 @@ impl FinalPhase<'_> {
             Session::new(number, self.scenario.clone(), self.record.clone(), client, self.seed)
         });
         join_all(ready).await
+    }
+
+    /// Removes the sessions of nodes that have found their data damaged and have exited, unless no
+    /// session would be left. Sessions are bound to the nodes in turn.
+    async fn spare_damaged(&self, sessions: &mut Vec<u64>) {
+        let exited = self.cluster.exited().await;
+        let should_serve = |session: &u64| {
+            let count = u64::from(self.scenario.cluster.nodes);
+            let node = self.scenario.nodes().start() + session % count;
+            !(self.damaged.contains(&node) && exited.contains_key(&node))
+        };
+        if sessions.iter().any(should_serve) {
+            sessions.retain(should_serve);
+        }
     }
 
     /// Writes to each shard until that is `ok`. The sessions take turns, since a replica that

@@ -4,7 +4,7 @@
 use super::backend::Backend;
 use crate::error::Error;
 use crate::problem::listed;
-use crate::spec::scenario::{Fault, FaultKind, Scenario};
+use crate::spec::scenario::{Fault, FaultKind, Scenario, Target};
 use crate::units::ByteSize;
 
 /// Default memory limit of one run.
@@ -46,7 +46,11 @@ pub fn fit(
     if let Some((kind, reason)) = kinds.find_map(|kind| Some((kind, backend.unsupported(kind)?))) {
         return Err(Error::Refused { backend: name, kind, scenario: id, reason });
     }
-    let recurring: Vec<_> = recurring.into_iter().map(Fault::Action).collect();
+
+    let of_any_disk = |fault| Fault::Disk { node: Target::Any.into(), fault };
+    let mut recurring: Vec<_> = recurring.into_iter().map(Fault::Action).collect();
+    let types = scenario.nemesis.iter().flat_map(|nemesis| &nemesis.faults);
+    recurring.extend(types.filter_map(|recurring| recurring.disk_fault()).map(of_any_disk));
     for fault in scenario.faults.iter().map(|scheduled| &scheduled.fault).chain(&recurring) {
         let kind = fault.kind();
         if let Some(reason) = backend.unsupported(kind).or_else(|| backend.unsupported_fault(fault))
@@ -55,6 +59,10 @@ pub fn fit(
         }
     }
     if let Some(mut limits) = scenario.random.clone() {
+        let mut lacking = scenario.drawn_disk_faults(&limits);
+        lacking.retain(|fault| backend.unsupported_fault(&of_any_disk(*fault)).is_some());
+        limits.without_disk.extend(lacking);
+
         let lacks = |kind: &FaultKind| backend.unsupported(*kind).is_some();
         limits.without = scenario.drawn_kinds(&limits).into_iter().filter(lacks).collect();
         if scenario.drawn_kinds(&limits).is_empty() {

@@ -29,14 +29,14 @@ use std::collections::BTreeMap;
 
 pub use self::error::ScenarioError;
 pub use self::expect::{Expectations, Expected, SEEDS_TO_SHOW_VIOLATION};
-pub use self::fault::disk::{BitFlipTarget, DiskFault, UnknownDiskFault};
+pub use self::fault::disk::{BitFlipTarget, DiskFault, FilePattern, UnknownDiskFault};
 pub use self::fault::{Action, Fault, FaultKind, LinkConditions};
 pub use self::periodic::{Periodic, Recurring};
 pub use self::random::{Drawn, Random};
 pub use self::schedule::{Count, Counted, End, ScheduledFault, Start, Trigger};
 pub use self::subject::{Rules, Subject};
 pub use self::target::{Group, Target};
-use crate::spec::system::{Serves, System, UNNAMED, Variant};
+use crate::spec::system::{DiskModel, Serves, System, UNNAMED, Variant};
 use crate::workload::limits::Limits;
 use crate::workload::settings::{Abilities, WorkloadSettings};
 
@@ -62,6 +62,8 @@ pub struct Scenario {
     pub nemesis: Option<Periodic>,
     /// The faults that a seed has added.
     pub drawn: Drawn,
+    /// The model of the disks, in place of the system's.
+    pub disk_model: Option<DiskModel>,
     /// Cluster to start.
     pub cluster: Cluster,
     /// Operations of the clients.

@@ -20,10 +20,11 @@ use testbed::spec::scenario::{DiskFault, Fault, LinkConditions, Target};
 use testbed::spec::system::{Role, Serves, Template};
 use testbed::units::HumanDuration;
 use testbed::workload::Client;
+use tokio::task::block_in_place;
 use tokio::time::sleep;
 
 use super::clock::RunClock;
-use super::disk::{self, Ballast, Witness};
+use super::disk::{Ballast, Witness};
 use super::events::EventTail;
 use super::fault_log::FaultLog;
 use super::layout::Layout;
@@ -32,8 +33,9 @@ use super::probe::{NotYet, Prober, RETRY_AFTER, of_host};
 use super::process::{Signal, tail};
 use super::sandbox::unusable;
 use crate::client::{self, Alarm};
+use crate::host::disks::Disks;
 use crate::host::program::Program;
-use crate::host::{Hosts, LinkChange};
+use crate::host::{Hardware, Hosts, LinkChange, data};
 
 /// Poll interval for processes that exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -102,6 +104,11 @@ impl RealCluster {
         lock(&self.state)
     }
 
+    /// The disks of the nodes, in virtual time.
+    fn disks(&self) -> Option<&Disks> {
+        self.hosts.hardware().map(Hardware::disks)
+    }
+
     /// Calls the hosts: in real time on a thread that may block.
     async fn call<T: Send + 'static>(
         &self,
@@ -117,11 +124,6 @@ impl RealCluster {
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => std::future::pending().await, // The run is over.
         }
-    }
-
-    /// Does slow work on files. In real time, the other tasks go on meanwhile.
-    fn blocking<T>(&self, work: impl FnOnce() -> T) -> T {
-        if self.hosts.is_virtual() { work() } else { tokio::task::block_in_place(work) }
     }
 
     /// Reads the events that have been written so far.
@@ -252,7 +254,12 @@ impl RealCluster {
         loop {
             let before = self.state().faulty.clone();
             for (host, state) in self.call(|it| it.states()).await {
-                let is_expected = before.contains(&host) || self.state().faulty.contains(&host);
+                let is_expected = before.contains(&host)
+                    || self.state().faulty.contains(&host)
+                    || self
+                        .disks()
+                        .zip(host.node())
+                        .is_some_and(|(disks, id)| disks.excuses_exit(id));
                 match (host, state.ended.filter(|_| !is_expected)) {
                     (Endpoint::Node(node), Some(why)) => return Failure::NodeStopped { node, why },
                     (_, Some(why)) => self.alarm.raise(format!("{host} stopped by itself: {why}")),
@@ -337,7 +344,7 @@ impl RealCluster {
 
         self.layout.nodes().try_for_each(|node| self.hosts.kill(node))?;
         for node in self.layout.nodes() {
-            disk::replace(&copy.path().join(node.to_string()), Some(&self.layout.data(node)))?;
+            data::replace(&copy.path().join(node.to_string()), Some(&self.layout.data(node)))?;
         }
         Ok(copy.keep())
     }
@@ -403,6 +410,7 @@ impl RealCluster {
             ResolvedFault::Stop(node) if is_active => self.stop(Endpoint::Node(node)).await,
             ResolvedFault::PowerLoss(node) if is_active => {
                 change_hardware()?;
+                self.disks().ok_or(Unsupported)?.lose_power(self, node);
                 self.kill(Endpoint::Node(node)).await
             }
             ResolvedFault::Stop(node) | ResolvedFault::PowerLoss(node) => {
@@ -434,7 +442,7 @@ impl RealCluster {
         Ok(())
     }
 
-    async fn try_break_disk(&self, id: u64, fault: DiskFault) -> Result<String, String> {
+    async fn break_real_disk(&self, id: u64, fault: DiskFault) -> Result<String, String> {
         let (node, data) = (Endpoint::Node(id), self.layout.data(Endpoint::Node(id)));
         let (copy, what) = match fault {
             DiskFault::Full => return self.fill_disk(id).await,
@@ -443,7 +451,7 @@ impl RealCluster {
                 let copy = self.layout.sandbox().dir().join(format!("copy-{}", self.clock.stamp()));
                 self.signal(node, Signal::SIGSTOP).await?;
                 sleep(PAUSE_TAKES).await;
-                let copied = self.blocking(|| disk::replace(&copy, Some(&data)));
+                let copied = block_in_place(|| data::replace(&copy, Some(&data)));
                 if !self.state().paused.contains(&node) {
                     self.signal(node, Signal::SIGCONT).await?;
                 }
@@ -454,8 +462,7 @@ impl RealCluster {
             _ => (None, "an empty directory".to_owned()),
         };
         self.kill(node).await?;
-        self.blocking(|| disk::replace(&data, copy.as_deref()))?;
-        self.layout.write_files(node)?;
+        block_in_place(|| data::replace(&data, copy.as_deref()))?;
         Ok(format!("the data of {node} is replaced by {what}"))
     }
 
@@ -468,19 +475,19 @@ impl RealCluster {
         let mut witness = Witness::new(self.layout.dir(node), self.layout.data(node));
 
         self.state().faulty.insert(node);
-        self.blocking(|| ballast.grow());
+        block_in_place(|| ballast.grow());
         self.fault_log.note(format!("fill: the disk of {node}"), began, self.now(), None);
 
         loop {
             let has_ended = self.exited().await.contains_key(&id);
-            if has_ended || self.blocking(|| witness.has_seen_a_failed_write()) {
+            if has_ended || block_in_place(|| witness.has_seen_a_failed_write()) {
                 return Ok(format!("the disk of {node} is full, and a write found no space"));
             }
             sleep(POLL_INTERVAL / 2).await;
 
             // Meanwhile the node may have been restarted, or have freed some space.
             self.state().faulty.insert(node);
-            self.blocking(|| ballast.grow());
+            block_in_place(|| ballast.grow());
         }
     }
 }
@@ -496,7 +503,9 @@ impl Cluster for RealCluster {
     }
 
     fn drain(&self) -> Vec<NodeEvent> {
-        std::mem::take(&mut self.refreshed_state().events)
+        let mut events = std::mem::take(&mut self.refreshed_state().events);
+        events.extend(self.disks().into_iter().flat_map(Disks::drain));
+        events
     }
 
     async fn roles(&self, wanted: &[Target]) -> Roles {
@@ -577,13 +586,20 @@ impl Cluster for RealCluster {
         &self,
         node: u64,
         fault: DiskFault,
-        _rng: StdRng,
+        rng: StdRng,
     ) -> Result<String, Unsupported> {
-        if fault != DiskFault::Full && !fault.replaces_data() {
-            return Err(Unsupported);
-        }
         let began = self.now();
-        let done = self.try_break_disk(node, fault).await;
+        let mut done = match self.disks() {
+            Some(disks) => Ok(disks.break_disk(self, node, fault, rng).await?),
+            None if fault == DiskFault::Full || fault.replaces_data() => {
+                self.break_real_disk(node, fault).await
+            }
+            None => return Err(Unsupported),
+        };
+        if fault.replaces_data() {
+            done = self.layout.write_files(Endpoint::Node(node)).and(done);
+        }
+
         let what = format!("inject: {}", Fault::Disk { node: Endpoint::Node(node), fault });
         self.fault_log.note(what, began, self.now(), done.clone().err());
         match done {
@@ -593,6 +609,11 @@ impl Cluster for RealCluster {
     }
 
     async fn repair_disk(&self, node: u64, fault: DiskFault) {
+        // This comes first: a look at the time lets programs run, which could still meet the fault.
+        if let Some(disks) = self.disks() {
+            disks.repair_disk(self, node, fault).await;
+        }
+
         let began = self.now();
         // Replaced data needs no repair.
         if fault == DiskFault::Full {

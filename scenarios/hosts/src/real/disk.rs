@@ -1,6 +1,5 @@
-//! Faults of a node's data. A disk that can be filled is a small file system in memory, with a file
-//! that takes all the remaining space. To replace a disk, the content of the node's data
-//! directory is replaced.
+//! A full disk in real time: a small file system in memory, with a file that takes all the
+//! remaining space.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Metadata};
@@ -128,38 +127,6 @@ impl Witness {
     }
 }
 
-/// Replaces the content of a directory by that of another one, or by nothing.
-pub(crate) fn replace(dir: &Path, by: Option<&Path>) -> Result<(), String> {
-    let replaced = || {
-        fs::create_dir_all(dir)?;
-        for entry in fs::read_dir(dir)? {
-            let entry = entry?;
-            let remove =
-                if entry.file_type()?.is_dir() { fs::remove_dir_all } else { fs::remove_file };
-            remove(entry.path())?;
-        }
-        by.map_or(Ok(()), |by| copy(by, dir))
-    };
-    replaced().map_err(unusable(dir))
-}
-
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let (kind, to) = (entry.file_type()?, to.join(entry.file_name()));
-        if kind.is_dir() {
-            fs::create_dir(&to)?;
-            copy(&entry.path(), &to)?;
-            fs::set_permissions(&to, entry.metadata()?.permissions())?;
-        } else if kind.is_symlink() {
-            std::os::unix::fs::symlink(fs::read_link(entry.path())?, to)?;
-        } else if kind.is_file() {
-            fs::copy(entry.path(), to)?;
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -185,21 +152,5 @@ mod tests {
 
         fs::write(&log, "No space left\nall is well\nwrite: ENOSPC\n").unwrap();
         assert!(witness.has_seen_a_failed_write());
-    }
-
-    #[test]
-    fn replaced_dir_holds_the_copy_or_nothing() {
-        let sandbox = tempfile::tempdir().unwrap();
-        let (data, backup) = (sandbox.path().join("data"), sandbox.path().join("copy"));
-        fs::create_dir_all(data.join("engine")).unwrap();
-        fs::write(data.join("engine/rows"), "old").unwrap();
-        replace(&backup, Some(&data)).unwrap();
-        fs::write(data.join("engine/rows"), "new").unwrap();
-        fs::write(data.join("wal-2"), "new").unwrap();
-        replace(&data, Some(&backup)).unwrap();
-        assert_eq!(fs::read(data.join("engine/rows")).unwrap(), b"old");
-        assert_eq!(fs::read_dir(&data).unwrap().count(), 1);
-        replace(&data, None).unwrap();
-        assert_eq!(fs::read_dir(&data).unwrap().count(), 0);
     }
 }

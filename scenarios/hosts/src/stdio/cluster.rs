@@ -30,6 +30,7 @@ use super::network::{Address, Packet};
 use super::routing::Reply;
 use super::scheduler::Scheduler;
 use super::{Fatal, Stdio};
+use crate::host::disks::Disks;
 use crate::real::{INTERRUPTED, lock};
 
 /// Poll interval for the end of the setup.
@@ -76,6 +77,11 @@ impl StdioCluster {
         scheduler
     }
 
+    /// The disks of the nodes, which only virtual time has.
+    fn disks(&self) -> Result<Arc<Disks>, Unsupported> {
+        lock(&self.scheduler).disks.clone().ok_or(Unsupported)
+    }
+
     /// Handles the events of the scheduler at their times, until one ends the run.
     pub(super) async fn drive(&self) -> Failure {
         let mut timer = pin!(sleep_until(self.began));
@@ -114,6 +120,7 @@ impl StdioCluster {
             sleep(POLL_INTERVAL).await;
         }
         self.scheduler().transcript.origin = Some(self.now());
+        self.disks().iter().for_each(|disks| disks.begin(self.now()));
     }
 
     /// Kills all nodes, and completes the result of the run.
@@ -167,7 +174,7 @@ impl StdioCluster {
                 scheduler.network.set_conditions(from, to, conditions);
                 return Ok(());
             }
-            ResolvedFault::Kill(Endpoint::Node(id)) if is_active => {
+            ResolvedFault::Kill(Endpoint::Node(id)) | ResolvedFault::PowerLoss(id) if is_active => {
                 scheduler.kill(id);
                 id
             }
@@ -178,7 +185,9 @@ impl StdioCluster {
                 }
                 id
             }
-            ResolvedFault::Kill(Endpoint::Node(id)) | ResolvedFault::Stop(id) => {
+            ResolvedFault::Kill(Endpoint::Node(id))
+            | ResolvedFault::Stop(id)
+            | ResolvedFault::PowerLoss(id) => {
                 if !scheduler.groups.is_retired(id) && scheduler.node(id).process.is_none() {
                     scheduler.note(id, NodeEventKind::other("restarted", []));
                     scheduler.start(id);
@@ -202,11 +211,14 @@ impl StdioCluster {
                 scheduler.node(id).clock.set_drift(now, drift_ppm);
                 id
             }
+            ResolvedFault::SlowDisk { node, delay } => {
+                let disks = scheduler.disks.as_ref().ok_or(Unsupported)?;
+                disks.set_delay(node, if is_active { delay } else { Duration::ZERO });
+                return Ok(());
+            }
             ResolvedFault::Kill(Endpoint::Service(_) | Endpoint::Clients)
             | ResolvedFault::Pause(Endpoint::Service(_) | Endpoint::Clients)
-            | ResolvedFault::PowerLoss(_)
             | ResolvedFault::Clone(_)
-            | ResolvedFault::SlowDisk { .. }
             | ResolvedFault::Action(_) => return Err(Unsupported),
         };
         scheduler.wake(changed_node, now);
@@ -227,7 +239,9 @@ impl Cluster for StdioCluster {
     }
 
     fn drain(&self) -> Vec<NodeEvent> {
-        std::mem::take(&mut lock(&self.scheduler).events)
+        let mut events = std::mem::take(&mut lock(&self.scheduler).events);
+        events.extend(self.disks().iter().flat_map(|disks| disks.drain()));
+        events
     }
 
     async fn roles(&self, wanted: &[Target]) -> Roles {
@@ -260,6 +274,9 @@ impl Cluster for StdioCluster {
 
     async fn inject(&self, fault: &ResolvedFault) -> Result<(), Unsupported> {
         self.change(fault, true)?;
+        if let ResolvedFault::PowerLoss(id) = *fault {
+            self.disks()?.lose_power(self, id);
+        }
         if let ResolvedFault::Stop(id) = *fault {
             let is_stopping =
                 || self.scheduler().node(id).process.as_ref().is_some_and(|it| it.may_end);
@@ -272,14 +289,25 @@ impl Cluster for StdioCluster {
         self.change(fault, false)
     }
 
-    async fn break_disk(&self, _: u64, _: DiskFault, _: StdRng) -> Result<String, Unsupported> {
-        Err(Unsupported)
+    async fn break_disk(
+        &self,
+        node: u64,
+        fault: DiskFault,
+        rng: StdRng,
+    ) -> Result<String, Unsupported> {
+        self.disks()?.break_disk(self, node, fault, rng).await
     }
 
-    async fn repair_disk(&self, _node: u64, _fault: DiskFault) {}
+    async fn repair_disk(&self, node: u64, fault: DiskFault) {
+        if let Ok(disks) = self.disks() {
+            disks.repair_disk(self, node, fault).await;
+        }
+    }
 
+    /// Only those whose disk has failed. Any other ends the run at once.
     async fn exited(&self) -> BTreeMap<u64, String> {
-        BTreeMap::new() // Such a node ends the run at once.
+        let scheduler = lock(&self.scheduler);
+        scheduler.nodes.iter().filter_map(|(id, node)| Some((*id, node.exit.clone()?))).collect()
     }
 }
 

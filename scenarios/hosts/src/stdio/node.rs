@@ -21,6 +21,8 @@ pub(super) struct Node {
     pub(super) is_paused: bool,
     /// The clock of its machine. It outlasts a restart.
     pub(super) clock: Clock,
+    /// How it has ended by itself, for a reason that its disk has given it.
+    pub(super) exit: Option<String>,
 }
 
 /// A node from its start to its end.

@@ -73,6 +73,7 @@ impl Instance for Real {
     fn run(
         &mut self,
         now: Duration,
+        _clock: world::Clock,
         streams: &mut Streams,
         task: &mut Context<'_>,
     ) -> Result<State, Fatal> {

@@ -27,6 +27,8 @@ use super::routing::{self, Message, Reply, Requests};
 use super::services::Services;
 use super::transcript::Transcript;
 use super::{Fatal, Start, State, Stdio};
+use crate::host::data::NodeDirs;
+use crate::host::disks::Disks;
 use crate::real::process::ending;
 
 /// Time for the reply to `init`. A large cluster has a second for each node.
@@ -63,6 +65,8 @@ pub(super) struct Scheduler {
     pub(super) now: Duration,
     pub(super) nodes: BTreeMap<u64, Node>,
     pub(super) network: Network,
+    /// Only virtual time has them.
+    pub(super) disks: Option<Arc<Disks>>,
     pub(super) clients: BTreeMap<u64, Requests>,
     pub(super) groups: Groups,
     pub(super) transcript: Transcript,
@@ -97,7 +101,12 @@ impl Scheduler {
         let mut queue = Queue::default();
         queue.schedule(WATCH_INTERVAL, Event::Watch);
 
+        let dirs = |id| {
+            let root = dir.join(format!("n{id}"));
+            NodeDirs { data: root.clone(), root, exempt: Vec::new() }
+        };
         Self {
+            disks: backend.is_virtual.then(|| Arc::new(Disks::new(&scenario, seed, dirs))),
             now: Duration::ZERO,
             nodes: scenario.nodes().map(|id| (id, Node::default())).collect(),
             network: Network::new(&scenario, backend.is_virtual, seed),
@@ -239,8 +248,10 @@ impl Scheduler {
         }
         let start = Start {
             program,
+            id,
             name: &name,
             dir: &dir,
+            disks: self.disks.as_deref(),
             variables,
             seed: self.seed,
             number: self.starts,
@@ -290,6 +301,7 @@ impl Scheduler {
 
     /// Kills a node. What it has printed until now still counts.
     pub(super) fn kill(&mut self, id: u64) {
+        self.node(id).exit = None;
         let Some(mut running) = self.node(id).process.take() else { return };
         running.streams.stderr.extend(running.streams.stderr.last().map(|_| b'\n'));
         self.take_stderr(id, &mut running.streams.stderr);
@@ -309,7 +321,7 @@ impl Scheduler {
         }
         let (clock, may_end, known) = (node.clock, running.may_end, running.streams.stdout.len());
         let task = &mut Context::from_waker(&self.waker);
-        let state = running.instance.run(clock.at(self.now), &mut running.streams, task);
+        let state = running.instance.run(self.now, clock, &mut running.streams, task);
         let (mut stdout, mut stderr) = (
             std::mem::take(&mut running.streams.stdout),
             std::mem::take(&mut running.streams.stderr),
@@ -335,9 +347,16 @@ impl Scheduler {
         }
         match state {
             Ok(State::Waiting(deadline)) => {
-                deadline.and_then(|it| clock.when(it)).into_iter().for_each(|it| self.wake(id, it))
+                deadline.into_iter().for_each(|time| self.wake(id, time))
             }
             Ok(State::Ended(_)) if may_end => self.kill(id),
+            Ok(State::Ended(status))
+                if self.disks.as_ref().is_some_and(|disks| disks.excuses_exit(id)) =>
+            {
+                self.kill(id);
+                self.node(id).exit = Some(format!("it has ended with {}", ending(status)));
+                self.note(id, NodeEventKind::other("exited", []));
+            }
             Ok(State::Ended(status)) => {
                 let advice = if status.success() {
                     ". A node must read stdin until it is killed"
@@ -584,6 +603,11 @@ impl Scheduler {
     /// Finds out whether a node hangs.
     fn check_for_hang(&mut self, id: u64, unread_timeout: Duration) -> Option<Fatal> {
         let init_timeout = INIT_TIMEOUT.max(Duration::from_secs(self.nodes.len() as u64));
+
+        // A node that waits for a slow disk does not hang.
+        if self.disks.as_ref().is_some_and(|disks| disks.is_slow(id, self.now)) {
+            return None;
+        }
         let Node { process: Some(running), is_paused: false, .. } = self.node(id) else {
             return None;
         };
@@ -612,6 +636,7 @@ impl Scheduler {
                     .to_owned();
             }
         }
+        self.disks.iter().for_each(|disks| disks.complete(result));
         result.inputs = self.inputs.take();
         std::mem::take(&mut self.transcript).finish(result);
     }

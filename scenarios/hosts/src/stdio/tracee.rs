@@ -78,12 +78,14 @@ impl Virtual {
             Fatal::Misbehaved("a node cannot start", format!("cannot log its calls: {error}"))
         })?;
 
+        let mut machine = Machine::new(start.name, Ipv4Addr::LOCALHOST);
+        machine.disk = start.disks.map(|disks| disks.of(start.id).clone());
         let config = Config {
             directory: start.dir.to_owned(),
             name: start.name.to_owned(),
             number: start.number,
             has_private_tmp: program.has_private_tmp,
-            machines: vec![Machine::new(start.name, Ipv4Addr::LOCALHOST)],
+            machines: vec![machine],
             call_log: call_log.map(|file| Box::new(file) as _),
             ..Config::default()
         };
@@ -118,11 +120,13 @@ impl Instance for Virtual {
     fn run(
         &mut self,
         now: Duration,
+        clock: world::Clock,
         streams: &mut Streams,
         _task: &mut Context<'_>,
     ) -> Result<State, Fatal> {
         let Streams { stdin, stdout, stderr } = std::mem::take(streams);
         *self.tracer.streams(self.program) = tracer::Streams { stdin, stdout, stderr };
+        self.tracer.machine(0).clock = clock;
         let next = self.tracer.run(now);
         let lent = std::mem::take(self.tracer.streams(self.program));
         *streams = Streams { stdin: lent.stdin, stdout: lent.stdout, stderr: lent.stderr };

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use testbed::run::repeat::hash;
 use tracer::{Footprint, Look};
 
-use crate::real::disk;
+use crate::host::data;
 
 /// Number of entries that are kept, the newest.
 const ENTRIES_MAX: usize = 8;
@@ -86,7 +86,7 @@ impl<'a> Entry<'a> {
             return Ok(None);
         };
 
-        disk::replace(self.sandbox, Some(&self.dir.join(FILES)))
+        data::replace(self.sandbox, Some(&self.dir.join(FILES)))
             .map_err(|why| format!("{why}, or remove the cache {}", self.cache.display()))?;
         Ok(Some(result))
     }
@@ -118,7 +118,7 @@ impl<'a> Entry<'a> {
         lock.lock()?;
 
         self.make_room()?;
-        disk::replace(&self.dir.join(FILES), Some(self.sandbox)).map_err(io::Error::other)?;
+        data::replace(&self.dir.join(FILES), Some(self.sandbox)).map_err(io::Error::other)?;
         fs::write(self.dir.join(MANIFEST), serde_json::to_vec(&Manifest { inputs, result })?)
     }
 

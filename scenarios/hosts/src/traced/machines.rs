@@ -19,6 +19,8 @@ use super::driver::Driver;
 use super::job::Job;
 use super::shared::{SharedDriver, Traced};
 use super::view::View;
+use crate::host::data::NodeDirs;
+use crate::host::disks::Disks;
 use crate::host::layout::Layout;
 use crate::host::process::Signal;
 use crate::host::program::{Launch, Log, Program};
@@ -30,6 +32,7 @@ use crate::real::lock;
 pub(super) struct Machines {
     hosts: BTreeMap<Endpoint, Mutex<Host>>,
     pub(super) driver: SharedDriver,
+    pub(super) disks: Disks,
     last_stamp: Mutex<u64>,
     seed: u64,
     view: View,
@@ -49,9 +52,16 @@ struct Host {
     starts: BTreeMap<String, u64>,
 }
 
-/// The machine of a host at the start of a run.
-fn machine(layout: &Layout, host: Endpoint) -> Machine {
-    Machine::new(host.to_string(), layout.ip(host))
+fn dirs_of(layout: &Layout, node: Endpoint) -> NodeDirs {
+    let root = layout.dir(node);
+    let logs =
+        layout.servers(node).into_iter().map(|server| layout.log(node, server.name.as_deref()));
+
+    let mut exempt: Vec<_> = logs.collect();
+    if let Some(events) = &layout.system().events {
+        exempt.extend(events.messages.iter().chain([&events.file]).map(|file| root.join(file)));
+    }
+    NodeDirs { root, data: layout.data(node), exempt }
 }
 
 impl Machines {
@@ -66,13 +76,16 @@ impl Machines {
         let mut config = view.config(layout, recording);
         config.network = Some(Network::new(stream(seed, "network", 0).random()));
 
+        let disks = Disks::new(layout.scenario(), seed, |id| dirs_of(layout, Endpoint::Node(id)));
         let mut hosts = BTreeMap::new();
         for host in layout.hosts().chain([Endpoint::Clients]) {
             hosts.insert(
                 host,
                 Mutex::new(Host { machine: config.machines.len(), ..Host::default() }),
             );
-            config.machines.push(machine(layout, host));
+            let mut machine = Machine::new(host.to_string(), layout.ip(host));
+            machine.disk = host.node().map(|node| disks.of(node).clone());
+            config.machines.push(machine);
         }
 
         let tracer = Tracer::start(config)
@@ -81,6 +94,7 @@ impl Machines {
         Ok(Arc::new(Self {
             hosts,
             driver: SharedDriver::new(Driver::new(tracer, title)),
+            disks,
             last_stamp: Mutex::default(),
             seed,
             view: view.clone(),
@@ -239,9 +253,16 @@ impl Hardware for Machines {
             ResolvedFault::Clock { node, .. } => {
                 self.change_clock(Endpoint::Node(node), |clock, now| clock.set_drift(now, 0));
             }
+            ResolvedFault::SlowDisk { node, delay } => {
+                self.disks.set_delay(node, if is_active { delay } else { Duration::ZERO });
+            }
             _ => return Err(Unsupported),
         }
         Ok(())
+    }
+
+    fn disks(&self) -> &Disks {
+        &self.disks
     }
 }
 

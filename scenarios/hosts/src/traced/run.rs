@@ -87,6 +87,7 @@ async fn run_cluster(backend: &Virtual, layout: Arc<Layout>) -> Result<RunResult
     inputs.files.extend(done.into_iter().flat_map(|done| done.opened));
     add_records(backend, &machines, inputs, &mut result);
     cluster.complete(&mut result);
+    machines.disks.complete(&mut result);
     Ok(result)
 }
 
@@ -99,6 +100,7 @@ fn create(path: &Path) -> Result<Box<dyn Write + Send>, Failure> {
 async fn time_workload(machines: &Machines, until: Option<Duration>) {
     let now = machines.now();
     machines.driver.get().origin = Some(now);
+    machines.disks.begin(now);
 
     match until {
         Some(until) => sleep(until).await,

@@ -17,8 +17,8 @@ use super::cache::Entry;
 use super::machines::Machines;
 use super::view::View;
 use crate::host::Hosts;
+use crate::host::data;
 use crate::host::layout::Layout;
-use crate::real::disk;
 use crate::real::probe::Prober;
 
 /// A setup with fewer system calls is cheaper to run than to look up.
@@ -89,7 +89,7 @@ fn key(layout: &Layout, view: &View) -> Option<String> {
 /// Removes what a setup has made in the directories of the hosts.
 fn start_afresh(layout: &Layout) -> Result<(), String> {
     for host in layout.hosts().chain([Endpoint::Clients]) {
-        disk::replace(&layout.dir(host), None)?;
+        data::replace(&layout.dir(host), None)?;
     }
     layout.create_dirs()?;
     layout.hosts().try_for_each(|host| layout.write_files(host))

@@ -163,7 +163,9 @@ impl<'a> Plan<'a> {
         }
 
         let scenario = fit(self.backend, scenario, flags.run.limit.bytes)?;
-        if let Some(fault) = scenario.untolerated().filter(|_| is_slow && self.is_suite) {
+        if let Some(fault) =
+            scenario.untolerated().filter(|_| self.is_suite && !scenario.is_simulated())
+        {
             return Err(Error::Usage(format!(
                 "{} does not claim to tolerate {fault}",
                 scenario.system().name

@@ -99,7 +99,7 @@ fn operation(event: &Event) -> String {
 
 fn event(event: &NodeEvent) -> Option<String> {
     match &event.kind {
-        NodeEventKind::Other { kind, .. } if event.node.is_some() => {
+        NodeEventKind::Other { kind, .. } if event.node.is_some() && kind != "disk_loss" => {
             Some(event.kind.to_string().replace(kind, &kind.to_uppercase()))
         }
         kind => kind.sentence(false),

@@ -8,7 +8,7 @@ use toml::Spanned;
 
 use super::fault::file::FaultFields;
 use super::periodic::WrittenPeriodic;
-use crate::spec::system::Named;
+use crate::spec::system::{DiskModel, Named};
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::WorkloadKind;
 use crate::workload::limits::Limits;
@@ -26,6 +26,8 @@ pub(super) struct File {
     pub(super) random: Option<Spanned<Random>>,
     /// Faults that come and go, drawn from the seed.
     pub(super) nemesis: Option<Spanned<WrittenPeriodic>>,
+    /// The model of the disks; default that of the system.
+    pub(super) disk_model: Option<DiskModel>,
     /// `nodes`, the variant, and the system's parameters.
     pub(super) cluster: Option<Spanned<Named<Spanned<toml::Value>>>>,
     pub(super) workload: Option<Spanned<Workload>>,

@@ -12,9 +12,10 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde::Deserialize;
 
-use super::random::target;
+use super::random::{sync_delay, target};
 use super::{
-    Action, Drawn, End, Fault, FaultKind, Group, LinkConditions, Scenario, ScheduledFault, Target,
+    Action, DiskFault, Drawn, End, Fault, FaultKind, Group, LinkConditions, Scenario,
+    ScheduledFault, Target,
 };
 use crate::problem::{Problem, listed};
 use crate::seed::stream;
@@ -52,7 +53,8 @@ impl WrittenPeriodic {
             common.chain(actions.map(|(name, _)| Recurring::Action(name))).collect();
 
         let find = |name: &String| {
-            known.iter().copied().find(|recurring| recurring.name() == *name).ok_or_else(|| {
+            let found = known.iter().copied().find(|recurring| recurring.name() == *name);
+            found.or(Recurring::from_str(name, false).ok()).ok_or_else(|| {
                 let allowed = listed(known.iter().map(|recurring| recurring.name()));
                 Problem::Invalid(format!("the fault \"{name}\" cannot recur; allowed: {allowed}"))
             })
@@ -83,6 +85,18 @@ pub enum Recurring {
     Restart,
     /// Move the clock of a node forward, and change its rate (virtual time)
     Clock,
+    /// Cut the power of some nodes, or all, so that they lose unsynced data (virtual time)
+    #[value(alias = "power_loss")]
+    PowerLoss,
+    /// Cut the power of a node in the middle of a write (virtual time)
+    TornTail,
+    /// Delay the syncs of a node (virtual time)
+    #[value(alias = "slow_disk")]
+    SlowDisk,
+    /// Let a sync of a node fail, and restart the node later (virtual time)
+    FailedFsync,
+    /// Fill the disk of a node, and restart the node later
+    DiskFull,
     /// The system's action of this name, at one node
     #[value(skip)]
     Action(&'static str),
@@ -113,7 +127,20 @@ impl Recurring {
             Self::Kill => FaultKind::Kill,
             Self::Restart => FaultKind::Restart,
             Self::Clock => FaultKind::Clock,
+            Self::PowerLoss => FaultKind::PowerLoss,
+            Self::SlowDisk => FaultKind::SlowDisk,
+            Self::TornTail | Self::FailedFsync | Self::DiskFull => FaultKind::Disk,
             Self::Action(name) => FaultKind::Action(name),
+        }
+    }
+
+    /// The fault of a disk that it generates, if any.
+    pub(crate) fn disk_fault(self) -> Option<DiskFault> {
+        match self {
+            Self::TornTail => Some(DiskFault::TornTail),
+            Self::FailedFsync => Some(DiskFault::FailedFsync),
+            Self::DiskFull => Some(DiskFault::Full),
+            _ => None,
         }
     }
 
@@ -156,8 +183,12 @@ impl Periodic {
             let first = interval.min(end / 4);
             let (mut at, mut least) = (rng.random_range(first / 2..=first), interval / 2);
             // A node that is down for most of a run shows little.
-            let most =
-                if matches!(recurring, Recurring::Kill | Recurring::Pause) { end / 3 } else { end };
+            let most = match recurring.kind() {
+                FaultKind::Kill | FaultKind::Pause | FaultKind::PowerLoss | FaultKind::Disk => {
+                    end / 3
+                }
+                _ => end,
+            };
             while at + SHORTEST_MS < end {
                 let fault = self.fault(recurring, &scenario, rng);
                 let lasts = rng.random_range(least..=2 * interval).min(most).max(SHORTEST_MS);
@@ -213,6 +244,11 @@ impl Periodic {
             Recurring::Kill => Fault::Kill(one),
             Recurring::Action(name) => Fault::Action(action(scenario, name, one)),
             Recurring::Restart => Fault::Restart(target(scenario, false, rng)),
+            Recurring::PowerLoss => Fault::PowerLoss(target(scenario, false, rng)),
+            Recurring::SlowDisk => Fault::SlowDisk { node: one, delay: sync_delay(rng) },
+            Recurring::TornTail | Recurring::FailedFsync | Recurring::DiskFull => {
+                Fault::Disk { node: one, fault: recurring.disk_fault().expect("these have one") }
+            }
             Recurring::Clock => Fault::Clock {
                 node: one,
                 offset: Duration::from_millis(rng.random_range(1..=5000)),

@@ -27,6 +27,8 @@ pub struct Random {
     pub quiet_period: Duration,
     /// The types that the backend does not support.
     pub without: Vec<FaultKind>,
+    /// The same of the faults of disks.
+    pub without_disk: Vec<DiskFault>,
 }
 
 /// The faults of a scenario that a seed has drawn: all from some index on.
@@ -75,8 +77,20 @@ impl Scenario {
         Arc::new(self.subject.rules.draw(plain, limits, seed))
     }
 
-    /// The types of faults that `random` may draw for a system file. A replaced disk is not among
-    /// them, since two of them may lose data in any system. Neither are the commands of operators.
+    /// The faults of disks that `random` may draw. Those that destroy synced data are not among
+    /// them, since two of them may lose data in any system.
+    #[must_use]
+    pub fn drawn_disk_faults(&self, limits: &Random) -> Vec<DiskFault> {
+        let mut faults = vec![DiskFault::Full, DiskFault::TornTail, DiskFault::FailedFsync];
+        faults.retain(|&fault| {
+            let name = Fault::Disk { node: Target::Any, fault }.name();
+            self.description().tolerates(&name) && !limits.without_disk.contains(&fault)
+        });
+        faults
+    }
+
+    /// The types of faults that `random` may draw for a system file. The commands of operators are
+    /// not among them.
     #[must_use]
     pub fn drawn_kinds(&self, limits: &Random) -> Vec<FaultKind> {
         let system = self.description();
@@ -84,7 +98,7 @@ impl Scenario {
         let actions = actions.filter(|(_, it)| it.takes != Takes::Argument && !it.is_command());
         let kinds = FaultKind::COMMON.into_iter().chain(actions.map(|it| FaultKind::Action(it.0)));
         let is_possible = |kind: &FaultKind| match kind {
-            FaultKind::Disk => system.tolerates("disk-full"),
+            FaultKind::Disk => !self.drawn_disk_faults(limits).is_empty(),
             FaultKind::Partition | FaultKind::Network if self.cluster.nodes < 2 => false,
             _ => system.tolerates(kind.name()),
         };
@@ -103,7 +117,7 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
     let latest_ms = u64::try_from(latest.as_millis()).expect("a workload lasts an hour at most");
     for number in 0..rng.random_range(1..=limits.faults) {
         let Some(kind) = kinds.choose(rng) else { break };
-        let fault = fault(&scenario, *kind, rng);
+        let fault = fault(&scenario, limits, *kind, rng);
         // The first fault comes first, and so it finds its targets. A later one may not.
         let at_ms = match number {
             0 => SECOND_MS,
@@ -120,7 +134,7 @@ pub(super) fn draw(mut scenario: Scenario, limits: &Random, seed: u64) -> Scenar
     scenario
 }
 
-fn fault(scenario: &Scenario, kind: FaultKind, rng: &mut StdRng) -> Fault {
+fn fault(scenario: &Scenario, limits: &Random, kind: FaultKind, rng: &mut StdRng) -> Fault {
     let (one, some) = (target(scenario, true, rng), target(scenario, false, rng));
     let mut share = |percent_max: u32| f64::from(rng.random_range(0..=percent_max)) / 100.0;
     match kind {
@@ -144,13 +158,29 @@ fn fault(scenario: &Scenario, kind: FaultKind, rng: &mut StdRng) -> Fault {
         FaultKind::Restart => Fault::Restart(some),
         FaultKind::Stop => Fault::Stop(some),
         FaultKind::Pause => Fault::Pause(some),
-        FaultKind::Disk => Fault::Disk { node: one, fault: DiskFault::Full },
+        FaultKind::PowerLoss => Fault::PowerLoss(some),
+        FaultKind::Suspend => Fault::Suspend(one),
+        FaultKind::SlowDisk => Fault::SlowDisk { node: some, delay: sync_delay(rng) },
+        // No drift: each system with leases has its own bound for that.
+        FaultKind::Clock => {
+            let offset = Duration::from_millis(100 << rng.random_range(0..10));
+            Fault::Clock { node: one, offset, drift_ppm: 0 }
+        }
+        FaultKind::Disk => {
+            let fault = *scenario.drawn_disk_faults(limits).choose(rng).expect("one is tolerated");
+            Fault::Disk { node: one, fault }
+        }
         _ => {
             let found = scenario.system().base().actions.find(kind.name());
             let (name, rule) = found.expect("no system tolerates another type");
             Fault::Action(Action { name, rule, target: Some(one), argument: None })
         }
     }
+}
+
+/// Delay of a slow disk: from that of a busy one to more than a usual election timeout.
+pub(super) fn sync_delay(rng: &mut StdRng) -> Duration {
+    Duration::from_millis(10 << rng.random_range(0..8))
 }
 
 pub(super) fn target(scenario: &Scenario, is_single: bool, rng: &mut StdRng) -> Group {

@@ -57,6 +57,7 @@ fn scenario(subject: Subject, id: &str, address: &str, text: &str) -> Located<Sc
         seed: written.seed,
         random: None,
         nemesis: None,
+        disk_model: written.disk_model,
         drawn: super::Drawn::default(),
         limits: Limits::default(),
         cluster: Cluster { nodes: 0, parameters: BTreeMap::new() },
@@ -396,7 +397,12 @@ fn random(
         let allowed = format!("at most {}, so that there is time for faults", HumanDuration(most));
         return refuse(Problem::range("quiet_period", quiet_period, allowed));
     }
-    Ok(Random { faults, quiet_period: quiet_period.0, without: Vec::new() })
+    Ok(Random {
+        faults,
+        quiet_period: quiet_period.0,
+        without: Vec::new(),
+        without_disk: Vec::new(),
+    })
 }
 
 fn nemesis(written: Spanned<WrittenPeriodic>, scenario: &Scenario) -> Located<Periodic> {

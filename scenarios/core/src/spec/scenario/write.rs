@@ -34,6 +34,9 @@ fn head(text: &mut String, scenario: &Scenario) -> std::fmt::Result {
     if let Some(nemesis) = &scenario.nemesis {
         writeln!(text, "{}", nemesis.to_toml())?;
     }
+    if let Some(model) = scenario.disk_model {
+        writeln!(text, "disk_model = \"{}\"", model.name())?;
+    }
     let (field, variant) = (scenario.system().variant_field(), scenario.variant);
     writeln!(text, "\n[cluster]\n{field} = \"{variant}\"\nnodes = {}", scenario.cluster.nodes)?;
     for name in scenario.description().parameters.names() {

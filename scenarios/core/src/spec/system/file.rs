@@ -192,6 +192,31 @@ pub struct Disk {
     /// Whether a node must exit after a failed write or sync.
     #[serde(default)]
     pub stops_on_error: bool,
+    /// What a power loss can undo in virtual time.
+    #[serde(default)]
+    pub model: DiskModel,
+}
+
+/// When creations, renames and removals of files become durable.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DiskModel {
+    /// At once, as if the journal of the file system had just been written.
+    #[default]
+    Journaled,
+    /// With a sync of their directory, which is all that `fsync(2)` promises.
+    Strict,
+}
+
+impl DiskModel {
+    /// Name in a file.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Journaled => "journaled",
+            Self::Strict => "strict",
+        }
+    }
 }
 
 /// `[probe]`.

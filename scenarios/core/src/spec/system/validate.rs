@@ -16,14 +16,22 @@ pub(super) const OF_HOST: [&str; 4] = ["id", "name", "ip", "dir"];
 pub(super) const OF_GROUP: [&str; 2] = ["group", "group_first_ip"];
 
 /// The kinds of faults that every system can name in `tolerates`.
-const FAULTS: [&str; 9] = [
+const FAULTS: [&str; 17] = [
     "partition",
     "network",
     "kill",
     "restart",
     "stop",
     "pause",
+    "power_loss",
+    "suspend",
+    "clock",
+    "slow_disk",
     "disk-full",
+    "disk-failed-fsync",
+    "disk-torn-tail",
+    "disk-lost-writes",
+    "disk-bit-flip",
     "disk-replaced",
     "disk-old-copy",
 ];

@@ -16,12 +16,14 @@
 //! | `power-loss-in-checkpoint` | power is lost at an operation of the next checkpoints that is drawn from the seed | the node starts again |
 //! | `power-loss-in-snapshot` | power is lost while a snapshot from a peer is written | the node starts again |
 //! | `bit-flip` | power is lost, and a bit flips in the part that `where` names | the node starts again |
+//! | `bit-flip` with `files` | the process dies, and a bit flips in a file that matches | the node starts again |
 //! | `replaced` | the process dies, and its data directory is replaced by an empty one | the node starts |
 //! | `old-copy` | the data directory is copied; `age` later the process dies, and the copy replaces the directory | the node starts |
 //!
 //! For a slow disk, use `slow_disk`.
 
 use std::fmt;
+use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -52,6 +54,8 @@ pub enum DiskFault {
     PowerLossInSnapshot,
     /// A durable bit flips while the node is down.
     BitFlip(BitFlipTarget),
+    /// The same in one of these files, for a system whose files have no known roles.
+    BitFlipIn(FilePattern),
     /// The data directory is replaced by an empty one.
     Replaced,
     /// The data directory is replaced by a copy of itself of that age, as after a restore from a
@@ -78,6 +82,42 @@ impl BitFlipTarget {
             Self::Tail => "tail",
             Self::Engine => "engine",
         }
+    }
+}
+
+/// Pattern of files, such as `wal/*.log`. It matches the end of a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub struct FilePattern(&'static glob::Pattern);
+
+impl FilePattern {
+    /// Whether it matches a relative path, or a part of it that begins after a slash.
+    #[must_use]
+    pub fn matches(self, path: &Path) -> bool {
+        let mut ends = path.ancestors().skip(1).filter_map(|above| path.strip_prefix(above).ok());
+        ends.any(|end| self.0.matches_path(end))
+    }
+}
+
+impl TryFrom<String> for FilePattern {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let why = match glob::Pattern::new(&text) {
+            Err(error) => error.msg,
+            Ok(_) if text.is_empty() || text.starts_with(['/', '{']) || text.contains("./") => {
+                "it must be a path within the node's directory"
+            }
+            // Like the system, it lives as long as the program.
+            Ok(pattern) => return Ok(Self(Box::leak(Box::new(pattern)))),
+        };
+        Err(format!("\"{text}\" is no pattern of files: {why}; write one such as \"wal/*.log\""))
+    }
+}
+
+impl fmt::Display for FilePattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
     }
 }
 
@@ -135,7 +175,7 @@ impl DiskFault {
             Self::TornTail => "torn-tail",
             Self::PowerLossInCheckpoint => "power-loss-in-checkpoint",
             Self::PowerLossInSnapshot => "power-loss-in-snapshot",
-            Self::BitFlip(_) => "bit-flip",
+            Self::BitFlip(_) | Self::BitFlipIn(_) => "bit-flip",
             Self::Replaced => "replaced",
             Self::OldCopy(_) => "old-copy",
         }
@@ -187,6 +227,9 @@ impl DiskFault {
                 };
                 format!("{nodes} loses power, and a bit flips {part}")
             }
+            Self::BitFlipIn(files) => {
+                format!("{nodes} is killed, and a bit flips in a file that matches {files}")
+            }
             Self::Replaced => format!("the disk of {nodes} is replaced by an empty one"),
             Self::OldCopy(age) => {
                 let age = HumanDuration(age);
@@ -199,6 +242,15 @@ impl DiskFault {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pattern_matches_whole_names_at_the_end_of_a_path() {
+        let pattern = |text: &str| FilePattern::try_from(text.to_owned());
+        let matches = |text| pattern(text).unwrap().matches(Path::new("data/wal/01.log"));
+        assert!(["*.log", "01.log", "wal/*", "data/**/0?.log"].into_iter().all(matches));
+        assert!(!["1.log", "wal", "*.db"].into_iter().any(matches));
+        assert!(["", "[", "/etc/*", "../*"].into_iter().all(|text| pattern(text).is_err()));
+    }
 
     #[test]
     fn every_disk_fault_is_read_as_it_is_written() {

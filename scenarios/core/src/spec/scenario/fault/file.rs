@@ -4,7 +4,7 @@
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::disk::{BitFlipTarget, DiskFault};
+use super::disk::{BitFlipTarget, DiskFault, FilePattern};
 
 use super::{Fault, LinkConditions};
 use crate::spec::scenario::schedule::Count;
@@ -113,8 +113,8 @@ pub(crate) struct SlowDisk {
     pub(crate) delay: HumanDuration,
 }
 
-/// `disk = {…}`: a disk fault. A `bit-flip` needs `where`. An `old-copy` has an `age` (default 2
-/// s).
+/// `disk = {…}`: a disk fault. A `bit-flip` needs `files` or `where`. An `old-copy` has an `age`
+/// (default 2 s).
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Disk {
@@ -122,6 +122,7 @@ pub(crate) struct Disk {
     pub(crate) fault: DiskFault,
     #[serde(rename = "where")]
     pub(crate) part: Option<Spanned<BitFlipTarget>>,
+    pub(crate) files: Option<Spanned<FilePattern>>,
     pub(crate) age: Option<Spanned<HumanDuration>>,
 }
 
@@ -167,6 +168,10 @@ impl Fault {
             Fault::SlowDisk { node, delay } => {
                 let delay = HumanDuration(delay);
                 format!("{{ node = {node}, delay = \"{delay}\" }}")
+            }
+            Fault::Disk { node, fault: DiskFault::BitFlipIn(files) } => {
+                let files = toml::Value::from(files.to_string());
+                format!("{{ node = {node}, fault = \"bit-flip\", files = {files} }}")
             }
             Fault::Disk { node, fault } => {
                 let part = fault.part().map(|part| format!(", where = \"{part}\""));

@@ -280,7 +280,7 @@ impl Context<'_> {
             written.network.take().map(network),
             written.clock.take().map(clock),
             written.slow_disk.take().map(slow_disk),
-            written.disk.take().map(disk),
+            written.disk.take().map(|fields| disk(fields, self.scenario.is_simulated())),
         ];
         let actions = actions.into_iter().map(|(name, value)| self.action(name, value));
         for other in others.into_iter().flatten().chain(actions) {
@@ -551,9 +551,9 @@ fn slow_disk(written: Spanned<file::SlowDisk>) -> Located<(Fault<Names>, Span)> 
     Ok((Fault::SlowDisk { node, delay }, span))
 }
 
-fn disk(written: Spanned<file::Disk>) -> Located<(Fault<Names>, Span)> {
+fn disk(written: Spanned<file::Disk>, is_simulated: bool) -> Located<(Fault<Names>, Span)> {
     let span = written.span();
-    let file::Disk { node, fault, part, age } = written.into_inner();
+    let file::Disk { node, fault, part, files, age } = written.into_inner();
     let name = fault.name();
     let only = |kind: &str| format!("is only for {kind}, and this is {name}; remove it");
     if let Some(age) = age.as_ref().filter(|_| fault.age().is_none()) {
@@ -562,10 +562,29 @@ fn disk(written: Spanned<file::Disk>) -> Located<(Fault<Names>, Span)> {
     if let Some(part) = part.as_ref().filter(|_| fault.part().is_none()) {
         return Err(contradiction(part, "where", only("bit-flip")));
     }
+
+    if let Some(files) = files {
+        let why = match (fault, part) {
+            (DiskFault::BitFlip(_), None) => {
+                let fault = DiskFault::BitFlipIn(files.into_inner());
+                return Ok((Fault::Disk { node, fault }, span));
+            }
+            (DiskFault::BitFlip(_), Some(_)) => {
+                "selects files, and so does where; remove one".into()
+            }
+            _ => only("bit-flip"),
+        };
+        return Err(contradiction(&files, "files", why));
+    }
+
     let fault = match (fault, part, age) {
         (DiskFault::BitFlip(_), Some(part), _) => DiskFault::BitFlip(part.into_inner()),
         (DiskFault::BitFlip(_), None, _) => {
-            let why = "needs where; allowed: sealed, tail, engine".to_owned();
+            let why = if is_simulated {
+                "needs where; allowed: sealed, tail, engine"
+            } else {
+                "needs a pattern, such as files = \"*.wal\""
+            };
             return Err((span, Problem::contradiction(name, why)));
         }
         (_, _, Some(age)) if age.get_ref().0.is_zero() => {

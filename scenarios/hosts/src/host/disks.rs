@@ -1,0 +1,258 @@
+//! The disks of nodes in virtual time, and their faults: the same for servers and for nodes on
+//! pipes. The crate `tracer` has the model.
+
+mod report;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::path::Path;
+use std::pin::pin;
+use std::sync::Mutex;
+use std::task::Poll;
+use std::time::Duration;
+
+use checker::NodeEvent;
+use futures::future::select;
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use testbed::cluster::{Cluster, Endpoint, ResolvedFault, Unsupported};
+use testbed::run::result::RunResult;
+use testbed::seed::stream;
+use testbed::spec::scenario::{DiskFault, FilePattern, Scenario};
+use testbed::spec::system::DiskModel;
+use testbed::units::HumanDuration;
+use tokio::time::sleep;
+use tracer::{BitFlip, Disk, DiskConfig, DiskFailure, Losses};
+
+use self::report::Report;
+use super::data::{NodeDirs, replace};
+use super::sandbox::unusable;
+use crate::real::lock;
+
+/// Poll interval for a disk that is about to fail, and for a file in which a bit can flip.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const FILE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The disks of all nodes of a cluster.
+pub(crate) struct Disks {
+    nodes: BTreeMap<u64, NodeDisk>,
+    /// Nodes in whose data a bit has flipped.
+    damaged: Mutex<BTreeSet<u64>>,
+    report: Mutex<Report>,
+}
+
+struct NodeDisk {
+    disk: Disk,
+    dirs: NodeDirs,
+}
+
+/// The way in which a disk fails under a fault that waits for the node to use it.
+fn failure(fault: DiskFault) -> Option<DiskFailure> {
+    match fault {
+        DiskFault::FailedFsync => Some(DiskFailure::FailedSync),
+        DiskFault::Full => Some(DiskFailure::Full),
+        DiskFault::LostWrites => Some(DiskFailure::IgnoredSyncs),
+        DiskFault::TornTail => Some(DiskFailure::TornWrite),
+        _ => None,
+    }
+}
+
+impl Disks {
+    pub(crate) fn new(scenario: &Scenario, seed: u64, dirs: impl Fn(u64) -> NodeDirs) -> Self {
+        let model = scenario.disk_model.unwrap_or(scenario.description().disk.model);
+        let nodes = scenario.nodes().map(|node| {
+            let dirs = dirs(node);
+            let exempt = dirs.exempt.iter().filter_map(|file| file.strip_prefix(&dirs.root).ok());
+            let disk = Disk::new(DiskConfig {
+                directory: dirs.root.clone(),
+                seed: stream(seed, "disk model", node).random(),
+                needs_directory_syncs: model == DiskModel::Strict,
+                exempt: exempt.map(Path::to_owned).collect(),
+            });
+            (node, NodeDisk { disk, dirs })
+        });
+        Self { nodes: nodes.collect(), damaged: Mutex::default(), report: Mutex::default() }
+    }
+
+    pub(crate) fn of(&self, node: u64) -> &Disk {
+        &self.nodes[&node].disk
+    }
+
+    /// Notes that the workload begins. All that the nodes have written so far is durable.
+    pub(crate) fn begin(&self, now: Duration) {
+        lock(&self.report).origin = now;
+        self.nodes.values().for_each(|node| node.disk.track());
+    }
+
+    pub(crate) fn set_delay(&self, node: u64, delay: Duration) {
+        self.of(node).set_delay(delay);
+    }
+
+    /// Whether a node may be waiting for a sync that a fault has delayed.
+    pub(crate) fn is_slow(&self, node: u64, now: Duration) -> bool {
+        now < self.of(node).delayed_until()
+    }
+
+    /// Whether a node has a reason to exit: its disk is full, has failed, or has damaged data.
+    pub(crate) fn excuses_exit(&self, node: u64) -> bool {
+        self.of(node).is_armed(DiskFailure::Full)
+            || self.of(node).has_failed(DiskFailure::FailedSync)
+            || lock(&self.damaged).contains(&node)
+    }
+
+    /// Undoes what is not durable on the disk of a node whose programs are dead.
+    pub(crate) fn lose_power(&self, cluster: &dyn Cluster, node: u64) {
+        self.note_losses(cluster, node, self.of(node).lose_power(cluster.now()));
+    }
+
+    fn note_losses(&self, cluster: &dyn Cluster, node: u64, losses: std::io::Result<Losses>) {
+        if let Some(losses) = self.check(losses.map_err(unusable(&self.nodes[&node].dirs.root))) {
+            lock(&self.report).add(cluster, node, &losses);
+        }
+    }
+
+    /// An error of the real files fails the run at its end.
+    fn check<T>(&self, result: Result<T, String>) -> Option<T> {
+        result.map_err(|why| lock(&self.report).errors.push(why)).ok()
+    }
+
+    /// Implements [`Cluster::break_disk`].
+    pub(crate) async fn break_disk(
+        &self,
+        cluster: &dyn Cluster,
+        node: u64,
+        fault: DiskFault,
+        rng: StdRng,
+    ) -> Result<String, Unsupported> {
+        if let Some(failure) = failure(fault) {
+            self.wait_for(cluster, node, failure).await;
+        }
+
+        Ok(match fault {
+            DiskFault::FailedFsync => format!("a sync of n{node} fails"),
+            DiskFault::Full => format!("the disk of n{node} is full, and a write found no space"),
+            DiskFault::LostWrites => format!("a sync of n{node} makes nothing durable"),
+            DiskFault::TornTail => {
+                cluster.inject(&ResolvedFault::PowerLoss(node)).await?;
+                format!("n{node} loses power during a write")
+            }
+            DiskFault::BitFlipIn(files) => self.flip_bit(cluster, node, files, rng).await?,
+            DiskFault::Replaced => {
+                self.replace_data(cluster, node, None).await?;
+                format!("the data of n{node} is replaced by an empty directory")
+            }
+            DiskFault::OldCopy(age) => {
+                self.restore_copy(cluster, node, age).await?;
+                let age = HumanDuration(age);
+                format!("the data of n{node} is replaced by a copy that is {age} old")
+            }
+            DiskFault::LowSpace
+            | DiskFault::PowerLossInCheckpoint
+            | DiskFault::PowerLossInSnapshot
+            | DiskFault::BitFlip(_) => return Err(Unsupported),
+        })
+    }
+
+    async fn wait_for(&self, cluster: &dyn Cluster, node: u64, failure: DiskFailure) {
+        self.of(node).arm(failure, cluster.now());
+
+        // A node that watches its free space may exit before any write fails.
+        let has_exited = async {
+            while failure != DiskFailure::Full || !cluster.exited().await.contains_key(&node) {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        // This looks at every poll, also at the last one before a timeout. A failure that the
+        // nemesis missed would leave its node down.
+        let has_failed = poll_fn(|_| {
+            if self.of(node).has_failed(failure) { Poll::Ready(()) } else { Poll::Pending }
+        });
+        select(pin!(has_exited), has_failed).await;
+    }
+
+    async fn flip_bit(
+        &self,
+        cluster: &dyn Cluster,
+        node: u64,
+        pattern: FilePattern,
+        mut rng: StdRng,
+    ) -> Result<String, Unsupported> {
+        let disk = self.of(node);
+        let matching =
+            || Vec::from_iter(disk.files().into_iter().filter(|file| pattern.matches(file)));
+        while matching().is_empty() {
+            sleep(FILE_POLL_INTERVAL).await;
+        }
+
+        // Nothing else is lost, so whatever follows is due to the bit.
+        self.reboot(cluster, node).await?;
+        lock(&self.damaged).insert(node);
+
+        let file = matching().choose(&mut rng).cloned();
+        let flipped =
+            file.ok_or_else(|| format!("n{node} has just removed {pattern}")).and_then(|file| {
+                let BitFlip { offset, bit } =
+                    disk.flip_bit(&file, rng.random()).map_err(unusable(&file))?;
+                Ok(format!("bit {bit} of byte {offset} of {} flips", file.display()))
+            });
+        Ok(self.check(flipped).unwrap_or_else(|| "no bit flips".to_owned()))
+    }
+
+    /// Kills a node, and lets its machine write back and drop its cache.
+    async fn reboot(&self, cluster: &dyn Cluster, node: u64) -> Result<(), Unsupported> {
+        cluster.inject(&ResolvedFault::Kill(Endpoint::Node(node))).await?;
+        let lost = self.of(node).remount(cluster.now());
+        self.note_losses(cluster, node, lost.map(|lost| Losses { lost, mapped: Vec::new() }));
+        Ok(())
+    }
+
+    async fn restore_copy(
+        &self,
+        cluster: &dyn Cluster,
+        node: u64,
+        age: Duration,
+    ) -> Result<(), Unsupported> {
+        // No program runs meanwhile, so the copy has the data of one moment.
+        let dirs = &self.nodes[&node].dirs;
+        let copy = dirs.root.with_file_name(format!("copy-{}", cluster.stamp()));
+        self.check(replace(&copy, Some(&dirs.data)));
+
+        sleep(age).await;
+        self.replace_data(cluster, node, Some(&copy)).await
+    }
+
+    async fn replace_data(
+        &self,
+        cluster: &dyn Cluster,
+        node: u64,
+        by: Option<&Path>,
+    ) -> Result<(), Unsupported> {
+        cluster.inject(&ResolvedFault::Kill(Endpoint::Node(node))).await?;
+        let NodeDisk { disk, dirs } = &self.nodes[&node];
+        disk.release(&dirs.data);
+        self.check(replace(&dirs.data, by));
+        Ok(())
+    }
+
+    /// Implements [`Cluster::repair_disk`].
+    pub(crate) async fn repair_disk(&self, cluster: &dyn Cluster, node: u64, fault: DiskFault) {
+        let Some(failure) = failure(fault) else { return };
+
+        // The cache hides the loss until it is dropped. The nemesis then starts the node.
+        if failure == DiskFailure::FailedSync && self.of(node).has_failed(failure) {
+            self.check(self.reboot(cluster, node).await.map_err(|error| error.to_string()));
+        }
+        self.of(node).repair(failure);
+    }
+
+    /// The events of the losses since the last call.
+    pub(crate) fn drain(&self) -> Vec<NodeEvent> {
+        std::mem::take(&mut lock(&self.report).events)
+    }
+
+    /// Adds the losses and the errors to the result of the run.
+    pub(crate) fn complete(&self, result: &mut RunResult) {
+        std::mem::take(&mut *lock(&self.report)).complete(result);
+    }
+}

@@ -1,0 +1,51 @@
+//! Takes the place of `disks.rs` where there is no virtual time. No value of its type exists.
+
+use std::time::Duration;
+
+use checker::NodeEvent;
+use rand::rngs::StdRng;
+use testbed::cluster::{Cluster, Unsupported};
+use testbed::run::result::RunResult;
+use testbed::spec::scenario::{DiskFault, Scenario};
+
+use super::data::NodeDirs;
+
+pub(crate) enum Disks {}
+
+impl Disks {
+    pub(crate) fn new(_: &Scenario, _seed: u64, _: impl Fn(u64) -> NodeDirs) -> Self {
+        unreachable!("virtual time is refused before the run")
+    }
+
+    pub(crate) fn begin(&self, _now: Duration) {}
+
+    pub(crate) fn set_delay(&self, _node: u64, _: Duration) {}
+
+    pub(crate) fn is_slow(&self, _node: u64, _now: Duration) -> bool {
+        match *self {}
+    }
+
+    pub(crate) fn excuses_exit(&self, _node: u64) -> bool {
+        match *self {}
+    }
+
+    pub(crate) fn lose_power(&self, _: &dyn Cluster, _node: u64) {}
+
+    pub(crate) async fn break_disk(
+        &self,
+        _: &dyn Cluster,
+        _node: u64,
+        _: DiskFault,
+        _: StdRng,
+    ) -> Result<String, Unsupported> {
+        match *self {}
+    }
+
+    pub(crate) async fn repair_disk(&self, _: &dyn Cluster, _node: u64, _: DiskFault) {}
+
+    pub(crate) fn drain(&self) -> Vec<NodeEvent> {
+        match *self {}
+    }
+
+    pub(crate) fn complete(&self, _: &mut RunResult) {}
+}

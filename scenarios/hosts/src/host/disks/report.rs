@@ -1,0 +1,120 @@
+//! What the disks of a run have lost: events for the timeline and the page, notes for the summary.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use checker::text::{counted, listed, printable, seconds};
+use checker::{NodeEvent, NodeEventKind};
+use serde_json::{Value, json};
+use testbed::cluster::Cluster;
+use testbed::run::result::{Failure, RunResult};
+use testbed::units::nanoseconds;
+use tracer::{Loss, Losses, Lost};
+
+/// Maximum number of events of one power loss. The file [`ARTIFACT`] has all losses.
+const EVENTS_MAX: usize = 10;
+const ARTIFACT: &str = "disk-losses.txt";
+
+/// Maximum number of losses in the summary.
+const NOTES_MAX: usize = 3;
+
+#[derive(Default)]
+pub(super) struct Report {
+    /// The time at which the workload began.
+    pub(super) origin: Duration,
+    pub(super) events: Vec<NodeEvent>,
+    pub(super) errors: Vec<String>,
+    /// A sentence for each loss.
+    lines: Vec<String>,
+    mapped: BTreeSet<String>,
+}
+
+impl Report {
+    pub(super) fn add(&mut self, cluster: &dyn Cluster, node: u64, losses: &Losses) {
+        let now = seconds(self.time(cluster.now()));
+        for (number, loss) in losses.lost.iter().enumerate() {
+            let what = self.describe(loss);
+            self.lines.push(format!("at {now}, the disk of n{node} loses {what}"));
+            if number < EVENTS_MAX {
+                self.note(cluster, node, &format!("loses {what}"), self.fields(loss));
+            }
+        }
+        if losses.lost.len() > EVENTS_MAX {
+            let more = counted(losses.lost.len() - EVENTS_MAX, "more change");
+            self.note(cluster, node, &format!("loses {more}; see {ARTIFACT}"), Vec::new());
+        }
+
+        let mapped = losses.mapped.iter().map(|file| printable(&file.to_string_lossy()).into());
+        let mapped: Vec<String> = mapped.collect();
+        if !mapped.is_empty() {
+            let what = format!("keeps all of the mapped files {}", listed(mapped.clone()));
+            self.note(cluster, node, &what, Vec::new());
+            self.mapped.extend(mapped);
+        }
+    }
+
+    /// Nanoseconds since the workload began.
+    fn time(&self, time: Duration) -> u64 {
+        nanoseconds(time.saturating_sub(self.origin))
+    }
+
+    fn describe(&self, loss: &Loss) -> String {
+        let verb = if matches!(loss.what, Lost::Bytes(_)) { "written" } else { "done" };
+        let first = seconds(self.time(loss.first));
+        let last = seconds(self.time(loss.last));
+        let when =
+            if first == last { format!("at {first}") } else { format!("from {first} to {last}") };
+        printable(&format!("{loss}, {verb} {when}")).into()
+    }
+
+    fn fields(&self, loss: &Loss) -> Vec<(&'static str, Value)> {
+        let mut fields = vec![
+            ("file", json!(loss.file.to_string_lossy())),
+            ("written_ns", json!([self.time(loss.first), self.time(loss.last)])),
+        ];
+        if let Lost::Bytes(range) = &loss.what {
+            fields.push(("range", json!([range.start, range.end])));
+        }
+        fields
+    }
+
+    /// Records an event. `what` continues a sentence about the disk.
+    fn note(
+        &mut self,
+        cluster: &dyn Cluster,
+        node: u64,
+        what: &str,
+        mut fields: Vec<(&'static str, Value)>,
+    ) {
+        fields.insert(0, ("what", json!(what)));
+        self.events.push(NodeEvent {
+            index: cluster.stamp(),
+            time: nanoseconds(cluster.now()),
+            node: Some(node),
+            incarnation: 0,
+            sequence: 0,
+            kind: NodeEventKind::other("disk_loss", fields),
+        });
+    }
+
+    pub(super) fn complete(self, result: &mut RunResult) {
+        result.failures.extend(self.errors.into_iter().map(|why| Failure::FaultFailed { why }));
+
+        result.notes.extend(self.lines.iter().take(NOTES_MAX).cloned());
+        if self.lines.len() > NOTES_MAX {
+            let more = counted(self.lines.len() - NOTES_MAX, "more change");
+            result.notes.push(format!("the disks lose {more}; a kept run has all in {ARTIFACT}"));
+        }
+        if !self.mapped.is_empty() {
+            result.notes.push(format!(
+                "writes through a shared mapping (mmap) cannot be seen, so these files count as \
+                 durable: {}",
+                listed(self.mapped)
+            ));
+        }
+
+        if !self.lines.is_empty() {
+            result.artifacts.insert(ARTIFACT.to_owned(), (self.lines.join("\n") + "\n").into());
+        }
+    }
+}
