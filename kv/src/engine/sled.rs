@@ -1,14 +1,21 @@
 //! sled: a log-structured tree with its own threads, in its own directory.
 //!
-//! A batch of sled is atomic on disk, and durable once flushed. It is not atomic for readers: a
-//! scan reads pair by pair, and may see only the later part of a batch. So our own lock covers both
-//! operations. The flush runs outside of the lock.
+//! A batch of sled is atomic on disk. It is not atomic for readers: a scan reads pair by pair, and
+//! may see only the later part of a batch. So our own lock covers both operations. The flush runs
+//! outside of the lock.
+//!
+//! The flush of sled 0.34 does not survive a power loss. It never syncs the files of large pages,
+//! its blobs, and on Linux it writes its log with `sync_file_range`, which flushes neither metadata
+//! nor the cache of the drive. So this engine syncs sled's files itself.
 //!
 //! After a disk error, closing sled may block permanently on data that it could not write. So a
 //! separate thread closes a poisoned engine.
 
+use std::fs::{self, File};
+use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -27,12 +34,20 @@ const CLOSING_MAX: Duration = Duration::from_secs(5);
 /// bytes).
 const SEGMENT_BYTES: usize = 64 * 1024;
 
+/// Names in sled's directory. A blob is named after its position in the log, and never changes.
+const LOG: &str = "db";
+const CONFIG: &str = "conf";
+const BLOBS: &str = "blobs";
+
 pub(super) struct SledEngine {
     poison: Poison,
     /// `None` only in `drop`, which closes the database.
     database: Option<Db>,
     /// Held by readers, and by the writer while it changes the tree.
     batch: RwLock<()>,
+    dir: PathBuf,
+    /// The blobs before this position are durable.
+    synced_blobs: AtomicU64,
 }
 
 impl SledEngine {
@@ -43,11 +58,51 @@ impl SledEngine {
             .segment_size(SEGMENT_BYTES)
             // Each write flushes explicitly.
             .flush_every_ms(None);
-        Ok(Self {
+        let engine = Self {
             poison: Poison::default(),
             database: Some(open_when_closed(&tuning)?),
             batch: RwLock::new(()),
-        })
+            dir: dir.to_owned(),
+            synced_blobs: AtomicU64::new(0),
+        };
+
+        // After a kill, sled may have recovered a batch that is not durable yet.
+        engine.make_durable()?;
+        sync(&dir.join(CONFIG)).and_then(|()| sync(dir)).map_err(sled::Error::Io)?;
+        Ok(engine)
+    }
+
+    /// The blobs go first: the flush completes the batch that refers to them, and removes the blobs
+    /// that they replace.
+    fn make_durable(&self) -> Result<(), sled::Error> {
+        self.sync_new_blobs()?;
+        self.database().flush()?;
+        Ok(sync(&self.dir.join(LOG))?)
+    }
+
+    fn sync_new_blobs(&self) -> io::Result<()> {
+        let blobs = self.dir.join(BLOBS);
+        let start = self.synced_blobs.load(Ordering::Relaxed);
+        let mut end = start;
+
+        for blob in fs::read_dir(&blobs)? {
+            let name = blob?.file_name();
+            let position = name.to_str().and_then(|name| name.parse::<u64>().ok());
+            let Some(position) = position.filter(|position| *position >= start) else { continue };
+
+            match sync(&blobs.join(name)) {
+                // A thread of sled has removed it meanwhile.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                synced => synced?,
+            }
+            end = end.max(position + 1);
+        }
+
+        if end > start {
+            sync(&blobs)?;
+            self.synced_blobs.store(end, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     fn database(&self) -> &Db {
@@ -62,6 +117,10 @@ impl Drop for SledEngine {
             thread::spawn(move || drop(database));
         }
     }
+}
+
+fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
 }
 
 /// Opens the database. If this process has just closed it, sled's threads may still hold the file's
@@ -125,8 +184,7 @@ impl Engine for SledEngine {
             let readers = readers.unwrap_or_else(PoisonError::into_inner);
             self.database().apply_batch(batch)?;
             drop(readers);
-            self.database().flush()?;
-            Ok(())
+            Ok(self.make_durable()?)
         })
     }
 

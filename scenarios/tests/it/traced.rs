@@ -93,6 +93,23 @@ fn events_keep_their_order_when_clocks_differ() {
     site.line("run x.toml --system kv --set shards=1 --seed 1 --virtual-time").assert(0, &[]);
 }
 
+/// Regression: sled's flush synced neither its log nor its blobs, so a checkpoint was lost.
+#[test]
+#[ignore = "long, needs servers"]
+fn checkpoint_of_sled_survives_a_power_loss() {
+    let scenario = "
+        name = 'x'
+        cluster = { engine = 'sled', replication_factor = 1, log_retain_bytes = '0B' }
+        workload = { duration = '5s', clients = 2, value_bytes = '20KiB', min_ok = 1 }
+        fault = [
+            { at = '2s', reshard = 'move 0..500 to 1' },
+            { at = '3s', power_loss = 'all', for = '500ms' },
+        ]";
+    let site = site();
+    site.write("x.toml", scenario);
+    site.line("run x.toml --system kv --seed 1").assert(0, &[]);
+}
+
 #[test]
 #[ignore = "nightly, needs RocksDB"]
 fn every_engine_survives_power_losses_while_slots_move() {
