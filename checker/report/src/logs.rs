@@ -85,7 +85,7 @@ fn rows(lines: &[&Printed], faults: &[Fault], findings: &[Finding]) -> Vec<Row> 
     for fault in faults {
         add_mark(Mark::Fault, fault.from, "nemesis", fault.text.clone());
         if fault.to > fault.from {
-            add_mark(Mark::Fault, fault.to, "nemesis", format!("end of {}", fault.text));
+            add_mark(Mark::Fault, fault.to, "nemesis", format!("ends: {}", fault.text));
         }
     }
     let steps = findings.iter().take(1).flat_map(|finding| &finding.steps);

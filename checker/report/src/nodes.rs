@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::run::Run;
 use checker::{
+    messages::Printed,
     node_events::{NodeEvent, NodeEventKind, Transition},
     text::shortened,
 };
@@ -69,12 +70,15 @@ pub(crate) fn lanes(run: &Run) -> Vec<NodeLane> {
         lanes.entry(node).or_default().down.push((since, end));
     }
 
-    // The logs of servers are too dense for a lane. They have their own section.
+    // The lines of a server would hide its own events. Services and clients have no lane.
+    let is_in_lane = |line: &Printed| {
+        line.source.is_none() || (run.has_unknown_protocol && line.node > 0 && line.before == 0)
+    };
     let times = run.times_of_evidence();
-    let printing = run.printed.iter().filter(|line| line.node > 0 || line.source.is_none());
+    let printing = run.printed.iter().filter(|line| is_in_lane(line));
     for node in printing.map(|line| line.node).collect::<BTreeSet<u64>>() {
         let lines =
-            run.printed_near(&times, EVENTS_MAX, |line| line.node == node && line.source.is_none());
+            run.printed_near(&times, EVENTS_MAX, |line| line.node == node && is_in_lane(line));
         let lines = lines.into_iter().map(|line| (line.time, shortened(&line.text, LINE_MAX)));
         lanes.entry(node).or_default().events.extend(lines);
     }

@@ -285,7 +285,7 @@ fn timeline(run: &Run, has_faults: bool) -> Markup {
         ("down", "node down or paused", has_events),
         (
             "event",
-            if run.has_unknown_protocol { "line on stderr" } else { "node event" },
+            if run.has_unknown_protocol { "line of output" } else { "node event" },
             has_events,
         ),
     ];

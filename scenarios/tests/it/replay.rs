@@ -15,7 +15,7 @@ const FORGETFUL: &str = r#"
 nodes = 2
 start_timeout = "2s"
 variant_parameter = "mode"
-probe.ready = "sleep 0.1"
+probe.ready = "sleep 0.1; test ! -e {dir}/broken"
 parameters.word = "tick"
 client.run = """sed -u 's/.*"type":"\\([a-z]*\\)".*/{"type":"\\1_ok","value":null}/'"""
 [variant.one]
@@ -110,7 +110,8 @@ fn soaks_of_two_systems_merge_and_their_findings_replay() {
 #[test]
 #[ignore = "long, needs servers"]
 fn system_that_starts_only_in_real_time_falls_back_unless_virtual_time_is_needed() {
-    let site = site("case {dir} in /tmp/splitbrain-nodes/*) exit 9; esac; sleep 600");
+    let site =
+        site("case {dir} in /tmp/splitbrain-nodes/*) touch {dir}/broken; exit 9; esac; sleep 600");
     let ended = site.line("run short.toml --system mine.toml");
     ended.assert(1, &["exit code 9", "on the backend local", "no_lost_write"]);
     assert_eq!(ended.text.matches("Falling back").count(), 1, "{ended:?}");
