@@ -21,9 +21,9 @@ pub(super) struct Selection {
     /// several
     #[arg(short, long, value_name = "NAME|FILE", value_delimiter = ',')]
     system: Vec<String>,
-    /// Run servers on this backend: virtual (a seed repeats the run), or in real time local (network
-    /// namespaces), plain (no network faults) or docker [default: virtual; `run` falls back to
-    /// local]
+    /// Run servers on this backend: virtual (a seed repeats the run), or in real time local
+    /// (network namespaces), plain (no network faults) or docker [default: virtual; `run` falls
+    /// back to local]
     #[arg(long, value_name = "BACKEND")]
     pub(super) backend: Option<String>,
     /// Use these variants of the system, or `all` [default: the one that the scenario names, and
@@ -153,7 +153,14 @@ impl Selection {
             concerned.try_for_each(|(system, _)| system.set(name, value))?;
         }
 
-        // A simulator has no files of nodes, and does not compare a replay with a saved run.
+        if host.is_some() && saving.keeps_data {
+            return Err(Error::Usage(
+                "simulated nodes have no files to keep; run `cargo splitbrain` with --system kv"
+                    .to_owned(),
+            ));
+        }
+
+        // A simulator does not compare a replay with a saved run.
         for (system, _) in systems.iter_mut().filter(|_| host.is_none()) {
             system.runs.clone_from(&saving.out);
             system.keep_data_in =

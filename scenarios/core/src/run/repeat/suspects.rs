@@ -87,7 +87,10 @@ impl Suspects {
 }
 
 fn named<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> Option<String> {
-    let names: Vec<_> = paths.take(NAMED_MAX).map(|path| path.display()).collect();
+    let names: Vec<_> = paths
+        .take(NAMED_MAX)
+        .map(|path| path.components().collect::<PathBuf>().display().to_string())
+        .collect();
     (!names.is_empty()).then(|| listed(names))
 }
 

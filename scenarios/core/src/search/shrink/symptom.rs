@@ -33,8 +33,8 @@ impl Symptom {
         // Linearizability comes first: clients see its violation. Other violations may show only in
         // logs.
         all.sort_by_key(|guarantee| (!expected(guarantee), *guarantee != Guarantee::Linearizable));
-        // Of servers, a broken promise matters most. Without their logs as evidence, a lost write is
-        // one that clients have seen, and explains the other violations.
+        // Of servers, a broken promise matters most. Without their logs as evidence, a lost write
+        // is one that clients have seen, and explains the other violations.
         if scenario.has_servers() && scenario.description().events.is_none() {
             all.sort_by_key(|check| *check != Guarantee::NoLostWrite);
         }
