@@ -7,7 +7,8 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `cache.rs` | writes, syncs and write-back, and the faults that they meet |
+//! | `cache.rs` | changes, and the faults that they meet |
+//! | `durability.rs` | syncs and write-back |
 //! | `undo.rs` | the undo log of one file |
 //! | `names.rs` | the undo log of creations, renames and removals |
 //! | `damage.rs` | power losses and bit flips |
@@ -15,6 +16,7 @@
 
 mod cache;
 mod damage;
+mod durability;
 mod loss;
 mod names;
 #[cfg(test)]
@@ -26,8 +28,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-pub(crate) use self::cache::{Cache, OpenFile, PendingSync};
+pub(crate) use self::cache::{Cache, OpenFile};
 pub use self::cache::{DiskConfig, DiskFailure};
+pub(crate) use self::durability::PendingSync;
 pub use self::loss::{BitFlip, Loss, Losses, Lost};
 pub(crate) use self::names::{NameChange, Removed};
 pub(crate) use self::undo::PAGE;

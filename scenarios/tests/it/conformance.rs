@@ -10,6 +10,7 @@ use std::path::Path;
 
 use hosts::real::RealBackend;
 use hosts::stdio::Stdio;
+use hosts::traced::Virtual;
 use testbed::run::backend::Backend;
 use testbed::spec::scenario::{Fault, FaultKind};
 
@@ -29,7 +30,7 @@ const fn case(fault: &'static str, nodes: usize, observation: &'static str) -> C
 }
 
 /// Signals to several nodes take another path than those to one, so some cases have two nodes.
-const CASES: [Case; 15] = [
+const CASES: [Case; 21] = [
     case("partition = { isolate = T }", 1, "outage"),
     case("network = { from = T, loss = 0.5 }", 1, "loss"),
     case("network = { from = T, duplicate = 0.5 }", 1, "duplicate"),
@@ -42,6 +43,12 @@ const CASES: [Case; 15] = [
     case("pause = T", 2, "standstill"),
     case("suspend = T", 1, "lag"),
     case("clock = { node = T, offset = '1m' }", 1, "clock ahead"),
+    case("power_loss = T", 2, "loss of unsynced data"),
+    case("slow_disk = { node = T, delay = '1s' }", 1, "slow sync"),
+    case("disk = { node = T, fault = 'failed-fsync' }", 1, "failed sync"),
+    case("disk = { node = T, fault = 'torn-tail' }", 1, "torn write"),
+    case("disk = { node = T, fault = 'lost-writes' }", 1, "old disk"),
+    case("disk = { node = T, fault = 'bit-flip', files = 'const*' }", 1, "flipped bit"),
     case("disk = { node = T, fault = 'full' }", 1, "failed write"),
     case("disk = { node = T, fault = 'replaced' }", 1, "empty disk"),
     case("disk = { node = T, fault = 'old-copy', age = '2s' }", 1, "old disk"),
@@ -148,8 +155,13 @@ fn stdio(is_virtual: bool) -> Stdio {
 
 #[test]
 fn every_supported_fault_has_a_case() {
-    let backends: [&dyn Backend; 4] =
-        [&RealBackend::Local, &RealBackend::Plain, &stdio(true), &stdio(false)];
+    let backends: [&dyn Backend; 5] = [
+        &Virtual::default(),
+        &RealBackend::Local,
+        &RealBackend::Plain,
+        &stdio(true),
+        &stdio(false),
+    ];
     for kind in FaultKind::COMMON {
         let is_supported = backends.iter().any(|backend| backend.unsupported(kind).is_none());
         assert_eq!(CASES.iter().any(|case| case.parse().kind() == kind), is_supported, "{kind}");
@@ -161,6 +173,13 @@ fn every_supported_fault_has_a_case() {
 fn local_injects_its_faults() {
     let suite = Suite::new(&RealBackend::Local, "register", None);
     assert_eq!(suite.missing("--system system.toml --backend local"), [].into());
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn virtual_injects_its_faults() {
+    let suite = Suite::new(&Virtual::default(), "register", None);
+    assert_eq!(suite.missing("--system system.toml --backend virtual --keep-all"), [].into());
 }
 
 #[test]

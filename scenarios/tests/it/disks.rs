@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use testbed::spec::system::DiskModel;
+
 use crate::program::{Ended, Site, violates};
 use crate::subject;
 
@@ -36,10 +38,11 @@ fn node_without_fsync_loses_writes_and_the_report_says_which() {
     let loss = "loses bytes 0..";
     run(&site, "journaled", "power_loss = 'all'", "no-sync")
         .assert(1, &[loss, "of log, written from 0."]);
-    let kept =
-        fs::read_dir(site.path("runs/x")).unwrap().flatten().map(|system| system.path().join("1"));
-    let kept = kept.last().unwrap();
-    for file in ["timeline.txt", "report.html", "disk-losses.txt"] {
+    let replay = site.line("replay x.toml --seed 1 --bin ./journal.py -- no-sync");
+    assert!(replay.text.contains("its disk loses bytes 0.."), "{}", replay.text);
+
+    let kept = site.path("runs/x/journal.py/1");
+    for file in ["report.html", "disk-losses.txt"] {
         assert!(fs::read_to_string(kept.join(file)).unwrap().contains(loss), "{file}");
     }
 }
@@ -89,7 +92,10 @@ fn pattern_and_model_are_checked_and_written_back() {
     };
 
     let scenario = with("fault = 'bit-flip', files = 'wal/*.wal'").unwrap();
-    assert_eq!(parse(&scenario.to_toml()).unwrap(), scenario);
+    let again = parse(&scenario.to_toml()).unwrap();
+    assert_eq!(again.faults, scenario.faults);
+    assert_eq!(again.disk_model, Some(DiskModel::Strict));
+
     for (fields, remedy) in [
         ("fault = 'bit-flip'", "such as files ="),
         ("fault = 'bit-flip', files = '['", "write one such as"),

@@ -10,7 +10,10 @@ TICK = 0.1
 # A fault lasts three seconds. A busy machine delays a process by less than this.
 LONG = 2.0
 
-seen, peers = set(), {}
+RECORD_BYTES = 1000
+CONSTANT = b"never changes"
+
+seen, peers, last_heard = set(), {}, {}
 
 
 def saw(subject, what):
@@ -19,10 +22,10 @@ def saw(subject, what):
         os.write(2, f"observed {subject} {what}.\n".encode())
 
 
-def last_tick(directory):
+def last_tick(directory, log="ticks"):
     """The time of the last complete record in a directory, if there is one."""
     try:
-        with open(f"{directory}/ticks") as file:
+        with open(f"{directory}/{log}") as file:
             # A write that a full disk has cut short leaves its part on the line of the next one.
             return float(file.read().split("\n")[-2][-999:])
     except (OSError, IndexError):
@@ -30,17 +33,45 @@ def last_tick(directory):
 
 
 def compare_with_earlier_start(home, data):
-    """Disk faults affect `data`, but not `home`."""
+    """On a server, a replaced disk affects `data`, but not `home`."""
     lived, stored = last_tick(home), last_tick(data)
     if lived is None:
         return
     saw(name, "restart")
     if time.time() - lived > LONG:
         saw(name, "downtime")
+    judge_disk(name, stored, lived)
+
+
+def judge_disk(node, stored, lived):
     if stored is None:
-        saw(name, "empty disk")
+        saw(node, "empty disk")
     elif stored < lived - 5 * TICK:
-        saw(name, "old disk")
+        saw(node, "old disk")
+
+
+def look_for_damage(data):
+    """Finds what only the disks of virtual time do."""
+    if not os.path.exists(f"{data}/constant"):
+        with open(f"{data}/constant", "wb") as file:
+            file.write(CONSTANT)
+        return
+    if open(f"{data}/constant", "rb").read() != CONSTANT:
+        saw(name, "flipped bit")
+    if os.path.getsize(f"{data}/synced") % RECORD_BYTES:
+        saw(name, "torn write")
+    if last_tick(data) < last_tick(data, "synced") - 5 * TICK:
+        saw(name, "loss of unsynced data")
+
+
+def sync(file):
+    began = time.monotonic()
+    try:
+        os.fsync(file)
+    except OSError:
+        saw(name, "failed sync")
+    if time.monotonic() - began > 5 * TICK:
+        saw(name, "slow sync")
 
 
 def record_tick(files):
@@ -50,10 +81,17 @@ def record_tick(files):
         except OSError as error:
             # In other words than the system's, so that only the short write is evidence.
             saw(name, "failed write" if error.errno == errno.ENOSPC else error)
+    if is_virtual:
+        sync(files[-1])
 
 
 def judge(ping):
     sender, number = ping["from"], ping["number"]
+    # A node that has lost its whole directory cannot know that it has run before.
+    if is_virtual and sender in last_heard and (sender, ping["start"]) not in peers:
+        judge_disk(sender, ping["synced"], last_heard[sender])
+    last_heard[sender] = ping["time"]
+
     lead = ping["time"] - time.time()
     peer = peers.setdefault((sender, ping["start"]), {"numbers": set(), "lead": lead})
     newest = max(peer["numbers"], default=number)
@@ -104,6 +142,13 @@ compare_with_earlier_start(home, data)
 signal.signal(signal.SIGTERM, lambda *_: (saw(name, "sigterm"), os._exit(0)))
 flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
 files = [os.open(f"{directory}/ticks", flags, 0o644) for directory in (data, home)]
+
+# Real syncs would stall a busy machine. Only in virtual time does a node have its own host name.
+is_virtual = socket.gethostname() == name
+synced = last_tick(data, "synced")
+if is_virtual:
+    look_for_damage(data)
+    files.append(os.open(f"{data}/synced", flags, 0o644))
 record_tick(files)
 if not is_server:
     handle(init)
@@ -130,6 +175,7 @@ while True:
     # Two at once, so that a short delay is enough to reorder them.
     for number in number + 1, number + 2:
         ping = {"type": "ping", "from": name, "start": start, "number": number, "time": time.time()}
+        ping["synced"] = synced
         if is_server:
             link.sendto(json.dumps(ping).encode(), (first_ip, 7000))
         else:

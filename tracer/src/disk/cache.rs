@@ -1,4 +1,4 @@
-//! The disk as programs use it: writes, syncs and write-back, and the faults that they meet.
+//! The disk as programs use it: their changes, and the faults that they meet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -8,8 +8,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nix::errno::Errno;
-use rand::{Rng as _, SeedableRng as _};
+use rand::SeedableRng as _;
 use rand_chacha::ChaCha12Rng;
 use rustix::fs::{SeekFrom, seek};
 
@@ -17,15 +16,6 @@ use super::names::{Entry, NameChange, NameLog, Removed};
 use super::undo::{Change, Edit, PAGE, UndoLog, tears};
 use crate::inodes::{Inodes, Serial};
 use crate::sys::path_of;
-
-/// Duration of a sync. If it took no time, no fault could fall between an early acknowledgement and
-/// its sync.
-const SYNC_MICROSECONDS: Range<u64> = 100..2000;
-
-/// Linux's `dirty_writeback_centisecs` and `dirty_expire_centisecs`: every 5 s it writes the files
-/// that have been dirty for 30 s.
-const WRITE_BACK_INTERVAL_SECONDS: u64 = 5;
-const DIRTY_EXPIRE: Duration = Duration::from_secs(30);
 
 /// Maximum bytes of the undo logs. Beyond that the oldest files are written back, as they are under
 /// Linux's `dirty_background_bytes`.
@@ -79,7 +69,7 @@ pub(crate) struct OpenFile<'a> {
 
 impl OpenFile<'_> {
     /// Opens the file for reading. The program's descriptor may be write-only, or use `O_DIRECT`.
-    fn reopen(&self) -> Option<File> {
+    pub(super) fn reopen(&self) -> Option<File> {
         File::open(path_of(&self.descriptor)).ok()
     }
 
@@ -90,14 +80,6 @@ impl OpenFile<'_> {
         }
         Some(bytes)
     }
-}
-
-/// A sync that has begun.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PendingSync {
-    /// The sequence number of the last change that it covers.
-    last: u64,
-    pub(crate) duration: Duration,
 }
 
 /// State of a disk.
@@ -116,12 +98,17 @@ pub(crate) struct Cache {
     pub(super) memory: usize,
     /// Files that have had a writable shared mapping since the power came on.
     pub(super) mapped: BTreeSet<Serial>,
-    synced: BTreeSet<Serial>,
+    /// For each file, the sequence number of its last change in the cache of the drive, and that
+    /// of its last truncation or allocation.
+    pub(super) in_drive: BTreeMap<Serial, u64>,
+    pub(super) resized: BTreeMap<Serial, u64>,
+    /// Files that a program has synced at least once.
+    pub(super) synced: BTreeSet<Serial>,
     /// The offset up to which `fallocate` has reserved space for a file.
     reserved: BTreeMap<Serial, u64>,
     /// Number of changes so far.
-    sequence: u64,
-    now: Duration,
+    pub(super) sequence: u64,
+    pub(super) now: Duration,
 }
 
 impl Cache {
@@ -138,26 +125,13 @@ impl Cache {
             names: NameLog::default(),
             memory: 0,
             mapped: BTreeSet::new(),
+            in_drive: BTreeMap::new(),
+            resized: BTreeMap::new(),
             synced: BTreeSet::new(),
             reserved: BTreeMap::new(),
             sequence: 0,
             now: Duration::ZERO,
         }
-    }
-
-    /// Sets the time, and catches up on write-back. Every use of the disk begins with this, so
-    /// write-back needs no timer.
-    pub(crate) fn advance(&mut self, now: Duration) {
-        let round = |time: Duration| time.as_secs() - time.as_secs() % WRITE_BACK_INTERVAL_SECONDS;
-        let is_due = round(now) > round(self.now);
-        self.now = self.now.max(now);
-        if !is_due || self.is_stalled() || self.is_armed(DiskFailure::IgnoredSyncs) {
-            return;
-        }
-
-        let has_expired = |time: Duration| time + DIRTY_EXPIRE <= Duration::from_secs(round(now));
-        self.commit_where(u64::MAX, |oldest| has_expired(oldest.time));
-        self.names.commit(|entry| has_expired(entry.time));
     }
 
     pub(super) fn arm(&mut self, failure: DiskFailure, now: Duration) {
@@ -223,8 +197,8 @@ impl Cache {
         if size < file.size {
             self.reserved.entry(file.serial).and_modify(|reserved| *reserved = size.min(*reserved));
         }
-        if size != file.size {
-            self.record(file, Edit::Resize(size));
+        if size != file.size && self.record(file, Edit::Resize(size)) {
+            self.resized.insert(file.serial, self.sequence);
         }
     }
 
@@ -265,31 +239,6 @@ impl Cache {
         self.mapped.insert(file);
     }
 
-    /// Makes a file durable as it is, for a change that cannot be followed.
-    pub(crate) fn write_back(&mut self, file: Serial) {
-        self.memory -= self.logs.remove(&file).map_or(0, |mut log| log.commit(u64::MAX));
-    }
-
-    /// Makes all names durable as they are, for a change that cannot be followed.
-    pub(crate) fn write_back_names(&mut self) {
-        self.names = NameLog::default();
-    }
-
-    pub(super) fn write_back_all(&mut self) {
-        self.commit_where(u64::MAX, |_| true);
-        self.write_back_names();
-    }
-
-    /// Makes changes up to a sequence number durable, in the files whose oldest one is selected.
-    fn commit_where(&mut self, last: u64, is_selected: impl Fn(&Change) -> bool) {
-        self.logs.retain(|_, log| {
-            if log.oldest().is_some_and(&is_selected) {
-                self.memory -= log.commit(last);
-            }
-            !log.is_empty()
-        });
-    }
-
     /// Whether changes of directories can be lost.
     pub(crate) fn tracks_names(&self) -> bool {
         self.is_tracking && self.config.needs_directory_syncs
@@ -305,48 +254,8 @@ impl Cache {
         if self.tracks_names() {
             self.sequence += 1;
             self.names.push(Entry { sequence: self.sequence, time: self.now, directories, change });
+        } else {
+            self.commit_journal();
         }
-    }
-
-    /// Begins a sync. It covers only what has happened until now.
-    pub(crate) fn begin_sync(&mut self) -> PendingSync {
-        let duration = Duration::from_micros(self.rng.random_range(SYNC_MICROSECONDS)) + self.delay;
-        if !self.delay.is_zero() {
-            self.delayed_until = self.delayed_until.max(self.now + duration);
-        }
-        PendingSync { last: self.sequence, duration }
-    }
-
-    /// Ends the sync of a file or a directory, or with `None` that of the whole disk.
-    pub(crate) fn end_sync(
-        &mut self,
-        PendingSync { last, .. }: PendingSync,
-        file: Option<OpenFile<'_>>,
-    ) -> Result<(), Errno> {
-        if self.meet(DiskFailure::IgnoredSyncs) {
-            return Ok(());
-        }
-        let Some(file) = file else {
-            self.commit_where(last, |_| true);
-            self.names.commit(|entry| entry.sequence <= last);
-            return Ok(());
-        };
-
-        self.synced.insert(file.serial);
-        self.names
-            .commit(|entry| entry.sequence <= last && entry.directories.contains(&file.serial));
-
-        let oldest = self.logs.get(&file.serial).and_then(UndoLog::oldest);
-        let is_dirty = oldest.is_some_and(|change| change.sequence <= last)
-            || self.mapped.contains(&file.serial);
-        let fails = is_dirty
-            && !self.has_failed(DiskFailure::FailedSync)
-            && self.meet(DiskFailure::FailedSync);
-
-        if let Some(log) = self.logs.get_mut(&file.serial) {
-            let failed = fails.then(|| log.fail(last, &file.reopen()?).ok()).flatten();
-            self.memory -= failed.unwrap_or_else(|| log.commit(last));
-        }
-        if fails { Err(Errno::EIO) } else { Ok(()) }
     }
 }

@@ -274,6 +274,26 @@ fn sync_of_a_directory_keeps_what_its_entries_build_on_and_nothing_else() {
 }
 
 #[test]
+fn durable_name_takes_earlier_truncations_and_the_cache_of_the_drive_along() {
+    for (creates, expected) in [(false, "old"), (true, "oa")] {
+        let fixture = Fixture::with_log(1, b"old");
+        fixture.create("state", "old");
+        fixture.resize("state", 0);
+        fixture.resize("log", 1);
+        fixture.write("log", 1, b"a");
+        fixture.with("log", |cache, file| cache.send_to_drive(file.serial));
+        fixture.write("log", 2, b"b");
+        if creates {
+            fixture.create("other", "");
+        }
+
+        fixture.lose_power();
+        assert_eq!(fixture.read("log"), expected.as_bytes());
+        assert_eq!(fixture.read("state").is_empty(), creates);
+    }
+}
+
+#[test]
 fn bit_flips_in_the_used_part_of_a_file() {
     for draw in [0, 77, u64::MAX] {
         let fixture = Fixture::with_log(1, b"data");

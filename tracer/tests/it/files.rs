@@ -94,8 +94,6 @@ fn power_loss_spares_exactly_what_is_durable() {
     site.run(
         "
 put('all', 'new'); os.sync()
-put('emptied', '', os.O_TRUNC)
-os.posix_fallocate(put('grown', 'new', os.O_APPEND), 0, 9000)
 os.pwrite(put('overwritten', ''), b'X', 1)
 os.fsync(put('next', 'new')); os.rename('next', 'renamed'); put('renamed', 'er', os.O_APPEND)
 os.write(os.dup(put('dsync', 'new', os.O_DSYNC)), b'er')
@@ -103,6 +101,8 @@ os.copy_file_range(put('all', ''), put('copied', ''), 9)
 os.sendfile(put('sent', ''), put('all', ''), 0, 9)
 mmap.mmap(put('mapped', 'new'), 3)[0] = ord('N')
 put('events', 'new')
+put('emptied', '', os.O_TRUNC)
+os.posix_fallocate(put('grown', 'new', os.O_APPEND), 0, 9000)
 ",
     );
 

@@ -77,10 +77,25 @@ pub(in crate::syscall) fn syncfs(call: &mut Call, fd: Fd) -> Handled {
     sync(call)
 }
 
-/// It makes nothing durable: it writes no metadata, and does not flush the cache of the drive.
-pub(in crate::syscall) fn sync_file_range(call: &mut Call, fd: Fd) -> Handled {
-    call.copy(fd)?;
-    Ok(Outcome::Return(0))
+/// By itself it makes nothing durable: it writes no metadata, and does not flush the drive.
+pub(in crate::syscall) fn sync_file_range(
+    call: &mut Call,
+    fd: Fd,
+    _offset: i64,
+    _length: i64,
+    flags: u32,
+) -> Handled {
+    let target = Target::of(call, fd)?;
+    if flags & (libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WAIT_AFTER) == 0 {
+        return Ok(Outcome::Return(0));
+    }
+
+    let sync = target.on_disk(call, |cache, file| {
+        cache.send_to_drive(file.serial);
+        cache.begin_sync()
+    });
+    let end = sync.map(|sync| call.clock().now() + sync.duration.as_nanos() as u64);
+    Ok(end.map_or(Outcome::Return(0), |end| Outcome::ReturnAfter(0, Wait::delay(end))))
 }
 
 /// Only a shared mapping has a stop.

@@ -115,6 +115,9 @@ fn write_at(
     if end == wanted.end && !syncs {
         call.gather(buffers, 0, LOGGED_MAX)?;
         target.change(call, |cache, file| cache.before_write(file, wanted));
+        if flags.contains(OFlags::DIRECT) {
+            target.on_disk(call, |cache, file| cache.send_to_drive(file.serial));
+        }
         return Ok(Outcome::Pass);
     }
 

@@ -1,0 +1,152 @@
+//! The ways in which changes become durable: syncs, write-back, and commits of the journal.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use nix::errno::Errno;
+use rand::Rng as _;
+
+use super::cache::{Cache, DiskFailure, OpenFile};
+use super::names::NameLog;
+use super::undo::{Change, UndoLog};
+use crate::inodes::Serial;
+
+/// Duration of a sync. If it took no time, no fault could fall between an early acknowledgement and
+/// its sync.
+const SYNC_MICROSECONDS: Range<u64> = 100..2000;
+
+/// Linux's `dirty_writeback_centisecs` and `dirty_expire_centisecs`: every 5 s it writes the files
+/// that have been dirty for 30 s.
+const WRITE_BACK_INTERVAL_SECONDS: u64 = 5;
+const DIRTY_EXPIRE: Duration = Duration::from_secs(30);
+
+/// A sync that has begun.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PendingSync {
+    /// The sequence number of the last change that it covers.
+    last: u64,
+    pub(crate) duration: Duration,
+}
+
+impl Cache {
+    /// Sets the time, and catches up on write-back. Every use of the disk begins with this, so
+    /// write-back needs no timer.
+    pub(crate) fn advance(&mut self, now: Duration) {
+        let round = |time: Duration| time.as_secs() - time.as_secs() % WRITE_BACK_INTERVAL_SECONDS;
+        let is_due = round(now) > round(self.now);
+        self.now = self.now.max(now);
+        if !is_due || self.is_frozen() {
+            return;
+        }
+
+        let has_expired = |time: Duration| time + DIRTY_EXPIRE <= Duration::from_secs(round(now));
+        self.commit_where(u64::MAX, |oldest| has_expired(oldest.time));
+        self.names.commit(|entry| has_expired(entry.time));
+    }
+
+    /// Makes a file durable as it is, for a change that cannot be followed.
+    pub(crate) fn write_back(&mut self, file: Serial) {
+        self.memory -= self.logs.remove(&file).map_or(0, |mut log| log.commit(u64::MAX));
+    }
+
+    /// Makes all names durable as they are, for a change that cannot be followed.
+    pub(crate) fn write_back_names(&mut self) {
+        self.names = NameLog::default();
+    }
+
+    pub(super) fn write_back_all(&mut self) {
+        self.commit_where(u64::MAX, |_| true);
+        self.write_back_names();
+    }
+
+    /// Makes changes up to a sequence number durable, in the files whose oldest one is selected.
+    pub(super) fn commit_where(&mut self, last: u64, is_selected: impl Fn(&Change) -> bool) {
+        self.logs.retain(|_, log| {
+            if log.oldest().is_some_and(&is_selected) {
+                self.memory -= log.commit(last);
+            }
+            !log.is_empty()
+        });
+    }
+
+    /// Whether the disk has stopped making anything durable by itself.
+    fn is_frozen(&self) -> bool {
+        self.is_stalled() || self.is_armed(DiskFailure::IgnoredSyncs)
+    }
+
+    /// Notes that the changes of a file have reached the volatile cache of the drive. The sync of
+    /// any file flushes that.
+    pub(crate) fn send_to_drive(&mut self, file: Serial) {
+        self.in_drive.insert(file, self.sequence);
+    }
+
+    fn flush_drive(&mut self) {
+        let in_drive = std::mem::take(&mut self.in_drive);
+        self.commit_each(in_drive);
+    }
+
+    /// A name cannot become durable alone. The journal has the earlier changes of sizes, too, and
+    /// its commit flushes the drive.
+    pub(super) fn commit_journal(&mut self) {
+        if !self.is_frozen() {
+            let resized = std::mem::take(&mut self.resized);
+            self.commit_each(resized);
+            self.flush_drive();
+        }
+    }
+
+    /// Makes the changes of some files durable, each up to a sequence number.
+    fn commit_each(&mut self, files: BTreeMap<Serial, u64>) {
+        for (file, last) in files {
+            self.memory -= self.logs.get_mut(&file).map_or(0, |log| log.commit(last));
+        }
+    }
+
+    /// Begins a sync. It covers only what has happened until now.
+    pub(crate) fn begin_sync(&mut self) -> PendingSync {
+        let duration = Duration::from_micros(self.rng.random_range(SYNC_MICROSECONDS)) + self.delay;
+        if !self.delay.is_zero() {
+            self.delayed_until = self.delayed_until.max(self.now + duration);
+        }
+        PendingSync { last: self.sequence, duration }
+    }
+
+    /// Ends the sync of a file or a directory, or with `None` that of the whole disk.
+    pub(crate) fn end_sync(
+        &mut self,
+        PendingSync { last, .. }: PendingSync,
+        file: Option<OpenFile<'_>>,
+    ) -> Result<(), Errno> {
+        if self.meet(DiskFailure::IgnoredSyncs) {
+            return Ok(());
+        }
+        let Some(file) = file else {
+            self.commit_where(last, |_| true);
+            self.names.commit(|entry| entry.sequence <= last);
+            return Ok(());
+        };
+
+        self.synced.insert(file.serial);
+        self.names
+            .commit(|entry| entry.sequence <= last && entry.directories.contains(&file.serial));
+
+        let oldest = self.logs.get(&file.serial).and_then(UndoLog::oldest);
+        let is_dirty = oldest.is_some_and(|change| change.sequence <= last)
+            || self.mapped.contains(&file.serial);
+        let fails = is_dirty
+            && !self.has_failed(DiskFailure::FailedSync)
+            && self.meet(DiskFailure::FailedSync);
+
+        if let Some(log) = self.logs.get_mut(&file.serial) {
+            let failed = fails.then(|| log.fail(last, &file.reopen()?).ok()).flatten();
+            self.memory -= failed.unwrap_or_else(|| log.commit(last));
+        }
+        if fails {
+            return Err(Errno::EIO);
+        }
+
+        self.flush_drive();
+        Ok(())
+    }
+}
