@@ -103,7 +103,8 @@ def options(listener, client, server):
 
     for name in TCP_NODELAY, TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_KEEPCNT, TCP_USER_TIMEOUT, 999:
         yield attempt(client.setsockopt, SOL_TCP, name, 0)
-        yield attempt(client.setsockopt, SOL_TCP, name, 7), attempt(client.getsockopt, SOL_TCP, name)
+        yield attempt(client.setsockopt, SOL_TCP, name, 7)
+        yield attempt(client.getsockopt, SOL_TCP, name)
 
     client.setsockopt(SOL_SOCKET, SO_SNDBUF, 20_000)
     yield client.getsockopt(SOL_SOCKET, SO_SNDBUF)

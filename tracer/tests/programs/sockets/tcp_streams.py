@@ -6,6 +6,7 @@ import signal
 import struct
 import tempfile
 import termios
+import time
 from socket import *
 
 from cases import *
@@ -124,7 +125,11 @@ def signal_ends_a_write(listener, client, server):
 
 @case(connection)
 def full(listener, client, server):
-    sent = fill(client)
+    # Late acknowledgements make room again.
+    sent = 0
+    while more := fill(client):
+        sent += more
+        time.sleep(0.1)
     yield events(client), ioctl(client, termios.TIOCOUTQ) > 0
     client.close()
     yield len(read_all(server)) == sent
