@@ -49,7 +49,9 @@ class Node:
     def save(self, record):
         """Appends to the journal, which outlasts a restart. Maelstrom provides no directory."""
         if self.dir:
-            self.journal.write(json.dumps(record).encode() + b"\n")
+            rest = json.dumps(record).encode() + b"\n"
+            while rest:  # A disk that runs full takes only a part.
+                rest = rest[self.journal.write(rest):]
             os.fsync(self.journal.fileno())
 
     def load(self):

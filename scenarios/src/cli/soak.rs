@@ -172,7 +172,7 @@ fn scenarios(
     let mut left_out = Vec::new();
     for name in default_suite(host).names() {
         match read(name) {
-            Ok(scenario) if scenario.has_servers() && scenario.untolerated().is_some() => {}
+            Ok(scenario) if !scenario.is_simulated() && scenario.untolerated().is_some() => {}
             Ok(scenario) => scenarios.push(scenario),
             Err(Error::Refused { .. } | Error::NeedsVariant { .. }) => {}
             // A system may lack the role or the workload that a scenario needs.

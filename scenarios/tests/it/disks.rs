@@ -87,7 +87,8 @@ fn pattern_and_model_are_checked_and_written_back() {
     let parse = |text: &str| subject("etcd").parse("x", "x.toml", text);
     let with = |fields: &str| {
         parse(&format!(
-            "name = 'x'\ndisk_model = 'strict'\n[[fault]]\nat = '1s'\ndisk = {{ node = 'any', {fields} }}"
+            "name = 'x'\ndisk_model = 'strict'\n[[fault]]\nat = '1s'\n\
+             disk = {{ node = 'any', {fields} }}"
         ))
     };
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A set on one node, in a log with checksums. `tests/it/disks.rs` runs it with each of its flaws."""
+"""A set on one node, in a log with checksums. `tests/it/disks.rs` runs it with each flaw."""
 import json, os, sys, zlib
 
 FLAW = sys.argv[1]
