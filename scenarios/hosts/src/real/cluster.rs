@@ -41,6 +41,8 @@ use crate::host::{Hardware, Hosts, LinkChange, data};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time within which the command of a role must end. A node that does not answer has no role.
 const ROLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// In virtual time, the longest pause between two runs of the command of a vacant role.
+const VACANCY_PAUSE_MAX: Duration = Duration::from_millis(800);
 /// Time after `SIGSTOP` until no thread is inside a write any more.
 const PAUSE_TAKES: Duration = Duration::from_millis(100);
 /// Maximum size of a log that is kept.
@@ -77,6 +79,27 @@ pub(super) struct State {
     ballast: BTreeMap<u64, Arc<Ballast>>,
     /// Why the last command of a role has found no node.
     vacancy: Option<String>,
+    /// In virtual time, the vacant roles by their names and their groups.
+    backoffs: BTreeMap<(String, u16), Backoff>,
+}
+
+/// When the command of a vacant role runs again. It takes no virtual time, so the faults that wait
+/// for an election would otherwise spend most of a run's processor time on it.
+struct Backoff {
+    until: Duration,
+    pause: Duration,
+}
+
+impl Backoff {
+    /// Whether the command may run now. If so, the next pause is longer.
+    fn allows(&mut self, now: Duration) -> bool {
+        if now < self.until {
+            return false;
+        }
+        self.pause = (2 * self.pause).min(VACANCY_PAUSE_MAX);
+        self.until = now + self.pause;
+        true
+    }
 }
 
 impl RealCluster {
@@ -239,11 +262,20 @@ impl RealCluster {
 
     /// As [`holders`](Self::holders), for the nemesis, which asks until there is a node.
     async fn holders_for_fault(&self, name: &str, shard: u16) -> Option<BTreeSet<u64>> {
+        let role = (name.to_owned(), shard);
+        if self.state().backoffs.get_mut(&role).is_some_and(|backoff| !backoff.allows(self.now())) {
+            return None;
+        }
+
         let holders = self.holders(name, shard).await;
         let holders = holders.map_err(|not_yet| self.state().vacancy = Some(not_yet.why)).ok();
-        if holders.is_none()
-            && matches!(self.layout.system().roles.get(name), Some(Role::Command(_)))
-        {
+        if holders.is_some() {
+            self.state().backoffs.remove(&role);
+        } else if matches!(self.layout.system().roles.get(name), Some(Role::Command(_))) {
+            if self.hosts.is_virtual() {
+                let backoff = Backoff { until: self.now() + RETRY_AFTER, pause: RETRY_AFTER };
+                self.state().backoffs.entry(role).or_insert(backoff);
+            }
             sleep(RETRY_AFTER).await;
         }
         holders
