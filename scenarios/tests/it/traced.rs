@@ -99,12 +99,15 @@ fn events_keep_their_order_when_clocks_differ() {
 fn checkpoint_of_sled_survives_a_power_loss() {
     let scenario = "
         name = 'x'
-        cluster = { engine = 'sled', replication_factor = 1, log_retain_bytes = '0B' }
-        workload = { duration = '5s', clients = 2, value_bytes = '20KiB', min_ok = 1 }
-        fault = [
-            { at = '2s', reshard = 'move 0..500 to 1' },
-            { at = '3s', power_loss = 'all', for = '500ms' },
-        ]";
+        workload = { duration = '5s', clients = 3, ops_per_second = 15.0, value_bytes = '200KiB' }
+        fault = [{ at = '3s', power_loss = 'all', for = '500ms' }]
+        [cluster]
+        shards = 1
+        replication_factor = 1
+        engine = 'sled'
+        segment_bytes = '1MiB'
+        checkpoint_bytes = '1MiB'
+        log_retain_bytes = '0B'";
     let site = site();
     site.write("x.toml", scenario);
     site.line("run x.toml --system kv --seed 1").assert(0, &[]);
