@@ -47,6 +47,8 @@ const VACANCY_PAUSE_MAX: Duration = Duration::from_millis(800);
 const PAUSE_TAKES: Duration = Duration::from_millis(100);
 /// Maximum size of a log that is kept.
 const LOG_BYTES_MAX: u64 = 16 << 20;
+/// The same for all logs together in virtual time, where each core has a run in memory.
+const VIRTUAL_LOGS_BYTES_MAX: u64 = 24 << 20;
 
 /// A cluster of real servers, in real or virtual time. The fields are dropped in this order.
 pub(crate) struct RealCluster {
@@ -357,13 +359,23 @@ impl RealCluster {
         let mut artifacts =
             BTreeMap::from([("faults.jsonl".to_owned(), self.fault_log.take().into())]);
         let dirs = self.layout.hosts().chain([Endpoint::Clients]).map(|host| self.layout.dir(host));
-        for file in dirs.filter_map(|dir| std::fs::read_dir(dir).ok()).flatten().flatten() {
-            let name = file.file_name().to_string_lossy().into_owned();
-            if name.ends_with(".log") && file.file_type().is_ok_and(|it| it.is_file()) {
-                let log = File::open(file.path()).map(|log| tail(&log, 0, LOG_BYTES_MAX));
-                artifacts.extend(
-                    log.ok().filter(|it| !it.is_empty()).map(|it| (format!("logs/{name}"), it)),
-                );
+        let mut logs: Vec<_> = dirs
+            .filter_map(|dir| std::fs::read_dir(dir).ok())
+            .flatten()
+            .flatten()
+            .filter(|file| file.file_name().to_string_lossy().ends_with(".log"))
+            .filter(|file| file.file_type().is_ok_and(|kind| kind.is_file()))
+            .collect();
+
+        // The small logs come first, and leave the rest of their shares to the large ones.
+        logs.sort_by_cached_key(|file| (file.metadata().map_or(0, |log| log.len()), file.path()));
+        let mut budget = if self.hosts.is_virtual() { VIRTUAL_LOGS_BYTES_MAX } else { u64::MAX };
+        for (done, file) in logs.iter().enumerate() {
+            let share = LOG_BYTES_MAX.min(budget / (logs.len() - done) as u64);
+            let log = File::open(file.path()).map(|log| tail(&log, 0, share)).unwrap_or_default();
+            budget -= log.len() as u64;
+            if !log.is_empty() {
+                artifacts.insert(format!("logs/{}", file.file_name().display()), log);
             }
         }
         artifacts
