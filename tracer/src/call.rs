@@ -365,10 +365,10 @@ impl Call<'_> {
         Some(Wait::new(event, self.deadline(timeout)))
     }
 
-    /// Waits for a descriptor that is not ready. After the timeout, or with `O_NONBLOCK`, the call
-    /// returns its progress, or else `EAGAIN`.
-    pub(crate) fn block_on(&mut self, fd: Fd, events: PollFlags, timeout: Option<u64>) -> Handled {
-        let timeout = if timeout != Some(0) && self.is_blocking(fd)? { timeout } else { Some(0) };
+    /// Waits for a descriptor that is not ready. With `O_NONBLOCK`, the call returns its progress,
+    /// or else `EAGAIN`.
+    pub(crate) fn block_on(&mut self, fd: Fd, events: PollFlags) -> Handled {
+        let timeout = if self.is_blocking(fd)? { None } else { Some(0) };
         match self.wait(Event::Files(vec![self.watch(fd, events)?]), timeout) {
             Some(wait) => Ok(Outcome::Block(wait)),
             None if self.attempt.progress > 0 => Ok(Outcome::Return(self.attempt.progress as i64)),

@@ -55,7 +55,7 @@ fn read_into(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
     };
 
     if events.is_empty() && IoVec::total(buffers) > 0 {
-        return call.block_on(fd, PollFlags::IN, None);
+        return call.block_on(fd, PollFlags::IN);
     }
     // A pipe at its end is ready for ever, which is no progress.
     if events.contains(PollFlags::IN) {
@@ -108,7 +108,7 @@ fn write_output(call: &mut Call, output: Output, buffers: &[IoVec]) -> Handled {
 fn write_in_parts(call: &mut Call, fd: Fd, copy: &OwnedFd, buffers: &[IoVec]) -> Handled {
     while call.attempt.progress < IoVec::total(buffers) {
         if sys::events(copy.as_fd(), PollFlags::OUT).is_empty() {
-            return call.block_on(fd, PollFlags::OUT, None);
+            return call.block_on(fd, PollFlags::OUT);
         }
 
         // A writable pipe takes this much without blocking.

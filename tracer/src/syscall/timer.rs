@@ -185,7 +185,7 @@ pub(super) fn read(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
     let mut timer = *find(call, Named::File(fd))?;
     let count = timer.take_expirations(call.clock());
     if count == 0 {
-        return call.block_on(fd, PollFlags::IN, None);
+        return call.block_on(fd, PollFlags::IN);
     }
 
     *find(call, Named::File(fd))? = timer;
