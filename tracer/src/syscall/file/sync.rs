@@ -98,7 +98,7 @@ pub(in crate::syscall) fn sync_file_range(
     Ok(end.map_or(Outcome::Return(0), |end| Outcome::ReturnAfter(0, Wait::delay(end))))
 }
 
-/// Only a shared mapping has a stop.
+/// Only a shared or an executable mapping has a stop.
 pub(in crate::syscall) fn mmap(
     call: &mut Call,
     _address: Ptr<u8>,
