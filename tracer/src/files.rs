@@ -17,6 +17,10 @@ use crate::sys;
 /// The files of the run get inode numbers from here on, above those of real files.
 const FIRST_NUMBER: u64 = 1 << 44;
 
+/// The device of what is only in memory: pipes, `/proc`, and a private `/tmp` or `/dev/shm`.
+/// MariaDB does not sync files that are on the same device as `/dev/shm`.
+const MEMORY_DEVICE: u64 = 255;
+
 /// A file that a program has met.
 #[derive(Clone, Copy)]
 pub(crate) struct Known {
@@ -49,6 +53,8 @@ pub(crate) struct Files {
     /// The device of `/`. The files of the run claim to be on it, so that a program finds their
     /// mount point.
     device: u64,
+    /// The device on which they really are.
+    real_device: u64,
 }
 
 /// The path of an open file as programs see it, without symbolic links.
@@ -71,7 +77,8 @@ impl Files {
         }
 
         let device = fs::metadata("/").map_or(1, |root| root.dev());
-        Self { disks, others: Inodes::default(), seen_directory, device }
+        let real_device = fs::metadata(&config.directory).map_or(device, |run| run.dev());
+        Self { disks, others: Inodes::default(), seen_directory, device, real_device }
     }
 
     pub(crate) fn disk(&self, machine: Option<usize>) -> Option<&Disk> {
@@ -93,6 +100,11 @@ impl Files {
             let is_exempt = disk.cache().config.exempt.contains(path);
             (!is_exempt).then(|| Place { machine: *machine, path: path.to_owned() })
         })
+    }
+
+    /// Whether a path is in the directory of a disk, even if it is exempt from faults.
+    pub(crate) fn is_in_a_disk(&self, path: &Path) -> bool {
+        self.disks.iter().any(|mounted| path.starts_with(&mounted.seen))
     }
 
     /// Finds a file that a program has met before, and that has this number of names now.
@@ -157,6 +169,8 @@ impl Files {
             return file.id;
         }
         let table = file.machine.map_or(0, |machine| machine as u64 + 1);
-        FileId { device: self.device, inode: FIRST_NUMBER + (table << 32) + file.inode.serial.0 }
+        let is_stored = [self.device, self.real_device].contains(&file.id.device);
+        let device = if is_stored { self.device } else { MEMORY_DEVICE };
+        FileId { device, inode: FIRST_NUMBER + (table << 32) + file.inode.serial.0 }
     }
 }

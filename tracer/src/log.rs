@@ -31,6 +31,10 @@ impl Log {
         self.digest.finish()
     }
 
+    pub(crate) fn flush(&mut self) -> std::io::Result<()> {
+        self.file.as_mut().map_or(Ok(()), Write::flush)
+    }
+
     /// Records a path that the present call uses.
     pub(crate) fn path(&mut self, path: &[u8]) {
         self.digest.write(path);

@@ -338,6 +338,14 @@ impl Tracer {
         capture.finish()
     }
 
+    /// Writes the rest of the log of calls.
+    ///
+    /// # Errors
+    /// If the log takes no more bytes.
+    pub fn flush_log(&mut self) -> io::Result<()> {
+        self.cluster.log.flush()
+    }
+
     /// The paths outside the directory of the run that programs have tried to execute or to read.
     pub fn opened(&self) -> &BTreeSet<PathBuf> {
         &self.cluster.opened

@@ -47,6 +47,14 @@ fn node_without_fsync_loses_writes_and_the_report_says_which() {
     }
 }
 
+/// Regression: such a node passed, whether it synced or not.
+#[test]
+#[ignore = "long, needs virtual time"]
+fn power_loss_that_cannot_reach_the_data_is_inconclusive() {
+    let ended = run(&site(), "journaled", "power_loss = 'all'", "wrong-directory");
+    ended.assert(3, &["could not affect any file", "/log"]);
+}
+
 #[test]
 #[ignore = "long, needs virtual time"]
 fn missing_sync_of_a_directory_matters_only_under_the_strict_model() {

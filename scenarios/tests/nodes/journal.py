@@ -3,7 +3,8 @@
 import json, os, sys, zlib
 
 FLAW = sys.argv[1]
-os.chdir(os.environ["SPLITBRAIN_DATA_DIR"])
+if FLAW != "wrong-directory":
+    os.chdir(os.environ["SPLITBRAIN_DATA_DIR"])
 
 
 def record(element):

@@ -8,6 +8,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use nix::unistd::Pid;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha12Rng;
 use rustix::fs::{SeekFrom, seek};
@@ -24,6 +25,9 @@ pub(super) const MEMORY_MAX: usize = 16 << 20;
 /// Time for which a torn write waits for the best victim: a write across sectors, to a file that
 /// its program syncs. After that any write will do.
 const TEAR_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Maximum number of files outside the disk that a report names.
+const OUTSIDE_MAX: usize = 3;
 
 /// Config of a disk.
 #[derive(Clone, Debug, Default)]
@@ -96,8 +100,11 @@ pub(crate) struct Cache {
     pub(super) names: NameLog,
     /// Bytes of the changes in `logs`.
     pub(super) memory: usize,
-    /// Files that have had a writable shared mapping since the power came on.
-    pub(super) mapped: BTreeSet<Serial>,
+    /// Files that have had a writable shared mapping since the power came on, each with the
+    /// processes that may still have it.
+    pub(crate) mapped: BTreeMap<Serial, BTreeSet<Pid>>,
+    /// The first files that the programs of the machine have changed elsewhere.
+    pub(super) outside: BTreeSet<PathBuf>,
     /// For each file, the sequence number of its last change in the cache of the drive, and that
     /// of its last truncation or allocation.
     pub(super) in_drive: BTreeMap<Serial, u64>,
@@ -124,7 +131,8 @@ impl Cache {
             logs: BTreeMap::new(),
             names: NameLog::default(),
             memory: 0,
-            mapped: BTreeSet::new(),
+            mapped: BTreeMap::new(),
+            outside: BTreeSet::new(),
             in_drive: BTreeMap::new(),
             resized: BTreeMap::new(),
             synced: BTreeSet::new(),
@@ -204,7 +212,7 @@ impl Cache {
 
     /// Saves what a change will destroy. Returns `false` if the change is durable at once.
     fn record(&mut self, file: OpenFile<'_>, edit: Edit) -> bool {
-        if !self.is_tracking || self.mapped.contains(&file.serial) {
+        if !self.is_tracking || self.is_mapped(file.serial) {
             return false;
         }
         if self.logs.get(&file.serial).is_some_and(|log| !log.explains(file.size)) {
@@ -234,9 +242,20 @@ impl Cache {
     }
 
     /// Notes that a program can change a file through a mapping.
-    pub(crate) fn map(&mut self, file: Serial) {
+    pub(crate) fn map(&mut self, file: Serial, process: Pid) {
         self.write_back(file);
-        self.mapped.insert(file);
+        self.mapped.entry(file).or_default().insert(process);
+    }
+
+    pub(super) fn is_mapped(&self, file: Serial) -> bool {
+        self.mapped.get(&file).is_some_and(|mappers| !mappers.is_empty())
+    }
+
+    /// Notes that a program of the machine has changed a file that is on no disk.
+    pub(crate) fn note_outside(&mut self, path: PathBuf) {
+        if self.is_tracking && self.outside.len() < OUTSIDE_MAX {
+            self.outside.insert(path);
+        }
     }
 
     /// Whether changes of directories can be lost.

@@ -62,14 +62,19 @@ impl Cache {
             });
         }
 
-        let mut losses = Losses::default();
+        let mut losses = Losses {
+            outside: self.outside.iter().cloned().collect(),
+            has_seen_changes: self.sequence > 0,
+            ..Losses::default()
+        };
         for Found { name, path, metadata } in files {
             let Some(inode) = self.inodes.find(FileId::of(&metadata), metadata.nlink()) else {
                 continue;
             };
-            if mapped.contains(&inode.serial) {
-                losses.mapped.push(name);
-            } else if let Some(log) = logs.remove(&inode.serial)
+            if mapped.contains_key(&inode.serial) {
+                losses.mapped.push(name.clone());
+            }
+            if let Some(log) = logs.remove(&inode.serial)
                 && log.explains(metadata.len())
             {
                 losses.lost.extend(log.undo(&open(&path)?, &name, survival, &mut self.rng)?);

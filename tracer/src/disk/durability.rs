@@ -132,8 +132,8 @@ impl Cache {
             .commit(|entry| entry.sequence <= last && entry.directories.contains(&file.serial));
 
         let oldest = self.logs.get(&file.serial).and_then(UndoLog::oldest);
-        let is_dirty = oldest.is_some_and(|change| change.sequence <= last)
-            || self.mapped.contains(&file.serial);
+        let is_dirty =
+            oldest.is_some_and(|change| change.sequence <= last) || self.is_mapped(file.serial);
         let fails = is_dirty
             && !self.has_failed(DiskFailure::FailedSync)
             && self.meet(DiskFailure::FailedSync);

@@ -220,11 +220,12 @@ fn file_that_is_mapped_or_changed_by_somebody_else_is_left_alone() {
     fs::write(fixture.path("log"), "by the runner").unwrap();
     fixture.create("table", "");
     fixture.write("table", 0, b"a");
-    fixture.with("table", |cache, file| cache.map(file.serial));
+    fixture.with("table", |cache, file| cache.map(file.serial, nix::unistd::getpid()));
     fixture.write("table", 1, b"b");
 
     let losses = fixture.disk.lose_power(Duration::ZERO).unwrap();
-    assert_eq!(losses, Losses { lost: vec![], mapped: vec!["table".into()] });
+    assert_eq!(losses.lost, []);
+    assert_eq!(losses.mapped, [Path::new("table")]);
     assert_eq!(fixture.read("log"), b"by the runner");
 }
 

@@ -13,6 +13,7 @@
 
 mod list;
 mod lock;
+mod mapping;
 mod name;
 mod open;
 mod status;

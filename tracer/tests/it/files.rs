@@ -177,3 +177,21 @@ fn change_from_another_machine_is_durable_and_a_file_keeps_its_status() {
     run(config, "put('log', 'c')");
     assert_eq!(site.survivors(), "log=code ");
 }
+
+/// Regression: each of these let MariaDB pass a power loss without syncs.
+#[test]
+#[ignore = "needs virtual time"]
+fn file_is_on_the_disk_unless_it_is_mapped_now() {
+    let site = Site::new(DiskConfig::default());
+    site.run("for name in 'refused', 'unmapped': put(name, 'old')");
+    site.disk.track();
+    site.run(
+        "
+try: mmap.mmap(os.open('refused', os.O_RDONLY), 3)
+except PermissionError: put('refused', 'new')
+mmap.mmap(put('unmapped', ''), 3).close(); put('unmapped', 'new')
+assert os.stat('refused').st_dev != os.stat(os.memfd_create('memory')).st_dev
+",
+    );
+    assert_eq!(site.survivors(), "refused=old unmapped=old ");
+}

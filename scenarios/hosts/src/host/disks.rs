@@ -203,7 +203,7 @@ impl Disks {
     async fn reboot(&self, cluster: &dyn Cluster, node: u64) -> Result<(), Unsupported> {
         cluster.inject(&ResolvedFault::Kill(Endpoint::Node(node))).await?;
         let lost = self.of(node).remount(cluster.now());
-        self.note_losses(cluster, node, lost.map(|lost| Losses { lost, mapped: Vec::new() }));
+        self.note_losses(cluster, node, lost.map(|lost| Losses { lost, ..Losses::default() }));
         Ok(())
     }
 

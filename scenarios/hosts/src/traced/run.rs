@@ -117,6 +117,9 @@ fn add_records(backend: &Virtual, machines: &Machines, mut inputs: Inputs, resul
     result.digest = Some(driver.tracer.digest());
     result.printed = driver.take_printed();
 
+    if let (Some(path), Err(error)) = (&backend.call_log, driver.tracer.flush_log()) {
+        result.failures.push(Failure::Broken { what: unusable(path)(error) });
+    }
     if let (Some(path), Err(error)) = (&backend.pcap, driver.tracer.finish_capture()) {
         result.failures.push(Failure::Broken { what: unusable(path)(error) });
     }

@@ -1,10 +1,9 @@
 //! Syncs, which take virtual time, and shared mappings, whose stores the tracer cannot see.
 
-use std::path::PathBuf;
-
 use nix::libc;
 use rustix::fs::OFlags;
 
+use super::mapping::SharedMapping;
 use super::target::{Target, with_disk};
 use crate::abi::{Fd, MILLISECOND, Ptr};
 use crate::call::{Call, Handled, Outcome};
@@ -116,10 +115,14 @@ pub(in crate::syscall) fn mmap(
         return random::map_code(call, fd, offset..offset.saturating_add(length));
     }
 
-    if protection & libc::PROT_WRITE != 0 {
-        Target::of(call, fd)?.on_disk(call, |cache, file| cache.map(file.serial));
+    if protection & libc::PROT_WRITE == 0 {
+        return Ok(Outcome::Pass);
     }
-    Ok(Outcome::Pass)
+
+    // A mapping that fails must not count. MariaDB probes for persistent memory with one.
+    let address = call.perform()?;
+    Target::of(call, fd)?.map(call);
+    Ok(Outcome::Return(address))
 }
 
 pub(in crate::syscall) fn msync(
@@ -135,37 +138,17 @@ pub(in crate::syscall) fn msync(
     // Otherwise the call fails, or does nothing.
     let waits =
         flags & !libc::MS_INVALIDATE == libc::MS_SYNC && address.address.is_multiple_of(PAGE);
-    let Some(mapping) = waits.then(|| SharedMapping::find(call, address.address)).flatten() else {
+    let mappings = if waits { SharedMapping::all(call.pid) } else { Vec::new() };
+    let Some(mapping) = mappings.iter().find(|found| found.addresses.contains(&address.address))
+    else {
         return Ok(Outcome::Pass);
     };
     let Some(target) = Target::at(call, &mapping.path, 0) else { return Ok(Outcome::Return(0)) };
 
     // `mprotect` may have made it writable, which has no stop.
     if mapping.is_writable {
-        target.on_disk(call, |cache, file| cache.map(file.serial));
+        target.map(call);
         target.touch(call);
     }
     sync_file(call, target)
-}
-
-struct SharedMapping {
-    path: PathBuf,
-    is_writable: bool,
-}
-
-impl SharedMapping {
-    /// Finds the one that has an address, in lines such as `1000-3000 rw-s 0 fe:00 17 /path`.
-    fn find(call: &Call, address: u64) -> Option<Self> {
-        let maps = std::fs::read(format!("/proc/{}/maps", call.pid)).ok()?;
-        String::from_utf8_lossy(&maps).lines().find_map(|line| {
-            let mut fields = line.splitn(6, ' ');
-            let (start, end) = fields.next()?.split_once('-')?;
-            let range = u64::from_str_radix(start, 16).ok()?..u64::from_str_radix(end, 16).ok()?;
-            let permissions = fields.next()?;
-            let path = fields.last()?.trim_start();
-
-            (range.contains(&address) && permissions.ends_with('s'))
-                .then(|| Self { path: path.into(), is_writable: permissions.contains('w') })
-        })
-    }
 }

@@ -2,16 +2,19 @@
 
 use std::fs::{File, Metadata};
 use std::os::fd::AsFd as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::libc;
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 
+use super::mapping::SharedMapping;
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure};
 use crate::clock::WALL;
 use crate::disk::{Cache, OpenFile};
 use crate::files::{Known, seen_path};
+use crate::inodes::Origin;
 
 /// Opens an absolute path of the caller with `O_PATH`. `flags` may have `AT_SYMLINK_NOFOLLOW`.
 /// `None` if there is no such file, or if the path leads through a link of `/proc`.
@@ -124,10 +127,46 @@ impl Target {
     /// operator's, does not pass through the cache of the disk: it is durable at once.
     pub(super) fn change(&self, call: &mut Call, record: impl FnOnce(&mut Cache, OpenFile<'_>)) {
         self.touch(call);
-        if self.known.machine == Some(call.program.machine) {
-            self.on_disk(call, record);
-        } else {
-            self.on_disk(call, |cache, file| cache.write_back(file.serial));
+        match self.known.machine {
+            Some(machine) if machine == call.program.machine => {
+                self.forget_ended_mappings(call);
+                self.on_disk(call, record);
+            }
+            Some(_) => drop(self.on_disk(call, |cache, file| cache.write_back(file.serial))),
+            None => self.note_outside(call),
+        }
+    }
+
+    /// Announces that the caller can change the content through a mapping.
+    pub(super) fn map(&self, call: &Call) {
+        self.on_disk(call, |cache, file| cache.map(file.serial, call.process().pid));
+    }
+
+    /// Lets the disk follow the file again, once no process has it mapped.
+    fn forget_ended_mappings(&self, call: &Call) {
+        let has_it = |process| {
+            SharedMapping::all(process).iter().any(|mapping| mapping.inode == self.known.id.inode)
+        };
+        // A child inherits a mapping without a call.
+        let relatives = call.program.processes.values().map(|process| process.pid);
+
+        self.on_disk(call, |cache, file| {
+            if let Some(mappers) = cache.mapped.get_mut(&file.serial)
+                && !mappers.is_empty()
+                && !mappers.iter().copied().chain(relatives).any(has_it)
+            {
+                mappers.clear();
+            }
+        });
+    }
+
+    /// Tells the disk of the caller about a change that no power loss will undo.
+    fn note_outside(&self, call: &Call) {
+        if self.metadata.nlink() > 0 && self.known.inode.origin != Origin::Kernel {
+            let path = seen_path(&self.file);
+            if !call.cluster.files.is_in_a_disk(&path) {
+                with_disk(call, Some(call.program.machine), |cache| cache.note_outside(path));
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! What the disks of a run have lost: events for the timeline and the page, notes for the summary.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use checker::text::{counted, listed, printable, seconds};
@@ -27,6 +28,9 @@ pub(super) struct Report {
     /// A sentence for each loss.
     lines: Vec<String>,
     mapped: BTreeSet<String>,
+    outside: BTreeSet<String>,
+    /// For each node, whether all that it had written before its first power loss was out of sight.
+    was_unseen: BTreeMap<u64, bool>,
 }
 
 impl Report {
@@ -44,10 +48,15 @@ impl Report {
             self.note(cluster, node, &format!("loses {more}; see {ARTIFACT}"), Vec::new());
         }
 
-        let mapped = losses.mapped.iter().map(|file| printable(&file.to_string_lossy()).into());
-        let mapped: Vec<String> = mapped.collect();
+        let has_unseen = !losses.mapped.is_empty() || !losses.outside.is_empty();
+        self.was_unseen.entry(node).or_insert(has_unseen && !losses.has_seen_changes);
+
+        let name = |file: &PathBuf| String::from(printable(&file.to_string_lossy()));
+        self.outside.extend(losses.outside.iter().map(name));
+        let mapped: Vec<String> = losses.mapped.iter().map(name).collect();
         if !mapped.is_empty() {
-            let what = format!("keeps all of the mapped files {}", listed(mapped.clone()));
+            let what =
+                format!("keeps what was written through mappings of {}", listed(mapped.clone()));
             self.note(cluster, node, &what, Vec::new());
             self.mapped.extend(mapped);
         }
@@ -100,6 +109,16 @@ impl Report {
     pub(super) fn complete(self, result: &mut RunResult) {
         result.failures.extend(self.errors.into_iter().map(|why| Failure::FaultFailed { why }));
 
+        // Without this, a store that never syncs would pass.
+        if !self.was_unseen.is_empty() && self.was_unseen.values().all(|was_unseen| *was_unseen) {
+            let why = format!(
+                "the power loss could not affect any file that was written ({}); keep the data in \
+                 the node's directory, and write it without mmap",
+                listed(self.mapped.union(&self.outside).cloned())
+            );
+            result.failures.push(Failure::FaultFailed { why });
+        }
+
         result.notes.extend(self.lines.iter().take(NOTES_MAX).cloned());
         if self.lines.len() > NOTES_MAX {
             let more = counted(self.lines.len() - NOTES_MAX, "more change");
@@ -110,6 +129,12 @@ impl Report {
                 "writes through a shared mapping (mmap) cannot be seen, so these files count as \
                  durable: {}",
                 listed(self.mapped)
+            ));
+        }
+        if !self.outside.is_empty() {
+            result.notes.push(format!(
+                "files outside a node's directory count as durable, such as {}",
+                listed(self.outside)
             ));
         }
 

@@ -1,0 +1,35 @@
+//! The shared mappings of a process. `munmap` and `mprotect` have no stop, so `/proc` is asked.
+
+use std::ops::Range;
+use std::path::PathBuf;
+
+use nix::unistd::Pid;
+
+pub(super) struct SharedMapping {
+    pub(super) addresses: Range<u64>,
+    pub(super) path: PathBuf,
+    pub(super) inode: u64,
+    pub(super) is_writable: bool,
+}
+
+impl SharedMapping {
+    /// Those of a process. One that has ended has none.
+    pub(super) fn all(process: Pid) -> Vec<Self> {
+        let maps = std::fs::read(format!("/proc/{process}/maps")).unwrap_or_default();
+        String::from_utf8_lossy(&maps).lines().filter_map(Self::parse).collect()
+    }
+
+    /// Reads a line such as `1000-3000 rw-s 0 fe:00 17 /path`.
+    fn parse(line: &str) -> Option<Self> {
+        let mut fields = line.splitn(6, ' ');
+        let (start, end) = fields.next()?.split_once('-')?;
+        let permissions = fields.next().filter(|permissions| permissions.ends_with('s'))?;
+
+        Some(Self {
+            addresses: u64::from_str_radix(start, 16).ok()?..u64::from_str_radix(end, 16).ok()?,
+            inode: fields.nth(2)?.parse().ok()?,
+            path: fields.next()?.trim_start().into(),
+            is_writable: permissions.contains('w'),
+        })
+    }
+}
