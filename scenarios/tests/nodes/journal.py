@@ -3,8 +3,12 @@
 import json, os, sys, zlib
 
 FLAW = sys.argv[1]
+DATA = os.environ["SPLITBRAIN_DATA_DIR"]
 if FLAW != "wrong-directory":
-    os.chdir(os.environ["SPLITBRAIN_DATA_DIR"])
+    os.chdir(DATA)
+elif not os.listdir(DATA):  # At the first start, drop the log of an earlier run.
+    os.mkdir(f"{DATA}/started")
+    open("log", "w").close()
 
 
 def record(element):
