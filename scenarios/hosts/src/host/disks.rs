@@ -72,7 +72,11 @@ impl Disks {
             });
             (node, NodeDisk { disk, dirs })
         });
-        Self { nodes: nodes.collect(), damaged: Mutex::default(), report: Mutex::default() }
+        Self {
+            nodes: nodes.collect(),
+            damaged: Mutex::default(),
+            report: Mutex::new(Report::new(scenario)),
+        }
     }
 
     pub(crate) fn of(&self, node: u64) -> &Disk {

@@ -9,6 +9,7 @@ use checker::{NodeEvent, NodeEventKind};
 use serde_json::{Value, json};
 use testbed::cluster::Cluster;
 use testbed::run::result::{Failure, RunResult};
+use testbed::spec::scenario::{DiskFault, Fault, Scenario};
 use testbed::units::nanoseconds;
 use tracer::{Loss, Losses, Lost};
 
@@ -31,9 +32,28 @@ pub(super) struct Report {
     outside: BTreeSet<String>,
     /// For each node, whether all that it had written before its first power loss was out of sight.
     was_unseen: BTreeMap<u64, bool>,
+    power_loss: Option<PowerLoss>,
+}
+
+/// The first fault of a scenario that cuts the power.
+struct PowerLoss {
+    /// Its number, from 1.
+    fault: usize,
+    what: String,
 }
 
 impl Report {
+    pub(super) fn new(scenario: &Scenario) -> Self {
+        let power_loss = (1..).zip(&scenario.faults).find_map(|(fault, scheduled)| {
+            let cuts_power = matches!(
+                scheduled.fault,
+                Fault::PowerLoss(_) | Fault::Disk { fault: DiskFault::LostWrites, .. }
+            );
+            cuts_power.then(|| PowerLoss { fault, what: scheduled.fault.describe(scenario) })
+        });
+        Self { power_loss, ..Self::default() }
+    }
+
     pub(super) fn add(&mut self, cluster: &dyn Cluster, node: u64, losses: &Losses) {
         let now = seconds(self.time(cluster.now()));
         for (number, loss) in losses.lost.iter().enumerate() {
@@ -110,13 +130,16 @@ impl Report {
         result.failures.extend(self.errors.into_iter().map(|why| Failure::FaultFailed { why }));
 
         // Without this, a store that never syncs would pass.
-        if !self.was_unseen.is_empty() && self.was_unseen.values().all(|was_unseen| *was_unseen) {
+        if let Some(PowerLoss { fault, what }) = self.power_loss
+            && !self.was_unseen.is_empty()
+            && self.was_unseen.values().all(|was_unseen| *was_unseen)
+        {
             let why = format!(
                 "the power loss could not affect any file that was written ({}); keep the data in \
                  the node's directory, and write it without mmap",
                 listed(self.mapped.union(&self.outside).cloned())
             );
-            result.failures.push(Failure::FaultFailed { why });
+            result.failures.push(Failure::NoEffect { fault, what, why });
         }
 
         result.notes.extend(self.lines.iter().take(NOTES_MAX).cloned());
