@@ -11,7 +11,7 @@ const LOCAL: &str = "--backend=local";
 
 /// Lets one test at a time run its clusters. Some guarantees have time limits, which six clusters
 /// on two cores do not keep.
-fn alone() -> MutexGuard<'static, ()> {
+pub(crate) fn alone() -> MutexGuard<'static, ()> {
     static MACHINE: Mutex<()> = Mutex::new(());
     MACHINE.lock().unwrap_or_else(PoisonError::into_inner)
 }

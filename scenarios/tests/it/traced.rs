@@ -9,6 +9,7 @@ mod setup;
 use std::process::Command;
 
 use crate::program::Site;
+use crate::systems::alone;
 
 const SHORT: &str = "
 name = 'short'
@@ -32,6 +33,8 @@ fn site() -> Site {
 }
 
 fn repeats(system: &str) {
+    // Load cannot disturb this run, but this run would disturb one in real time.
+    let _alone = alone();
     site().line(&format!("repeats short.toml --seed 1 --system {system}")).assert(0, &[]);
 }
 
@@ -84,6 +87,7 @@ fn every_system_repeats_under_random_faults() {
 #[test]
 #[ignore = "long, needs servers"]
 fn events_keep_their_order_when_clocks_differ() {
+    let _alone = alone();
     let site = site();
     let faults = "[{ at = '1s', clock = { node = 'writer(0)', offset = '1m' } }, \
                    { at = '2s', suspend = 'replica(0, 0)', for = '1s' }, \
@@ -108,6 +112,7 @@ fn checkpoint_of_sled_survives_a_power_loss() {
         segment_bytes = '1MiB'
         checkpoint_bytes = '1MiB'
         log_retain_bytes = '0B'";
+    let _alone = alone();
     let site = site();
     site.write("x.toml", scenario);
     site.line("run x.toml --system kv --seed 1").assert(0, &[]);
