@@ -19,14 +19,14 @@ pub struct Config {
     pub name: String,
     /// Tracers with different numbers below 300 give out different process ids.
     pub number: u32,
-    /// Whether programs get a private `/tmp`, `/dev/shm` and System V IPC. This needs namespaces.
+    /// Whether programs get a private `/tmp` and System V IPC. This needs namespaces.
     pub has_private_tmp: bool,
     /// Paths below `/tmp` that stay visible in a private one. Other paths are ignored.
     pub visible: Vec<PathBuf>,
     /// The user that programs appear to run as. They keep the caller's access to files.
     pub user: Option<User>,
     /// The network between the machines. This needs namespaces. Without a network, a program that
-    /// uses a socket is stopped.
+    /// uses a socket is stopped. With one, programs also get a private `/dev/shm`.
     pub network: Option<Network>,
     /// The machines. Their indexes name them.
     pub machines: Vec<Machine>,

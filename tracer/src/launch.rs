@@ -306,7 +306,7 @@ fn namespaces(config: &Config, isolation: Isolation) -> Result<Namespaces, Error
         }
     }
 
-    // Servers keep their shared memory there. A system that lives in /tmp itself needs all of it.
+    // Servers may need large temporary files. A system that lives in /tmp itself needs all of it.
     let size = if config.network.is_some() { c"size=4g" } else { c"size=32m" };
     let is_private = config.has_private_tmp && !config.visible.iter().any(|path| path == tmp);
     Ok(Namespaces {
@@ -315,6 +315,7 @@ fn namespaces(config: &Config, isolation: Isolation) -> Result<Namespaces, Error
         directory: c_string(&config.directory)?,
         seen_directory: c_string(seen_directory(config, isolation))?,
         private_tmp: is_private.then_some(size),
+        has_private_shm: config.network.is_some(),
         visible,
     })
 }

@@ -57,6 +57,7 @@ pub(super) struct Namespaces {
     pub(super) seen_directory: CString,
     /// The mount options of a private `/tmp`.
     pub(super) private_tmp: Option<&'static CStr>,
+    pub(super) has_private_shm: bool,
     pub(super) visible: Vec<Visible>,
 }
 
@@ -154,7 +155,6 @@ fn mount_directories(plan: &Namespaces) {
                 check(mount(name, path, bind, None));
             }
             check(libc::mkdir(plan.mount_point.as_ptr(), 0o700) == 0);
-            mount(c"tmpfs", c"/dev/shm", 0, plan.private_tmp); // A sandbox may have none.
         } else {
             check(mount(c"tmpfs", &plan.mount_point, 0, None));
         }
@@ -164,6 +164,10 @@ fn mount_directories(plan: &Namespaces) {
         check(libc::fchdir(working) == 0);
         libc::close(working);
         libc::close(directory);
+    }
+
+    if plan.has_private_shm {
+        mount(c"tmpfs", c"/dev/shm", 0, None); // A container may have none.
     }
     mount(c"proc", c"/proc", 0, None); // A container may forbid it.
 }
