@@ -83,6 +83,16 @@ fn every_system_repeats_under_random_faults() {
     }
 }
 
+#[test]
+#[ignore = "nightly, needs servers"]
+fn etcd_and_our_store_hold_under_random_faults() {
+    let _alone = alone();
+    for system in ["etcd", "kv --set shards=1 --set engine=redb"] {
+        let line = format!("run random --seeds 1..200 --virtual-time --system {system}");
+        site().line(&line).assert(0, &[]);
+    }
+}
+
 /// The checks of our store compare the events of the nodes with the operations of the clients.
 #[test]
 #[ignore = "long, needs servers"]
