@@ -5,6 +5,7 @@
 //! must hold could not be checked.
 
 mod backend;
+mod help;
 mod history;
 mod junit;
 #[cfg(not(madsim))]
@@ -90,9 +91,13 @@ const OF_SOAKS: &str = "Exit codes: 0 no failure found, 1 a failure found, 2 usa
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run scenarios on systems, and print the verdicts
+    /// Run fault scenarios on a system, and print the verdicts
     ///
-    /// Example: splitbrain run leader-isolated --system etcd,redis
+    /// A scenario names the workload and the faults. This command starts a cluster, injects the
+    /// faults, records what the clients see, and checks that history.
+    ///
+    #[cfg_attr(not(madsim), doc = "Example: splitbrain run leader-isolated --system etcd,redis")]
+    #[cfg_attr(madsim, doc = "Example: cargo sim run writer-isolated --seeds 1..10")]
     #[command(after_help = EXIT_CODES)]
     Run {
         /// Built-in scenario names or scenario files [default: the whole suite]
@@ -101,13 +106,17 @@ enum Command {
         #[command(flatten)]
         flags: run::Flags,
     },
-    /// Test a node that communicates over stdin and stdout, with Maelstrom's flags
+    /// Test a Maelstrom node, with Maelstrom's flags and no scenario
+    ///
+    /// The node communicates over stdin and stdout, and the flags name the workload and the faults.
+    /// For a server or a scenario file, use `run`. For a history that is already recorded, use
+    /// `check`.
     ///
     /// Example: splitbrain test -w broadcast --bin ./node.py --node-count 5 --nemesis partition
     #[cfg(not(madsim))]
     #[command(after_help = EXIT_CODES)]
     Test(Box<test::Flags>),
-    /// Build your own distributed store, in six stages and in any language
+    /// Build your own distributed store in six stages, in any language
     #[cfg(not(madsim))]
     #[command(subcommand)]
     Project(project::Command),
@@ -115,7 +124,8 @@ enum Command {
     #[cfg(not(madsim))]
     #[command(hide = true)]
     Serve,
-    /// List the built-in scenarios and systems, and which of these are installed
+    #[cfg_attr(not(madsim), doc = "List the built-in scenarios and systems, and what is installed")]
+    #[cfg_attr(madsim, doc = "List the built-in scenarios")]
     List {
         /// List this suite [default: common; kv in the simulator]
         #[arg(long)]
@@ -132,10 +142,10 @@ enum Command {
     /// Start a cluster for interactive use
     #[cfg(not(madsim))]
     Up(up::UpFlags),
-    /// Run a command or a shell inside the network of a cluster started by `up`
+    /// Run a command or a shell in the network of a cluster of `up`
     #[cfg(not(madsim))]
     Exec(up::ExecFlags),
-    /// Remove the clusters started by `up`, and clean up after killed runs
+    /// Remove the clusters of `up`, and clean up after killed runs
     #[cfg(not(madsim))]
     Down,
     /// Run the process that owns a cluster of `up`
@@ -153,31 +163,40 @@ enum Command {
     Demo,
     /// Replay one seed, and print its timeline, verdicts and evidence
     ///
-    /// Example: splitbrain replay leader-isolated --system redis --seed 3 --around verdict
+    #[cfg_attr(
+        not(madsim),
+        doc = "Example: splitbrain replay leader-isolated --system redis --seed 3 --around verdict"
+    )]
+    #[cfg_attr(madsim, doc = "Example: cargo sim replay writer-isolated --seed 3")]
     #[command(
-        after_help = "Exit codes: 0 every guarantee holds or --until has stopped the run, 1 a \
+        after_help = "Exit codes: 0 every guarantee holds or the run was stopped on request, 1 a \
                       guarantee is violated or the run failed, 2 usage error, unreadable input \
                       or a system that does not start, 3 a guarantee could not be checked."
     )]
     Replay(replay::ReplayFlags),
-    /// Check whether seeds repeat the runs of a system, and find the cause if they do not
+    /// Find out whether seeds repeat the runs of a system, or why not
     ///
     /// Example: splitbrain repeats --system ./mine.toml
     #[cfg(not(madsim))]
     #[command(after_help = "Exit codes: 0 every seed repeats, 1 a seed does not, 2 usage error, \
                       unreadable input or a system that does not run in virtual time.")]
     Repeats(repeats::Flags),
-    /// Reduce a failing run to a small scenario file that violates the same guarantee
+    /// Reduce a failing run to a small scenario with the same violation
     ///
-    /// Example: splitbrain shrink leader-isolated --system redis --seed 3
+    #[cfg_attr(
+        not(madsim),
+        doc = "Example: splitbrain shrink leader-isolated --system redis --seed 3"
+    )]
+    #[cfg_attr(madsim, doc = "Example: cargo sim shrink writer-isolated --fencing none")]
     #[command(
         after_help = "Exit codes: 0 the file was written, 2 usage error, unreadable input, or no \
                       violation to shrink."
     )]
     Shrink(shrink::ShrinkFlags),
-    /// Search for failures until stopped, and shrink each to a small scenario
+    /// Search for failures until stopped, and shrink each one
     ///
-    /// Example: splitbrain soak --bin ./raft.py -w lin-kv --for 2m
+    #[cfg_attr(not(madsim), doc = "Example: splitbrain soak --bin ./raft.py -w lin-kv --for 2m")]
+    #[cfg_attr(madsim, doc = "Example: cargo sim soak --for 2m")]
     #[command(after_help = OF_SOAKS)]
     Soak(soak::SoakFlags),
     /// Merge the findings of several soaks, grouped by type of failure
@@ -208,7 +227,7 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
             .about("Run fault scenarios in the simulator; without a command, the whole suite"),
         None => command.arg_required_else_help(true),
     };
-    let matches = command.get_matches();
+    let matches = help::grouped(command).get_matches();
     let done = match Arguments::from_arg_matches(&matches).unwrap_or_else(|it| it.exit()).command {
         None => run::command(
             host,

@@ -50,8 +50,12 @@ pub(super) struct Flags {
 /// The flags that `run` and `test` share.
 #[derive(Debug, Args)]
 pub(super) struct RunFlags {
-    /// Run the seeds A..B, both ends included [default: 1 for servers and in real time; otherwise
-    /// 1..3 for a whole suite, 1..10 with --bin, 1..100 in the simulator]
+    /// Run the seeds A..B, both ends included
+    #[cfg_attr(
+        not(madsim),
+        doc = "[default: 1 for servers and in real time; with --bin 1..10, or 1..3 for a suite]"
+    )]
+    #[cfg_attr(madsim, doc = "[default: 1..100, or 1..3 for a suite]")]
     #[arg(long, value_name = "A..B")]
     pub(super) seeds: Option<Seeds>,
     /// Run a single seed

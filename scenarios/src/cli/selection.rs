@@ -19,12 +19,12 @@ use testbed::workload::WorkloadKind;
 pub(super) struct Selection {
     /// Test this built-in system or system file; NAME:VARIANT selects a variant, and `run` takes
     /// several
-    #[arg(short, long, value_name = "NAME|FILE", value_delimiter = ',')]
+    #[arg(short, long, value_name = "NAME|FILE", value_delimiter = ',', hide = cfg!(madsim))]
     system: Vec<String>,
     /// Run servers on this backend: virtual (a seed repeats the run), or in real time local
     /// (network namespaces), plain (no network faults) or docker [default: virtual; `run` falls
     /// back to local]
-    #[arg(long, value_name = "BACKEND")]
+    #[arg(long, value_name = "BACKEND", hide = cfg!(madsim))]
     pub(super) backend: Option<String>,
     /// Use these variants of the system, or `all` [default: the one that the scenario names, and
     /// any for which its file has expectations]

@@ -69,8 +69,9 @@ pub(super) struct SoakFlags {
     /// Save failures in this directory [default: `runs/soak`]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Record this commit in findings [default: HEAD of the repository in which the program was
-    /// built; with --bin or --system, a hash of that file]
+    /// Record this commit in findings
+    #[cfg_attr(not(madsim), doc = "[default: a hash of the file of --bin or --system]")]
+    #[cfg_attr(madsim, doc = "[default: HEAD of the repository in which the program was built]")]
     #[arg(long, value_name = "ID")]
     commit: Option<String>,
     #[command(flatten)]

@@ -120,6 +120,33 @@ fn every_command_has_help() {
     }
 }
 
+/// Regression: the help described `--bin`, which only `splitbrain` has.
+#[test]
+fn help_mentions_only_flags_that_it_lists() {
+    for command in ["run", "replay", "shrink", "soak", "merge", "check", "report", "list"] {
+        let help = text(&sim(&[command, "--help"]).stdout);
+        let listed: Vec<_> = help.lines().filter(|line| line.trim().starts_with('-')).collect();
+        assert!(!listed.is_empty(), "{command}: {help}");
+
+        let words = help.split(|c: char| !c.is_ascii_alphabetic() && c != '-');
+        for flag in words.filter(|word| word.starts_with("--")) {
+            let is_alias = flag == "--fencing";
+            assert!(is_alias || listed.iter().any(|line| line.contains(flag)), "{flag}: {help}");
+        }
+    }
+}
+
+#[test]
+fn help_groups_only_the_commands_of_the_simulator() {
+    let help = text(&sim(&["--help"]).stdout);
+    for part in ["Test a system:\n  run ", "Learn:\n  demo "] {
+        assert!(help.contains(part), "no `{part}` in: {help}");
+    }
+    for part in ["\n  test ", "Try a cluster", "--bin"] {
+        assert!(!help.contains(part), "`{part}` in: {help}");
+    }
+}
+
 #[test]
 fn demo_shows_a_lost_write_in_a_few_lines() {
     let output = sim(&["demo"]);

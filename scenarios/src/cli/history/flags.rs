@@ -13,7 +13,9 @@ use crate::cli::junit::Junit;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Check histories in JSON, EDN, Jepsen's log format or Plume's text format.
+    /// Check recorded histories, such as Jepsen's; starts no system.
+    ///
+    /// A history is in JSON, EDN, Jepsen's log format or Plume's text format.
     ///
     /// Exits with 0 if every guarantee holds, 1 if one is violated, 2 if an input is invalid, and 3
     /// if none is violated but one is unknown.
@@ -29,11 +31,12 @@ pub(crate) enum Command {
         #[command(flatten)]
         input: Input,
     },
-    /// Write an HTML report of a history, with verdicts, a timeline, rates and latencies.
+    /// Write an HTML report of a history, with verdicts and a timeline.
     ///
-    /// The report is one self-contained file. Exits with 0 if it was written, with 2 if the history
-    /// cannot be read, and with 3 if a limit is reached before the report is written. For an
-    /// invalid history, the report shows the error and the valid lines.
+    /// The report is one self-contained file, and also has rates and latencies. Exits with 0 if it
+    /// was written, with 2 if the history cannot be read, and with 3 if a limit is reached before
+    /// the report is written. For an invalid history, the report shows the error and the valid
+    /// lines.
     Report {
         /// History file; node events and messages in the same directory are read too.
         history: PathBuf,
