@@ -18,7 +18,7 @@ use std::{
     fs::{self, File},
     io::{BufWriter, Write},
     process::{Command, Stdio},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use database::{Keys, Order, Planted, Store, Workload};
@@ -29,8 +29,9 @@ const CHECKER: &str = env!("CARGO_BIN_EXE_splitbrain");
 const ROUNDS: usize = 5;
 
 fn main() {
-    let arguments: Vec<String> = env::args().skip(1).filter(|it| it != "--bench").collect();
+    let arguments: Vec<String> = env::args().skip(1).filter(|word| word != "--bench").collect();
     println!("{:<58} {:>7} {:>7} {:>6}  exit", "median of 5 runs", "wall s", "CPU s", "MB");
+
     if let [peer, histories @ ..] = &arguments[..] {
         let histories = histories.iter().map(String::as_str);
         let ours = [CHECKER, "check"].into_iter().chain(histories.clone()).collect();
@@ -39,6 +40,7 @@ fn main() {
             ("peer", [&**peer].into_iter().chain(histories).collect()),
         ]);
     }
+
     let size = |operations, keys, timeouts| Simulation {
         seed: 1,
         operations,
@@ -48,10 +50,12 @@ fn main() {
     };
     let unique = size(1_000_000, 100, 0.0).registers(0, &["read", "write"]);
     check("1,000,000 operations, 100 keys, unique values", &unique);
+
     let mut cas = size(10_000, 1, 0.05).registers(5, &["read", "write", "cas"]);
     check("10,000 operations with cas, 5 values, 5 % timeouts", &cas);
     plant_shortage(&mut cas, 15_000);
     check("the same with a violation", &cas);
+
     check("100,000 operations with appends, 10 keys", &size(100_000, 10, 0.01).strings());
     check(
         "100,000 transactions of list-append",
@@ -99,33 +103,53 @@ fn check_with(name: &str, events: &[Event], flags: &[&str]) {
         writeln!(file, "{}", serde_json::to_string(event).unwrap()).unwrap();
     }
     file.flush().unwrap();
+
     measure(&[(name, [&[CHECKER, "check", path.to_str().unwrap()], flags].concat())]);
 }
 
-/// Runs the commands in turns, under GNU time.
+/// What one run of a command has used.
+#[derive(Clone, Copy)]
+struct Usage {
+    wall: Duration,
+    cpu_seconds: f64,
+    megabytes: f64,
+    exit_code: i32,
+}
+
+/// Runs named commands in turns, and prints the median run of each.
 fn measure(commands: &[(&str, Vec<&str>)]) {
-    let usage = tempfile::NamedTempFile::new().unwrap();
     let mut runs = vec![Vec::new(); commands.len()];
     for _ in 0..ROUNDS {
         for ((_, command), runs) in commands.iter().zip(&mut runs) {
-            let mut time = Command::new("time");
-            time.args(["-q", "-f", "%U %S %M", "-o"]).arg(usage.path()).args(command);
-            let start = Instant::now();
-            let status = time.stdout(Stdio::null()).status().expect("GNU time is installed");
-            let wall = start.elapsed();
-            let usage = fs::read_to_string(usage.path()).unwrap();
-            let usage: Vec<f64> = usage.split_whitespace().map(|it| it.parse().unwrap()).collect();
-            runs.push((
-                wall,
-                usage[0] + usage[1],
-                usage[2] * 1024.0 / 1e6,
-                status.code().unwrap_or(-1),
-            ));
+            runs.push(run_timed(command));
         }
     }
+
     for ((name, _), runs) in commands.iter().zip(&mut runs) {
-        runs.sort_by_key(|(wall, ..)| *wall);
-        let (wall, cpu, megabytes, code) = runs[ROUNDS / 2];
-        println!("{name:<58} {:>7.3} {cpu:>7.2} {megabytes:>6.0}  {code}", wall.as_secs_f64());
+        runs.sort_by_key(|usage| usage.wall);
+        let Usage { wall, cpu_seconds, megabytes, exit_code } = runs[ROUNDS / 2];
+        let seconds = wall.as_secs_f64();
+        println!("{name:<58} {seconds:>7.3} {cpu_seconds:>7.2} {megabytes:>6.0}  {exit_code}");
+    }
+}
+
+/// Runs a command under GNU time.
+fn run_timed(command: &[&str]) -> Usage {
+    let output = tempfile::NamedTempFile::new().unwrap();
+    let mut time = Command::new("time");
+    time.args(["-q", "-f", "%U %S %M", "-o"]).arg(output.path()).args(command);
+
+    let start = Instant::now();
+    let status = time.stdout(Stdio::null()).status().expect("GNU time is installed");
+    let wall = start.elapsed();
+
+    let text = fs::read_to_string(output.path()).unwrap();
+    let numbers: Vec<f64> = text.split_whitespace().map(|word| word.parse().unwrap()).collect();
+    let [user, system, kibibytes] = numbers[..] else { panic!("GNU time printed {text}") };
+    Usage {
+        wall,
+        cpu_seconds: user + system,
+        megabytes: kibibytes * 1024.0 / 1e6,
+        exit_code: status.code().unwrap_or(-1),
     }
 }

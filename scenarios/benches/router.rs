@@ -18,7 +18,9 @@ fn main() -> std::process::ExitCode {
     if let Some(code) = namespaces::enter().unwrap() {
         return code;
     }
-    let (own, host) = (Ipv4Addr::new(10, 77, 0, 254), Ipv4Addr::new(10, 77, 0, 1));
+
+    let own = Ipv4Addr::new(10, 77, 0, 254);
+    let host = Ipv4Addr::new(10, 77, 0, 1);
     let router = Router::start(own, &[host], 1).unwrap();
     let routed = router.at(host, || TcpListener::bind((host, 0))).unwrap();
     let mut streams =
@@ -28,6 +30,7 @@ fn main() -> std::process::ExitCode {
             std::thread::spawn(move || std::io::copy(&mut &echo, &mut &echo));
             (stream, Vec::new())
         });
+
     for _ in 0..TRIPS {
         for (stream, times) in &mut streams {
             let began = Instant::now();
@@ -35,9 +38,11 @@ fn main() -> std::process::ExitCode {
             times.push(began.elapsed());
         }
     }
+
     for (name, (_, mut times)) in ["loopback", "router"].into_iter().zip(streams) {
         times.sort();
-        let (median, slow) = (times[TRIPS / 2], times[TRIPS * 99 / 100]);
+        let median = times[TRIPS / 2];
+        let slow = times[TRIPS * 99 / 100];
         println!("{name:<9} round trip: median {median:.1?}, 99th percentile {slow:.1?}");
     }
     std::process::ExitCode::SUCCESS
