@@ -35,6 +35,7 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use serde_json::json;
 use testbed::error::Error;
 use testbed::output::summary::Outcome;
+use testbed::problem::listed;
 use testbed::run::backend::Backend;
 use testbed::run::runner::Batch;
 use testbed::search::batch::RunnerConfig;
@@ -71,8 +72,9 @@ pub trait Simulator: Sync {
 /// The simulator of this program, if it has one.
 type Host = Option<&'static dyn Simulator>;
 
+/// The name by which a user starts this program.
 fn program(host: Host) -> &'static str {
-    host.and_then(|it| it.rules().program()).unwrap_or("splitbrain")
+    host.and_then(|simulator| simulator.rules().program()).unwrap_or("splitbrain")
 }
 
 /// Test a distributed system: inject faults, record a history, and check it.
@@ -86,8 +88,8 @@ struct Arguments {
 const EXIT_CODES: &str = "Exit codes: 0 all results are as expected, 1 a result is not, 2 usage \
                           error, unreadable input or a system that does not start, 3 a required \
                           guarantee could not be checked.";
-const OF_SOAKS: &str = "Exit codes: 0 no failure found, 1 a failure found, 2 usage error or unreadable input, \
-     3 too little was tested.";
+const SOAK_EXIT_CODES: &str = "Exit codes: 0 no failure found, 1 a failure found, 2 usage error \
+                               or unreadable input, 3 too little was tested.";
 
 #[derive(Subcommand)]
 enum Command {
@@ -187,7 +189,7 @@ enum Command {
         not(madsim),
         doc = "Example: splitbrain shrink leader-isolated --system redis --seed 3"
     )]
-    #[cfg_attr(madsim, doc = "Example: cargo sim shrink writer-isolated --fencing none")]
+    #[cfg_attr(madsim, doc = "Example: cargo sim shrink writer-isolated --seed 1 --fencing none")]
     #[command(
         after_help = "Exit codes: 0 the file was written, 2 usage error, unreadable input, or no \
                       violation to shrink."
@@ -197,10 +199,10 @@ enum Command {
     ///
     #[cfg_attr(not(madsim), doc = "Example: splitbrain soak --bin ./raft.py -w lin-kv --for 2m")]
     #[cfg_attr(madsim, doc = "Example: cargo sim soak --for 2m")]
-    #[command(after_help = OF_SOAKS)]
+    #[command(after_help = SOAK_EXIT_CODES)]
     Soak(soak::SoakFlags),
     /// Merge the findings of several soaks, grouped by type of failure
-    #[command(after_help = OF_SOAKS)]
+    #[command(after_help = SOAK_EXIT_CODES)]
     Merge(soak::MergeFlags),
     /// Print the completion script for a shell
     ///
@@ -212,7 +214,8 @@ enum Command {
     },
 }
 
-const USAGE: u8 = 2;
+/// Exit code for a usage error, unreadable input or a system that does not start.
+const EXIT_USAGE: u8 = 2;
 
 /// Runs the program and returns its exit code.
 #[must_use]
@@ -220,65 +223,77 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
     #[cfg(not(madsim))]
     clients::program::offer();
 
-    let mut command = Arguments::command().name(program(host)).bin_name(program(host));
-    // A simulator runs its suite without a command.
-    command = match host {
-        Some(_) => <run::Flags as clap::Args>::augment_args(command)
-            .about("Run fault scenarios in the simulator; without a command, the whole suite"),
-        None => command.arg_required_else_help(true),
+    let code = dispatch(host, parse_arguments(host)).unwrap_or_else(|error| {
+        eprintln!("error: {error}");
+        ExitCode::from(EXIT_USAGE)
+    });
+    if STDOUT_FAILED.load(Ordering::Relaxed) { ExitCode::from(EXIT_USAGE) } else { code }
+}
+
+/// Reads the command line. Exits if it is invalid, or asks for the help or the version.
+fn parse_arguments(host: Host) -> Command {
+    let parser = Arguments::command().name(program(host)).bin_name(program(host));
+    let parser = if host.is_some() {
+        <run::Flags as clap::Args>::augment_args(parser)
+            .about("Run fault scenarios in the simulator; without a command, the whole suite")
+    } else {
+        parser.arg_required_else_help(true)
     };
-    let matches = help::grouped(command).get_matches();
-    let done = match Arguments::from_arg_matches(&matches).unwrap_or_else(|it| it.exit()).command {
-        None => run::command(
-            host,
-            &[],
-            &run::Flags::from_arg_matches(&matches).unwrap_or_else(|it| it.exit()),
-        ),
-        Some(Command::Run { scenarios, flags }) => run::command(host, &scenarios, &flags),
+
+    let matches = help::grouped(parser).get_matches();
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+
+    // A simulator runs its suite without a command.
+    arguments.command.unwrap_or_else(|| Command::Run {
+        scenarios: Vec::new(),
+        flags: run::Flags::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()),
+    })
+}
+
+fn dispatch(host: Host, command: Command) -> Result<ExitCode, Error> {
+    match command {
+        Command::Run { scenarios, flags } => run::command(host, &scenarios, &flags),
+        Command::List { suite, json } => list(host, suite, json),
+        Command::Show { name } => show(&name),
+        Command::History(command) => Ok(history::run(command)),
+        Command::Demo => demo(host).map(exit_code),
+        Command::Replay(flags) => replay::run(host, &flags),
+        Command::Shrink(flags) => shrink::run(host, &flags),
+        Command::Soak(flags) => soak::run(host, &flags),
+        Command::Merge(flags) => soak::merge(&flags),
+
+        // The simulator lacks the remaining commands.
         #[cfg(not(madsim))]
-        Some(Command::Test(flags)) => test::run(*flags),
+        Command::Test(flags) => test::run(*flags),
         #[cfg(not(madsim))]
-        Some(Command::Project(command)) => project::run(command),
+        Command::Project(command) => project::run(command),
         #[cfg(not(madsim))]
-        Some(Command::Serve) => {
+        Command::Repeats(flags) => repeats::run(&flags),
+        #[cfg(not(madsim))]
+        Command::Up(_) => up::up(),
+        #[cfg(not(madsim))]
+        Command::Exec(flags) => up::exec(&flags),
+        #[cfg(not(madsim))]
+        Command::Down => up::down(),
+        #[cfg(not(madsim))]
+        Command::Keep(flags) => up::keep(&flags),
+        #[cfg(not(madsim))]
+        Command::Client(flags) => clients::program::serve(&flags)
+            .map(|()| ExitCode::SUCCESS)
+            .map_err(|error| Error::Backend(format!("the client cannot go on: {error}"))),
+        #[cfg(not(madsim))]
+        Command::Serve => {
             print("Reports need no server: open runs/index.html in a browser.\n");
             Ok(ExitCode::SUCCESS)
         }
-        Some(Command::List { suite, json }) => list(host, suite, json),
-        Some(Command::Show { name }) => show(&name),
         #[cfg(not(madsim))]
-        Some(Command::Up(flags)) => up::up(&flags),
-        #[cfg(not(madsim))]
-        Some(Command::Exec(flags)) => up::exec(&flags),
-        #[cfg(not(madsim))]
-        Some(Command::Down) => up::down(),
-        #[cfg(not(madsim))]
-        Some(Command::Keep(flags)) => up::keep(&flags),
-        #[cfg(not(madsim))]
-        Some(Command::Client(flags)) => clients::program::serve(&flags)
-            .map(|()| ExitCode::SUCCESS)
-            .map_err(|error| Error::Backend(format!("the client cannot go on: {error}"))),
-        Some(Command::History(command)) => Ok(history::run(command)),
-        Some(Command::Demo) => demo(host).map(exit_code),
-        Some(Command::Replay(flags)) => replay::run(host, &flags),
-        #[cfg(not(madsim))]
-        Some(Command::Repeats(flags)) => repeats::run(&flags),
-        Some(Command::Shrink(flags)) => shrink::run(host, &flags),
-        Some(Command::Soak(flags)) => soak::run(host, &flags),
-        Some(Command::Merge(flags)) => soak::merge(&flags),
-        #[cfg(not(madsim))]
-        Some(Command::Completions { shell }) => {
+        Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Arguments::command(), program(host), &mut script);
             print(&String::from_utf8_lossy(&script));
             Ok(ExitCode::SUCCESS)
         }
-    };
-    let code = done.unwrap_or_else(|error| {
-        eprintln!("error: {error}");
-        ExitCode::from(USAGE)
-    });
-    if STDOUT_FAILED.load(Ordering::Relaxed) { ExitCode::from(USAGE) } else { code }
+    }
 }
 
 fn exit_code(outcome: Outcome) -> ExitCode {
@@ -303,32 +318,42 @@ fn list(host: Host, suite: Option<Suite>, json: bool) -> Result<ExitCode, Error>
         print(&format!("{:#}\n", json!(all)));
         return Ok(ExitCode::SUCCESS);
     }
-    print(&titles.map(|(name, title)| format!("{name:<30} {title}\n")).collect::<String>());
-    if host.is_none() {
-        print("\nSystems, and their variants:\n");
-        for (name, _) in SHIPPED {
-            let system = System::find(name)?.leak();
-            let variants = testbed::problem::listed(system.variants().iter().map(|it| &it.name));
-            print(&format!("{name:<30} {variants}\n"));
 
-            match Subject::new(system).find("no-faults")?.installed_version() {
-                Some(Ok(version)) => print(&format!("    installed: {version}\n")),
-                Some(Err(missing)) => print(&format!("    not installed: {}\n", missing.hint)),
-                None => {}
-            }
-        }
+    for (name, title) in titles {
+        print(&format!("{name:<30} {title}\n"));
+    }
+    if host.is_none() {
+        list_systems()?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
+fn list_systems() -> Result<(), Error> {
+    print("\nSystems, and their variants:\n");
+    for (name, _) in SHIPPED {
+        let system = System::find(name)?.leak();
+        let variants = listed(system.variants().iter().map(|variant| &variant.name));
+        print(&format!("{name:<30} {variants}\n"));
+
+        match Subject::new(system).find("no-faults")?.installed_version() {
+            Some(Ok(version)) => print(&format!("    installed: {version}\n")),
+            Some(Err(missing)) => print(&format!("    not installed: {}\n", missing.hint)),
+            None => {}
+        }
+    }
+    Ok(())
+}
+
 fn show(name: &str) -> Result<ExitCode, Error> {
     let system = SHIPPED.iter().find(|(known, _)| *known == name).map(|(_, text)| *text);
-    let unknown = || {
-        Error::Usage(format!(
+    let scenario = suite::find(name).map(|(_, text)| text);
+    let Some(text) = system.or(scenario) else {
+        return Err(Error::Usage(format!(
             "no system or scenario is called \"{name}\"; run `list` to see the names"
-        ))
+        )));
     };
-    print(system.or(suite::find(name).map(|(_, text)| text)).ok_or_else(unknown)?);
+
+    print(text);
     Ok(ExitCode::SUCCESS)
 }
 

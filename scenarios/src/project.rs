@@ -13,10 +13,10 @@ use std::{fs, io};
 use clap::ValueEnum;
 use include_dir::{Dir, include_dir};
 use serde::Deserialize;
-
-pub(crate) use self::score::{Scored, Scorer};
 use testbed::error::Error;
 use testbed::spec::system::{Program, System};
+
+pub(crate) use self::score::{FailedRun, Scorer};
 
 static STAGES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../docs/project");
 static STARTERS: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/starters");
@@ -43,9 +43,10 @@ pub(crate) enum Language {
 /// If it has other files, or cannot be written.
 pub(crate) fn start(dir: &Path, language: Language) -> Result<(), Error> {
     let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    if entries.any(|it| !it.file_name().as_encoded_bytes().starts_with(b".")) {
+    if entries.any(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".")) {
         return Err(Error::Usage(format!("{} is not empty; name a new directory", dir.display())));
     }
+
     let name = language.to_possible_value().expect("no language is hidden");
     let starter = STARTERS.get_dir(name.get_name()).expect("each language has a starter");
     let write = || {
@@ -61,8 +62,14 @@ pub(crate) fn start(dir: &Path, language: Language) -> Result<(), Error> {
 fn extract(from: &Dir<'_>, to: &Path) -> io::Result<()> {
     let target = |path: &Path| to.join(path.file_name().unwrap_or_default());
     fs::create_dir_all(to)?;
-    from.files().try_for_each(|file| fs::write(target(file.path()), file.contents()))?;
-    from.dirs().try_for_each(|dir| extract(dir, &target(dir.path())))
+
+    for file in from.files() {
+        fs::write(target(file.path()), file.contents())?;
+    }
+    for dir in from.dirs() {
+        extract(dir, &target(dir.path()))?;
+    }
+    Ok(())
 }
 
 /// `project.toml`. In both commands, `{stage}` stands for the number of the stage.
@@ -81,10 +88,11 @@ impl Manifest {
     pub(crate) fn read(stage: &Stage) -> Result<Self, Error> {
         let text = fs::read_to_string(MANIFEST).map_err(|error| {
             Error::Usage(format!(
-                "cannot read {MANIFEST}: {error}; run this in the directory of your project, or create one with \
-                 `splitbrain project start`"
+                "cannot read {MANIFEST}: {error}; run this in the directory of your project, or \
+                 create one with `splitbrain project start`"
             ))
         })?;
+
         toml::from_str(&text.replace("{stage}", &stage.number.to_string()))
             .map_err(|error| Error::Usage(format!("{MANIFEST}: {}", error.to_string().trim_end())))
     }
@@ -104,11 +112,17 @@ impl Manifest {
     pub(crate) fn system(&self, runs: &Path, has_private_tmp: bool) -> Result<System, Error> {
         let Some((name, arguments)) = self.run.split_first() else {
             return Err(Error::Usage(format!(
-                "`run` in {MANIFEST} is empty; name your program, such as run = [\"node\", \"store.js\"]"
+                "`run` in {MANIFEST} is empty; name your program, such as \
+                 run = [\"node\", \"store.js\"]"
             )));
         };
-        let (path, arguments) = (Program::locate(name)?, arguments.to_vec());
-        let program = Program { path, arguments, environment: Vec::new(), has_private_tmp };
+
+        let program = Program {
+            path: Program::locate(name)?,
+            arguments: arguments.to_vec(),
+            environment: Vec::new(),
+            has_private_tmp,
+        };
         let mut system = System::of_program(name, program);
         system.runs = Some(runs.to_owned());
         Ok(system)
@@ -168,19 +182,19 @@ mod tests {
 
     #[test]
     fn each_stage_has_a_chapter_and_100_points_and_scores_all_its_scenarios() {
-        for (stage, dir) in (1..).map_while(|it| Stage::find(it).ok()).zip(STAGES.dirs()) {
-            assert_eq!(stage.parts.iter().map(|it| it.points).sum::<u32>(), 100);
+        for (stage, dir) in (1..).map_while(|number| Stage::find(number).ok()).zip(STAGES.dirs()) {
+            assert_eq!(stage.parts.iter().map(|part| part.points).sum::<u32>(), 100);
+
             let chapter = dir.get_file(dir.path().join("README.md")).unwrap();
             for part in &stage.parts {
-                assert!(
-                    chapter
-                        .contents_utf8()
-                        .unwrap()
-                        .contains(&format!("| `{}` | {} |", part.name, part.points))
-                );
+                let row = format!("| `{}` | {} |", part.name, part.points);
+                assert!(chapter.contents_utf8().unwrap().contains(&row));
                 assert!(part.breaks || Stage::file(stage.number, &part.name).is_some());
             }
-            assert_eq!(dir.files().count(), 2 + stage.parts.iter().filter(|it| !it.breaks).count());
+
+            // The two other files are the chapter and `stage.toml`.
+            let scenarios = stage.parts.iter().filter(|part| !part.breaks).count();
+            assert_eq!(dir.files().count(), 2 + scenarios);
         }
     }
 }

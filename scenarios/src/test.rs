@@ -114,7 +114,9 @@ impl Test {
         write_pages(&config, &batches, &summary)?;
 
         // The command line does not know a workload that is written in Rust.
-        summary.batches[0].replay.take_if(|_| self.workload.is_some());
+        if self.workload.is_some() {
+            summary.batches[0].replay = None;
+        }
         Ok(summary)
     }
 }

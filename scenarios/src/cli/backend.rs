@@ -44,6 +44,7 @@ pub(super) fn repeatable(
             "--until, --pcap and --calls need real programs; run `cargo splitbrain replay`".into(),
         ));
     }
+
     let named = selection.backend.as_deref();
     host.map(|simulator| simulator.backend())
         .filter(|backend| named.is_none_or(|name| name == backend.name()))

@@ -27,9 +27,7 @@ pub(super) use self::flags::Command;
 use self::flags::{Format, Input, flag};
 use self::watchdog::watch;
 use super::junit::{Case, Junit};
-use super::print;
-
-const EXIT_USAGE: u8 = 2;
+use super::{EXIT_USAGE, print};
 
 pub(super) fn run(command: Command) -> ExitCode {
     let done = match command {
@@ -40,17 +38,20 @@ pub(super) fn run(command: Command) -> ExitCode {
             write_report(&history, &input, output, format)
         }
         Command::Convert { history, output, to } => convert(&history, output.as_deref(), to),
-        Command::Explain { name } => name
-            .as_deref()
-            .map_or_else(|| Ok(output::summaries()), output::explanation)
-            .map(|text| {
-                print(&text);
-                0
-            }),
+        Command::Explain { name } => explain(name.as_deref()),
     };
     ExitCode::from(done.unwrap_or_else(|error| failed(&error)))
 }
 
+fn explain(name: Option<&str>) -> anyhow::Result<u8> {
+    match name {
+        Some(name) => print(&output::explanation(name)?),
+        None => print(&output::summaries()),
+    }
+    Ok(0)
+}
+
+/// Prints an error, and returns its exit code.
 fn failed(error: &anyhow::Error) -> u8 {
     eprintln!("error: {}", printable(&format!("{error:#}")));
     EXIT_USAGE
@@ -76,10 +77,12 @@ struct Results<'a> {
 impl Results<'_> {
     /// Prints the verdicts on a history. `text` and `json` are their two forms.
     fn add(&mut self, name: &str, verdicts: &[Named], text: String, json: &str) {
-        match (self.is_json, self.cases.is_empty()) {
-            (true, _) => print(json),
-            (false, true) => print(&text),
-            (false, false) => print(&format!("\n{text}")),
+        if self.is_json {
+            print(json);
+        } else if self.cases.is_empty() {
+            print(&text);
+        } else {
+            print(&format!("\n{text}"));
         }
 
         let first = |has_verdict: fn(&Verdict) -> bool| {
@@ -115,6 +118,7 @@ impl Results<'_> {
     /// Writes the JUnit report, and returns the exit code.
     fn finish(&self) -> anyhow::Result<u8> {
         self.junit.write(&self.cases)?;
+
         let worst = [Outcome::Broken, Outcome::NotAsExpected, Outcome::Unknown]
             .into_iter()
             .find(|outcome| self.cases.iter().any(|case| case.outcome == Some(*outcome)));
@@ -148,6 +152,7 @@ fn check_each(paths: &[PathBuf], input: &Input, json: bool, junit: &Junit) -> an
             let analysis = Analysis::new(&history, events.as_deref(), &options)?;
             Ok((history, events, analysis))
         };
+
         // Only the end of the process stops a check for sure, so no later history is checked.
         let give_up = |reason| {
             results.add_unfinished(&name, options.interim.verdicts(), reason);
@@ -233,9 +238,12 @@ fn render(run: &Run, format: Format, history: &Path) -> anyhow::Result<(String, 
 
 /// Writes a result, but never over the history that it was made from.
 fn write_file(path: &Path, content: &[u8], history: &Path) -> anyhow::Result<()> {
-    let is_same =
-        fs::canonicalize(path).is_ok_and(|it| fs::canonicalize(history).is_ok_and(|of| it == of));
+    let is_same = match (fs::canonicalize(path), fs::canonicalize(history)) {
+        (Ok(target), Ok(source)) => target == source,
+        _ => false,
+    };
     anyhow::ensure!(!is_same, "{} is the history itself; use another --output", path.display());
+
     fs::write(path, content)
         .with_context(|| format!("cannot write {}; use --output", path.display()))
 }
@@ -246,8 +254,10 @@ fn convert(
     to: Option<format::Output>,
 ) -> anyhow::Result<u8> {
     let mut content = Vec::new();
-    let read = open(history)?.read_to_end(&mut content);
-    read.map_err(|reason| Error::Unreadable { path: history.into(), reason })?;
+    open(history)?
+        .read_to_end(&mut content)
+        .map_err(|reason| Error::Unreadable { path: history.into(), reason })?;
+
     let by_name = || format::Output::from_str(output?.extension()?.to_str()?, true).ok();
     let to = to.or_else(by_name).unwrap_or(format::Output::Jsonl);
     let (converted, reading) = format::convert(&content, &history.display().to_string(), to)?;
@@ -255,6 +265,7 @@ fn convert(
         Some(path) => write_file(path, &converted, history)?,
         None => print(&String::from_utf8_lossy(&converted)),
     }
+
     let flags = [
         flag("nil-read", reading.nil_read),
         flag("failed-cas", reading.failed_cas),

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use checker::text::printable;
 use clap::Args;
 use maud::{PreEscaped, html};
-
 use testbed::error::Error;
 use testbed::output::summary::Outcome;
 
@@ -53,6 +52,8 @@ impl Junit {
         if path.exists() && !path.is_file() && !path.is_dir() {
             return Ok(()); // A pipe must get only one report.
         }
+
+        // With `--junit *.edn`, a history takes the place of the report. It must not be replaced.
         let mut start = Vec::new();
         let _ = File::open(path).and_then(|file| file.take(128).read_to_end(&mut start));
         if !start.is_empty() && !String::from_utf8_lossy(&start).contains("<testsuite") {
@@ -61,6 +62,7 @@ impl Junit {
                 "{path} exists and is not a JUnit report; give --junit another file"
             )));
         }
+
         self.write(&[Case {
             class: "splitbrain".to_owned(),
             name: "command".to_owned(),
@@ -88,6 +90,7 @@ fn report(cases: &[Case]) -> String {
     };
     let failures = count(&[Some(Outcome::NotAsExpected)]);
     let errors = count(&[Some(Outcome::Broken), Some(Outcome::Unknown)]);
+
     let xml = html! {
         (PreEscaped(DECLARATION))
         testsuites {
@@ -102,7 +105,9 @@ fn report(cases: &[Case]) -> String {
                         @match case.outcome {
                             Some(Outcome::AsExpected) => system-out { (text) },
                             Some(Outcome::NotAsExpected) => failure message=(message) { (text) },
-                            Some(Outcome::Broken | Outcome::Unknown) => error message=(message) { (text) },
+                            Some(Outcome::Broken | Outcome::Unknown) => {
+                                error message=(message) { (text) }
+                            },
                             None => skipped message=(message) {},
                         }
                     }

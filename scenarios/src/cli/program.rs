@@ -1,7 +1,6 @@
 //! The flags that name a program as the nodes, and choose between virtual and real time.
 
 use clap::Args;
-
 use hosts::stdio::{Log, Stdio};
 use testbed::error::Error;
 use testbed::spec::system::{Program, System};
@@ -27,25 +26,23 @@ pub(super) struct ProgramFlags {
 }
 
 fn variable(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) =
-        text.split_once('=').filter(|it| !it.0.is_empty()).ok_or("write NAME=VALUE")?;
-    Ok((name.to_owned(), value.to_owned()))
+    match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
+        _ => Err("write NAME=VALUE"),
+    }
 }
 
 impl ProgramFlags {
     /// The system of `--bin`, if that is given.
     pub(super) fn system(&self, arguments: &[String]) -> Result<Option<System>, Error> {
         let Some(name) = &self.bin else { return Ok(None) };
-        let (arguments, environment) = (arguments.to_vec(), self.env.clone());
-        Ok(Some(System::of_program(
-            name,
-            Program {
-                path: Program::locate(name)?,
-                arguments,
-                environment,
-                has_private_tmp: false,
-            },
-        )))
+        let program = Program {
+            path: Program::locate(name)?,
+            arguments: arguments.to_vec(),
+            environment: self.env.clone(),
+            has_private_tmp: false,
+        };
+        Ok(Some(System::of_program(name, program)))
     }
 
     /// The backend in virtual time.
@@ -65,7 +62,8 @@ impl ProgramFlags {
             match self.virtual_time().and_then(&work) {
                 Err(Error::NeedsRealTime(why)) if !self.virtual_time => {
                     eprintln!(
-                        "note: {why}.\nFalling back to real time, in which a seed does not repeat a run."
+                        "note: {why}.\nFalling back to real time, in which a seed does not \
+                         repeat a run."
                     );
                 }
                 done => return done,

@@ -1,19 +1,19 @@
 //! `project`: starts the project of the course, and scores its stages.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use serde_json::json;
-
-use super::{print, runs_dir};
-use crate::project::{self, Language, Manifest, STAGES_DIR, Scored, Scorer, Stage};
 use hosts::stdio::Stdio;
+use serde_json::json;
 use testbed::error::Error;
 use testbed::output::run_dir::write_file;
 use testbed::problem::listed;
 use testbed::spec::scenario::Subject;
+
+use super::{print, runs_dir};
+use crate::project::{self, FailedRun, Language, Manifest, STAGES_DIR, Scorer, Stage};
 
 #[derive(Subcommand)]
 pub(super) enum Command {
@@ -48,7 +48,12 @@ pub(super) struct ScoreFlags {
     #[arg(long, value_name = "N", default_value_t = 1)]
     first_seed: u64,
     /// Spend at most this long shrinking the first failing run
-    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = humantime::parse_duration)]
+    #[arg(
+        long,
+        value_name = "TIME",
+        default_value = "15s",
+        value_parser = humantime::parse_duration
+    )]
     shrink_for: Duration,
     /// Write the failing run and score.json to this directory [default: runs/stage-N]
     #[arg(long, value_name = "DIR")]
@@ -63,10 +68,11 @@ pub(super) fn run(command: Command) -> Result<ExitCode, Error> {
     match command {
         Command::Start { dir, language } => {
             project::start(&dir, language)?;
-            let (chapter, dir) = (dir.join(STAGES_DIR).join("README.md"), dir.display());
+            let chapter = dir.join(STAGES_DIR).join("README.md");
             print(&format!(
-                "Read {}. Then, in {dir}, run `splitbrain project score 1`.\n",
-                chapter.display()
+                "Read {}. Then, in {}, run `splitbrain project score 1`.\n",
+                chapter.display(),
+                dir.display()
             ));
         }
         Command::Build { stage } => Manifest::read(&Stage::find(stage)?)?.build()?,
@@ -83,25 +89,23 @@ pub(super) fn run(command: Command) -> Result<ExitCode, Error> {
 }
 
 fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
-    let mut stage = Stage::find(flags.stage)?;
-    let names = || stage.parts.iter().map(|it| &it.name);
-    if let Some(unknown) = flags.part.iter().find(|name| !names().any(|it| it == *name)) {
-        let (number, names) = (stage.number, listed(names()));
-        return Err(Error::Usage(format!(
-            "stage {number} has no part \"{unknown}\"; its parts are {names}"
-        )));
-    }
-    stage.parts.retain(|it| flags.part.is_empty() || flags.part.contains(&it.name));
+    let stage = selected_stage(flags)?;
     let out =
         flags.out.clone().unwrap_or_else(|| runs_dir().join(format!("stage-{}", stage.number)));
     let result = out.join("score.json");
     let _ = std::fs::remove_file(&result); // An older score must not outlast an error.
+
     let manifest = Manifest::read(&stage)?;
     if let Some(limit) = Stdio::probe_virtual_time().map_err(Error::NeedsRealTime)? {
         eprintln!("note: {limit}");
     }
-    let first_seed =
-        if flags.sandboxed { read_seed()? } else { manifest.build().map(|()| flags.first_seed)? };
+    let first_seed = if flags.sandboxed {
+        read_seed()?
+    } else {
+        manifest.build()?;
+        flags.first_seed
+    };
+
     let subject = Subject::new(manifest.system(&out, flags.sandboxed)?.leak());
     let backend = Stdio { is_virtual: true, ..Stdio::default() };
     let scorer = Scorer { stage: &stage, subject, backend, first_seed, out: &out };
@@ -113,32 +117,46 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
         print(&line(&scored.name, scored.points, scored.points_max, scored.failure.as_deref()));
         parts.push(scored);
     }
-    let (points, points_max) = write_total(&result, &parts)?;
-    if let Some((scenario, report)) = parts.iter().find_map(|it| it.run.as_ref()) {
+
+    let points = parts.iter().map(|part| part.points).sum();
+    let points_max = parts.iter().map(|part| part.points_max).sum();
+    print(&line("total", points, points_max, None));
+    let total = json!({ "points": points, "points_max": points_max, "parts": parts });
+    write_file(&result, &format!("{total:#}\n"))?;
+
+    if let Some(FailedRun { scenario, report }) = parts.iter().find_map(|part| part.run.as_ref()) {
         let (text, page) = scorer.smallest(scenario, report, flags.shrink_for)?;
         print(&format!("\n{text}    page: {}\n", page.display()));
     }
-    Ok(ExitCode::from(u8::from(points < points_max)))
+    Ok(if points < points_max { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// Prints the sum, and writes all results as JSON. Returns the points and their maximum.
-fn write_total(path: &Path, parts: &[Scored]) -> Result<(u32, u32), Error> {
-    let points = parts.iter().map(|it| it.points).sum();
-    let points_max = parts.iter().map(|it| it.points_max).sum();
-    print(&line("total", points, points_max, None));
-    write_file(
-        path,
-        &format!("{:#}\n", json!({ "points": points, "points_max": points_max, "parts": parts })),
-    )?;
-    Ok((points, points_max))
+/// The stage, with only the parts that `--part` names.
+fn selected_stage(flags: &ScoreFlags) -> Result<Stage, Error> {
+    let mut stage = Stage::find(flags.stage)?;
+    for name in &flags.part {
+        if !stage.parts.iter().any(|part| part.name == *name) {
+            return Err(Error::Usage(format!(
+                "stage {} has no part \"{name}\"; its parts are {}",
+                stage.number,
+                listed(stage.parts.iter().map(|part| &part.name))
+            )));
+        }
+    }
+
+    if !flags.part.is_empty() {
+        stage.parts.retain(|part| flags.part.contains(&part.name));
+    }
+    Ok(stage)
 }
 
+/// A line of the table of points.
 fn line(name: &str, points: u32, points_max: u32, failure: Option<&str>) -> String {
     let line = format!("{name:<18} {points:>3}/{points_max:<3}  {}", failure.unwrap_or_default());
     format!("{}\n", line.trim_end())
 }
 
-/// Nodes may see the arguments of this process, but not what it has read.
+/// Reads the first seed from stdin. Nodes may see the arguments of this process, but not its input.
 fn read_seed() -> Result<u64, Error> {
     let text = std::io::read_to_string(std::io::stdin()).unwrap_or_default();
     text.trim().parse().map_err(|_| Error::Usage("--sandboxed needs a seed on stdin".to_owned()))

@@ -22,9 +22,8 @@ use testbed::spec::scenario::Scenario;
 
 use super::backend::Inspection;
 use super::backend::programs::in_virtual_time;
-use super::replay::MemoryLimit;
 use super::seeds::Seeds;
-use super::selection::{Saving, Selection};
+use super::selection::{MemoryLimit, Saving, Selection};
 use super::{print, runs_dir};
 
 /// Flags of `repeats`.
@@ -101,23 +100,26 @@ pub(super) fn run(flags: &Flags) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Runs a seed twice. The logs of the calls are kept only if the runs differ.
 fn run_twice(flags: &Flags, scenario: &Arc<Scenario>, seed: u64) -> Result<Pair, Error> {
     let out = flags.out.clone().unwrap_or_else(|| runs_dir().join("repeats"));
     let dir = run_dir::path(&out, scenario, seed);
     let unwritable = |source| Error::Unwritable { path: dir.clone(), source };
     fs::create_dir_all(&dir).map_err(unwritable)?;
-    let logs = ["first.log", "second.log"].map(|name| dir.join(name));
+    let first_log = dir.join("first.log");
+    let second_log = dir.join("second.log");
 
     // One after the other, so that the second run meets what the first has left behind.
-    let first = run_with_log(flags, scenario, seed, &logs[0])?;
+    let first = run_with_log(flags, scenario, seed, &first_log)?;
     let suspects = Suspects::new(&first.inputs.clone().unwrap_or_default().files);
-    let second = run_with_log(flags, scenario, seed, &logs[1])?;
+    let second = run_with_log(flags, scenario, seed, &second_log)?;
 
     let open = |path| File::open(path).map(BufReader::new).map_err(unwritable);
-    let comparison = calls::compare(open(&logs[0])?, open(&logs[1])?).map_err(unwritable)?;
+    let comparison = calls::compare(open(&first_log)?, open(&second_log)?).map_err(unwritable)?;
     let divergence = divergence(&first, &second);
     if comparison.difference.is_none() && divergence.is_none() {
-        logs.iter().try_for_each(fs::remove_file).map_err(unwritable)?;
+        fs::remove_file(&first_log).map_err(unwritable)?;
+        fs::remove_file(&second_log).map_err(unwritable)?;
         let _ = fs::remove_dir(&dir); // It may hold a saved run, too.
         return Ok(Pair::Equal { calls: comparison.equal });
     }
@@ -134,8 +136,8 @@ fn run_with_log(
     log: &Path,
 ) -> Result<RunResult, Error> {
     let inspection = Inspection { calls: Some(log.to_owned()), ..Inspection::default() };
-    let (report, result) =
-        run_seed(&*in_virtual_time(&flags.selection, &inspection)?, scenario, seed);
+    let backend = in_virtual_time(&flags.selection, &inspection)?;
+    let (report, result) = run_seed(&*backend, scenario, seed);
     check_not_aborted(&report)?;
 
     // Two runs that do not get going are equal, but say nothing about the system.
@@ -151,13 +153,12 @@ fn explain(comparison: &Comparison, divergence: Option<String>, suspects: &Suspe
     let mut opened = &[][..];
     if let Some(difference) = &comparison.difference {
         lines.push(format!("system call {} differs", comparison.equal + 1));
-        lines
-            .extend(difference.context.iter().map(|call| format!("  both:   {}", printable(call))));
+        for call in &difference.context {
+            lines.push(format!("  both:   {}", printable(call)));
+        }
         for (label, call) in [("first: ", &difference.first), ("second:", &difference.second)] {
-            lines.push(format!(
-                "  {label} {}",
-                printable(call.as_deref().unwrap_or("no more calls"))
-            ));
+            let call = call.as_deref().unwrap_or("no more calls");
+            lines.push(format!("  {label} {}", printable(call)));
         }
         opened = &difference.opened;
     }

@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use checker::text::quoted;
 use clap::Args;
 use testbed::error::Error;
 use testbed::output::run_dir::{self, Reproduction};
+use testbed::output::summary::Outcome;
 use testbed::output::timeline::{self, Around};
 use testbed::run::fit::fit;
 use testbed::run::repeat;
@@ -15,11 +17,10 @@ use testbed::run::result::{RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, check_started, run_seed};
 use testbed::run::survey;
 use testbed::spec::scenario::{Expected, Scenario};
-use testbed::units::ByteSize;
 
 use super::backend::{Inspection, repeatable};
-use super::selection::{Saving, Selection};
-use super::{Host, print, runs_dir};
+use super::selection::{MemoryLimit, Saving, Selection};
+use super::{EXIT_USAGE, Host, exit_code, print, program, runs_dir};
 
 /// Flags of `replay`.
 #[derive(Debug, Args)]
@@ -50,35 +51,25 @@ pub(super) struct ReplayFlags {
     selection: Selection,
 }
 
-/// The flag `--memory-limit`.
-#[derive(Clone, Copy, Debug, Args)]
-pub(super) struct MemoryLimit {
-    /// Refuse a scenario if one run would need more memory than this
-    #[arg(long = "memory-limit", value_name = "SIZE", default_value_t = testbed::run::fit::MEMORY_LIMIT)]
-    pub(super) bytes: ByteSize,
-}
-
+/// Runs one seed, prints its timeline, and saves what the flags ask for.
 pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
     let inspection = &flags.inspection;
     let keeps_data = flags.keep_data || inspection.until.is_some();
     let selected = flags.selection.system(host, &Saving { out: flags.out.clone(), keeps_data })?;
     let backend = repeatable(host, &flags.selection, inspection)?;
+
     let scenario = selected.find_one(&flags.scenario)?;
     let Some(seed) = flags.seed.or(scenario.seed) else {
         // The simulator needs no flags, and lets the file choose the variant.
         let command = if host.is_some() {
-            format!(
-                "{} replay {} --seed 1",
-                super::program(host),
-                checker::text::quoted(&scenario.address)
-            )
+            format!("{} replay {} --seed 1", program(host), quoted(&scenario.address))
         } else {
             run_dir::replay_command(&scenario, 1)
         };
         return Err(Error::WhichSeed { command });
     };
-    let scenario =
-        survey::drawn(backend, &Arc::new(fit(backend, scenario, flags.limit.bytes)?), seed);
+    let scenario = Arc::new(fit(backend, scenario, flags.limit.bytes)?);
+    let scenario = survey::drawn(backend, &scenario, seed);
 
     // A path that cannot be written is reported before the run.
     let out = flags.out.clone().unwrap_or_else(runs_dir);
@@ -101,9 +92,9 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
 
     // The timeline has shown the reason.
     if check_started(backend, &report).is_err() {
-        return Ok(ExitCode::from(super::USAGE));
+        return Ok(ExitCode::from(EXIT_USAGE));
     }
-    Ok(exit_code(&scenario, &report))
+    Ok(exit_code(outcome(&scenario, &report)))
 }
 
 /// A replay that has ended.
@@ -122,12 +113,11 @@ impl Replayed<'_> {
 
         let timeline = match &flags.around {
             None => timeline::render(scenario, report, result),
-            Some(around) => {
-                let text = timeline::render_around(around, scenario, report, result);
-                text.ok_or_else(|| Error::NothingThere { around: around.to_string() })?
-            }
+            Some(around) => timeline::render_around(around, scenario, report, result)
+                .ok_or_else(|| Error::NothingThere { around: around.to_string() })?,
         };
         print(&timeline::colourize(timeline));
+
         if result.inputs.is_none() || result.stopped_at.is_some() {
             return Ok(());
         }
@@ -155,8 +145,13 @@ impl Replayed<'_> {
         if let (Some(until), None) = (until, result.stopped_at) {
             print(&format!("The run ended before {until}.\n"));
         }
-        pcap.iter().for_each(|path| print_path("Packets", path));
-        calls.iter().for_each(|path| print_path("System calls", path));
+        if let Some(path) = pcap {
+            print_path("Packets", path);
+        }
+        if let Some(path) = calls {
+            print_path("System calls", path);
+        }
+
         if !flags.report && result.data.is_none() {
             if scenario.has_servers() {
                 print("Add --report for a page with the logs of the servers.\n");
@@ -180,18 +175,25 @@ impl Replayed<'_> {
     }
 }
 
-fn exit_code(scenario: &Scenario, report: &SeedReport) -> ExitCode {
-    let counted = || {
-        report
-            .verdicts
-            .iter()
-            .filter(|(it, _)| !it.is_strict() || scenario.expected(*it) != Expected::Any)
-    };
-    let violated = counted().any(|(_, verdict)| verdict.is_violated());
-    let unknown = counted().any(|(_, verdict)| verdict.is_unknown());
-    ExitCode::from(match (violated || !report.failures.is_empty(), unknown) {
-        (true, _) => 1,
-        (false, true) => 3,
-        (false, false) => 0,
-    })
+/// The outcome of a replay. Unlike in `run`, a violation counts even if the scenario expects it.
+fn outcome(scenario: &Scenario, report: &SeedReport) -> Outcome {
+    if !report.failures.is_empty() {
+        return Outcome::NotAsExpected;
+    }
+
+    let mut outcome = Outcome::AsExpected;
+    for (check, verdict) in &report.verdicts {
+        // `test` marks the checks that Maelstrom lacks in this way, unless it has `--strict`.
+        if check.is_strict() && scenario.expected(*check) == Expected::Any {
+            continue;
+        }
+
+        if verdict.is_violated() {
+            return Outcome::NotAsExpected;
+        }
+        if verdict.is_unknown() {
+            outcome = Outcome::Unknown;
+        }
+    }
+    outcome
 }

@@ -7,7 +7,9 @@ pub(super) mod plan;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::OnceLock;
+use std::time::Duration;
 
+use checker::text::counted;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
@@ -16,17 +18,17 @@ use testbed::output::matrix::{Matrix, Row};
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::output::summary::{Outcome, Summary};
 use testbed::run::backend::Backend;
+use testbed::run::result::SeedReport;
 use testbed::run::runner::Batch;
-use testbed::search::batch::{RunnerConfig, run_all};
+use testbed::search::batch::{RunnerConfig, cores, run_all};
 use testbed::spec::scenario::Expected;
 use testbed::spec::scenario::suite::Suite;
 
 use self::plan::Plan;
 use super::backend::{Inspection, enter, repeatable};
 use super::junit::{Case, Junit};
-use super::replay::MemoryLimit;
 use super::seeds::Seeds;
-use super::selection::{Saving, Selection};
+use super::selection::{MemoryLimit, Saving, Selection};
 use super::{Host, exit_code, print, runs_dir};
 
 /// Flags of `run`.
@@ -104,10 +106,11 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
     if host.is_none() {
         use super::backend::programs::{Time, has_processes, in_real_time, requested_time};
 
-        match requested_time(selection)? {
-            _ if selection.program.bin.is_some() => {
-                return selection.program.with_backend(|backend| run_on(&backend));
-            }
+        let time = requested_time(selection)?;
+        if selection.program.bin.is_some() {
+            return selection.program.with_backend(|backend| run_on(&backend));
+        }
+        match time {
             Time::Either if has_processes(&systems) => {
                 return fallback::run(named, flags, &systems, |plan| execute(host, plan));
             }
@@ -115,6 +118,7 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
             Time::Virtual => {}
         }
     }
+
     run_on(repeatable(host, selection, &Inspection::default())?)
 }
 
@@ -129,30 +133,26 @@ fn execute(host: Host, plan: Plan<'_>) -> Result<ExitCode, Error> {
     let root = flags.run.out.clone().unwrap_or_else(runs_dir);
     let unwritable = |source| Error::Unwritable { path: root.clone(), source };
     std::fs::create_dir_all(&root).map_err(unwritable)?;
+
+    // A run in real time cannot be replayed, so each such backend has a directory of its own.
     let dir = Path::new(if backend.is_real() { backend.name() } else { "" });
-    let real = batches.iter().filter(|_| backend.is_real());
-    let _locks = real
-        .map(|it| run_dir::lock(&root.join(dir), &it.scenario))
-        .collect::<Result<Vec<_>, _>>()?;
-    let cores = testbed::search::batch::cores();
-    let config = RunnerConfig {
-        jobs: flags.run.jobs.map_or(if backend.is_real() { 1 } else { cores }, usize::from),
-        keep_all: flags.run.keep_all
-            || backend.is_real()
-            || flags.keep_data
-            || (host.is_none() && batches.iter().any(|batch| batch.seeds.len() == 1)),
-        out: Some(root.join(dir)),
-        again: if backend.is_real() {
-            Reproduction::Checked(root.join(dir))
-        } else {
-            Reproduction::Replayed
-        },
-    };
+    let out = root.join(dir);
+    let mut locks = Vec::new();
+    if backend.is_real() {
+        for batch in &batches {
+            locks.push(run_dir::lock(&out, &batch.scenario)?);
+        }
+    }
+    let config = runner_config(host, flags, backend, &batches, out);
+
     let wants_details = flags.matrix
         || flags.run.json
         || flags.run.junit.is_requested()
         || !flags.selection.variant.is_empty();
-    if let Some(simulator) = host.filter(|_| is_suite && !wants_details) {
+    if let Some(simulator) = host
+        && is_suite
+        && !wants_details
+    {
         return simulator.overview(&batches, &config).map(exit_code);
     }
 
@@ -166,23 +166,55 @@ fn execute(host: Host, plan: Plan<'_>) -> Result<ExitCode, Error> {
     } else {
         print(&summary.text());
     }
+
     let cases = test_cases(&summary, &left_out);
     let first = write_pages(&config, &batches, &summary)?;
     matrix.rows.extend(left_out);
     let index = matrix.write(&root)?;
     flags.run.junit.write(&cases)?;
-    if let Some(page) = first.as_ref().filter(|_| summary.is_one_run_of_nodes() && !flags.run.json)
-    {
-        print(&format!("    page: {}\n", page.display()));
-    } else if !flags.run.json {
-        print(&format!("All runs: {}\n", index.display()));
-        first
-            .iter()
-            .for_each(|page| print(&format!("The run to look at first: {}\n", page.display())));
+
+    if !flags.run.json {
+        print_pages(&summary, &index, first.as_deref());
     }
     Ok(exit_code(summary.outcome))
 }
 
+/// How many runs go on at once, and which are saved in `out`.
+fn runner_config(
+    host: Host,
+    flags: &Flags,
+    backend: &dyn Backend,
+    batches: &[Batch],
+    out: PathBuf,
+) -> RunnerConfig {
+    let is_real = backend.is_real();
+    let default_jobs = if is_real { 1 } else { cores() };
+    let has_single_run = host.is_none() && batches.iter().any(|batch| batch.seeds.len() == 1);
+
+    RunnerConfig {
+        jobs: flags.run.jobs.map_or(default_jobs, usize::from),
+        keep_all: flags.run.keep_all || flags.keep_data || is_real || has_single_run,
+        again: if is_real { Reproduction::Checked(out.clone()) } else { Reproduction::Replayed },
+        out: Some(out),
+    }
+}
+
+/// Prints the paths of the page of all runs, and of the page to look at first.
+fn print_pages(summary: &Summary, index: &Path, first: Option<&Path>) {
+    if let Some(page) = first
+        && summary.is_one_run_of_nodes()
+    {
+        print(&format!("    page: {}\n", page.display()));
+        return;
+    }
+
+    print(&format!("All runs: {}\n", index.display()));
+    if let Some(page) = first {
+        print(&format!("The run to look at first: {}\n", page.display()));
+    }
+}
+
+/// The cases of the JUnit report.
 fn test_cases(summary: &Summary, left_out: &[Row]) -> Vec<Case> {
     let ran = summary.batches.iter().map(|batch| Case {
         class: batch.label.clone(),
@@ -214,11 +246,13 @@ fn run_with_progress(
 
     let is_slow = backend.is_real() || backend.starts_servers();
     if is_slow {
-        let seconds = |it: &Batch| it.scenario.workload.duration.as_secs() * it.seeds.len() as u64;
-        let (runs, seconds) =
-            (checker::text::counted(total, "run"), batches.iter().map(seconds).sum::<u64>());
+        let runs = counted(total, "run");
+        let seconds: u64 = batches
+            .iter()
+            .map(|batch| batch.scenario.workload.duration.as_secs() * batch.seeds.len() as u64)
+            .sum();
         eprintln!("{runs} with {seconds} s of workload in all, on the backend {}", backend.name());
-        bar.enable_steady_tick(std::time::Duration::from_secs(1));
+        bar.enable_steady_tick(Duration::from_secs(1));
     }
 
     let violation = OnceLock::new();
@@ -230,17 +264,15 @@ fn run_with_progress(
         }
 
         if is_slow && total > 1 {
-            let violated = report.verdicts.iter().any(|(_, verdict)| verdict.is_violated());
-            let word = if !report.failures.is_empty() {
-                "failed"
-            } else if violated {
-                "violated"
-            } else {
-                "no violation"
-            };
-            let (done, id, label, seed) =
-                (bar.position(), &scenario.id, scenario.label(), report.seed);
-            bar.suspend(|| eprintln!("[{done}/{total}] {id} on {label}, seed {seed}: {word}"));
+            let line = format!(
+                "[{}/{total}] {} on {}, seed {}: {}",
+                bar.position(),
+                scenario.id,
+                scenario.label(),
+                report.seed,
+                brief_result(report)
+            );
+            bar.suspend(|| eprintln!("{line}"));
         }
     });
     bar.finish_and_clear();
@@ -254,6 +286,17 @@ fn run_with_progress(
     Ok(Summary::new(batches, &reports?, &config.again))
 }
 
+/// The result of a run, for a line of progress.
+fn brief_result(report: &SeedReport) -> &'static str {
+    if !report.failures.is_empty() {
+        "failed"
+    } else if report.verdicts.iter().any(|(_, verdict)| verdict.is_violated()) {
+        "violated"
+    } else {
+        "no violation"
+    }
+}
+
 /// Writes the pages of the runs that the summary selects. Returns the one to look at first: of the
 /// batch with the worst outcome, and of these the first with a violation.
 ///
@@ -264,10 +307,9 @@ pub fn write_pages(
     batches: &[Batch],
     summary: &Summary,
 ) -> Result<Option<PathBuf>, Error> {
+    let Some(out) = &config.out else { return Ok(None) };
+
     let mut first: Option<((Outcome, bool), PathBuf)> = None;
-    let Some(out) = &config.out else {
-        return Ok(None);
-    };
     for (batch, summary) in batches.iter().zip(&summary.batches) {
         let rank = (summary.outcome, summary.replay.is_some());
         for (place, seed) in summary.pages.iter().enumerate() {

@@ -1,6 +1,12 @@
-//! Ranges of seeds on the command line.
+//! Ranges of seeds on the command line, and new seeds.
 
+use std::hash::{BuildHasher, Hasher, RandomState};
 use std::str::FromStr;
+
+/// A random seed. Each `RandomState` has random keys.
+pub(super) fn fresh() -> u64 {
+    RandomState::new().build_hasher().finish()
+}
 
 /// A range of seeds, both ends included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +38,9 @@ impl FromStr for Seeds {
         let (first, last) = text.split_once("..").ok_or(ParseSeedsError::Syntax)?;
         let last = last.strip_prefix('=').unwrap_or(last);
         let number = |text: &str| text.trim().parse::<u64>().map_err(|_| ParseSeedsError::Syntax);
-        let (first, last) = (number(first)?, number(last)?);
+        let first = number(first)?;
+        let last = number(last)?;
+
         if first > last {
             return Err(ParseSeedsError::Empty { first, last });
         }

@@ -1,18 +1,19 @@
 //! The flags that select what is tested: systems, variants, parameters and the workload.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-
-use super::Host;
+use testbed::error::Error;
+use testbed::problem::listed;
+use testbed::run::fit::MEMORY_LIMIT;
+use testbed::spec::scenario::{Scenario, Subject, suite};
+use testbed::spec::system::{SHIPPED, System};
+use testbed::units::ByteSize;
+use testbed::workload::WorkloadKind;
 
 #[cfg(not(madsim))]
 use super::program::ProgramFlags;
-use testbed::error::Error;
-use testbed::problem::listed;
-use testbed::spec::scenario::{Scenario, Subject};
-use testbed::spec::system::{SHIPPED, System};
-use testbed::workload::WorkloadKind;
+use super::{Host, runs_dir};
 
 /// The systems, where they run, and changes to them and their scenarios.
 #[derive(Clone, Debug, Args)]
@@ -55,10 +56,18 @@ fn setting(text: &str) -> Result<(String, String), &'static str> {
 }
 
 fn rate_factor(text: &str) -> Result<f64, &'static str> {
-    let factor = text.parse().ok();
-    factor
-        .filter(|factor| (0.1..=100.0).contains(factor))
-        .ok_or("expected a number from 0.1 to 100")
+    match text.parse() {
+        Ok(factor) if (0.1..=100.0).contains(&factor) => Ok(factor),
+        _ => Err("expected a number from 0.1 to 100"),
+    }
+}
+
+/// The flag `--memory-limit`.
+#[derive(Clone, Copy, Debug, Args)]
+pub(super) struct MemoryLimit {
+    /// Refuse a scenario if one run would need more memory than this
+    #[arg(long = "memory-limit", value_name = "SIZE", default_value_t = MEMORY_LIMIT)]
+    pub(super) bytes: ByteSize,
 }
 
 /// Where a command saves its runs, and what it keeps of them.
@@ -75,6 +84,36 @@ pub(super) struct Selected {
     pub(super) subject: Subject,
     /// Empty if the scenario decides.
     pub(super) variants: Vec<&'static str>,
+}
+
+/// A system as the command line names it, before the other flags are applied.
+struct Named<'a> {
+    system: System,
+    /// The variant of `NAME:VARIANT`.
+    variant: Option<&'a str>,
+}
+
+impl<'a> Named<'a> {
+    /// Reads the system of one value of `--system`.
+    fn read(host: Host, argument: &'a str) -> Result<Self, Error> {
+        // The name of a file may contain a colon, too.
+        let (name, variant) = match argument.rsplit_once(':') {
+            Some((name, variant)) if !Path::new(argument).exists() => (name, Some(variant)),
+            _ => (argument, None),
+        };
+        let Some(simulator) = host else {
+            return Ok(Self { system: System::find(name)?, variant });
+        };
+
+        let system = simulator.system();
+        if system.name != name {
+            return Err(Error::Usage(format!(
+                "the simulator runs only {}; test {name} with `cargo splitbrain`",
+                system.name
+            )));
+        }
+        Ok(Self { system, variant })
+    }
 }
 
 impl Selection {
@@ -96,62 +135,16 @@ impl Selection {
     /// Reads the systems that `--system` names, each as `NAME|FILE` with an optional `:VARIANT`. A
     /// variant or a parameter applies to the systems that have it, and one must.
     pub(super) fn systems(&self, host: Host, saving: &Saving) -> Result<Vec<Selected>, Error> {
-        let named = &self.system;
-        let mut systems = Vec::new();
-        #[cfg(not(madsim))]
-        if let Some(system) = self.program.system(&self.arguments)? {
-            if !named.is_empty() {
-                return Err(Error::Usage(
-                    "--bin and --system cannot be used together; remove one".to_owned(),
-                ));
-            }
-            systems.push((system, None));
-        }
-        for name in named {
-            let (name, variant) = match name.rsplit_once(':') {
-                Some((system, variant)) if !std::path::Path::new(name).exists() => {
-                    (system, Some(variant))
-                }
-                _ => (name.as_str(), None),
-            };
-            let system = host.map_or_else(|| System::find(name), |it| Ok(it.system()))?;
-            if host.is_some() && system.name != name {
-                let own = system.name;
-                return Err(Error::Usage(format!(
-                    "the simulator runs only {own}; test {name} with `cargo splitbrain`"
-                )));
-            }
-            let is_namesake = |(other, _): &(System, _)| {
-                other.name == system.name && other.address != system.address
-            };
-            if systems.iter().any(is_namesake) {
-                return Err(Error::Usage(format!(
-                    "two systems are called {}; rename a file",
-                    system.name
-                )));
-            }
-            systems.push((system, variant));
-        }
-        systems.extend(host.filter(|_| named.is_empty()).map(|it| (it.system(), None)));
-        let Some((first, _)) = systems.first() else {
+        let mut systems = self.read_systems(host)?;
+        if systems.is_empty() {
             let shipped = listed(SHIPPED.map(|(name, _)| name));
             return Err(Error::Usage(format!(
-                "no system is named; add --system with a system file, or with one of {shipped}; or name a node with --bin"
+                "no system is named; add --system with a system file, or with one of {shipped}; \
+                 or name a node with --bin"
             )));
-        };
-        let has = |variant: &&String| {
-            *variant == "all" || systems.iter().any(|it| it.0.variant(variant).is_ok())
-        };
-        if let Some(unknown) = self.variant.iter().find(|it| !has(it)) {
-            first.variant(unknown)?;
         }
-        for (name, value) in &self.set {
-            let has =
-                |system: &System| name == "nodes" || system.base().parameters.get(name).is_some();
-            let is_known = systems.iter().any(|(system, _)| has(system));
-            let mut concerned = systems.iter_mut().filter(|(system, _)| has(system) || !is_known);
-            concerned.try_for_each(|(system, _)| system.set(name, value))?;
-        }
+        self.check_variants(&systems)?;
+        self.set_parameters(&mut systems)?;
 
         if host.is_some() && saving.keeps_data {
             return Err(Error::Usage(
@@ -161,29 +154,15 @@ impl Selection {
         }
 
         // A simulator does not compare a replay with a saved run.
-        for (system, _) in systems.iter_mut().filter(|_| host.is_none()) {
-            system.runs.clone_from(&saving.out);
-            system.keep_data_in =
-                saving.keeps_data.then(|| saving.out.clone().unwrap_or_else(super::runs_dir));
+        if host.is_none() {
+            for Named { system, .. } in &mut systems {
+                system.runs.clone_from(&saving.out);
+                system.keep_data_in =
+                    saving.keeps_data.then(|| saving.out.clone().unwrap_or_else(runs_dir));
+            }
         }
 
-        let select = |(system, variant): (System, Option<&str>)| {
-            let mut subject = Subject {
-                workload: self.workload,
-                rate_factor: self.rate_factor,
-                ..Subject::new(system.leak())
-            };
-            subject.rules = host.map_or(subject.rules, |it| it.rules());
-            let all = subject.system.variants().iter().map(|it| it.name.as_str());
-            let variants = match variant {
-                Some(variant) => vec![subject.system.variant(variant)?.name.as_str()],
-                None => all
-                    .filter(|name| self.variant.iter().any(|it| it == name || it == "all"))
-                    .collect(),
-            };
-            Ok(Selected { subject, variants })
-        };
-        systems.into_iter().map(select).collect()
+        systems.into_iter().map(|named| self.select(host, named)).collect()
     }
 
     /// Reads the system of a command that takes only one.
@@ -193,17 +172,106 @@ impl Selection {
         }
         Ok(self.systems(host, saving)?.remove(0))
     }
+
+    /// The systems of `--bin` or `--system`, or else that of the simulator.
+    fn read_systems(&self, host: Host) -> Result<Vec<Named<'_>>, Error> {
+        #[cfg(not(madsim))]
+        if let Some(system) = self.program.system(&self.arguments)? {
+            if !self.system.is_empty() {
+                return Err(Error::Usage(
+                    "--bin and --system cannot be used together; remove one".to_owned(),
+                ));
+            }
+            return Ok(vec![Named { system, variant: None }]);
+        }
+
+        if let Some(simulator) = host
+            && self.system.is_empty()
+        {
+            return Ok(vec![Named { system: simulator.system(), variant: None }]);
+        }
+
+        let mut systems = Vec::new();
+        for argument in &self.system {
+            let named = Named::read(host, argument)?;
+            let System { name, address, .. } = &named.system;
+            let is_namesake =
+                |other: &Named<'_>| other.system.name == *name && other.system.address != *address;
+            if systems.iter().any(is_namesake) {
+                return Err(Error::Usage(format!("two systems are called {name}; rename a file")));
+            }
+            systems.push(named);
+        }
+        Ok(systems)
+    }
+
+    /// Fails with the error of the first system if no system has a variant of `--variant`.
+    fn check_variants(&self, systems: &[Named<'_>]) -> Result<(), Error> {
+        for variant in &self.variant {
+            let is_known = systems.iter().any(|named| named.system.variant(variant).is_ok());
+            if !is_known && variant != "all" {
+                systems[0].system.variant(variant)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies each `--set` to the systems that have its parameter.
+    fn set_parameters(&self, systems: &mut [Named<'_>]) -> Result<(), Error> {
+        for (name, value) in &self.set {
+            let has_parameter =
+                |system: &System| name == "nodes" || system.base().parameters.get(name).is_some();
+            let is_known = systems.iter().any(|named| has_parameter(&named.system));
+
+            // If no system has the parameter, the first one reports the error.
+            for Named { system, .. } in systems.iter_mut() {
+                if has_parameter(system) || !is_known {
+                    system.set(name, value)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the flags for the workload and the variants.
+    fn select(&self, host: Host, named: Named<'_>) -> Result<Selected, Error> {
+        let system = named.system.leak();
+        let mut subject = Subject {
+            workload: self.workload,
+            rate_factor: self.rate_factor,
+            ..Subject::new(system)
+        };
+        if let Some(simulator) = host {
+            subject.rules = simulator.rules();
+        }
+
+        let variants = match named.variant {
+            Some(variant) => vec![system.variant(variant)?.name.as_str()],
+            None => system
+                .variants()
+                .iter()
+                .map(|variant| variant.name.as_str())
+                .filter(|name| self.variant.iter().any(|wanted| wanted == name || wanted == "all"))
+                .collect(),
+        };
+        Ok(Selected { subject, variants })
+    }
 }
 
 impl Selected {
     /// The variants under which a scenario runs. A simulator runs a shipped one under all.
     pub(super) fn variants_of(&self, scenario: &Scenario) -> Vec<&'static str> {
-        let is_shipped = testbed::spec::scenario::suite::find(&scenario.address).is_some();
-        match (is_shipped, self.subject.rules.program()) {
-            _ if !self.variants.is_empty() => self.variants.clone(),
-            (true, Some(_)) => scenario.variants(),
-            (true, None) => vec![scenario.variant],
-            (false, _) => scenario.stated_variants(),
+        let is_shipped = suite::find(&scenario.address).is_some();
+        let is_simulator = self.subject.rules.program().is_some();
+
+        if !self.variants.is_empty() {
+            self.variants.clone()
+        } else if !is_shipped {
+            scenario.stated_variants()
+        } else if is_simulator {
+            scenario.variants()
+        } else {
+            vec![scenario.variant]
         }
     }
 

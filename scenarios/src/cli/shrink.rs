@@ -17,12 +17,11 @@ use testbed::spec::scenario::{SEEDS_TO_SHOW_VIOLATION, Scenario};
 use testbed::workload::Check;
 
 use super::backend::{Inspection, repeatable};
-use super::replay::MemoryLimit;
-use super::selection::{Saving, Selection};
+use super::selection::{MemoryLimit, Saving, Selection};
 use super::{Host, print, runs_dir};
 
 /// Number of runs of servers between two lines of progress.
-pub(super) const RUNS_PER_LINE: u64 = 5;
+const RUNS_PER_LINE: u64 = 5;
 
 /// Flags of `shrink`.
 #[derive(Debug, Args)]
@@ -45,7 +44,12 @@ pub(super) struct ShrinkFlags {
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     /// Stop after N runs
-    #[arg(long, value_name = "N", default_value_t = 2000, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 2000,
+        value_parser = clap::value_parser!(u64).range(1..)
+    )]
     runs: u64,
     #[command(flatten)]
     limit: MemoryLimit,
@@ -61,14 +65,16 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let guarantee = flags.guarantee.as_ref().map(|name| scenario.workload.kind.check(name));
     let guarantee = guarantee.transpose().map_err(Error::Usage)?;
 
-    let variants = selected.variants_of(&scenario).into_iter();
-    let variants =
-        variants.map(|it| fit(backend, scenario.under(it), flags.limit.bytes).map(Arc::new));
-    let (scenario, seed) =
-        failing_run(backend, &variants.collect::<Result<Vec<_>, _>>()?, flags.seed, guarantee);
+    let mut variants = Vec::new();
+    for variant in selected.variants_of(&scenario) {
+        variants.push(Arc::new(fit(backend, scenario.under(variant), flags.limit.bytes)?));
+    }
+    let (scenario, seed) = failing_run(backend, &variants, flags.seed, guarantee);
+
     let bar = ProgressBar::new_spinner(); // On stderr, and only if it is a terminal.
     let style = ProgressStyle::with_template("{elapsed_precise} {spinner} {msg}");
     bar.set_style(style.expect("the template is right"));
+
     let options = Options { symptom: guarantee.map(Symptom::Violated), runs_max: flags.runs };
     let shrunk = shrink(backend, &scenario, seed, options, &|progress| {
         bar.set_message(format!("{} runs: {}", progress.runs, progress.size));
@@ -81,6 +87,7 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     });
     bar.finish_and_clear();
     let shrunk = shrunk?;
+
     let path = match &flags.out {
         Some(path) => path.clone(),
         None => default_path(&scenario, seed, &shrunk.symptom),
@@ -113,21 +120,37 @@ fn failing_run(
         return (only.clone(), *seed);
     }
 
-    let fails = |(scenario, seed): &(Arc<Scenario>, u64)| {
-        if scenario.has_servers() {
-            eprintln!("looking for a failure of {} with seed {seed}", scenario.label());
-        }
-        let (report, _) = run_seed(backend, scenario, *seed);
-        match guarantee {
-            _ if check_not_aborted(&report).is_err() => true, // Shrinking it reports the reason.
-            Some(wanted) => {
-                report.verdicts.iter().any(|(it, verdict)| *it == wanted && verdict.is_violated())
+    for &seed in &seeds {
+        for scenario in variants {
+            if fails(backend, scenario, seed, guarantee) {
+                return (scenario.clone(), seed);
             }
-            None => Symptom::of(scenario, &report).is_some(),
         }
-    };
-    let mut runs = seeds.iter().flat_map(|seed| variants.iter().map(|it| (it.clone(), *seed)));
-    runs.find(fails).unwrap_or((variants[variants.len() - 1].clone(), seeds[0]))
+    }
+    (variants[variants.len() - 1].clone(), seeds[0])
+}
+
+/// Runs a seed. Returns whether it violates the guarantee or, without one, fails in any way.
+fn fails(
+    backend: &dyn Backend,
+    scenario: &Arc<Scenario>,
+    seed: u64,
+    guarantee: Option<Check>,
+) -> bool {
+    if scenario.has_servers() {
+        eprintln!("looking for a failure of {} with seed {seed}", scenario.label());
+    }
+
+    let (report, _) = run_seed(backend, scenario, seed);
+    if check_not_aborted(&report).is_err() {
+        return true; // Shrinking it reports the reason.
+    }
+    match guarantee {
+        Some(wanted) => {
+            report.verdicts.iter().any(|(check, verdict)| *check == wanted && verdict.is_violated())
+        }
+        None => Symptom::of(scenario, &report).is_some(),
+    }
 }
 
 fn default_path(scenario: &Scenario, seed: u64, symptom: &Symptom) -> PathBuf {

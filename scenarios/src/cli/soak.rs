@@ -1,9 +1,8 @@
-//! `soak` and `merge`.
+//! `soak` searches for failures, and `merge` joins the findings of several such searches.
 
 mod scenarios;
 mod terminal;
 
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::str::FromStr;
@@ -20,9 +19,8 @@ use testbed::units::HumanDuration;
 
 use self::terminal::Terminal;
 use super::backend::{Inspection, enter, repeatable};
-use super::replay::MemoryLimit;
-use super::selection::{Saving, Selected, Selection};
-use super::{Host, exit_code, print, runs_dir};
+use super::selection::{MemoryLimit, Saving, Selected, Selection};
+use super::{Host, exit_code, print, runs_dir, seeds};
 
 /// Flags of `soak`.
 #[derive(Debug, Args)]
@@ -113,7 +111,7 @@ impl FromStr for Slice {
         let (index, count) = text.split_once('/').ok_or(ParseSliceError)?;
         let index = index.trim().parse().map_err(|_| ParseSliceError)?;
         let count = count.trim().parse().map_err(|_| ParseSliceError)?;
-        (index < count).then_some(Self { index, count }).ok_or(ParseSliceError)
+        if index < count { Ok(Self { index, count }) } else { Err(ParseSliceError) }
     }
 }
 
@@ -129,10 +127,11 @@ pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
 
         let selection = &flags.selection;
         let systems = std::slice::from_ref(&selected);
-        return match requested_time(selection)? {
-            _ if selection.program.bin.is_some() => {
-                selection.program.with_backend(|backend| run_on(&backend))
-            }
+        let time = requested_time(selection)?;
+        if selection.program.bin.is_some() {
+            return selection.program.with_backend(|backend| run_on(&backend));
+        }
+        return match time {
             Time::Virtual => in_virtual_time(),
             Time::Either if has_processes(systems) => {
                 in_virtual_time().map_err(|error| match error {
@@ -172,7 +171,7 @@ fn run_on(
     soak::open(&plan.out)?; // Before any output: a directory of another version is a usage error.
 
     // Far from the small seeds that are usually tried, and short enough to type.
-    let start = flags.start.unwrap_or_else(|| fresh() >> 24);
+    let start = flags.start.unwrap_or_else(|| seeds::fresh() >> 24);
     let tally = if flags.resume { soak::resume(&plan)? } else { Tally::starting_at(start) };
     if flags.start.is_some_and(|start| start != tally.start) {
         let why = format!("the earlier soak began at seed {}; remove --start", tally.start);
@@ -199,36 +198,35 @@ fn hash_of(system: &System) -> String {
     match &system.program {
         Some(program) => {
             // The program may be an interpreter, and an argument its script.
-            let paths = [program.path.clone()]
-                .into_iter()
-                .chain(program.arguments.iter().map(PathBuf::from));
-            let files: Vec<_> =
-                paths.filter(|path| path.is_file()).flat_map(std::fs::read).collect();
-            hash((files, &program.arguments, &program.environment))
+            let arguments = program.arguments.iter().map(PathBuf::from);
+            let paths = std::iter::once(program.path.clone()).chain(arguments);
+            hash((read_files(paths), &program.arguments, &program.environment))
         }
         None => {
             // Any word of a command may be a script or a program.
             let words = system.text.iter().flat_map(|text| text.split([' ', '\n', '"', '\'']));
             let paths = words.filter_map(|word| Some(system.dir.as_ref()?.join(word)));
-            let files: Vec<_> =
-                paths.filter(|path| path.is_file()).flat_map(std::fs::read).collect();
-            hash((files, &system.text, json!(system.settings).to_string()))
+            hash((read_files(paths), &system.text, json!(system.settings).to_string()))
         }
     }
 }
 
-/// Random number, so that a soak runs new seeds. Each `RandomState` has random keys.
-pub(super) fn fresh() -> u64 {
-    RandomState::new().build_hasher().finish()
+/// The contents of those paths that are readable files.
+fn read_files(paths: impl Iterator<Item = PathBuf>) -> Vec<Vec<u8>> {
+    paths.filter(|path| path.is_file()).flat_map(std::fs::read).collect()
 }
 
 /// Commit of the repository in which this program was built, or else the version of the program.
 fn commit() -> String {
     let mut git = Command::new("git");
     git.args(["-C", env!("CARGO_MANIFEST_DIR"), "rev-parse", "HEAD"]);
-    let output = git.output().ok().filter(|output| output.status.success());
-    let commit = output.and_then(|output| String::from_utf8(output.stdout).ok());
-    commit.map_or(env!("CARGO_PKG_VERSION").to_owned(), |commit| commit.trim().to_owned())
+
+    match git.output() {
+        Ok(output) if output.status.success() => {
+            String::from_utf8_lossy(&output.stdout).trim().to_owned()
+        }
+        _ => env!("CARGO_PKG_VERSION").to_owned(),
+    }
 }
 
 /// Merges directories, and prints one line for each type of failure.
@@ -246,7 +244,9 @@ pub(super) fn merge(flags: &MergeFlags) -> Result<ExitCode, Error> {
     for dir in &flags.dirs {
         for tally in soak::tallies(dir)? {
             runs += tally.runs;
-            if let Some(doubt) = tally.doubt().filter(|_| kinds.is_empty()) {
+            if kinds.is_empty()
+                && let Some(doubt) = tally.doubt()
+            {
                 eprintln!("inconclusive: in a soak of {}, {doubt}", dir.display());
                 outcome = Outcome::Unknown;
             }

@@ -21,6 +21,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use testbed::error::Error;
 use testbed::problem::listed;
 use testbed::run::backend::Backend as _;
+use testbed::run::fit::{MEMORY_LIMIT, fit};
 
 use super::backend::enter;
 use super::backend::programs::{Time, in_real_time, requested_time};
@@ -32,14 +33,16 @@ const READY: &str = "ready";
 /// Name of the keeper's file.
 const KEEPER: &str = "keeper.json";
 /// Timeout for a keeper to remove its cluster.
-const ENDS_TIMEOUT: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Flags of `up`.
 #[derive(Clone, Debug, Args)]
 #[command(
     mut_arg("system", |flag| flag.help("Start this built-in system or system file")),
-    mut_arg("backend", |flag| flag.help("Run on this backend: local, plain or docker [default: local]")),
+    mut_arg("backend", |flag| {
+        flag.help("Run on this backend: local, plain or docker [default: local]")
+    }),
     mut_arg("rate_factor", |flag| flag.hide(true))
 )]
 pub(super) struct UpFlags {
@@ -80,11 +83,13 @@ fn terminate(process: u32) {
 }
 
 /// Starts a keeper and waits until its cluster is ready. Ctrl-C meanwhile removes the cluster.
-pub(super) fn up(_flags: &UpFlags) -> Result<ExitCode, Error> {
+pub(super) fn up() -> Result<ExitCode, Error> {
     let not_started =
         |error| Error::Backend(format!("cannot start the cluster's background process: {error}"));
     let mut signals =
         signal_hook::iterator::Signals::new([SIGINT, SIGTERM]).map_err(Error::NoSignals)?;
+
+    // The keeper gets the arguments that follow `up`.
     let mut command = Command::new(std::env::current_exe().map_err(not_started)?);
     command.arg("keep").args(std::env::args_os().skip(2));
     // The keeper outlives this program. It must not hold its pipes, or get a later Ctrl-C.
@@ -92,14 +97,16 @@ pub(super) fn up(_flags: &UpFlags) -> Result<ExitCode, Error> {
     let mut keeper = command.spawn().map_err(not_started)?;
     let process = keeper.id();
     std::thread::spawn(move || signals.forever().for_each(|_| terminate(process)));
-    for line in
-        BufReader::new(keeper.stdout.take().expect("it is a pipe")).lines().map_while(Result::ok)
-    {
+
+    let stdout = BufReader::new(keeper.stdout.take().expect("it is a pipe"));
+    for line in stdout.lines().map_while(Result::ok) {
         if line == READY {
             return Ok(ExitCode::SUCCESS);
         }
         print(&format!("{line}\n"));
     }
+
+    // The keeper has ended before its cluster was ready.
     let mut why = String::new();
     let _ = keeper.stderr.take().expect("it is a pipe").read_to_string(&mut why);
     let _ = keeper.wait();
@@ -123,19 +130,24 @@ pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
     let systems = [flags.selection.system(None, &Saving::default())?];
     let backend = in_real_time(&flags.selection, &systems)?;
     let mut scenario = systems[0].find_one(&flags.scenario)?;
-    (scenario.faults, scenario.random) = (Vec::new(), None);
-    let scenario = testbed::run::fit::fit(&backend, scenario, testbed::run::fit::MEMORY_LIMIT)?;
+    scenario.faults.clear();
+    scenario.random = None;
+    let scenario = fit(&backend, scenario, MEMORY_LIMIT)?;
     if let Some(code) = enter(&backend)? {
         return Ok(code);
     }
-    let is_up = |layout: &Layout| {
+
+    let announce = |layout: &Layout| {
         #[cfg(target_os = "linux")]
         let process = hosts::real::namespaces::outer_id();
         #[cfg(not(target_os = "linux"))]
         let process = std::process::id();
-        let (sandbox, has_namespace) = (layout.sandbox(), backend.name() == "local");
-        let (file, keeper) = (sandbox.dir().join(KEEPER), Keeper { process, has_namespace });
+        let has_namespace = backend.name() == "local";
+        let keeper = Keeper { process, has_namespace };
+        let sandbox = layout.sandbox();
+        let file = sandbox.dir().join(KEEPER);
         std::fs::write(&file, serde_json::json!(keeper).to_string()).map_err(unusable(&file))?;
+
         let mut text = format!("cluster {} of {} is ready\n", sandbox.number(), scenario.label());
         for host in layout.hosts() {
             text += &format!(
@@ -152,8 +164,9 @@ pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
         print(&format!("{text}`splitbrain down` removes it.\n{READY}\n"));
         Ok(())
     };
+
     backend
-        .keep(&scenario, is_up)
+        .keep(&scenario, announce)
         .map_err(|why| Error::Backend(format!("the cluster did not start: {why}")))?;
     Ok(ExitCode::SUCCESS)
 }
@@ -171,21 +184,27 @@ fn keepers() -> Result<Vec<(u8, Keeper)>, Error> {
 pub(super) fn exec(flags: &ExecFlags) -> Result<ExitCode, Error> {
     let mut keepers = keepers()?;
     keepers.retain(|(number, _)| flags.cluster.is_none_or(|wanted| wanted == *number));
-    let [(_, _keeper)] = &keepers[..] else {
-        return Err(Error::Usage(match listed(keepers.iter().map(|(number, _)| number)) {
-            _ if keepers.is_empty() => {
-                "there is no such cluster; start one with `splitbrain up`".to_owned()
-            }
-            numbers => format!("several clusters are up; name one of {numbers} with --cluster"),
-        }));
-    };
+    if keepers.is_empty() {
+        return Err(Error::Usage(
+            "there is no such cluster; start one with `splitbrain up`".to_owned(),
+        ));
+    }
+    if keepers.len() > 1 {
+        let numbers = listed(keepers.iter().map(|(number, _)| number));
+        return Err(Error::Usage(format!(
+            "several clusters are up; name one of {numbers} with --cluster"
+        )));
+    }
+
     #[cfg(target_os = "linux")]
-    if _keeper.has_namespace {
-        let joined = hosts::real::namespaces::join(_keeper.process);
-        joined.map_err(|error| {
+    if let [(_, keeper)] = &keepers[..]
+        && keeper.has_namespace
+    {
+        hosts::real::namespaces::join(keeper.process).map_err(|error| {
             Error::Backend(format!("cannot enter the network of the cluster: {error}"))
         })?;
     }
+
     let shell = [std::env::var("SHELL").unwrap_or_else(|_| "sh".to_owned())];
     let words = if flags.command.is_empty() { &shell[..] } else { &flags.command };
     let error = Command::new(&words[0]).args(&words[1..]).exec();
@@ -194,23 +213,12 @@ pub(super) fn exec(flags: &ExecFlags) -> Result<ExitCode, Error> {
 
 /// Removes every cluster that `up` has left running, and the remains of runs that were killed.
 /// Active runs are not affected.
-#[expect(clippy::disallowed_methods, reason = "it waits for real processes")]
 pub(super) fn down() -> Result<ExitCode, Error> {
     let mut output = String::new();
     for (number, found) in Sandbox::all().map_err(Error::Backend)? {
         output += &match found {
             Found::Owned(dir) if let Some(keeper) = Keeper::of(&dir) => {
-                terminate(keeper.process);
-                let began = Instant::now();
-                while keepers()?.iter().any(|(other, _)| *other == number) {
-                    if began.elapsed() > ENDS_TIMEOUT {
-                        let process = keeper.process;
-                        return Err(Error::Backend(format!(
-                            "cluster {number} did not stop; run `kill -KILL {process}`"
-                        )));
-                    }
-                    std::thread::sleep(POLL_INTERVAL);
-                }
+                stop(number, &keeper)?;
                 format!("removed cluster {number}\n")
             }
             Found::Owned(dir) => format!("{} belongs to an active run: kept\n", dir.display()),
@@ -222,6 +230,25 @@ pub(super) fn down() -> Result<ExitCode, Error> {
             }
         };
     }
+
     print(if output.is_empty() { "there is nothing to remove\n" } else { &output });
     Ok(ExitCode::SUCCESS)
+}
+
+/// Tells a keeper to end, and waits until its cluster is gone.
+#[expect(clippy::disallowed_methods, reason = "it waits for real processes")]
+fn stop(number: u8, keeper: &Keeper) -> Result<(), Error> {
+    terminate(keeper.process);
+
+    let began = Instant::now();
+    while keepers()?.iter().any(|(other, _)| *other == number) {
+        if began.elapsed() > STOP_TIMEOUT {
+            return Err(Error::Backend(format!(
+                "cluster {number} did not stop; run `kill -KILL {}`",
+                keeper.process
+            )));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
 }

@@ -48,9 +48,15 @@ pub(crate) struct Scored {
     pub(crate) points_max: u32,
     /// Why it has no points, in a line.
     pub(crate) failure: Option<String>,
-    /// The scenario and the first run that is not as it expects.
+    /// The first run that failed.
     #[serde(skip)]
-    pub(crate) run: Option<(Arc<Scenario>, SeedReport)>,
+    pub(crate) run: Option<FailedRun>,
+}
+
+/// A run that is not as its scenario expects.
+pub(crate) struct FailedRun {
+    pub(crate) scenario: Arc<Scenario>,
+    pub(crate) report: SeedReport,
 }
 
 impl Scorer<'_> {
@@ -59,32 +65,38 @@ impl Scorer<'_> {
     /// # Errors
     /// If the node needs real time, or a run cannot be written.
     pub(crate) fn score(&self, part: &Part, before: &[Scored]) -> Result<Scored, Error> {
-        let mut earlier = self.stage.parts.iter().zip(before);
-        let missed =
-            earlier.find(|(it, scored)| (it.required || part.breaks) && scored.failure.is_some());
-        let (failure, run) = if let Some((missed, _)) = missed {
-            (Some(format!("it counts when {} passes", missed.name)), None)
-        } else if !part.breaks {
-            let run = self.first_failure(part)?;
-            (run.as_ref().map(|(scenario, report)| failure(scenario, report)), run)
+        // Breaking a node proves nothing unless the node has passed all earlier parts.
+        let missed = self.stage.parts.iter().zip(before).find(|(earlier, scored)| {
+            (earlier.required || part.breaks) && scored.failure.is_some()
+        });
+
+        let mut run = None;
+        let failure = if let Some((missed, _)) = missed {
+            Some(format!("it counts when {} passes", missed.name))
+        } else if part.breaks {
+            self.why_unbroken(part)?
         } else {
-            (self.why_unbroken(part)?, None)
+            run = self.first_failure(part)?;
+            run.as_ref().map(|run| failure(&run.scenario, &run.report))
         };
+
         let points = if failure.is_none() { part.points } else { 0 };
         Ok(Scored { name: part.name.clone(), points, points_max: part.points, failure, run })
     }
 
-    fn first_failure(&self, part: &Part) -> Result<Option<(Arc<Scenario>, SeedReport)>, Error> {
+    fn first_failure(&self, part: &Part) -> Result<Option<FailedRun>, Error> {
         let text = Stage::file(self.stage.number, &part.name).expect("each part has its file");
         let address = format!("{STAGES_DIR}/{}/{}.toml", self.stage.number, part.name);
         let scenario = Arc::new(self.subject.parse(&part.name, &address, text)?);
-        let seeds: Vec<u64> = (0..part.seeds).map(|it| self.first_seed.wrapping_add(it)).collect();
+
+        // One seed for each core at a time, so that few runs follow a failure.
+        let seeds: Vec<u64> =
+            (0..part.seeds).map(|offset| self.first_seed.wrapping_add(offset)).collect();
         for seeds in seeds.chunks(cores()) {
-            let mut reports = self.run(&scenario, seeds, None)?.into_iter();
-            if let Some(report) =
-                reports.find(|it| summary(&scenario, it).outcome != Outcome::AsExpected)
-            {
-                return Ok(Some((scenario, report)));
+            for report in self.run(&scenario, seeds, None)? {
+                if summary(&scenario, &report).outcome != Outcome::AsExpected {
+                    return Ok(Some(FailedRun { scenario, report }));
+                }
             }
         }
         Ok(None)
@@ -96,18 +108,14 @@ impl Scorer<'_> {
         if !Path::new(&file).is_file() {
             return Ok(Some(format!("write {file}, as the chapter describes")));
         }
+
         let loaded = self.subject.load(file.as_ref()).map_err(Error::from);
-        let mut scenario = match loaded.and_then(|it| fit(&self.backend, it, MEMORY_LIMIT)) {
-            Ok(scenario) => scenario,
-            Err(error) => return Ok(Some(error.to_string())),
-        };
-        let workload = &scenario.workload;
-        let is_allowed = scenario.faults.iter().all(|it| it.fault.kind() == FaultKind::Partition)
-            && (scenario.random.is_none() && scenario.nemesis.is_none())
-            && (workload.kind, scenario.cluster.nodes) == (WorkloadKind::LIN_KV, BREAK_NODES)
-            && workload.duration <= BREAK_DURATION_MAX
-            && workload.operations() <= BREAK_OPERATIONS_MAX;
-        if !is_allowed {
+        let mut scenario =
+            match loaded.and_then(|scenario| fit(&self.backend, scenario, MEMORY_LIMIT)) {
+                Ok(scenario) => scenario,
+                Err(error) => return Ok(Some(error.to_string())),
+            };
+        if !is_within_limits(&scenario) {
             return Ok(Some(format!(
                 "{file} must have {BREAK_NODES} nodes, the workload lin-kv for at most {} s and \
                  {BREAK_OPERATIONS_MAX} operations, and no faults but [[fault]] with `partition`",
@@ -115,8 +123,9 @@ impl Scorer<'_> {
             )));
         }
         scenario.cluster.parameters.insert("services".into(), false.into());
+
         // The student has chosen these runs, so a grader's seeds do not apply.
-        let seeds = scenario.seed.map_or_else(|| Vec::from_iter(1..=part.seeds), |it| vec![it]);
+        let seeds = scenario.seed.map_or_else(|| Vec::from_iter(1..=part.seeds), |seed| vec![seed]);
         let is_broken = |report: &&SeedReport| {
             // It includes linearizability.
             report.verdict(Check::from(Promise::TruthfulErrors)).is_some_and(Verdict::is_violated)
@@ -128,12 +137,16 @@ impl Scorer<'_> {
                 "no run of {file} violates linearizability; look at one with `{replay}`"
             )));
         };
+
+        // The violation must come from the partitions.
         scenario.faults.clear();
         let without_faults = self.run(&Arc::new(scenario), &[seed], None)?;
-        Ok(without_faults
-            .iter()
-            .find(is_broken)
-            .map(|_| format!("{file} violates linearizability without its partitions, too")))
+        if without_faults.iter().any(|report| is_broken(&report)) {
+            return Ok(Some(format!(
+                "{file} violates linearizability without its partitions, too"
+            )));
+        }
+        Ok(None)
     }
 
     fn run(
@@ -161,14 +174,14 @@ impl Scorer<'_> {
         time: Duration,
     ) -> Result<(String, PathBuf), Error> {
         // Every run that is small enough misses a limit.
-        let symptom = Symptom::of(scenario, report).filter(|it| {
-            !matches!(it, Symptom::Violated(check) if check.is_limit())
-                && report.divergence.is_none()
-                && !time.is_zero()
-        });
-        let (mut text, mut scenario, mut seed) = (String::new(), scenario.clone(), report.seed);
-        if symptom.is_some() {
-            let (end, options) = (Instant::now() + time, Options { symptom, runs_max: u64::MAX });
+        let symptom = Symptom::of(scenario, report)
+            .filter(|symptom| !matches!(symptom, Symptom::Violated(check) if check.is_limit()));
+
+        let mut text = String::new();
+        let mut scenario = scenario.clone();
+        let mut seed = report.seed;
+        if symptom.is_some() && report.divergence.is_none() && !time.is_zero() {
+            let end = Instant::now() + time;
             let go_on = |_| {
                 if Instant::now() < end {
                     ControlFlow::Continue(())
@@ -176,27 +189,39 @@ impl Scorer<'_> {
                     ControlFlow::Break(())
                 }
             };
-            let shrunk = shrink(
-                &self.backend,
-                &Scenario { limits: Default::default(), ..(*scenario).clone() },
-                seed,
-                options,
-                &go_on,
-            )?;
+            let options = Options { symptom, runs_max: u64::MAX };
+            let unlimited = Scenario { limits: Default::default(), ..(*scenario).clone() };
+            let shrunk = shrink(&self.backend, &unlimited, seed, options, &go_on)?;
+
             let path = self.out.join(format!("{}-smallest.toml", scenario.id));
             run_dir::write_file(&path, &shrunk.file(&path.display().to_string()))?;
             text =
                 format!("Reduced from {} to {}: {}\n", shrunk.before, shrunk.after, path.display());
-            (scenario, seed) = (Arc::new(self.subject.load(&path)?), shrunk.seed);
+            scenario = Arc::new(self.subject.load(&path)?);
+            seed = shrunk.seed;
         }
+
         let again = self.run(&scenario, &[seed], Some(self.out))?.remove(0);
         // The first report shows where a nondeterministic run diverged.
-        text +=
-            &summary(&scenario, if report.divergence.is_some() { report } else { &again }).text();
+        let shown = if report.divergence.is_some() { report } else { &again };
+        text += &summary(&scenario, shown).text();
         Ok((text, run_dir::write_page(self.out, &scenario, seed)?))
     }
 }
 
+/// Whether a student's scenario has only partitions, and the required workload and size.
+fn is_within_limits(scenario: &Scenario) -> bool {
+    let workload = &scenario.workload;
+    scenario.faults.iter().all(|scheduled| scheduled.fault.kind() == FaultKind::Partition)
+        && scenario.random.is_none()
+        && scenario.nemesis.is_none()
+        && scenario.cluster.nodes == BREAK_NODES
+        && workload.kind == WorkloadKind::LIN_KV
+        && workload.duration <= BREAK_DURATION_MAX
+        && workload.operations() <= BREAK_OPERATIONS_MAX
+}
+
+/// The summary of a single run.
 fn summary(scenario: &Arc<Scenario>, report: &SeedReport) -> Summary {
     let batch = Batch { scenario: scenario.clone(), seeds: vec![report.seed] };
     Summary::new(&[batch], &[vec![report.clone()]], &Reproduction::Replayed)
@@ -205,12 +230,19 @@ fn summary(scenario: &Arc<Scenario>, report: &SeedReport) -> Summary {
 /// What is wrong with a run, in a line.
 fn failure(scenario: &Arc<Scenario>, report: &SeedReport) -> String {
     let summary = summary(scenario, report);
-    let wrong = summary.batches[0].guarantees.iter().filter(|it| it.outcome != Outcome::AsExpected);
-    let (violated, unknown): (Vec<_>, Vec<_>) = wrong.partition(|it| it.violated > 0);
-    let mut reasons = (violated.iter().map(|it| format!("{} is violated", it.guarantee)))
-        .chain(report.failures.iter().map(|it| it.reason()))
-        .chain(unknown.iter().map(|it| format!("{} is unknown", it.guarantee)));
-    let first = reasons.next().unwrap_or_default();
-    let line = first.lines().next().unwrap_or_default().trim_end_matches(':');
+    let guarantees = &summary.batches[0].guarantees;
+    let unexpected = || guarantees.iter().filter(|row| row.outcome != Outcome::AsExpected);
+
+    let reason = if let Some(violated) = unexpected().find(|row| row.violated > 0) {
+        format!("{} is violated", violated.guarantee)
+    } else if let Some(failure) = report.failures.first() {
+        failure.reason()
+    } else if let Some(unknown) = unexpected().next() {
+        format!("{} is unknown", unknown.guarantee)
+    } else {
+        String::new()
+    };
+
+    let line = reason.lines().next().unwrap_or_default().trim_end_matches(':');
     format!("seed {}: {}", report.seed, checker::text::shortened(line, FAILURE_MAX))
 }

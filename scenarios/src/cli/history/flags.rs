@@ -96,7 +96,13 @@ pub(crate) struct Input {
     #[arg(long, help_heading = "Reading")]
     keys: Option<Keys>,
     /// Set the initial value of registers, also in transactions [default: none].
-    #[arg(long, value_name = "VALUE", value_parser = json, allow_negative_numbers = true, help_heading = "Reading")]
+    #[arg(
+        long,
+        value_name = "VALUE",
+        value_parser = json,
+        allow_negative_numbers = true,
+        help_heading = "Reading"
+    )]
     initial: Option<Value>,
 
     /// Count stale elements of a set as a violation.
@@ -118,10 +124,22 @@ pub(crate) struct Input {
     forbid_duplicates: bool,
 
     /// Give up a history with `unknown` after this time, such as 500ms, 30s or 10m.
-    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "60s", help_heading = "Limits")]
+    #[arg(
+        long,
+        value_name = "TIME",
+        value_parser = duration,
+        default_value = "60s",
+        help_heading = "Limits"
+    )]
     time_limit: Duration,
     /// Give up with `unknown` if the program needs more memory, such as 200MB or 8GiB.
-    #[arg(long, value_name = "SIZE", value_parser = size, default_value = "4GiB", help_heading = "Limits")]
+    #[arg(
+        long,
+        value_name = "SIZE",
+        value_parser = size,
+        default_value = "4GiB",
+        help_heading = "Limits"
+    )]
     memory_limit: ByteSize,
     /// Search this many keys in parallel [default: the number of cores].
     #[arg(long, value_name = "N", help_heading = "Limits")]
@@ -188,19 +206,22 @@ pub(crate) fn flag(name: &str, value: Option<impl ValueEnum>) -> Option<String> 
     Some(format!("--{name}={}", value?.to_possible_value()?.get_name()))
 }
 
+/// Parses a value in JSON, or a keyword of EDN.
 fn json(text: &str) -> Result<Value, &'static str> {
-    let keyword = text.strip_prefix(':').map(|name| Value::Keyword(name.into()));
-    keyword
-        .or_else(|| serde_json::from_str(text).ok())
-        .ok_or("expected JSON or a keyword, such as 0, '\"a\"' or :a")
+    if let Some(name) = text.strip_prefix(':') {
+        return Ok(Value::Keyword(name.into()));
+    }
+    serde_json::from_str(text).map_err(|_| "expected JSON or a keyword, such as 0, '\"a\"' or :a")
 }
 
 /// Parses a duration. A number without a unit is seconds, as in Jepsen.
 fn duration(text: &str) -> Result<Duration, &'static str> {
-    let seconds = text.parse().ok().and_then(|it| Duration::try_from_secs_f64(it).ok());
-    seconds
-        .or_else(|| humantime::parse_duration(text).ok())
-        .ok_or("expected a duration, such as 30s")
+    if let Ok(seconds) = text.parse()
+        && let Ok(duration) = Duration::try_from_secs_f64(seconds)
+    {
+        return Ok(duration);
+    }
+    humantime::parse_duration(text).map_err(|_| "expected a duration, such as 30s")
 }
 
 fn size(text: &str) -> Result<ByteSize, &'static str> {

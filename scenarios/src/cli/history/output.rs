@@ -1,10 +1,10 @@
-//! What the program prints.
+//! The output of `check` and `explain`, as text and as JSON.
 
-use std::fmt::Write;
+use std::borrow::Cow;
 
 use anyhow::Context as _;
 use checker::{
-    Analysis, History, NodeEvent, Operation,
+    Analysis, History, NodeEvent,
     analysis::Named,
     registry::Entry,
     text::{counted, printable},
@@ -23,29 +23,34 @@ pub(crate) fn text(
     analysis: &Analysis,
     names_unchecked: bool,
 ) -> String {
-    let count = |(ok, failed), it: &Operation| {
-        (ok + usize::from(it.is_ok()), failed + usize::from(it.is_failed()))
-    };
-    let (all, (ok, failed)) =
-        (history.operations().len(), history.operations().iter().fold((0, 0), count));
-    let mut lines = vec![format!(
-        "{}: {} ({ok} ok, {failed} failed, {} indeterminate) in {}{}",
-        printable(name),
-        counted(all, "operation"),
-        all - ok - failed,
-        history.format().unwrap_or_default(),
-        events.map_or(String::new(), |events| format!(", {} node events", events.len())),
-    )];
+    let mut lines = vec![heading(name, history, events)];
     let inferred = if analysis.model_inferred { ", inferred from the operations" } else { "" };
     lines.push(format!("model: {}{inferred}", analysis.model));
     lines.extend(analysis.reading.iter().map(|line| format!("reading: {line}")));
+
     lines.extend(verdict_lines(&analysis.verdicts));
     lines.extend(strictness_note(analysis));
     if names_unchecked && !analysis.not_checked.is_empty() {
-        let names: Vec<&str> = analysis.not_checked.iter().map(|it| it.name()).collect();
+        let names: Vec<&str> = analysis.not_checked.iter().map(|check| check.name()).collect();
         lines.push(format!("not checked: {}; select them with --guarantee", names.join(", ")));
     }
     lines.join("\n") + "\n"
+}
+
+/// The line that says what a history contains.
+fn heading(name: &str, history: &History, events: Option<&[NodeEvent]>) -> String {
+    let operations = history.operations();
+    let ok = operations.iter().filter(|operation| operation.is_ok()).count();
+    let failed = operations.iter().filter(|operation| operation.is_failed()).count();
+    let indeterminate = operations.len() - ok - failed;
+
+    format!(
+        "{}: {} ({ok} ok, {failed} failed, {indeterminate} indeterminate) in {}{}",
+        printable(name),
+        counted(operations.len(), "operation"),
+        history.format().unwrap_or_default(),
+        events.map_or(String::new(), |events| format!(", {} node events", events.len())),
+    )
 }
 
 /// Explains why Maelstrom may accept a history, if only checks that it lacks are violated.
@@ -56,12 +61,12 @@ fn strictness_note(analysis: &Analysis) -> Option<String> {
     let promises = analysis.model.promises();
     let is_strict =
         |name: &&str| promises.iter().any(|promise| promise.is_strict() && promise.name() == *name);
-    (!names.is_empty() && names.iter().all(is_strict)).then(|| {
-        format!(
-            "note: Maelstrom does not check {}, so it may accept this history",
-            names.join(" or ")
-        )
-    })
+    if names.is_empty() || !names.iter().all(is_strict) {
+        return None;
+    }
+
+    let names = names.join(" or ");
+    Some(format!("note: Maelstrom does not check {names}, so it may accept this history"))
 }
 
 /// The verdicts of a check that was given up, as human-readable text.
@@ -74,13 +79,13 @@ fn verdict_lines(verdicts: &[Named]) -> Vec<String> {
     for named in verdicts {
         let checked = &named.checked;
         lines.push(format!("{:<24} {}", named.guarantee, checked.verdict));
+
         for (number, anomaly) in checked.other_anomalies().iter().enumerate() {
             let heading = if anomaly.forbidden { "also found" } else { "found, but allowed" };
-            lines.push(match number {
-                ..OTHER_ANOMALIES_MAX => format!("{heading}: {}", anomaly.evidence),
-                _ => {
-                    format!("{heading}: {} (--json and the report have the evidence)", anomaly.name)
-                }
+            lines.push(if number < OTHER_ANOMALIES_MAX {
+                format!("{heading}: {}", anomaly.evidence)
+            } else {
+                format!("{heading}: {} (--json and the report have the evidence)", anomaly.name)
             });
         }
         if !checked.ruled_out.is_empty() {
@@ -119,12 +124,13 @@ pub(crate) fn unfinished_json(name: &str, verdicts: &[Named]) -> String {
 
 fn json_line(output: &impl Serialize) -> String {
     let json = serde_json::to_string(output).expect("every field has a text form");
+
     // JSON allows some characters unescaped that control a terminal.
     let mut safe = String::with_capacity(json.len() + 1);
     for c in json.chars() {
         match printable(c.encode_utf8(&mut [0; 4])) {
-            std::borrow::Cow::Borrowed(_) => safe.push(c),
-            std::borrow::Cow::Owned(_) => drop(write!(safe, "\\u{:04x}", u32::from(c))),
+            Cow::Borrowed(_) => safe.push(c),
+            Cow::Owned(_) => safe += &format!("\\u{:04x}", u32::from(c)),
         }
     }
     safe + "\n"

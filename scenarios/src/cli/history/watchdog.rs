@@ -72,6 +72,7 @@ pub(super) fn watch<T>(
             process::exit(give_up(reason).into());
         });
 
+        // Dropping the sender ends the thread, also if the work panics.
         let _running = running;
         work()
     })

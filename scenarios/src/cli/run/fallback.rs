@@ -62,7 +62,7 @@ pub(in crate::cli) fn restart_on_local(why: &str) -> Error {
     );
 
     let mut arguments: Vec<_> = std::env::args_os().skip(1).collect();
-    arguments.insert(1, "--backend=local".into());
+    arguments.insert(1, "--backend=local".into()); // After the name of the command.
     let error = match std::env::current_exe() {
         Ok(program) => Command::new(program).args(arguments).exec(),
         Err(error) => error,

@@ -52,9 +52,13 @@ impl<'a> Plan<'a> {
     ) -> Result<Self, Error> {
         let is_suite = named.is_empty();
         let mut plan = Self { flags, backend, is_suite, batches: Vec::new(), left_out: Vec::new() };
-        let suite = flags.suite.unwrap_or(default_suite(host)).names().filter(|_| is_suite);
-        for name in named.iter().map(String::as_str).chain(suite.map(|name| name as &str)) {
+        for name in named {
             plan.add(name, systems)?;
+        }
+        if is_suite {
+            for name in flags.suite.unwrap_or(default_suite(host)).names() {
+                plan.add(name, systems)?;
+            }
         }
 
         if plan.batches.is_empty()
@@ -64,7 +68,9 @@ impl<'a> Plan<'a> {
         }
 
         // A simulator's suite has scenarios for only one variant. They need no notice.
-        plan.left_out.retain(|_| host.is_none() || !is_suite);
+        if host.is_some() && is_suite {
+            plan.left_out.clear();
+        }
         Ok(plan)
     }
 
@@ -84,9 +90,11 @@ impl<'a> Plan<'a> {
                 );
             }
 
-            let mut checks = scenario.checks().into_iter();
-            if checks.all(|check| check.is_required() || scenario.expected(check) == Expected::Any)
-            {
+            let promises_nothing = scenario
+                .checks()
+                .into_iter()
+                .all(|check| check.is_required() || scenario.expected(check) == Expected::Any);
+            if promises_nothing {
                 eprintln!(
                     "note: {label} promises nothing for the workload {}, so a violation does not \
                      fail {id}",
@@ -98,77 +106,76 @@ impl<'a> Plan<'a> {
 
     /// Adds a scenario on all systems. A scenario that was named must run on one.
     fn add(&mut self, name: &str, systems: &[Selected]) -> Result<(), Error> {
-        let (before, mut first_error) = (self.batches.len(), None);
+        let batches_before = self.batches.len();
+        let mut first_error = None;
+
         for selected in systems {
-            let (scenario, outcomes) = match selected.subject.find(name) {
-                Ok(scenario) => {
-                    let variants =
-                        selected.variants_of(&scenario).into_iter().map(|it| scenario.under(it));
-                    (scenario.id.clone(), variants.map(|it| (it.label(), self.batch(it))).collect())
-                }
+            let scenario = match selected.subject.find(name) {
+                Ok(scenario) => scenario,
+                // A line that is invalid for this system may be valid for another.
                 Err(error @ ScenarioError::Line(_)) => {
-                    let any = selected.subject.parse("", "", "name = \"x\"");
-                    let label = any.map_or(selected.subject.system.name.clone(), |any| {
-                        any.under(selected.variants.first().unwrap_or(&any.variant)).label()
-                    });
+                    let error = Error::from(error);
                     let id = Path::new(name).file_stem().unwrap_or_default().to_string_lossy();
-                    (id.into_owned(), vec![(label, Err(error.into()))])
+                    self.leave_out(&id, label_of(selected), &error);
+                    first_error.get_or_insert(error);
+                    continue;
                 }
                 Err(error) => return Err(error.into()),
             };
-            for (system, batch) in outcomes {
-                match batch {
+
+            for variant in selected.variants_of(&scenario) {
+                let under_variant = scenario.under(variant);
+                let label = under_variant.label();
+                match self.batch(under_variant) {
                     Ok(batch) => self.add_batch(batch)?,
                     Err(error) => {
-                        let (scenario, backend) =
-                            (scenario.clone(), self.backend.name().to_owned());
-                        let why = Some(error.to_string());
-                        self.left_out.push(Row {
-                            scenario,
-                            system,
-                            backend,
-                            why,
-                            ..Row::default()
-                        });
+                        self.leave_out(&scenario.id, label, &error);
                         first_error.get_or_insert(error);
                     }
                 }
             }
         }
-        first_error.filter(|_| !self.is_suite && self.batches.len() == before).map_or(Ok(()), Err)
+
+        match first_error {
+            Some(error) if !self.is_suite && self.batches.len() == batches_before => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    fn leave_out(&mut self, scenario: &str, system: String, why: &Error) {
+        self.left_out.push(Row {
+            scenario: scenario.to_owned(),
+            system,
+            backend: self.backend.name().to_owned(),
+            why: Some(why.to_string()),
+            ..Row::default()
+        });
     }
 
     fn add_batch(&mut self, batch: Batch) -> Result<(), Error> {
+        // Two batches with one directory would overwrite each other's runs.
         let dir = run_dir::of_batch(&batch.scenario);
         if self.batches.iter().any(|other| run_dir::of_batch(&other.scenario) == dir) {
-            let (id, label) = (&batch.scenario.id, batch.scenario.label());
+            let id = &batch.scenario.id;
+            let label = batch.scenario.label();
             return Err(Error::Usage(format!(
                 "{id} on {label} is named twice; remove one, or rename its file"
             )));
         }
+
         self.batches.push(batch);
         Ok(())
     }
 
+    /// Fits a scenario to the backend, and chooses its seeds. An error says why it is left out.
     fn batch(&self, mut scenario: Scenario) -> Result<Batch, Error> {
-        let flags = self.flags;
-        let is_slow = self.backend.is_real() || scenario.has_servers();
-        let runs = match (is_slow, self.is_suite && !flags.matrix) {
-            (true, _) => 1,
-            (false, true) => SUITE_RUNS,
-            (false, false) if scenario.has_stdio_nodes() => PROGRAM_RUNS,
-            (false, false) => SEEDS_TO_SHOW_VIOLATION as u64,
-        };
-        let seeds = match (flags.run.seed, &flags.run.seeds, scenario.seed) {
-            (Some(seed), _, _) | (None, None, Some(seed)) => vec![seed],
-            (None, Some(seeds), _) => seeds.iter().collect(),
-            (None, None, None) => (1..=runs).collect(),
-        };
-
+        let seeds = self.seeds(&scenario);
         adjust_rate(&mut scenario, self.backend);
-        let scenario = fit(self.backend, scenario, flags.run.limit.bytes)?;
-        if let Some(fault) =
-            scenario.untolerated().filter(|_| self.is_suite && !scenario.is_simulated())
+        let scenario = fit(self.backend, scenario, self.flags.run.limit.bytes)?;
+
+        if self.is_suite
+            && !scenario.is_simulated()
+            && let Some(fault) = scenario.untolerated()
         {
             return Err(Error::Usage(format!(
                 "{} does not claim to tolerate {fault}",
@@ -176,5 +183,34 @@ impl<'a> Plan<'a> {
             )));
         }
         Ok(Batch { scenario: Arc::new(scenario), seeds })
+    }
+
+    /// The seeds that the flags name, or else the one in the file, or else the default.
+    fn seeds(&self, scenario: &Scenario) -> Vec<u64> {
+        match (self.flags.run.seed, self.flags.run.seeds, scenario.seed) {
+            (Some(seed), _, _) | (None, None, Some(seed)) => vec![seed],
+            (None, Some(seeds), _) => seeds.iter().collect(),
+            (None, None, None) => (1..=self.default_runs(scenario)).collect(),
+        }
+    }
+
+    fn default_runs(&self, scenario: &Scenario) -> u64 {
+        if self.backend.is_real() || scenario.has_servers() {
+            1
+        } else if self.is_suite && !self.flags.matrix {
+            SUITE_RUNS
+        } else if scenario.has_stdio_nodes() {
+            PROGRAM_RUNS
+        } else {
+            SEEDS_TO_SHOW_VIOLATION as u64
+        }
+    }
+}
+
+/// The label of a system whose scenario is invalid. It is taken from an empty scenario.
+fn label_of(selected: &Selected) -> String {
+    match selected.subject.parse("", "", "name = \"x\"") {
+        Ok(empty) => empty.under(selected.variants.first().unwrap_or(&empty.variant)).label(),
+        Err(_) => selected.subject.system.name.clone(),
     }
 }

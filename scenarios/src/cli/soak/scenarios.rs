@@ -16,6 +16,7 @@ use crate::cli::{Host, default_suite};
 /// Turns of `random` for each turn of a scenario whose fault it does not draw.
 const TURNS_OF_RANDOM: usize = 10;
 
+/// Time without faults at the end of a run of `random`.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
 
 /// The fields of a plan with the same names.
@@ -24,6 +25,7 @@ pub(super) struct Chosen {
     pub(super) crash_points: Option<Arc<Scenario>>,
 }
 
+/// The scenarios that the flags name, or else the default for this program and backend.
 pub(super) fn choose(
     host: Host,
     flags: &SoakFlags,
@@ -34,10 +36,10 @@ pub(super) fn choose(
     let suite = default_suite(host).names();
 
     if flags.crash_points {
+        if !backend.sees_calls() {
+            return Err(usage("--crash-points needs real programs in virtual time; remove it"));
+        }
         let scenario = match &flags.scenarios[..] {
-            _ if !backend.sees_calls() => {
-                return Err(usage("--crash-points needs real programs in virtual time; remove it"));
-            }
             [] => read("random")?,
             [name] => read(name)?,
             _ => return Err(usage("--crash-points takes one scenario; name one")),
@@ -68,6 +70,7 @@ pub(super) fn choose(
     Ok(Chosen { scenarios, crash_points: backend.sees_calls().then_some(random) })
 }
 
+/// Reads a scenario, applies `--faults`, and fits it to the backend.
 fn read(
     name: &str,
     flags: &SoakFlags,
@@ -103,8 +106,10 @@ fn with_short_quiet_period(random: &Scenario) -> Scenario {
 }
 
 fn replaces_data(scenario: &Scenario) -> bool {
-    let mut faults = scenario.faults.iter().map(|scheduled| &scheduled.fault);
-    faults.any(|fault| matches!(fault, Fault::Disk { fault, .. } if fault.replaces_data()))
+    scenario.faults.iter().any(|scheduled| match &scheduled.fault {
+        Fault::Disk { fault, .. } => fault.replaces_data(),
+        _ => false,
+    })
 }
 
 fn usage(why: &str) -> Error {

@@ -18,6 +18,7 @@ const OVERTIME_MIN: Duration = Duration::from_secs(60);
 /// Seconds between two lines of progress, if stderr is not a terminal.
 const LINE_INTERVAL: u64 = 30;
 
+/// Shows a soak's progress, and ends it at Ctrl-C, `--for` or `--fail-fast`.
 pub(super) struct Terminal<'a> {
     flags: &'a SoakFlags,
     is_real: bool,

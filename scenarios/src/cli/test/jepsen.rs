@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::Args;
-
 use testbed::error::Error;
 
 /// The nodes without any flag: `n1` to `n5`.
@@ -55,13 +54,19 @@ impl JepsenFlags {
             })?,
             None => String::new(),
         };
-        let names = self.nodes.iter().map(String::as_str).chain(listed.lines());
-        let names: Vec<_> = names.map(str::trim).filter(|name| !name.is_empty()).collect();
+        let names: Vec<_> = self
+            .nodes
+            .iter()
+            .map(String::as_str)
+            .chain(listed.lines())
+            .map(str::trim)
+            .filter(|name| !name.is_empty())
+            .collect();
         if names.is_empty() {
             return Ok(DEFAULT_NODES);
         }
 
-        let first = u16::from(!names.contains(&"n0"));
+        let first = if names.contains(&"n0") { 0 } else { 1 };
         let count = u16::try_from(names.len()).unwrap_or(u16::MAX);
         let last = count - 1 + first;
         if !(first..=last).all(|number| names.contains(&&*format!("n{number}"))) {
