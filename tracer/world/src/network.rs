@@ -170,6 +170,7 @@ impl Network {
         let result = step(connection, &mut context);
         let Context { segments, wakes, .. } = context;
 
+        // A socket has one event in the queue, for the earliest of its timers.
         let deadline = connection.deadline(&socket.options).and_then(|due| host.run_time(due));
         let deadline = deadline.map(|due| due.max(self.now));
         if socket.timer.map(|ticket| ticket.time) != deadline {
@@ -179,6 +180,8 @@ impl Network {
             socket.timer = deadline.map(|due| self.events.schedule(due, Event::Timer(id)));
         }
 
+        // A closed connection frees its addresses at once. Its socket stays while a program has it,
+        // or can still accept it.
         let local = socket.local;
         let peer = socket.peer.expect("a connection has a peer");
         if connection.is_closed() && !was_closed {
@@ -193,6 +196,7 @@ impl Network {
             let body = Body::Tcp(segment);
             self.transmit(Packet { from, to, source: local, destination: peer, body });
         }
+
         if is_garbage {
             self.free(id);
         } else if wakes {
@@ -208,6 +212,7 @@ impl Network {
         }
     }
 
+    /// Sends a packet: schedules its arrival, unless it is lost.
     fn transmit(&mut self, packet: Packet) {
         if !self.hosts[&packet.from].is_running() {
             return;

@@ -77,6 +77,7 @@ impl Connection {
         self.connect(context);
     }
 
+    /// Takes the bytes for which the send buffer has room, and returns their number.
     pub(super) fn write(
         &mut self,
         bytes: &[u8],
@@ -96,6 +97,7 @@ impl Connection {
         Ok(length)
     }
 
+    /// Returns at most `limit` bytes, and none at the end of the stream.
     pub(super) fn read(
         &mut self,
         limit: usize,

@@ -61,6 +61,7 @@ impl Network {
         self.drive(id, |connection, context| connection.answer(syn, context));
     }
 
+    /// Passes a segment to a half-open connection. Once established, that joins the backlog.
     fn continue_handshake(&mut self, listener: SocketId, id: SocketId, segment: &Segment) {
         match self.listener(listener) {
             None => self.drive(id, Connection::abort),

@@ -93,8 +93,10 @@ impl Host {
 
     /// The source address of packets from a socket that is bound to `bound`.
     pub(super) fn source(&self, bound: IpAddr, destination: IpAddr) -> IpAddr {
+        if self.owns(bound) {
+            return bound;
+        }
         match destination {
-            _ if self.owns(bound) => bound,
             IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
             IpAddr::V4(address) if address.is_loopback() => Ipv4Addr::LOCALHOST.into(),
             IpAddr::V4(_) => self.address.into(),

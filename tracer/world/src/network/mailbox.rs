@@ -24,6 +24,7 @@ pub struct Received {
 #[derive(Debug, Default)]
 pub(super) struct Mailbox {
     datagrams: VecDeque<Received>,
+    /// Bytes of the receive buffer that the datagrams take.
     used: usize,
     pub(super) error: Option<SocketError>,
     pub(super) is_read_shut: bool,
@@ -48,7 +49,11 @@ impl Mailbox {
 
         let next = if peeks { self.datagrams.front().cloned() } else { self.datagrams.pop_front() };
         let Some(mut datagram) = next else {
-            return self.is_read_shut.then(Received::default).ok_or(SocketError::WouldBlock);
+            return if self.is_read_shut {
+                Ok(Received::default())
+            } else {
+                Err(SocketError::WouldBlock)
+            };
         };
         if !peeks {
             self.used -= datagram.bytes.len() + OVERHEAD;

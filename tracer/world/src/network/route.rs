@@ -29,6 +29,7 @@ pub(super) struct Route {
     /// The arrival that the link drew for the previous packet, and that with the gaps of splits.
     last_drawn: Duration,
     last_arrival: Duration,
+    /// Bytes of the datagrams in flight.
     datagram_bytes: usize,
 }
 
@@ -63,6 +64,7 @@ impl Route {
         iter::once(packet).chain(rest)
     }
 
+    /// The length of the first part, if a payload is split. A long one is split between frames.
     fn draw_split(&self, length: usize, now: Duration) -> Option<usize> {
         if length < 2 {
             return None;
@@ -90,7 +92,8 @@ impl Route {
         self.last_arrival = if overtakes { drawn } else { drawn.max(self.last_arrival + gap) };
         self.last_drawn = drawn;
 
-        Some(Arrivals { original: self.last_arrival, copy: copy.filter(|_| self.admit(packet)) })
+        let copy = if copy.is_some() && self.admit(packet) { copy } else { None };
+        Some(Arrivals { original: self.last_arrival, copy })
     }
 
     /// The same for a packet that stays on its host, where links have no faults.
@@ -99,6 +102,7 @@ impl Route {
         self.admit(packet).then_some(self.last_arrival)
     }
 
+    /// Counts a datagram as in flight. Returns `false` if it must be dropped.
     fn admit(&mut self, packet: &Packet) -> bool {
         let Body::Udp(bytes) = &packet.body else { return true };
         let fits = self.datagram_bytes + bytes.len() <= DATAGRAM_BYTES_MAX;

@@ -64,8 +64,10 @@ impl Network {
         let socket = &self.sockets[&id];
         let is_connected = socket.protocol() == Protocol::Udp
             || !matches!(socket.status().state, TcpState::SynSent | TcpState::Closed);
-        let peer = socket.peer.filter(|_| is_connected).ok_or(SocketError::NotConnected)?;
-        Ok(socket.shown(peer))
+        match socket.peer {
+            Some(peer) if is_connected => Ok(socket.shown(peer)),
+            _ => Err(SocketError::NotConnected),
+        }
     }
 
     /// `bind`. With port zero, the host chooses one.
@@ -178,6 +180,8 @@ impl Network {
         if self.hosts[&host].connections.contains_key(&(source, peer)) {
             return Err(SocketError::AddressNotAvailable);
         }
+
+        // The new port must not connect the socket to itself, nor repeat an existing connection.
         let local = self.occupy(id, source, |host, port| {
             let local = SocketAddr::new(source.ip(), port);
             local != peer && !host.connections.contains_key(&(local, peer))
@@ -241,6 +245,8 @@ impl Network {
     /// `connect` to `AF_UNSPEC`: undoes `connect` or `listen`, and resets the connections.
     pub fn disconnect(&mut self, id: SocketId) {
         self.drive(id, Connection::abort);
+
+        // Only a port that the program has asked for stays bound.
         if self.sockets[&id].requested.port() == 0 {
             self.release_port(id);
         }
@@ -276,7 +282,7 @@ impl Network {
                 // This has its effect even if it fails. Programs use it to wake a reader.
                 mailbox.is_read_shut |= how != Shutdown::Write;
                 mailbox.is_write_shut |= how != Shutdown::Read;
-                socket.peer.map(drop).ok_or(SocketError::NotConnected)
+                if socket.peer.is_some() { Ok(()) } else { Err(SocketError::NotConnected) }
             }
             State::Idle | State::Connected(_) => self
                 .drive(id, |connection, context| connection.shutdown(how, context))
@@ -300,6 +306,7 @@ impl Network {
         socket.owner = Owner::Nobody;
         self.release_port(id);
 
+        // A socket with a connection is freed when that ends.
         if self.drive(id, Connection::close).is_none() {
             self.disconnect(id);
             self.free(id);

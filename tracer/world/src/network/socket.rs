@@ -31,6 +31,7 @@ pub enum Protocol {
     Udp,
 }
 
+/// Who holds a socket, in the order of the life of an accepted one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
     /// This listener has received the SYN.
@@ -55,6 +56,7 @@ pub(super) enum State {
 #[derive(Debug, Default)]
 pub(super) struct Listener {
     pub(super) backlog: usize,
+    /// The established connections that wait for `accept`.
     pub(super) ready: VecDeque<SocketId>,
 }
 
@@ -65,7 +67,8 @@ impl Listener {
     }
 }
 
-/// Its addresses are never v4-mapped: [`Socket::shown`] maps them for the program.
+/// A TCP or UDP socket. Its addresses are never v4-mapped: [`Socket::shown`] maps them for the
+/// program.
 #[derive(Debug)]
 pub(super) struct Socket {
     pub(super) host: Ipv4Addr,

@@ -75,6 +75,7 @@ impl Network {
         bytes: &[u8],
         to: Option<SocketAddr>,
     ) -> Result<usize, SocketError> {
+        // The first datagram binds a socket that has no port.
         self.occupy(id, self.sockets[&id].local, |_, _| true)?;
         if let Some(error) = self.take_error(id) {
             return Err(error);

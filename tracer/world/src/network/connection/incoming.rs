@@ -61,16 +61,20 @@ impl Incoming {
         } else if segment.payload.len() > self.early.get(&segment.sequence).map_or(0, Vec::len) {
             self.early.insert(segment.sequence, segment.payload.clone());
         }
+
+        // The segment may have closed a gap.
         while let Some(entry) = self.early.first_entry().filter(|entry| *entry.key() <= self.next) {
             let (sequence, payload) = entry.remove_entry();
             self.append(sequence, &payload);
         }
 
+        // The FIN has a sequence number of its own.
         if self.fin == Some(self.next) {
             self.next += 1;
         }
     }
 
+    /// Adds the part of a payload that is new. It must not begin beyond a gap.
     fn append(&mut self, sequence: u64, payload: &[u8]) {
         let new = payload.get((self.next - sequence) as usize..).unwrap_or_default();
         self.buffer.push(new);

@@ -21,6 +21,7 @@ impl Connection {
 
         if self.state == TcpState::SynReceived {
             if !self.outgoing.is_confirmed_by(segment) {
+                // The peer repeats its SYN, so it has not received the reply.
                 if segment.syn {
                     self.emit(self.outgoing.oldest(), context);
                 }
@@ -37,6 +38,7 @@ impl Connection {
             return;
         }
 
+        // Each of these steps may close the connection.
         self.on_ack(segment, context);
         if !self.is_closed() {
             self.on_payload(segment, context);
@@ -88,6 +90,7 @@ impl Connection {
         if !self.outgoing.on_ack(segment) {
             return;
         }
+
         self.timers.on_progress(was_in_flight.then(|| context.now.saturating_sub(segment.echo)));
         context.wakes |= !was_writable && self.is_writable(context.options);
 
@@ -116,12 +119,14 @@ impl Connection {
         self.incoming.insert(segment);
 
         if self.incoming.unread() > unread {
+            // Nobody will read these bytes, and a reset tells the peer so.
             if self.is_read_shut && self.is_write_shut() {
                 return self.abort(context);
             }
             context.wakes = true;
         }
 
+        // Anything out of order is acknowledged at once, so that the peer learns of a loss.
         let is_in_order = !is_old && !had_gap && !self.incoming.has_gap();
         if is_in_order && !segment.fin && !self.incoming.is_ack_urgent() {
             self.timers.ack_at.get_or_insert(context.now + ACK_DELAY);

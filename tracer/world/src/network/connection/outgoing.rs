@@ -82,13 +82,15 @@ impl Outgoing {
     /// Takes in a segment's acknowledgement and window. Returns whether the stream can move on:
     /// something in flight has arrived, or a full window has opened.
     pub(super) fn on_ack(&mut self, segment: &Segment) -> bool {
-        let Some(ack) = segment.ack.filter(|ack| (self.acknowledged..=self.sent).contains(ack))
-        else {
+        let Some(ack) = segment.ack else { return false };
+        if !(self.acknowledged..=self.sent).contains(&ack) {
             return false;
-        };
+        }
+
         let has_opened = !self.is_in_flight() && ack + segment.window > self.window_end;
         let has_arrived = ack > self.acknowledged;
 
+        // SYN and FIN have sequence numbers, but no bytes in the buffer.
         let start = ack.clamp(self.start, self.bytes_end());
         self.buffer.consume((start - self.start) as usize);
         self.start = start;

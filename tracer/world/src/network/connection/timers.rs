@@ -58,7 +58,7 @@ impl Timers {
         let is_reliable = self.retries() <= 2;
         self.stall = None;
 
-        if let Some(sample) = sample.filter(|_| is_reliable) {
+        if is_reliable && let Some(sample) = sample {
             let is_first = self.round_trip.is_zero();
             let smoothed = if is_first { sample } else { (self.round_trip * 7 + sample) / 8 };
             self.round_trip = Duration::from_micros(smoothed.as_micros() as u64);
@@ -90,12 +90,14 @@ impl Connection {
         self.timers.ack_at.into_iter().chain(self.silence_deadline(options)).min()
     }
 
+    /// When the silence of the peer calls for a retransmission, a probe, or the end.
     fn silence_deadline(&self, options: &Options) -> Option<Duration> {
         if let Some(stall) = self.timers.stall {
             // The user's timeout cuts a wait short, except for the first one.
-            let limit = options.user_timeout.filter(|_| stall.retries > 0);
-            let give_up_at = limit.map_or(Duration::MAX, |limit| stall.since + limit);
-            return Some(stall.retry_at.min(give_up_at));
+            return Some(match options.user_timeout {
+                Some(limit) if stall.retries > 0 => stall.retry_at.min(stall.since + limit),
+                _ => stall.retry_at,
+            });
         }
 
         let wait = if self.is_orphan {
@@ -129,6 +131,7 @@ impl Connection {
             return self.end(Some(SocketError::TimedOut), context);
         }
 
+        // With nothing in flight, the stall is a wait for the peer's window to open.
         if self.outgoing.is_in_flight() {
             let segment = self.outgoing.on_timeout();
             self.emit(segment, context);
