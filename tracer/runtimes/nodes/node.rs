@@ -32,16 +32,18 @@ impl Node {
 
     fn handle(&mut self, line: &str) {
         let message: Value = serde_json::from_str(line).expect("input is JSON");
-        let (src, body) = (message["src"].as_str().expect("it has a sender"), &message["body"]);
+        let src = message["src"].as_str().expect("it has a sender");
+        let body = &message["body"];
         let kind = body["type"].as_str().expect("it has a type");
+
         let mut reply = json!({ "type": format!("{kind}_ok"), "in_reply_to": body["msg_id"] });
         let list = |name: &str| body[name].as_array().into_iter().flatten();
         match kind {
             "init" => {
                 self.name = body["node_id"].clone();
                 let peers =
-                    list("node_ids").filter(|it| **it != self.name).filter_map(Value::as_str);
-                self.known = peers.map(|it| (it.to_owned(), BTreeSet::new())).collect();
+                    list("node_ids").filter(|id| **id != self.name).filter_map(Value::as_str);
+                self.known = peers.map(|peer| (peer.to_owned(), BTreeSet::new())).collect();
             }
             "broadcast" => self.values.extend(body["message"].as_u64()),
             "read" => reply["messages"] = json!(self.values),
@@ -55,6 +57,7 @@ impl Node {
             }
             _ => {}
         }
+
         if kind != "gossip_ok" {
             self.send(src, &reply);
         }
@@ -83,7 +86,10 @@ fn with_threads(node: &Mutex<Node>) {
                 lock(node).gossip();
             }
         });
-        std::io::stdin().lines().map_while(Result::ok).for_each(|line| lock(node).handle(&line));
+
+        for line in std::io::stdin().lines().map_while(Result::ok) {
+            lock(node).handle(&line);
+        }
         std::process::exit(0);
     })
 }
@@ -96,6 +102,7 @@ async fn with_tasks(node: Arc<Mutex<Node>>) {
             lock(&gossiping).gossip();
         }
     });
+
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Ok(Some(line)) = lines.next_line().await {
         let node = node.clone();

@@ -25,7 +25,7 @@ workload = { kind = "broadcast", clients = 3, duration = "6s", deadline = "5s", 
 
 /// The operations and messages of a run that passes, with their times.
 fn bytes(command: &[&str], seed: u64) -> String {
-    let arguments = command[1..].iter().map(|it| (*it).to_owned()).collect();
+    let arguments = command[1..].iter().map(ToString::to_string).collect();
     let program = Program {
         has_private_tmp: false,
         path: Program::locate(command[0]).unwrap(),
@@ -34,6 +34,7 @@ fn bytes(command: &[&str], seed: u64) -> String {
     };
     let scenario =
         Subject::new(System::of_program(command[0], program).leak()).parse("x", "x", SCENARIO);
+
     let backend = Stdio { is_virtual: true, ..Stdio::default() };
     let (report, result) = run_seed(&backend, &Arc::new(scenario.unwrap()), seed);
     assert!(!report.is_worth_keeping() && !result.messages.is_empty(), "{command:?}: {report:?}");
@@ -41,7 +42,7 @@ fn bytes(command: &[&str], seed: u64) -> String {
 }
 
 fn assert_repeats(command: &[&str]) {
-    let seeds = std::env::var("SEEDS").map_or(2, |it| it.parse().unwrap());
+    let seeds = std::env::var("SEEDS").map_or(2, |count| count.parse().unwrap());
     let mut all = BTreeSet::new();
     for seed in 1..=seeds {
         // Both runs compete for the machine.
@@ -96,9 +97,12 @@ fn go_node_js_and_java_repeat() {
         command.args(arguments).current_dir(NODES).env("GOCACHE", format!("{dir}/cache"));
         assert!(command.status().unwrap().success());
     };
+
     build("go", &["build", "-o", &format!("{dir}/node"), "node.go"]);
     assert_repeats(&[&format!("{dir}/node")]);
+
     assert_repeats(&[&format!("{NODES}/node.js")]);
+
     build("javac", &["-d", dir, "Node.java"]);
     assert_repeats(&["java", "-cp", dir, "Node"]);
 }
