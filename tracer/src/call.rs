@@ -15,7 +15,7 @@ use nix::libc;
 use nix::sys::ptrace;
 use nix::unistd::Pid;
 use rustix::event::PollFlags;
-use rustix::fs::{OFlags, fcntl_getfl};
+use rustix::fs::{FileType, OFlags, Stat, fcntl_getfl, fstat};
 use syscalls::Sysno;
 
 use crate::abi::{Fd, IoVec, Ptr, Time};
@@ -31,8 +31,10 @@ use crate::sys::{self, Registers, Resume, Stop};
 /// Maximum number of bytes that one call transfers. It may always transfer fewer than asked.
 pub(crate) const TRANSFER_MAX: usize = 64 << 20;
 
+/// The result of a handler.
 pub(crate) type Handled = Result<Outcome, Failure>;
 
+/// How a call goes on after its handler.
 pub(crate) enum Outcome {
     /// The call returns this value.
     Return(i64),
@@ -44,6 +46,7 @@ pub(crate) enum Outcome {
     Block(Wait),
 }
 
+/// Reason why a handler ends early.
 pub(crate) enum Failure {
     /// The call returns this error.
     Errno(Errno),
@@ -82,6 +85,7 @@ pub(crate) fn unsupported<T>(what: impl Into<String>) -> Result<T, Failure> {
     Err(Error::Unsupported(what.into()).into())
 }
 
+/// One run of a handler. What must outlast a wait is in its [`Attempt`].
 pub(crate) struct Call<'a> {
     pub(crate) program: &'a mut Program,
     pub(crate) cluster: &'a mut Cluster,
@@ -91,6 +95,21 @@ pub(crate) struct Call<'a> {
     pub(crate) attempt: Attempt,
     /// Whether the thread has moved on to the exit of the call.
     pub(crate) is_performed: bool,
+    /// The file that was examined for the hook, so that the handler need not examine it again.
+    pub(crate) examined: Option<Examined>,
+}
+
+/// A copy of a descriptor of the caller, with the status of its file.
+pub(crate) struct Examined {
+    fd: Fd,
+    pub(crate) copy: OwnedFd,
+    pub(crate) status: Stat,
+}
+
+impl Examined {
+    pub(crate) fn file_type(&self) -> FileType {
+        FileType::from_raw_mode(self.status.st_mode)
+    }
 }
 
 /// The caller.
@@ -133,6 +152,8 @@ impl Call<'_> {
         if self.program.resume(self.number, Resume::ToExit, self.cluster)? != Stop::Exit {
             return Err(Failure::Gone);
         }
+
+        // The kernel returns an error as its negated number.
         match ptrace::getregs(self.pid).map_err(|_| Failure::Gone)?.rax.cast_signed() {
             error @ -4095..0 => Err(Errno::from_raw(-error as i32).into()),
             result => Ok(result),
@@ -201,8 +222,11 @@ impl Call<'_> {
     /// Reads a path that may be relative to a directory, and makes it absolute.
     pub(crate) fn read_path_at(&mut self, directory: Fd, path: Ptr<u8>) -> Result<PathBuf, Errno> {
         let path = self.read_path(path)?;
+        if path.is_absolute() {
+            return Ok(path);
+        }
+
         let link = match directory {
-            _ if path.is_absolute() => return Ok(path),
             libc::AT_FDCWD => format!("/proc/{}/cwd", self.pid),
             _ => format!("/proc/{}/fd/{directory}", self.pid),
         };
@@ -287,6 +311,17 @@ impl Call<'_> {
         })
     }
 
+    /// Copies a descriptor, and gets the status of its file.
+    pub(crate) fn examine(&mut self, fd: Fd) -> Result<Examined, Failure> {
+        if let Some(file) = self.examined.take_if(|file| file.fd == fd) {
+            return Ok(file);
+        }
+
+        let copy = self.copy(fd)?;
+        let status = fstat(&copy)?;
+        Ok(Examined { fd, copy, status })
+    }
+
     pub(crate) fn description_id(&self, fd: Fd) -> Option<DescriptionId> {
         self.process().descriptors.get(&fd).copied()
     }
@@ -333,6 +368,7 @@ impl Call<'_> {
 
 /// Waiting. Timeouts are nanoseconds, and count from the first run of the handler.
 impl Call<'_> {
+    /// The time at which a timeout is over. After a wait, it is the deadline of that wait.
     pub(crate) fn deadline(&self, timeout: Option<u64>) -> Option<u64> {
         match self.attempt.woken {
             Some(_) => self.attempt.deadline,
@@ -361,6 +397,7 @@ impl Call<'_> {
             let deadline = self.thread().spin.poll(now)?;
             return Some(Wait::uninterruptible(event, Some(deadline)));
         }
+
         self.made_progress();
         Some(Wait::new(event, self.deadline(timeout)))
     }

@@ -24,6 +24,7 @@ pub(crate) fn hardware_address(machine: Ipv4Addr) -> [u8; 6] {
     address
 }
 
+/// A pcap file that is being written.
 pub(crate) struct Capture {
     /// An error ends the capture, but not the run.
     writer: Result<PcapWriter<BufWriter<Box<dyn Write + Send>>>, PcapWriteError>,
@@ -43,8 +44,8 @@ impl Capture {
             let Ok(writer) = &mut self.writer else { return };
             let Some(frame) = frame(&packet) else { continue };
 
-            let record =
-                PcapPacket::new(Duration::from_nanos(WALL) + time, frame.len() as u32, frame);
+            let wall_time = Duration::from_nanos(WALL) + time;
+            let record = PcapPacket::new(wall_time, frame.len() as u32, frame);
             let written =
                 record.map_err(Into::into).and_then(|record| writer.write_packet(&record));
             if let Err(error) = written {

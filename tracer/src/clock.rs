@@ -39,6 +39,7 @@ pub(crate) fn due(deadline: u64) -> u64 {
     (deadline / GRID + 1) * GRID
 }
 
+/// The time of a machine, and how far its programs have counted it up by reading it.
 #[derive(Default)]
 pub(crate) struct Clock {
     now: u64,

@@ -13,6 +13,7 @@ pub(crate) use self::passed::PassedSockets;
 use crate::config::Machine;
 use crate::files::Files;
 use crate::footprint::Footprint;
+use crate::inodes::FileId;
 use crate::log::Log;
 use crate::watchdog::Watchdog;
 
@@ -24,8 +25,8 @@ pub(crate) struct Cluster {
     pub(crate) now: Duration,
     pub(crate) machines: Vec<Machine>,
     pub(crate) network: Option<Network>,
-    /// The devices and inodes of the Unix sockets that programs have bound.
-    pub(crate) unix_sockets: BTreeSet<(u64, u64)>,
+    /// The files of the Unix sockets that programs have bound.
+    pub(crate) unix_sockets: BTreeSet<FileId>,
     pub(crate) passed_sockets: PassedSockets,
     pub(crate) files: Files,
     /// The directory of the run, as programs see it.
@@ -40,6 +41,7 @@ pub(crate) struct Cluster {
     pub(crate) watchdog: Arc<Watchdog>,
 }
 
+/// An action of one program that may end a wait in another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Notice {
     Signal(Recipient),

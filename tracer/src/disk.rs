@@ -25,8 +25,10 @@ mod undo;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use self::cache::{Cache, OpenFile};
 pub use self::cache::{DiskConfig, DiskFailure};
@@ -49,7 +51,7 @@ impl Disk {
     }
 
     pub(crate) fn cache(&self) -> MutexGuard<'_, Cache> {
-        self.0.lock().expect("no operation of a disk panics")
+        self.0.lock()
     }
 
     /// From now on, changes can be lost. All earlier ones are durable.
@@ -113,8 +115,8 @@ impl Disk {
     /// The regular files that are not empty, in the order of their paths.
     #[must_use]
     pub fn files(&self) -> Vec<PathBuf> {
-        let files = self.cache().regular_files().into_iter();
-        files.filter(|file| file.metadata.len() > 0).map(|file| file.name).collect()
+        let files = self.cache().regular_files();
+        files.into_iter().filter(|file| file.metadata.len() > 0).map(|file| file.name).collect()
     }
 
     /// Flips one bit of a file, which `draw` selects. The zeros at the end of a preallocated file

@@ -3,7 +3,8 @@
 //! A disk has the table of its own files, so their numbers and times survive a new tracer. One more
 //! table has all other files.
 
-use std::fs::{self, File, Metadata};
+use std::fs::{self, Metadata};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -37,6 +38,7 @@ pub(crate) struct Place {
     pub(crate) path: PathBuf,
 }
 
+/// The disk of a machine.
 struct Mounted {
     machine: usize,
     disk: Disk,
@@ -58,11 +60,13 @@ pub(crate) struct Files {
 }
 
 /// The path of an open file as programs see it, without symbolic links.
-pub(crate) fn seen_path(file: &File) -> PathBuf {
+pub(crate) fn seen_path(file: &impl AsRawFd) -> PathBuf {
     fs::read_link(sys::path_of(file)).unwrap_or_default()
 }
 
 impl Files {
+    /// Finds the directories of the machines' disks.
+    ///
     /// # Panics
     /// If a disk is not in the directory of the run.
     pub(crate) fn new(config: &Config, seen_directory: PathBuf) -> Self {
@@ -152,7 +156,9 @@ impl Files {
     /// Adds a file, in place of an earlier one that had its id.
     pub(crate) fn add(&mut self, id: FileId, path: &Path, origin: Origin, times: Times) -> Known {
         self.others.forget(id);
-        self.disks.iter().for_each(|mounted| mounted.disk.cache().inodes.forget(id));
+        for mounted in &self.disks {
+            mounted.disk.cache().inodes.forget(id);
+        }
 
         let machine = self.place(path).map(|place| place.machine);
         let inode = self.with_table(machine, |table| table.add(id, origin, times));
@@ -168,6 +174,8 @@ impl Files {
         if file.inode.origin == Origin::Host {
             return file.id;
         }
+
+        // Serials are unique only within a table, so each table has its own range of numbers.
         let table = file.machine.map_or(0, |machine| machine as u64 + 1);
         let is_stored = [self.device, self.real_device].contains(&file.id.device);
         let device = if is_stored { self.device } else { MEMORY_DEVICE };

@@ -35,10 +35,13 @@ impl Footprint {
     pub(crate) fn outside(&self, seen_directory: &Path, root: &Path) -> Self {
         let inside = |path: &Path| root.join(path.strip_prefix("/").unwrap_or(path));
         let device = |path: &Path| Some(path.symlink_metadata().ok()?.dev());
+
+        // A private directory is a file system of its own, so its device is not the machine's.
         let private_devices = PRIVATE.map(|dir| {
             device(&root.join(dir)).filter(|own| device(&Path::new("/").join(dir)) != Some(*own))
         });
 
+        // A path that does not exist belongs to its nearest ancestor that does.
         let is_private = |path: &Path| {
             let nearest = inside(path).ancestors().find_map(device);
             nearest.is_some() && private_devices.contains(&nearest)

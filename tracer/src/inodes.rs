@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
 
+use rustix::fs::Stat;
+
 /// Identity of a file for the kernel, which reuses it once the file is gone. It differs between
 /// runs, so nothing that a program can notice may depend on its order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,6 +20,10 @@ pub(crate) struct FileId {
 impl FileId {
     pub(crate) fn of(metadata: &Metadata) -> Self {
         Self { device: metadata.dev(), inode: metadata.ino() }
+    }
+
+    pub(crate) fn of_status(status: &Stat) -> Self {
+        Self { device: status.st_dev, inode: status.st_ino }
     }
 }
 

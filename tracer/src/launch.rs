@@ -13,7 +13,7 @@ mod init;
 mod pin;
 
 use std::collections::BTreeSet;
-use std::ffi::{CString, OsStr};
+use std::ffi::{CStr, CString, OsStr};
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
@@ -82,21 +82,12 @@ impl Init {
         let (mut handshake, other_end) = UnixStream::pair().map_err(failed("socketpair"))?;
         let flags = namespace_flags(config, isolation)?;
 
-        let mut plan = Plan {
+        let plan = Plan {
             handshake: other_end.as_raw_fd(),
-            id_maps: Vec::new(),
-            namespaces: (flags != 0).then(|| namespaces(config, isolation)).transpose()?,
+            id_maps: if flags & libc::CLONE_NEWUSER == 0 { Vec::new() } else { id_maps(config) },
+            namespaces: if flags == 0 { None } else { Some(namespaces(config, isolation)?) },
             filter,
         };
-        if flags & libc::CLONE_NEWUSER != 0 {
-            let real = User { uid: geteuid().as_raw(), gid: getegid().as_raw() };
-            let seen = config.user.unwrap_or(real);
-            plan.id_maps = vec![
-                (c"/proc/self/setgroups", "deny".to_owned()),
-                (c"/proc/self/uid_map", format!("{} {} 1", seen.uid, real.uid)),
-                (c"/proc/self/gid_map", format!("{} {} 1", seen.gid, real.gid)),
-            ];
-        }
 
         let pid =
             Errno::result(init::create(flags, &plan)).map_err(failed("creating namespaces"))?;
@@ -126,6 +117,7 @@ impl Init {
 
     /// Starts a program.
     pub(crate) fn spawn(&mut self, command: &Command) -> Result<Child, Error> {
+        // `init` waits in a call whose first argument is the address for the order.
         let address = registers(self.pid)?.rdi;
         let order = encode(command, address)?;
         sys::write(self.pid, Ptr::new(address), &order).map_err(failed("process_vm_writev"))?;
@@ -133,6 +125,8 @@ impl Init {
         let pid = self.order(init::SPAWN)?.ok_or_else(|| failed("clone")(Errno::EAGAIN))?;
         let child = follow_to_exec(pid);
 
+        // The child has shared the memory of `init` until now. Even if it has failed, `init` must
+        // return to its wait.
         sys::resume(self.pid, Resume::With(0));
         self.follow()?;
         child
@@ -144,6 +138,7 @@ impl Init {
         let _ = self.order(init::REAP); // If `init` is gone, so are they.
     }
 
+    /// Ends the wait of `init` with an order as its result. Returns the process that it creates.
     fn order(&mut self, order: i64) -> Result<Option<Pid>, Error> {
         let mut registers = registers(self.pid)?;
         registers.orig_rax = sys::NO_CALL;
@@ -244,8 +239,10 @@ fn encode(command: &Command, address: u64) -> Result<Vec<u8>, Error> {
         |text: &OsStr| Ok::<_, Error>(append(c_string(text)?.as_bytes_with_nul()));
 
     let program = append_text(command.program.as_os_str())?;
-    let working_dir =
-        command.working_dir.as_ref().map_or(Ok(0), |dir| append_text(dir.as_ref()))?;
+    let working_dir = match &command.working_dir {
+        Some(dir) => append_text(dir.as_ref())?,
+        None => 0,
+    };
 
     let mut arguments = vec![program];
     for argument in &command.arguments {
@@ -270,6 +267,20 @@ fn encode(command: &Command, address: u64) -> Result<Vec<u8>, Error> {
     Ok(bytes)
 }
 
+/// The files that make the real user appear as that of the config, with their contents.
+fn id_maps(config: &Config) -> Vec<(&'static CStr, String)> {
+    let real = User { uid: geteuid().as_raw(), gid: getegid().as_raw() };
+    let seen = config.user.unwrap_or(real);
+
+    // Without privileges, `gid_map` can be written only once `setgroups` is denied.
+    vec![
+        (c"/proc/self/setgroups", "deny".to_owned()),
+        (c"/proc/self/uid_map", format!("{} {} 1", seen.uid, real.uid)),
+        (c"/proc/self/gid_map", format!("{} {} 1", seen.gid, real.gid)),
+    ]
+}
+
+/// The `CLONE_NEW*` flags that a config needs. Fails if the isolation does not allow them.
 fn namespace_flags(config: &Config, isolation: Isolation) -> Result<i32, Error> {
     let mut flags = 0;
     if config.has_private_tmp {

@@ -34,6 +34,7 @@ use crate::hook::Hook;
 use crate::launch::Child;
 use crate::sys::{self, Resume, Status, Stop};
 
+/// Maximum numbers of processes and threads that a program has at one time.
 const PROCESSES_MAX: usize = 200;
 const THREADS_MAX: usize = 5000;
 
@@ -53,13 +54,15 @@ pub(crate) struct Program {
     pub(crate) status: Option<ExitStatus>,
     /// The source of the random bytes that it reads.
     pub(crate) random: ChaCha12Rng,
-    /// Numbers of writes to stdout, and of waits for a futex.
+    /// Number of its writes to stdout.
     pub(crate) writes: u64,
+    /// Number of its waits for a futex, which gives the waiters their order.
     pub(crate) futex_waits: u64,
     seed: u64,
     last_thread: Number,
 }
 
+/// What the threads of a process share.
 pub(crate) struct Process {
     pub(crate) pid: Pid,
     /// Its id as programs see it.
@@ -157,6 +160,7 @@ impl Program {
         let stop = self.wait_for(number, cluster);
         cluster.watchdog.disarm()?;
 
+        // Only `exit` ends a single thread. Any other end takes the whole process along.
         if matches!(stop, Ok(Stop::Ended(_))) && last_call != libc::SYS_exit {
             self.wait_for_end(process, cluster)?;
         }
@@ -187,12 +191,15 @@ impl Program {
     /// Waits until all threads of a dying process have ended.
     fn wait_for_end(&mut self, process: Number, cluster: &mut Cluster) -> Result<(), Error> {
         // The newest comes first, so that no wait needs to take the threads of another process.
-        while let Some((&number, _)) = self.threads.iter().rfind(|(_, of)| of.process == process) {
+        while let Some((&number, _)) =
+            self.threads.iter().rfind(|(_, thread)| thread.process == process)
+        {
             self.wait_for(number, cluster)?;
         }
         Ok(())
     }
 
+    /// Forgets a thread that has ended, and its process if it was the first thread.
     fn on_end(&mut self, pid: Pid, status: ExitStatus, cluster: &mut Cluster) {
         let ended = self.threads.extract_if(.., |_, thread| thread.pid == pid).next();
         let (_, Thread { process: number, .. }) = ended.expect("the thread was ours");
@@ -249,12 +256,13 @@ impl Program {
                 clock_word: original.clock_word,
                 ..Process::new(pid, status.inner_id())?
             };
-            copy.descriptors
-                .values()
-                .for_each(|description| self.descriptions.retain(*description));
+            for description in copy.descriptors.values() {
+                self.descriptions.retain(*description);
+            }
             self.processes.insert(number, copy);
             process = number;
         }
+
         if is_vfork {
             self.thread(parent).wait = Some(Wait::uninterruptible(Event::Exec(number), None));
         }
@@ -288,6 +296,8 @@ impl Program {
                 self.descriptions.release(description, cluster.network.as_mut());
             }
         }
+
+        // An `exec` deletes POSIX timers, and keeps the alarm.
         process.timers.retain(|id, _| *id == TimerId::Alarm);
 
         let mut random = [0; 16];

@@ -56,6 +56,7 @@ impl Stop {
             return Self::Ended(ExitStatus::from_raw(status));
         }
 
+        // `ptrace(2)` puts the event above the signal, and marks the stop at a call with 0x80.
         match (status >> 16, libc::WSTOPSIG(status)) {
             (libc::PTRACE_EVENT_SECCOMP, _) => Self::Entry,
             (libc::PTRACE_EVENT_EXEC, _) => Self::Exec,
@@ -97,6 +98,7 @@ pub(crate) fn kill(process: Pid, signal: i32) {
 /// Sends a signal to a process, or to one of its threads, with a negative `si_code` and a value.
 #[expect(unsafe_code)]
 pub(crate) fn queue_signal(process: Pid, thread: Option<Pid>, signal: i32, code: i32, value: u64) {
+    // The words begin with `si_signo`, `si_code`, `si_pid` and `si_value`.
     let mut info = [0_u64; 16];
     info[..4].copy_from_slice(&[signal as u64, u64::from(code as u32), 0, value]);
 
@@ -188,11 +190,12 @@ pub(crate) fn write<T: Pod>(thread: Pid, pointer: Ptr<T>, values: &[T]) -> Resul
 
 /// Overwrites code, which the thread itself may not write. Zeros fill the last word.
 pub(crate) fn write_code(thread: Pid, address: u64, code: &[u8]) -> Result<(), Errno> {
-    (address..).step_by(8).zip(code.chunks(8)).try_for_each(|(address, bytes)| {
+    for (address, bytes) in (address..).step_by(8).zip(code.chunks(8)) {
         let mut word = [0; 8];
         word[..bytes.len()].copy_from_slice(bytes);
-        ptrace::write(thread, address as _, i64::from_le_bytes(word))
-    })
+        ptrace::write(thread, address as _, i64::from_le_bytes(word))?;
+    }
+    Ok(())
 }
 
 /// Finds the events that some files have now.
@@ -253,6 +256,7 @@ impl Status {
             return false;
         }
 
+        // A signal has an effect if it is caught, or is ignored neither on request nor by default.
         let set = |signals: &[i32]| signals.iter().map(|signal| 1_u64 << (signal - 1)).sum::<u64>();
         let harmless = set(&[libc::SIGCHLD, libc::SIGCONT, libc::SIGURG, libc::SIGWINCH]);
         let effective = self.signals("SigCgt:") | !(self.signals("SigIgn:") | harmless);

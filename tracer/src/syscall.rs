@@ -30,6 +30,7 @@ use seccompiler::BpfProgram;
 use syscalls::Sysno;
 
 use self::rule::Rule;
+use crate::abi::SignalSet;
 use crate::call::{Call, Failure, Handled, Outcome, unsupported};
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -71,9 +72,20 @@ pub(crate) fn handle(
     let thread = program.thread(number);
     thread.last_call = id.cast_signed();
 
-    let mut call = Call { pid: thread.pid, program, cluster, number, attempt, is_performed: false };
+    let mut call = Call {
+        pid: thread.pid,
+        program,
+        cluster,
+        number,
+        attempt,
+        is_performed: false,
+        examined: None,
+    };
     let hook = call.program.hook.clone().filter(|hook| hook.is_listening());
-    if hook.as_deref().is_some_and(|hook| !effect::before(&mut call, hook)) {
+    if let Some(hook) = &hook
+        && !effect::before(&mut call, &**hook)
+    {
+        // The hook has stopped the thread. Its next turn begins with this call again.
         call.program.thread(number).attempt = Some(call.attempt);
         return Ok(());
     }
@@ -100,6 +112,7 @@ fn name(id: u64) -> String {
     Sysno::new(id as usize).map_or_else(|| id.to_string(), |call| call.name().to_owned())
 }
 
+/// Applies the result of a handler to its thread.
 fn conclude(mut call: Call, handled: Handled) -> Result<(), Failure> {
     match handled {
         Ok(Outcome::Pass) => assert!(!call.is_performed, "a performed call needs its result"),
@@ -133,6 +146,7 @@ fn block(mut call: Call, wait: Wait) -> Result<(), Failure> {
     if call.is_performed {
         return_to_entry(&mut call)?;
     }
+
     let thread = call.program.thread(call.number);
     // These waits can end by a signal that was blocked until now.
     thread.may_have_signal |= !wait.mask.is_null() || matches!(wait.event, Event::Signal(_));
@@ -153,6 +167,7 @@ fn return_to_entry(call: &mut Call) -> Result<(), Failure> {
     }
 }
 
+/// Moves a thread back to its instruction `syscall`.
 fn rewind(call: &Call) -> Result<(), Errno> {
     let mut registers = call.attempt.registers;
     registers.rip -= INSTRUCTION_BYTES;
@@ -174,7 +189,7 @@ fn interrupt(mut call: Call, wait: &Wait) -> Result<(), Failure> {
     // keeps its mask until the handler has run.
     if !call.is_performed {
         let stand_in = if wait.mask.is_null() { Sysno::getpid } else { Sysno::rt_sigsuspend };
-        match call.perform_as(stand_in, &[wait.mask.address, 8]) {
+        match call.perform_as(stand_in, &[wait.mask.address, size_of::<SignalSet>() as u64]) {
             Ok(_) | Err(Failure::Errno(_)) => {}
             Err(failure) => return Err(failure),
         }
@@ -202,6 +217,7 @@ impl fmt::Display for Logged {
     }
 }
 
+/// Adds a call to the log.
 fn record(call: &mut Call, rule: &Rule, handled: &Handled) {
     let result = match handled {
         Ok(Outcome::Return(error @ -4095..0) | Outcome::ReturnAfter(error @ -4095..0, _)) => {

@@ -107,10 +107,12 @@ impl Job {
 
     /// Lets time pass for a program that is busy.
     fn back_off(&mut self, input_before: u64, cluster: &Cluster) -> Result<(), Error> {
+        // A program that works through its input is not in a loop.
         self.busy = if self.input() < input_before { 1 } else { self.busy + 1 };
         if self.busy > BUSY_MAX {
             return Err(Error::Loop);
         }
+
         let now = cluster.machines[self.program.machine].time.now();
         self.deadline = Some(now + (MILLISECOND << (self.busy - 1)));
         Ok(())
@@ -123,7 +125,9 @@ impl Tracer {
             if config.records_footprint { &syscall::FOOTPRINT_FILTER } else { &syscall::FILTER };
         let init = Init::start(&config, isolation, filter)?;
         if let Some(network) = &mut config.network {
-            config.machines.iter().for_each(|machine| network.add_host(machine.address));
+            for machine in &config.machines {
+                network.add_host(machine.address);
+            }
         }
 
         let cluster = Cluster {
@@ -172,6 +176,7 @@ impl Tracer {
             job.has_news |= job.program.stdio.feed();
         }
 
+        // Each program may wake others, so the search for a due one starts anew after each.
         loop {
             self.spread_news()?;
             let due = self.jobs.iter_mut().find(|(_, job)| job.is_due(&self.cluster));
@@ -240,8 +245,13 @@ impl Tracer {
         }
 
         sys::poll(&mut files);
-        let ready = owners.into_iter().zip(files).filter(|(_, file)| !file.revents().is_empty());
-        for owner in ready.map(|(owner, _)| owner).collect::<Vec<_>>() {
+        let ready: Vec<ProgramId> = owners
+            .into_iter()
+            .zip(files)
+            .filter(|(_, file)| !file.revents().is_empty())
+            .map(|(owner, _)| owner)
+            .collect();
+        for owner in ready {
             self.job(owner).has_news = true;
         }
     }
@@ -292,8 +302,12 @@ impl Tracer {
     /// Sends `SIGTERM` to the processes of a program. They receive it in the next run.
     pub fn terminate(&mut self, program: ProgramId) {
         let job = self.job(program);
-        job.program.processes.values().for_each(|process| sys::kill(process.pid, libc::SIGTERM));
-        job.program.threads.values_mut().for_each(Thread::alert);
+        for process in job.program.processes.values() {
+            sys::kill(process.pid, libc::SIGTERM);
+        }
+        for thread in job.program.threads.values_mut() {
+            thread.alert();
+        }
         job.has_news = true;
     }
 
@@ -386,7 +400,9 @@ impl Tracer {
 
 impl Drop for Tracer {
     fn drop(&mut self) {
-        self.jobs.values_mut().for_each(|job| job.program.kill(&mut self.cluster));
+        for job in self.jobs.values_mut() {
+            job.program.kill(&mut self.cluster);
+        }
         self.init.reap();
     }
 }

@@ -10,6 +10,7 @@ use rustix::fs::fstat;
 use rustix::io::Result;
 use world::{Network, SocketId};
 
+use crate::inodes::FileId;
 use crate::sys;
 
 #[derive(Default)]
@@ -19,15 +20,10 @@ pub(crate) struct Passed {
     pub(crate) socket: SocketId,
     /// The index of the socket's machine.
     pub(crate) machine: usize,
-    /// The device and the inode of the placeholder.
-    identity: (u64, u64),
+    placeholder: FileId,
     /// An epoll instance with the placeholder, which is always ready. Unlike a copy, it does not
     /// keep the placeholder open, so it is readable just as long as the placeholder exists.
     witness: OwnedFd,
-}
-
-fn identity(file: &OwnedFd) -> Result<(u64, u64)> {
-    fstat(file).map(|status| (status.st_dev, status.st_ino))
 }
 
 impl PassedSockets {
@@ -41,14 +37,15 @@ impl PassedSockets {
         let witness = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         epoll::add(&witness, placeholder, epoll::EventData::new_u64(0), epoll::EventFlags::OUT)?;
 
-        self.0.push(Passed { socket, machine, identity: identity(placeholder)?, witness });
+        let placeholder = FileId::of_status(&fstat(placeholder)?);
+        self.0.push(Passed { socket, machine, placeholder, witness });
         Ok(())
     }
 
     /// Gives the reference back, if a received file is a placeholder.
     pub(crate) fn take(&mut self, file: &OwnedFd) -> Option<Passed> {
-        let identity = identity(file).ok()?;
-        self.0.extract_if(.., |passed| passed.identity == identity).next()
+        let received = FileId::of_status(&fstat(file).ok()?);
+        self.0.extract_if(.., |passed| passed.placeholder == received).next()
     }
 
     /// Closes the sockets that nobody can receive any more, as after the end of the receiver.

@@ -56,11 +56,19 @@ pub enum DiskFailure {
     TornWrite,
 }
 
+/// A failure that is not repaired yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Armed {
     since: Duration,
     /// The sequence number of the last change when a program met the failure.
     pub(super) met_at: Option<u64>,
+}
+
+/// A sync that has failed with `EIO`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FailedSync {
+    pub(super) file: Serial,
+    pub(super) ended: Duration,
 }
 
 /// A file of the disk that a program has open.
@@ -105,9 +113,9 @@ pub(crate) struct Cache {
     pub(crate) mapped: BTreeMap<Serial, BTreeSet<Pid>>,
     /// The first files that the programs of the machine have changed elsewhere.
     pub(super) outside: BTreeSet<PathBuf>,
-    /// For each file, the sequence number of its last change in the cache of the drive, and that
-    /// of its last truncation or allocation.
+    /// For each file, the sequence number of its last change in the cache of the drive.
     pub(super) in_drive: BTreeMap<Serial, u64>,
+    /// For each file, the sequence number of its last truncation or allocation.
     pub(super) resized: BTreeMap<Serial, u64>,
     /// Files that a program has synced at least once.
     pub(super) synced: BTreeSet<Serial>,
@@ -117,8 +125,8 @@ pub(crate) struct Cache {
     pub(super) sequence: u64,
     /// Whether a change was a write. A program that maps its files only resizes them.
     pub(super) has_seen_writes: bool,
-    /// The file and the time of the last sync that has failed.
-    pub(super) failed_sync: Option<(Serial, Duration)>,
+    /// The last sync that has failed.
+    pub(super) failed_sync: Option<FailedSync>,
     pub(super) now: Duration,
 }
 
@@ -163,8 +171,9 @@ impl Cache {
 
     /// Lets a program meet a failure. Returns `false` if it is not armed.
     pub(crate) fn meet(&mut self, failure: DiskFailure) -> bool {
-        let armed = self.armed.get_mut(&failure);
-        armed.map(|armed| armed.met_at.get_or_insert(self.sequence)).is_some()
+        let Some(armed) = self.armed.get_mut(&failure) else { return false };
+        armed.met_at.get_or_insert(self.sequence);
+        true
     }
 
     /// Whether no sync can end.
@@ -197,9 +206,11 @@ impl Cache {
     /// Prepares for a write.
     pub(crate) fn before_write(&mut self, file: OpenFile<'_>, range: Range<u64>) {
         let is_best_victim = !tears(&range).is_empty() && self.synced.contains(&file.serial);
-        if !range.is_empty()
-            && self.record(file, Edit::Write(range))
-            && let Some(armed) = self.armed.get(&DiskFailure::TornWrite)
+        if range.is_empty() || !self.record(file, Edit::Write(range)) {
+            return;
+        }
+
+        if let Some(armed) = self.armed.get(&DiskFailure::TornWrite)
             && (is_best_victim || self.now >= armed.since + TEAR_TIMEOUT)
         {
             self.meet(DiskFailure::TornWrite);
@@ -221,13 +232,16 @@ impl Cache {
         if !self.is_tracking || self.is_mapped(file.serial) {
             return false;
         }
+
+        // Somebody else has changed the file, so its earlier changes cannot be undone any more.
         if self.logs.get(&file.serial).is_some_and(|log| !log.explains(file.size)) {
             self.write_back(file.serial);
         }
 
         let destroyed = edit.destroys(file.size);
         let fits = destroyed.end - destroyed.start < MEMORY_MAX as u64;
-        let Some(old_bytes) = fits.then(|| file.read(destroyed)).flatten() else {
+        let old_bytes = if fits { file.read(destroyed) } else { None };
+        let Some(old_bytes) = old_bytes else {
             self.write_back(file.serial);
             return false;
         };
@@ -239,13 +253,17 @@ impl Cache {
         self.memory += change.memory();
         self.logs.entry(file.serial).or_default().push(change);
 
-        while self.memory > MEMORY_MAX
-            && let Some(first) =
-                self.logs.values().flat_map(UndoLog::oldest).map(|oldest| oldest.sequence).min()
-        {
+        self.limit_memory();
+        true
+    }
+
+    /// Writes back the files with the oldest changes, until the logs fit into [`MEMORY_MAX`].
+    fn limit_memory(&mut self) {
+        while self.memory > MEMORY_MAX {
+            let oldest_changes = self.logs.values().filter_map(UndoLog::oldest);
+            let Some(first) = oldest_changes.map(|change| change.sequence).min() else { return };
             self.commit_where(u64::MAX, |oldest| oldest.sequence == first);
         }
-        true
     }
 
     /// Notes that a program can change a file through a mapping.
@@ -272,7 +290,10 @@ impl Cache {
 
     /// Saves what is about to be removed, if its removal can be lost.
     pub(crate) fn before_removal(&self, path: &Path) -> Option<Removed> {
-        self.tracks_names().then(|| Removed::save(&self.config.directory.join(path)))?
+        if !self.tracks_names() {
+            return None;
+        }
+        Removed::save(&self.config.directory.join(path))
     }
 
     /// Notes that the entries of some directories have changed.

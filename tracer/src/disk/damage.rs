@@ -29,11 +29,14 @@ impl Cache {
     fn walk(&self, dir: &Path) -> Vec<Found> {
         let root = &self.config.directory;
         let entries = WalkDir::new(root.join(dir)).min_depth(1).sort_by_file_name();
-        let found = entries.into_iter().flatten().filter_map(|entry| {
-            let name = entry.path().strip_prefix(root).ok()?.to_owned();
-            Some(Found { name, metadata: entry.metadata().ok()?, path: entry.into_path() })
-        });
-        found.collect()
+        entries
+            .into_iter()
+            .flatten()
+            .filter_map(|entry| {
+                let name = entry.path().strip_prefix(root).ok()?.to_owned();
+                Some(Found { name, metadata: entry.metadata().ok()?, path: entry.into_path() })
+            })
+            .collect()
     }
 
     pub(super) fn regular_files(&self) -> Vec<Found> {
@@ -81,7 +84,8 @@ impl Cache {
             }
         }
 
-        let kept = torn.map_or(0, |_| self.rng.random_range(0..=names.len()));
+        // After a torn write, the older changes of names may have reached the disk.
+        let kept = if torn.is_some() { self.rng.random_range(0..=names.len()) } else { 0 };
         losses.lost.extend(names.undo(kept, &self.config.directory, &mut self.inodes)?);
         Ok(losses)
     }
@@ -109,7 +113,7 @@ pub(super) fn flip_bit(path: &Path, draw: u64) -> io::Result<BitFlip> {
 
     let mut byte = [0];
     file.read_exact_at(&mut byte, flip.offset)?;
-    file.write_all_at(&[byte[0] ^ 1 << flip.bit], flip.offset)?;
+    file.write_all_at(&[byte[0] ^ (1 << flip.bit)], flip.offset)?;
     Ok(flip)
 }
 

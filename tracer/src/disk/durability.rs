@@ -7,7 +7,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 use rand::Rng as _;
 
-use super::cache::{Cache, DiskFailure, OpenFile};
+use super::cache::{Cache, DiskFailure, FailedSync, OpenFile};
 use super::names::NameLog;
 use super::undo::{Change, UndoLog};
 use crate::inodes::Serial;
@@ -48,7 +48,9 @@ impl Cache {
 
     /// Makes a file durable as it is, for a change that cannot be followed.
     pub(crate) fn write_back(&mut self, file: Serial) {
-        self.memory -= self.logs.remove(&file).map_or(0, |mut log| log.commit(u64::MAX));
+        if let Some(mut log) = self.logs.remove(&file) {
+            self.memory -= log.commit(u64::MAX);
+        }
     }
 
     /// Makes all names durable as they are, for a change that cannot be followed.
@@ -103,7 +105,9 @@ impl Cache {
     /// Makes the changes of some files durable, each up to a sequence number.
     fn commit_each(&mut self, files: BTreeMap<Serial, u64>) {
         for (file, last) in files {
-            self.memory -= self.logs.get_mut(&file).map_or(0, |log| log.commit(last));
+            if let Some(log) = self.logs.get_mut(&file) {
+                self.memory -= log.commit(last);
+            }
         }
     }
 
@@ -125,6 +129,7 @@ impl Cache {
         if self.meet(DiskFailure::IgnoredSyncs) {
             return Ok(());
         }
+
         let Some(file) = file else {
             self.commit_where(last, |_| true);
             self.names.commit(|entry| entry.sequence <= last);
@@ -135,6 +140,7 @@ impl Cache {
         self.names
             .commit(|entry| entry.sequence <= last && entry.directories.contains(&file.serial));
 
+        // An armed failure strikes once, and only a sync that has something to write.
         let oldest = self.logs.get(&file.serial).and_then(UndoLog::oldest);
         let is_dirty =
             oldest.is_some_and(|change| change.sequence <= last) || self.is_mapped(file.serial);
@@ -143,16 +149,25 @@ impl Cache {
             && self.meet(DiskFailure::FailedSync);
 
         if let Some(log) = self.logs.get_mut(&file.serial) {
-            let failed = fails.then(|| log.fail(last, &file.reopen()?).ok()).flatten();
-            self.memory -= failed.unwrap_or_else(|| log.commit(last));
+            if fails
+                && let Some(reader) = file.reopen()
+                && let Ok(freed) = log.fail(last, &reader)
+            {
+                self.memory -= freed;
+            } else {
+                self.memory -= log.commit(last);
+            }
         }
         if fails {
-            self.failed_sync = Some((file.serial, self.now));
+            self.failed_sync = Some(FailedSync { file: file.serial, ended: self.now });
+            return Err(Errno::EIO);
         }
 
         // A sync that was under way has waited for the same pages.
-        let overlaps = |(failed, at)| failed == file.serial && began < at;
-        if fails || self.failed_sync.is_some_and(overlaps) {
+        if let Some(failed) = self.failed_sync
+            && failed.file == file.serial
+            && began < failed.ended
+        {
             return Err(Errno::EIO);
         }
 

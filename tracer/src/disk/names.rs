@@ -84,6 +84,7 @@ impl NameChange {
     }
 }
 
+/// A change of a directory that is not durable yet.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) sequence: u64,
@@ -116,7 +117,9 @@ impl Entry {
                 if is_free(&from) && metadata(&to).is_some() =>
             {
                 fs::rename(root.join(&to), root.join(&from))?;
-                replaced.map_or(Ok(()), |replaced| replaced.restore(&root.join(&to)))?;
+                if let Some(replaced) = replaced {
+                    replaced.restore(&root.join(&to))?;
+                }
                 Some(Loss::new(from, Lost::Rename(to), self.time))
             }
             NameChange::Remove { .. } | NameChange::Rename { .. } => None,
@@ -172,7 +175,10 @@ impl NameLog {
         root: &Path,
         inodes: &mut Inodes,
     ) -> io::Result<Vec<Loss>> {
-        let lost = self.0.into_iter().skip(kept).rev();
-        lost.filter_map(|entry| entry.undo(root, inodes).transpose()).collect()
+        let mut losses = Vec::new();
+        for entry in self.0.into_iter().skip(kept).rev() {
+            losses.extend(entry.undo(root, inodes)?);
+        }
+        Ok(losses)
     }
 }

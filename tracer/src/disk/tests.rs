@@ -76,8 +76,8 @@ impl Fixture {
     }
 
     fn note(&self, names: &[&str], change: NameChange) {
-        let parents = names.iter().map(|name| self.serial(self.path(name).parent().unwrap()));
-        let parents = parents.collect();
+        let parents =
+            names.iter().map(|name| self.serial(self.path(name).parent().unwrap())).collect();
         self.disk.cache().after_name_change(parents, change);
     }
 
@@ -106,7 +106,10 @@ fn power_loss_leaves_the_content_of_the_last_sync() {
         for step in 1..30 {
             let offset = rng.random_range(0..20_000);
             match rng.random_range(0..10) {
-                0 => synced = fixture.sync("log").map(|()| fixture.read("log")).unwrap(),
+                0 => {
+                    fixture.sync("log").unwrap();
+                    synced = fixture.read("log");
+                }
                 1 | 2 => fixture.resize("log", offset),
                 _ => fixture.write("log", offset, &vec![step; rng.random_range(0..6000)]),
             }

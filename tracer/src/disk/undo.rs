@@ -37,6 +37,7 @@ impl Edit {
     }
 }
 
+/// An edit, with what is needed to undo it.
 #[derive(Debug)]
 pub(super) struct Change {
     /// Position among all changes of the disk.
@@ -68,13 +69,16 @@ impl Change {
         Some((part.start, &self.old_bytes[indexes]))
     }
 
+    /// Writes the destroyed bytes within a range back to the file.
     fn restore(&self, file: &File, range: &Range<u64>) -> io::Result<()> {
-        self.old_bytes_in(range).map_or(Ok(()), |(offset, bytes)| file.write_all_at(bytes, offset))
+        let Some((offset, bytes)) = self.old_bytes_in(range) else { return Ok(()) };
+        file.write_all_at(bytes, offset)
     }
 }
 
 fn overlap(one: &Range<u64>, other: &Range<u64>) -> Option<Range<u64>> {
-    Some(one.start.max(other.start)..one.end.min(other.end)).filter(|range| !range.is_empty())
+    let common = one.start.max(other.start)..one.end.min(other.end);
+    (!common.is_empty()).then_some(common)
 }
 
 /// The pages that a range touches.
@@ -104,8 +108,10 @@ pub(super) enum Survival {
     Torn(u64),
 }
 
+/// All that a file has in the cache, but not on the disk.
 #[derive(Debug, Default)]
 pub(super) struct UndoLog {
+    /// Oldest first.
     changes: VecDeque<Change>,
     /// By their offsets.
     unwritten: BTreeMap<u64, Unwritten>,
@@ -183,7 +189,8 @@ impl UndoLog {
         file.read_at(&mut content, page.start)?;
 
         for change in self.changes.iter().rev() {
-            content[change.old_size.saturating_sub(page.start).min(PAGE) as usize..].fill(0);
+            let old_end = change.old_size.saturating_sub(page.start).min(PAGE);
+            content[old_end as usize..].fill(0);
             if let Some((offset, bytes)) = change.old_bytes_in(page) {
                 content[(offset - page.start) as usize..][..bytes.len()].copy_from_slice(bytes);
             }
@@ -213,6 +220,7 @@ impl UndoLog {
             }
         }
 
+        // What was not undone has reached the disk.
         self.commit(u64::MAX);
         self.undo_failed_syncs(&mut undoing)?;
         Ok(joined(undoing.losses))
@@ -266,6 +274,7 @@ impl UndoLog {
         });
         let size = since_resize.clone().last().map_or(0, |(change, _)| change.old_size);
 
+        // One draw decides about all writes to a page.
         let mut is_lost = BTreeMap::new();
         for (change, range) in since_resize {
             for page in pages(range).filter(|page| page.end <= size) {

@@ -78,7 +78,9 @@ pub(super) fn create(namespaces: c_int, plan: &Plan) -> i32 {
     }
 
     leave_caller(plan.handshake);
-    plan.id_maps.iter().for_each(|(path, text)| check(write_file(path, text)));
+    for (path, text) in &plan.id_maps {
+        check(write_file(path, text));
+    }
     if let Some(namespaces) = &plan.namespaces {
         mount_directories(namespaces);
         skip_pids(&namespaces.last_pid);
@@ -121,7 +123,9 @@ fn leave_caller(handshake: RawFd) {
         libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1_usize);
         libc::setrlimit(libc::RLIMIT_CORE, &libc::rlimit { rlim_cur: 0, rlim_max: 0 });
 
-        (0..3).for_each(|number| check(libc::dup2(handshake, number) == number));
+        for number in 0..3 {
+            check(libc::dup2(handshake, number) == number);
+        }
         check(libc::syscall(libc::SYS_close_range, 3_usize, u32::MAX as usize, 0_usize) == 0);
 
         for signal in 1..=64 {
@@ -133,6 +137,8 @@ fn leave_caller(handshake: RawFd) {
 
 fn mount_directories(plan: &Namespaces) {
     let bind = libc::MS_BIND | libc::MS_REC;
+
+    // The mounts below must not propagate to the real machine.
     check(mount(c"none", c"/", libc::MS_REC | libc::MS_SLAVE, None));
 
     // SAFETY: The calls take numbers, and strings that end with a zero.
@@ -197,6 +203,7 @@ fn become_traced(filter: &BpfProgram) {
         check(libc::write(0, byte.as_ptr().cast(), 1) == 1);
         check(libc::read(0, byte.as_mut_ptr().cast(), 1) == 1);
 
+        // Addresses must repeat, and `rdtsc` must trap so that the tracer can emulate it.
         libc::personality(libc::ADDR_NO_RANDOMIZE as libc::c_ulong);
         libc::prctl(libc::PR_SET_TSC, libc::PR_TSC_SIGSEGV as usize);
     }
@@ -233,6 +240,7 @@ extern "C" fn execute(order: *mut c_void) -> c_int {
         let order = order.cast::<Order>().read();
         libc::setpgid(0, 0);
 
+        // Only 0 to 2 are open, so the pipes get the numbers from `STDIN_READER` on.
         for stream in 0..3 {
             let mut ends = [0; 2];
             check(libc::pipe2(ends.as_mut_ptr(), libc::O_CLOEXEC) == 0);

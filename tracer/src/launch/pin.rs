@@ -1,9 +1,9 @@
 //! Prepares a thread for tracing: a processor and a descriptor table of its own.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use nix::libc;
+use parking_lot::Mutex;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
 
 use crate::watchdog;
@@ -17,14 +17,17 @@ thread_local! {
 
 /// Keeps a thread and its tracees on one processor. They take turns, and waking another processor
 /// for each turn would cost more than the turn.
-struct Pin(usize);
+struct Pin {
+    cpu: usize,
+}
 
 impl Pin {
     fn new() -> Self {
-        let mut pinned = PINNED.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pinned = PINNED.lock();
         let allowed = sched_getaffinity(None).unwrap_or_default();
         let current = sched_getcpu();
 
+        // Among the least used processors, the current one is preferred.
         let cpus = (0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu));
         let load = |cpu: &usize| (pinned.get(cpu).copied().unwrap_or(0), *cpu != current);
         let cpu = cpus.min_by_key(load).unwrap_or(current);
@@ -33,14 +36,13 @@ impl Pin {
         only.set(cpu);
         let _ = sched_setaffinity(None, &only); // Without it, runs are only slower.
         *pinned.entry(cpu).or_default() += 1;
-        Self(cpu)
+        Self { cpu }
     }
 }
 
 impl Drop for Pin {
     fn drop(&mut self) {
-        let mut pinned = PINNED.lock().unwrap_or_else(PoisonError::into_inner);
-        pinned.entry(self.0).and_modify(|count| *count -= 1);
+        PINNED.lock().entry(self.cpu).and_modify(|count| *count -= 1);
     }
 }
 

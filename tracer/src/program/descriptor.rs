@@ -26,6 +26,7 @@ const READABLE: u32 = (libc::POLLIN | libc::POLLRDNORM) as u32;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct DescriptionId(u64);
 
+/// An open file that the tracer emulates.
 pub(crate) enum Description {
     Socket(SocketId),
     /// A netlink socket, with the replies that wait in it.
@@ -43,6 +44,7 @@ pub(crate) struct Epoll {
     pub(crate) interests: Vec<Interest>,
 }
 
+/// An emulated file in an epoll instance, as `epoll_ctl` has set it.
 pub(crate) struct Interest {
     pub(crate) fd: Fd,
     pub(crate) description: DescriptionId,
@@ -110,6 +112,8 @@ impl Descriptions {
             network.close(*socket);
         }
         self.open.remove(&id);
+
+        // As on Linux, a closed file leaves all epoll instances.
         for other in self.open.values_mut() {
             if let Description::Epoll(epoll) = &mut other.description {
                 epoll.interests.retain(|interest| interest.description != id);

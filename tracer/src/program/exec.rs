@@ -30,7 +30,9 @@ pub(super) fn prepare(pid: Pid, random: [u8; 16]) -> Result<Ptr<u64>, Errno> {
     let hide = |entry| sys::write(pid, entry, &[Entry { key: libc::AT_IGNORE, value: 0 }]);
     let mut vdso = None;
     let mut clock_word = Ptr::NULL;
-    for entry in (0..).map(|index| variable.at(1).cast::<Entry>().at(index)) {
+    let entries = variable.at(1).cast::<Entry>();
+    for index in 0.. {
+        let entry = entries.at(index);
         let Entry { key, value } = sys::read(pid, entry)?;
         match key {
             libc::AT_NULL => break,

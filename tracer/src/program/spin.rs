@@ -6,6 +6,14 @@
 use crate::abi::MILLISECOND;
 use crate::clock::GRID;
 
+/// Number of empty polls that a thread may make without a wait: at first, and once it has spun.
+const POLLS_MAX: u32 = 20;
+const POLLS_MAX_AFTER_SPIN: u32 = 4;
+
+/// Number of questions that a thread may ask without a wait: after a rest, and while it spins.
+const QUESTIONS_MAX: u32 = 400;
+const QUESTIONS_MAX_IN_SPIN: u32 = 8;
+
 /// Counts the calls with which a thread has only asked. Each count returns a deadline if the thread
 /// must wait.
 #[derive(Default)]
@@ -25,7 +33,7 @@ impl Spin {
 
     /// Counts a poll that found nothing, or a yield.
     pub(crate) fn poll(&mut self, now: u64) -> Option<u64> {
-        let allowed = if self.has_ever_waited { 4 } else { 20 };
+        let allowed = if self.has_ever_waited { POLLS_MAX_AFTER_SPIN } else { POLLS_MAX };
         self.empty_polls += 1;
         (self.empty_polls > allowed).then(|| self.wait(now))
     }
@@ -33,7 +41,7 @@ impl Spin {
     /// Counts a call that useful work makes often, too: a read of the clock, or a poll that finds a
     /// file writable.
     pub(crate) fn ask(&mut self, now: u64) -> Option<u64> {
-        let allowed = if self.waits > 0 { 8 } else { 400 };
+        let allowed = if self.waits > 0 { QUESTIONS_MAX_IN_SPIN } else { QUESTIONS_MAX };
         self.questions += 1;
         (self.questions > allowed).then(|| self.wait(now))
     }
@@ -43,6 +51,8 @@ impl Spin {
         self.waits += 1;
         self.questions = 0;
         self.has_ever_waited = true;
+
+        // A wait ends at the first point of the grid after its deadline.
         now + self.waits.div_ceil(2).min(10) * MILLISECOND - GRID
     }
 }

@@ -7,6 +7,7 @@ use rustix::fs::{Stat, fstat};
 
 use crate::config::Command;
 use crate::error::{Error, failed};
+use crate::inodes::FileId;
 use crate::launch::Child;
 
 /// The buffered standard streams of a program.
@@ -38,7 +39,7 @@ pub(crate) struct Stdio {
 /// descriptors are the stream.
 struct OutputPipe {
     output: Output,
-    status: Stat,
+    id: FileId,
     _reader: OwnedFd,
 }
 
@@ -46,7 +47,7 @@ impl Stdio {
     pub(crate) fn new(child: Child, command: &Command) -> Result<Self, Error> {
         let pipe = |output, reader| {
             let status = fstat(&reader).map_err(failed("fstat"))?;
-            Ok::<_, Error>(OutputPipe { output, status, _reader: reader })
+            Ok::<_, Error>(OutputPipe { output, id: FileId::of_status(&status), _reader: reader })
         };
         let stdout = if command.merges_output { Output::Stderr } else { Output::Stdout };
 
@@ -61,17 +62,17 @@ impl Stdio {
 
     /// The stream that a file is, if any.
     pub(crate) fn output_of(&self, file: &Stat) -> Option<Output> {
-        let identity = |status: &Stat| (status.st_dev, status.st_ino);
-        let pipe = self.outputs.iter().find(|pipe| identity(&pipe.status) == identity(file));
-        pipe.map(|pipe| pipe.output)
+        let id = FileId::of_status(file);
+        self.outputs.iter().find(|pipe| pipe.id == id).map(|pipe| pipe.output)
     }
 
     /// Moves input into the pipe. Returns whether any has fit.
     pub(crate) fn feed(&mut self) -> bool {
         let input = &mut self.streams.stdin;
-        let Some(pipe) = self.stdin_writer.as_ref().filter(|_| !input.is_empty()) else {
+        let Some(pipe) = &self.stdin_writer else { return false };
+        if input.is_empty() {
             return false;
-        };
+        }
 
         let written = rustix::io::write(pipe, input.make_contiguous()).unwrap_or(0);
         input.drain(..written);

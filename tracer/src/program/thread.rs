@@ -51,8 +51,14 @@ pub(crate) struct Attempt {
     /// A file that stays open until the call ends.
     pub(crate) file: Option<OwnedFd>,
     pub(crate) announcement: Announcement,
-    /// Its effect and the subject of that, if the hook of the program has heard of them.
-    pub(crate) effect: Option<(Effect, Vec<u8>)>,
+    /// What the hook of the program has heard of it, if anything.
+    pub(crate) announced: Option<Announced>,
+}
+
+/// The effect of a call, as a [`Hook`](crate::Hook) is told of it.
+pub(crate) struct Announced {
+    pub(crate) effect: Effect,
+    pub(crate) subject: Vec<u8>,
 }
 
 /// Whether the hook of the program has heard of a call.
@@ -72,6 +78,7 @@ pub(crate) enum Woken {
     Signal,
 }
 
+/// What a blocked thread waits for.
 pub(crate) struct Wait {
     pub(crate) event: Event,
     /// The time on the clock of the machine at which it ends, in nanoseconds.
@@ -107,9 +114,12 @@ pub(crate) enum OnSignal {
     Defer,
 }
 
+/// A wait for a futex.
 pub(crate) struct Futex {
     pub(crate) word: Ptr<u32>,
+    /// The value of the word when the wait began.
     pub(crate) value: u32,
+    /// A wakeup must have one of these bits.
     pub(crate) bits: u32,
     /// Whether other processes, or the kernel, may wake it.
     pub(crate) is_shared: bool,
@@ -146,7 +156,7 @@ impl Attempt {
             sync: None,
             file: None,
             announcement: Announcement::Due,
-            effect: None,
+            announced: None,
         }
     }
 

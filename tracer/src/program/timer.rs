@@ -11,6 +11,7 @@ pub(crate) struct Timer {
     /// The clock on which absolute times are given.
     pub(crate) clock: libc::clockid_t,
     pub(crate) deadline: Option<u64>,
+    /// 0 if it fires only once.
     pub(crate) interval: u64,
 }
 
@@ -21,9 +22,10 @@ impl Timer {
 
     /// Returns how often it has fired since the last call.
     pub(crate) fn take_expirations(&mut self, clock: &Clock) -> u64 {
-        let Some(deadline) = self.deadline.filter(|_| clock.has_passed(self.deadline)) else {
+        let Some(deadline) = self.deadline else { return 0 };
+        if !clock.has_passed(self.deadline) {
             return 0;
-        };
+        }
 
         let count = 1 + (clock.now() - deadline).checked_div(self.interval).unwrap_or(0);
         self.deadline = (self.interval > 0).then_some(deadline + count * self.interval);

@@ -22,13 +22,16 @@ pub(super) fn close_range(call: &mut Call, first: u32, last: u32, flags: u32) ->
     if flags & libc::CLOSE_RANGE_CLOEXEC == 0 {
         let open = call.process().descriptors.keys().copied();
         let closed: Vec<Fd> = open.filter(|fd| (first..=last).contains(&(*fd as u32))).collect();
-        closed.into_iter().for_each(|fd| call.set_descriptor(fd, None));
+        for fd in closed {
+            call.set_descriptor(fd, None);
+        }
     }
     Ok(Outcome::Return(0))
 }
 
 /// Also `dup2` and `dup3`: the result is the new descriptor.
 pub(super) fn dup(call: &mut Call, old: Fd) -> Handled {
+    // Without emulated files there is no table to update, which saves a stop.
     if call.process().descriptors.is_empty() {
         return Ok(Outcome::Pass);
     }

@@ -1,11 +1,10 @@
 //! Tells the [`Hook`] of a program about its calls, and does what the hook asks for.
 
-use std::fs::File;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::Path;
 
 use nix::libc;
-use rustix::fs::{FileType, fstat};
+use rustix::fs::FileType;
 use syscalls::Sysno;
 
 use super::socket::Header;
@@ -15,7 +14,7 @@ use crate::files::seen_path;
 use crate::hook::{Effect, Hook};
 use crate::program::descriptor::Description;
 use crate::program::stdio::Output;
-use crate::program::thread::{Announcement, Wait};
+use crate::program::thread::{Announced, Announcement, Wait};
 use crate::sys;
 
 /// Maximum length of a subject in bytes.
@@ -41,8 +40,8 @@ pub(super) fn before(call: &mut Call, hook: &dyn Hook) -> bool {
     }
 
     call.attempt.announcement = Announcement::Done;
-    call.attempt.effect = classify(call);
-    if let Some((effect, subject)) = &call.attempt.effect {
+    call.attempt.announced = classify(call);
+    if let Some(Announced { effect, subject }) = &call.attempt.announced {
         hook.before(*effect, subject, call.cluster.now);
     }
     !hook.is_halted()
@@ -53,8 +52,9 @@ pub(super) fn after(call: &mut Call, hook: &dyn Hook, handled: Handled) -> Handl
     if !matches!(handled, Ok(Outcome::Pass | Outcome::Return(0..) | Outcome::ReturnAfter(0.., _))) {
         return handled;
     }
-    match &call.attempt.effect {
-        Some((effect, subject)) => hook.after(*effect, subject, call.cluster.now),
+
+    match &call.attempt.announced {
+        Some(Announced { effect, subject }) => hook.after(*effect, subject, call.cluster.now),
         None if matches!(name(call), Some(Sysno::read | Sysno::recvfrom)) => {}
         None => return handled,
     }
@@ -66,11 +66,16 @@ pub(super) fn after(call: &mut Call, hook: &dyn Hook, handled: Handled) -> Handl
         Outcome::Return(result) => result,
         other => return Ok(other),
     };
-    Ok(wait.map_or(Outcome::Return(result), |wait| Outcome::ReturnAfter(result, wait)))
+    Ok(match wait {
+        Some(wait) => Outcome::ReturnAfter(result, wait),
+        None => Outcome::Return(result),
+    })
 }
 
+/// The wait with which the hook holds the thread back, if it does.
 fn hold(call: &Call, hook: &dyn Hook) -> Option<Wait> {
-    Some(Wait::delay(call.clock().now() + hook.hold()?.as_nanos() as u64))
+    let length = hook.hold()?;
+    Some(Wait::delay(call.clock().now() + length.as_nanos() as u64))
 }
 
 fn name(call: &Call) -> Option<Sysno> {
@@ -78,7 +83,7 @@ fn name(call: &Call) -> Option<Sysno> {
 }
 
 /// The effect of a call with its subject. A call with bad arguments has none.
-fn classify(call: &mut Call) -> Option<(Effect, Vec<u8>)> {
+fn classify(call: &mut Call) -> Option<Announced> {
     use Sysno::*;
 
     let [first, second, third, fourth, ..] = call.attempt.arguments();
@@ -98,7 +103,7 @@ fn classify(call: &mut Call) -> Option<(Effect, Vec<u8>)> {
         truncate => of_name(call, Effect::Write, libc::AT_FDCWD, first),
 
         fsync | fdatasync => of_file(call, Effect::Sync, fd),
-        sync | syncfs | msync => Some((Effect::Sync, Vec::new())),
+        sync | syncfs | msync => Some(Announced { effect: Effect::Sync, subject: Vec::new() }),
 
         rename => of_name(call, Effect::Rename, libc::AT_FDCWD, second),
         renameat | renameat2 => of_name(call, Effect::Rename, third as Fd, fourth),
@@ -109,42 +114,48 @@ fn classify(call: &mut Call) -> Option<(Effect, Vec<u8>)> {
 }
 
 /// The effect of a call that writes to any kind of descriptor.
-fn of_output(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Option<(Effect, Vec<u8>)> {
+fn of_output(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Option<Announced> {
     if let Some(Description::Socket(_)) = call.description(fd) {
-        return Some((Effect::Send, first_bytes(call, buffers)));
+        return Some(of_bytes(call, Effect::Send, buffers));
     }
 
-    let file = File::from(call.copy(fd).ok()?);
-    let status = fstat(&file).ok()?;
-    match call.program.stdio.output_of(&status) {
-        Some(Output::Stdout) => Some((Effect::Send, first_bytes(call, buffers))),
-        Some(Output::Stderr) => Some((Effect::Log, first_bytes(call, buffers))),
-        None if FileType::from_raw_mode(status.st_mode) == FileType::RegularFile => {
-            of_path(call, Effect::Write, &seen_path(&file))
+    let file = call.examine(fd).ok()?;
+    let announced = match call.program.stdio.output_of(&file.status) {
+        Some(Output::Stdout) => Some(of_bytes(call, Effect::Send, buffers)),
+        Some(Output::Stderr) => Some(of_bytes(call, Effect::Log, buffers)),
+        None if file.file_type() == FileType::RegularFile => {
+            of_path(call, Effect::Write, &seen_path(&file.copy))
         }
         None => None,
-    }
+    };
+
+    // The handler needs the same file, and no thread runs before it.
+    call.examined = Some(file);
+    announced
 }
 
-fn of_file(call: &Call, effect: Effect, fd: Fd) -> Option<(Effect, Vec<u8>)> {
-    of_path(call, effect, &seen_path(&call.copy(fd).ok()?.into()))
+fn of_file(call: &Call, effect: Effect, fd: Fd) -> Option<Announced> {
+    of_path(call, effect, &seen_path(&call.copy(fd).ok()?))
 }
 
-fn of_name(call: &mut Call, effect: Effect, directory: Fd, path: u64) -> Option<(Effect, Vec<u8>)> {
+fn of_name(call: &mut Call, effect: Effect, directory: Fd, path: u64) -> Option<Announced> {
     let path = call.read_path_at(directory, Ptr::new(path)).ok()?;
     of_path(call, effect, &path)
 }
 
-fn of_path(call: &Call, effect: Effect, path: &Path) -> Option<(Effect, Vec<u8>)> {
-    Some((effect, call.cluster.files.place(path)?.path.into_os_string().into_vec()))
+/// An effect on a path. Only those on a disk count.
+fn of_path(call: &Call, effect: Effect, path: &Path) -> Option<Announced> {
+    let place = call.cluster.files.place(path)?;
+    Some(Announced { effect, subject: place.path.into_os_string().into_vec() })
 }
 
-fn first_bytes(call: &Call, buffers: &[IoVec]) -> Vec<u8> {
+/// An effect whose subject is the start of some buffers.
+fn of_bytes(call: &Call, effect: Effect, buffers: &[IoVec]) -> Announced {
     let mut bytes = Vec::new();
     for buffer in buffers {
         let start = bytes.len();
         bytes.resize(start + buffer.length.min(SUBJECT_MAX - start), 0);
         sys::read_bytes(call.pid, buffer.base, &mut bytes[start..]);
     }
-    bytes
+    Announced { effect, subject: bytes }
 }

@@ -14,6 +14,7 @@ use crate::program::descriptor::{Description, Epoll, Interest};
 /// Maximum number of events that one call takes from the kernel.
 const KERNEL_EVENTS_MAX: usize = 64;
 
+/// `struct epoll_event`.
 #[derive(Clone, Copy, Pod, Zeroable)]
 #[repr(C, packed)]
 pub(super) struct EpollEvent {
@@ -49,6 +50,7 @@ pub(super) fn epoll_ctl(
     let EpollEvent { events, data } =
         if operation == libc::EPOLL_CTL_DEL { EpollEvent::zeroed() } else { call.read(event)? };
 
+    // An instance must not contain itself, neither directly nor through others.
     match call.description_id(epoll) {
         Some(outer) if outer == description => return Err(Errno::EINVAL.into()),
         Some(outer) if call.program.descriptions.contains(description, outer) => {
@@ -130,6 +132,7 @@ fn wait(
     poll::finish(call, ready.len(), found.collect())
 }
 
+/// Collects at most `most` events: first those of the kernel's files, then the emulated ones.
 fn take_events(call: &mut Call, epoll: Fd, most: usize) -> Result<Vec<EpollEvent>, Failure> {
     let Epoll { copy, interests } = instance(call, epoll)?;
 
@@ -143,15 +146,18 @@ fn take_events(call: &mut Call, epoll: Fd, most: usize) -> Result<Vec<EpollEvent
     let mut interests = std::mem::take(interests);
     let poller = call.poller();
     let reported = interests.extract_if(.., |interest| {
-        let Some(readiness) = poller.report(interest).filter(|_| ready.len() < most) else {
+        let Some(readiness) = poller.report(interest) else { return false };
+        if ready.len() >= most {
             return false;
-        };
+        }
+
         interest.reported = Some(readiness.wakeups);
         ready.push(EpollEvent { events: readiness.events, data: interest.data });
         true
     });
     let mut reported: Vec<Interest> = reported.collect();
 
+    // The reported files move to the end, so that the others come first in the next call.
     interests.append(&mut reported);
     instance(call, epoll)?.interests = interests;
     Ok(ready)

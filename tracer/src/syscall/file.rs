@@ -9,6 +9,7 @@
 //! | `open.rs`, `name.rs` | opening; creating, renaming and removing |
 //! | `write.rs`, `sync.rs` | changes of the content, and their durability |
 //! | `status.rs`, `list.rs` | `stat`, `statfs` and times; the entries of directories |
+//! | `mapping.rs` | the shared mappings of a process |
 //! | `lock.rs` | locks that block |
 
 mod list;

@@ -20,6 +20,7 @@ pub(super) fn futex(
     _second_word: Ptr<u32>,
     third_value: u32,
 ) -> Handled {
+    // The handler runs again when its wait has ended.
     match call.attempt.woken {
         Some(Woken::Event) => return Ok(Outcome::Return(0)),
         Some(Woken::Deadline) => return Err(Errno::ETIMEDOUT.into()),
@@ -67,9 +68,13 @@ fn wake(call: &mut Call, futex: &Futex, most: u32) -> Handled {
     let mut waiting: Vec<_> = call.program.threads.values_mut().filter(is_waiting).collect();
     waiting.sort_by_key(|thread| thread.futex().map(|awaited| awaited.turn));
     waiting.truncate(most.max(1) as usize);
-    waiting.iter_mut().for_each(|thread| thread.wake(Woken::Event));
-    let woken = waiting.len();
 
+    let woken = waiting.len();
+    for thread in waiting {
+        thread.wake(Woken::Event);
+    }
+
+    // Another process may have the word at another address.
     if futex.is_shared {
         call.program.wake_changed_futexes();
         call.cluster.notices.insert(Notice::SharedFutex);

@@ -4,7 +4,7 @@ use std::os::fd::{AsFd as _, OwnedFd};
 
 use nix::libc;
 use rustix::event::PollFlags;
-use rustix::fs::{FileType, fstat};
+use rustix::fs::FileType;
 
 use super::{file, random, socket, timer};
 use crate::abi::{Fd, IoVec, MILLISECOND, Ptr};
@@ -43,13 +43,12 @@ fn read_into(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
         Some(Description::Epoll(_)) => return Ok(Outcome::Pass), // It fails.
         Some(Description::Signals(_)) => call.poller().events(&call.watch(fd, PollFlags::IN)?),
         None => {
-            let copy = call.copy(fd)?;
-            let status = fstat(&copy)?;
-            match FileType::from_raw_mode(status.st_mode) {
+            let source = call.examine(fd)?;
+            match source.file_type() {
                 FileType::RegularFile => return Ok(Outcome::Pass),
                 FileType::Socket => return socket::read(call, fd, buffers),
-                _ if random::is_device(&status) => return random::read(call, buffers),
-                _ => sys::events(copy.as_fd(), PollFlags::IN),
+                _ if random::is_device(&source.status) => return random::read(call, buffers),
+                _ => sys::events(source.copy.as_fd(), PollFlags::IN),
             }
         }
     };
@@ -69,19 +68,19 @@ fn write_from(call: &mut Call, fd: Fd, buffers: &[IoVec]) -> Handled {
         return socket::write(call, fd, buffers);
     }
 
-    let copy = call.copy(fd)?;
-    let status = fstat(&copy)?;
-    if let Some(output) = call.program.stdio.output_of(&status) {
+    let target = call.examine(fd)?;
+    if let Some(output) = call.program.stdio.output_of(&target.status) {
         return write_output(call, output, buffers);
     }
-    match FileType::from_raw_mode(status.st_mode) {
-        FileType::RegularFile => file::write(call, copy, buffers),
+    match target.file_type() {
+        FileType::RegularFile => file::write(call, target.copy, buffers),
         FileType::Socket => socket::write(call, fd, buffers),
-        FileType::Fifo if call.is_blocking(fd)? => write_in_parts(call, fd, &copy, buffers),
+        FileType::Fifo if call.is_blocking(fd)? => write_in_parts(call, fd, &target.copy, buffers),
         _ => Ok(Outcome::Pass),
     }
 }
 
+/// Takes a write to stdout or stderr from the caller's memory, so that it never blocks.
 fn write_output(call: &mut Call, output: Output, buffers: &[IoVec]) -> Handled {
     let bytes = call.gather(buffers, 0, TRANSFER_MAX)?;
     let length = bytes.len() as i64;
@@ -91,6 +90,7 @@ fn write_output(call: &mut Call, output: Output, buffers: &[IoVec]) -> Handled {
         call.program.stdio.streams.stderr.extend(bytes);
         return Ok(Outcome::Return(length));
     }
+
     call.program.stdio.streams.stdout.extend(bytes);
     call.program.writes += 1;
     call.made_progress();

@@ -28,6 +28,7 @@ const RESIDENT_PAGES: u64 = 5000;
 /// Length of each field of `struct utsname`. The second is the host name.
 const UTSNAME_FIELD: usize = 65;
 
+/// `struct sysinfo`.
 #[derive(Clone, Copy, Pod, Zeroable)]
 #[repr(C)]
 pub(super) struct SysInfo {
@@ -102,6 +103,7 @@ pub(super) fn open_substitute(
     Ok(Some(fd))
 }
 
+/// The fixed content of a file, if it has one.
 fn substitute(call: &mut Call, path: &Path) -> Option<String> {
     let parts: Vec<&str> = path.iter().skip(1).filter_map(|part| part.to_str()).collect();
     Some(match parts[..] {
@@ -109,9 +111,11 @@ fn substitute(call: &mut Call, path: &Path) -> Option<String> {
             format!("{}\n", call.machine().name)
         }
         ["etc", "hosts"] => {
-            let machines = call.cluster.machines.iter();
-            let lines = machines.map(|machine| format!("{} {}\n", machine.address, machine.name));
-            format!("127.0.0.1 localhost\n::1 ip6-localhost\n{}", lines.collect::<String>())
+            let mut hosts = "127.0.0.1 localhost\n::1 ip6-localhost\n".to_owned();
+            for machine in &call.cluster.machines {
+                hosts += &format!("{} {}\n", machine.address, machine.name);
+            }
+            hosts
         }
         // Nothing listens there, so other names fail at once.
         ["etc", "resolv.conf"] => "nameserver 127.0.0.1\n".to_owned(),
@@ -133,6 +137,7 @@ fn uuid(bits: u128) -> String {
     format!("{}-{}-4{}-8{}-{}\n", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..])
 }
 
+/// The fixed content of a file in `/proc`.
 fn of_machine(call: &Call, file: &str) -> Option<String> {
     Some(match file {
         "meminfo" => format!(
@@ -148,14 +153,7 @@ fn of_machine(call: &Call, file: &str) -> Option<String> {
         ),
         "cpuinfo" => {
             let real = std::fs::read_to_string("/proc/cpuinfo").ok()?;
-            let lines = real.split_inclusive('\n');
-            lines
-                .map(
-                    |line| {
-                        if line.starts_with("cpu MHz") { "cpu MHz\t\t: 1000.000\n" } else { line }
-                    },
-                )
-                .collect()
+            real.split_inclusive('\n').map(fixed_cpuinfo).collect()
         }
         "loadavg" => "0.00 0.00 0.00 1/1 1\n".to_owned(),
         "uptime" => format!("{:.2} 0.00\n", (UPTIME + call.clock().now()) as f64 / 1e9),
@@ -164,6 +162,12 @@ fn of_machine(call: &Call, file: &str) -> Option<String> {
     })
 }
 
+/// A line of `/proc/cpuinfo` without the frequency, which varies.
+fn fixed_cpuinfo(line: &str) -> &str {
+    if line.starts_with("cpu MHz") { "cpu MHz\t\t: 1000.000\n" } else { line }
+}
+
+/// The fixed content of a file in `/proc/PID`.
 fn of_process(call: &mut Call, process: &str, file: &str) -> Option<String> {
     let id = match process {
         "self" => call.process().inner_id,
@@ -184,6 +188,8 @@ fn of_process(call: &mut Call, process: &str, file: &str) -> Option<String> {
             // A container may forbid a /proc with the ids that programs see.
             let real = real().unwrap_or_else(|| format!("{id} (program) S 1 1 1"));
             let (name, fields) = real.rsplit_once(") ")?;
+
+            // After the state come the ids of the parent, the group and the session.
             let family: Vec<&str> = fields.split(' ').skip(1).take(3).collect();
             format!(
                 "{name}) S {} 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 0 {} {RESIDENT_PAGES}{}\n",

@@ -1,6 +1,7 @@
 //! Which arguments of a call are paths, for the [`Footprint`](crate::Footprint).
 
 use std::fs;
+use std::path::PathBuf;
 
 use nix::libc;
 use syscalls::Sysno;
@@ -16,6 +17,22 @@ enum Name {
     /// A directory, and in the next argument a path from there.
     At(usize),
     Descriptor(usize),
+}
+
+impl Name {
+    /// The path that these arguments of a call name.
+    fn read(self, call: &mut Call) -> Option<PathBuf> {
+        let arguments = call.attempt.arguments();
+        match self {
+            Self::Path(path) => call.read_path_at(libc::AT_FDCWD, Ptr::new(arguments[path])).ok(),
+            Self::At(dir) => {
+                call.read_path_at(arguments[dir] as Fd, Ptr::new(arguments[dir + 1])).ok()
+            }
+            Self::Descriptor(fd) => {
+                fs::read_link(format!("/proc/{}/fd/{}", call.pid, arguments[fd] as Fd)).ok()
+            }
+        }
+    }
 }
 
 /// What a call does with its files.
@@ -71,17 +88,13 @@ pub(super) fn record(call: &mut Call, id: u64) {
     }
     let Some((effect, names)) = Sysno::new(id as usize).and_then(usage) else { return };
 
-    let arguments = call.attempt.arguments();
-    let paths = names.iter().filter_map(|name| match *name {
-        Name::Path(path) => call.read_path_at(libc::AT_FDCWD, Ptr::new(arguments[path])).ok(),
-        Name::At(dir) => call.read_path_at(arguments[dir] as Fd, Ptr::new(arguments[dir + 1])).ok(),
-        Name::Descriptor(fd) => {
-            fs::read_link(format!("/proc/{}/fd/{}", call.pid, arguments[fd] as Fd)).ok()
-        }
-    });
     // Pipes and sockets have relative names. An empty path leaves a slash at the end.
-    let paths: Vec<std::path::PathBuf> =
-        paths.filter(|path| path.is_absolute()).map(|path| path.components().collect()).collect();
+    let paths: Vec<PathBuf> = names
+        .iter()
+        .filter_map(|name| name.read(call))
+        .filter(|path| path.is_absolute())
+        .map(|path| path.components().collect())
+        .collect();
 
     // No call names the interpreter of a script.
     let executable = fs::read_link(format!("/proc/{}/exe", call.pid));
@@ -90,6 +103,7 @@ pub(super) fn record(call: &mut Call, id: u64) {
         footprint.seen.entry(path).or_insert(Look::Named);
     }
 
+    let arguments = call.attempt.arguments();
     let writing = libc::O_WRONLY | libc::O_RDWR | libc::O_CREAT | libc::O_TRUNC;
     match effect {
         Effect::Reads => {}

@@ -19,6 +19,7 @@ const SELECTED: [PollFlags; 3] = [
     PollFlags::PRI,
 ];
 
+/// `struct pollfd`.
 #[derive(Clone, Copy, Pod, Zeroable)]
 #[repr(C)]
 pub(super) struct PollFd {
@@ -77,8 +78,13 @@ fn poll_files(
     let mut found = PollFlags::empty();
 
     for entry in &mut entries {
+        // A program switches an entry off with a negative descriptor.
+        if entry.fd < 0 {
+            entry.revents = 0;
+            continue;
+        }
+
         let events = match call.watch(entry.fd, PollFlags::from_bits_retain(entry.events)) {
-            _ if entry.fd < 0 => PollFlags::empty(),
             Ok(watch) => call.poller().events(watches.push_mut(watch)),
             Err(Failure::Errno(_)) => PollFlags::NVAL,
             Err(failure) => return Err(failure),
@@ -135,7 +141,7 @@ fn select_files(
     for (set, wanted) in sets.into_iter().zip(SELECTED).filter(|(set, _)| !set.is_null()) {
         let asked = call.read_array(set, count.div_ceil(8))?;
         let mut ready = vec![0; asked.len()];
-        for fd in (0..count).filter(|fd| asked[fd / 8] & 1 << (fd % 8) != 0) {
+        for fd in (0..count).filter(|fd| asked[fd / 8] & (1 << (fd % 8)) != 0) {
             let watch = call.watch(fd as Fd, wanted)?;
             let events = call.poller().events(&watch);
             if events.intersects(wanted) {
@@ -154,6 +160,8 @@ fn select_files(
     {
         return Ok(blocked);
     }
+
+    // The sets are overwritten only now, since the handler reads them again after a wait.
     for (set, ready) in results {
         call.write_array(set, &ready)?;
     }
@@ -166,7 +174,9 @@ fn count_down<const UNIT: u64>(
     timeout: Ptr<Time<UNIT>>,
 ) -> Result<Option<u64>, Errno> {
     let length = call.read_timeout(timeout)?;
-    if let (Some(length), Some(_)) = (length, call.attempt.deadline) {
+    if let Some(length) = length
+        && call.attempt.deadline.is_some()
+    {
         let left = call.clock().left(call.attempt.deadline).min(length);
         let _ = call.write(timeout, Time::from_nanos(left)); // It may be read-only.
     }

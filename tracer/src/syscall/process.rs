@@ -78,6 +78,7 @@ pub(super) fn waitid(
     Ok(Outcome::Return(0))
 }
 
+/// Continues a call that has found no child that has ended.
 fn wait_for_child(call: &mut Call, options: i32) -> Handled {
     let timeout = (options & libc::WNOHANG != 0).then_some(0);
     Ok(call.wait(Event::Child, timeout).map_or(Outcome::Return(0), Outcome::Block))

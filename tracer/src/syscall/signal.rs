@@ -29,6 +29,8 @@ pub(super) fn pidfd_send_signal(call: &mut Call, _pidfd: Fd, signal: i32) -> Han
 
 fn send(call: &mut Call, recipient: Recipient, signal: i32) -> Handled {
     let sent = call.perform();
+
+    // Signal 0 only asks whether the recipient exists.
     if signal == 0 {
         return call.answer(sent?);
     }

@@ -66,10 +66,8 @@ pub(super) fn clock_nanosleep(
     let length = if is_absolute { call.clock().until(clock, time) } else { time };
     let deadline = call.deadline(Some(length));
     if call.attempt.woken == Some(Woken::Signal) && !is_absolute {
-        call.write_unless_null(
-            left,
-            TimeSpec::from_nanos(call.clock().left(deadline).min(length)),
-        )?;
+        let remaining = call.clock().left(deadline).min(length);
+        call.write_unless_null(left, TimeSpec::from_nanos(remaining))?;
     }
 
     call.made_progress();
@@ -79,6 +77,7 @@ pub(super) fn clock_nanosleep(
 }
 
 pub(super) fn sched_yield(call: &mut Call) -> Handled {
+    // A thread that keeps yielding is spinning, and must let time pass.
     let wait = call.wait(Event::None, Some(0));
     Ok(Outcome::ReturnAfter(0, wait.unwrap_or(Wait::uninterruptible(Event::Yield, None))))
 }

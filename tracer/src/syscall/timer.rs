@@ -78,6 +78,7 @@ fn exchange<const UNIT: u64>(
             Timer { deadline, interval: interval.nanos()?.min(WAIT_MAX), ..previous };
     }
 
+    // A timer that is set must not report zero, which means that it is stopped.
     let left = previous.deadline.map_or(0, |deadline| call.clock().left(Some(deadline)).max(UNIT));
     let interval = Time::from_nanos(previous.interval);
     call.write_unless_null(old, Setting { interval, value: Time::from_nanos(left) })?;
@@ -85,12 +86,14 @@ fn exchange<const UNIT: u64>(
 }
 
 pub(super) fn alarm(call: &mut Call, seconds: u32) -> Handled {
-    let deadline = call.clock().after(u64::from(seconds) * SECOND).filter(|_| seconds > 0);
+    let deadline =
+        if seconds == 0 { None } else { call.clock().after(u64::from(seconds) * SECOND) };
     let timer = find(call, Named::OfProcess(TimerId::Alarm))?;
     timer.interval = 0;
     let previous = std::mem::replace(&mut timer.deadline, deadline);
 
-    let left = previous.map_or(0, |_| call.clock().left(previous).div_ceil(SECOND).max(1));
+    let left =
+        if previous.is_some() { call.clock().left(previous).div_ceil(SECOND).max(1) } else { 0 };
     Ok(Outcome::Return(left.cast_signed()))
 }
 
@@ -126,11 +129,15 @@ pub(super) fn timer_create(
         call.read(event)?
     };
 
+    // No processor time passes, so a timer on such a clock sends no signal.
     let counts_computing =
         matches!(clock, ..0 | libc::CLOCK_PROCESS_CPUTIME_ID | libc::CLOCK_THREAD_CPUTIME_ID);
     let signal = if notify == libc::SIGEV_NONE || counts_computing { 0 } else { signal };
-    let recipient = call.program.threads.values().find(|other| other.inner_id == thread);
-    let thread = recipient.filter(|_| notify == libc::SIGEV_THREAD_ID).map(|thread| thread.pid);
+    let thread = if notify == libc::SIGEV_THREAD_ID {
+        call.program.threads.values().find(|other| other.inner_id == thread).map(|other| other.pid)
+    } else {
+        None
+    };
 
     let timer = SignalTimer { timer: Timer::new(clock), signal, value, thread };
     call.process_mut().timers.insert(TimerId::Posix(id), timer);

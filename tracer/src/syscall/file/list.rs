@@ -66,8 +66,11 @@ fn names_after(directory: &Target, start: u64) -> std::io::Result<Vec<OsString>>
     }
 
     let entries = fs::read_dir(sys::path_of(&directory.file))?.flatten();
-    let names = entries.map(|entry| entry.file_name()).chain([".".into(), "..".into()]);
-    let mut names: Vec<_> = names.filter(|name| position(name) > start).collect();
+    let mut names: Vec<OsString> = entries
+        .map(|entry| entry.file_name())
+        .chain([".".into(), "..".into()])
+        .filter(|name| position(name) > start)
+        .collect();
     names.sort_by_cached_key(|name| position(name));
     Ok(names)
 }
@@ -83,34 +86,50 @@ fn list(call: &mut Call, fd: Fd, buffer: Ptr<u8>, count: usize, layout: Layout) 
     let mut bytes = Vec::new();
     let mut next = END;
     for name in names_after(&directory, tell(&directory.file)?)? {
-        let length = (OVERHEAD + name.len()).next_multiple_of(8);
-        if bytes.len() + length > count {
+        if bytes.len() + entry_length(&name) > count {
             next = position(&name) - 1;
             break;
         }
 
         let metadata = fs::symlink_metadata(real.join(&name))?;
-        let parent = seen.parent().filter(|_| name == "..");
-        let path = || parent.map_or_else(|| seen.join(&name), Into::into);
-        let known = call.cluster.files.meet(&metadata, path);
-
-        let mut entry = call.cluster.files.seen_id(known).inode.to_ne_bytes().to_vec();
-        entry.extend(position(&name).to_ne_bytes());
-        entry.extend((length as u16).to_ne_bytes());
-        let type_at = match layout {
-            Layout::TypeBeforeName => entry.len(),
-            Layout::TypeAtEnd => length - 1,
+        let path = || match seen.parent() {
+            Some(parent) if name == ".." => parent.to_owned(),
+            _ => seen.join(&name),
         };
-        entry.extend(name.as_encoded_bytes());
-        entry.resize(length - 1, 0);
-        entry.insert(type_at, ((metadata.mode() & libc::S_IFMT) >> 12) as u8);
-        bytes.extend(entry);
+        let known = call.cluster.files.meet(&metadata, path);
+        let inode = call.cluster.files.seen_id(known).inode;
+        bytes.extend(encode(&name, inode, metadata.mode(), layout));
     }
 
+    // The buffer is too small for a single entry.
     if bytes.is_empty() && next != END {
         return Err(Errno::EINVAL.into());
     }
     call.write_array(buffer, &bytes)?;
     seek(&directory.file, SeekFrom::Start(next))?;
     Ok(Outcome::Return(bytes.len() as i64))
+}
+
+/// Bytes of the entry with this name, including its padding.
+fn entry_length(name: &OsStr) -> usize {
+    (OVERHEAD + name.len()).next_multiple_of(8)
+}
+
+/// `struct linux_dirent` or `struct linux_dirent64`.
+fn encode(name: &OsStr, inode: u64, mode: u32, layout: Layout) -> Vec<u8> {
+    let length = entry_length(name);
+    let mut entry = inode.to_ne_bytes().to_vec();
+    entry.extend(position(name).to_ne_bytes());
+    entry.extend((length as u16).to_ne_bytes());
+
+    let type_at = match layout {
+        Layout::TypeBeforeName => entry.len(),
+        Layout::TypeAtEnd => length - 1,
+    };
+    entry.extend(name.as_encoded_bytes());
+    entry.resize(length - 1, 0);
+
+    // The `DT_*` types are the upper bits of the mode.
+    entry.insert(type_at, ((mode & libc::S_IFMT) >> 12) as u8);
+    entry
 }

@@ -60,11 +60,15 @@ impl Name {
 /// Notes that names have changed. If that cannot be undone, or involves another machine, it is
 /// durable, and so are the earlier changes, on which it may build.
 fn note_change(call: &mut Call, names: &[&Name], change: Option<NameChange>) {
-    names.iter().for_each(|name| name.directory.touch(call));
+    for name in names {
+        name.directory.touch(call);
+    }
 
     let own = Some(call.program.machine);
     let is_own = |name: &&Name| name.machine() == own && name.directory.known.machine == own;
-    if let Some(change) = change.filter(|_| names.iter().all(is_own)) {
+    if let Some(change) = change
+        && names.iter().all(is_own)
+    {
         let directories = names.iter().map(|name| name.directory.known.inode.serial).collect();
         with_disk(call, own, |cache| cache.after_name_change(directories, change));
     } else {
@@ -112,8 +116,10 @@ pub(in crate::syscall) fn mkdir(call: &mut Call, path: Ptr<u8>) -> Handled {
 }
 
 pub(in crate::syscall) fn mkdirat(call: &mut Call, directory: Fd, path: Ptr<u8>) -> Handled {
-    let name = Name::read(call, directory, path)?.filter(|name| name.target(call).is_none());
-    let Some(name) = name else { return Ok(Outcome::Pass) };
+    let Some(name) = Name::read(call, directory, path)? else { return Ok(Outcome::Pass) };
+    if name.target(call).is_some() {
+        return Ok(Outcome::Pass); // It fails.
+    }
 
     // Unlike an empty file, a directory needs a page.
     if with_disk(call, name.machine(), |cache| cache.meet(DiskFailure::Full)) == Some(true) {
@@ -141,8 +147,7 @@ pub(in crate::syscall) fn symlinkat(
     directory: Fd,
     path: Ptr<u8>,
 ) -> Handled {
-    let path = call.read_path_at(directory, path)?;
-    create(call, &path)
+    mknodat(call, directory, path)
 }
 
 pub(in crate::syscall) fn link(call: &mut Call, old: Ptr<u8>, new: Ptr<u8>) -> Handled {
@@ -216,14 +221,22 @@ pub(in crate::syscall) fn renameat2(
     let replaced = new.save(call);
     call.perform()?;
 
-    victim.iter().chain([&moved]).for_each(|target| note_links(call, target));
+    if let Some(victim) = &victim {
+        note_links(call, victim);
+    }
+    note_links(call, &moved);
+
+    // Each disk has its own table of files.
     if moved.known.machine != new.machine() {
         call.cluster.files.add(moved.known.id, &new.path, Origin::Run, moved.known.inode.times);
     }
 
+    // The log can undo neither an exchange, nor a replacement whose victim was not saved.
     let can_undo = flags & !libc::RENAME_NOREPLACE == 0 && victim.is_some() == replaced.is_some();
-    let paths = old.on_disk().zip(new.on_disk()).filter(|_| can_undo);
-    let change = paths.map(|(from, to)| NameChange::Rename { from, to, replaced });
+    let change = match (old.on_disk(), new.on_disk()) {
+        (Some(from), Some(to)) if can_undo => Some(NameChange::Rename { from, to, replaced }),
+        _ => None,
+    };
     note_change(call, &[&old, &new], change);
     Ok(Outcome::Return(0))
 }

@@ -42,7 +42,7 @@ impl Request {
     /// Opens a regular file so that its writes never wait for the real disk.
     fn perform(self, call: &mut Call) -> Result<Fd, Failure> {
         let mark = if self.has(libc::O_DSYNC) { SYNCS_WRITES.bits().cast_signed() } else { 0 };
-        self.perform_with(call, self.flags & !libc::O_SYNC | mark)
+        self.perform_with(call, (self.flags & !libc::O_SYNC) | mark)
     }
 }
 
@@ -63,7 +63,9 @@ pub(in crate::syscall) fn openat(
 ) -> Handled {
     let request = Request { directory, name, flags, mode };
     let path = call.read_path_at(directory, name)?;
-    if flags & (libc::O_ACCMODE | libc::O_DIRECTORY) == 0 {
+
+    let only_reads_file = flags & (libc::O_ACCMODE | libc::O_DIRECTORY) == 0;
+    if only_reads_file {
         if let Some(fd) = machine::open_substitute(call, &path, name, flags)? {
             return Ok(Outcome::Return(fd.into()));
         }
@@ -120,12 +122,16 @@ fn open_fifo(call: &mut Call, request: Request, fifo: &File) -> Handled {
     // The tracer stands in for a waiting reader, so that a writer finds one.
     let is_reader = !request.has(libc::O_WRONLY);
     if is_reader {
-        let stand_in = call.attempt.file.take().map_or_else(|| open_end(OFlags::RDONLY), Ok)?;
+        let stand_in = match call.attempt.file.take() {
+            Some(stand_in) => stand_in,
+            None => open_end(OFlags::RDONLY)?,
+        };
         if !has_had_writer(call.attempt.file.insert(stand_in)) {
             return try_again(call);
         }
     }
 
+    // Without a reader, a writer that must not block gets `ENXIO`.
     let fd = match request.perform_with(call, request.flags | libc::O_NONBLOCK) {
         Err(Failure::Errno(Errno::ENXIO)) => return try_again(call),
         opened => opened?,

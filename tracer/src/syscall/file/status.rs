@@ -40,6 +40,7 @@ impl Timestamp {
     }
 }
 
+/// The beginning of `struct stat`.
 #[derive(Clone, Copy, Pod, Zeroable)]
 #[repr(C)]
 pub(crate) struct Stat {
@@ -253,7 +254,8 @@ pub(in crate::syscall) fn futimesat(
     times: Ptr<u8>,
 ) -> Handled {
     let file = Reference::read(call, directory, path, 0)?;
-    set_times(call, &file, [if times.is_null() { libc::UTIME_NOW } else { 0 }; 2])
+    let new = if times.is_null() { NewTime::Now } else { NewTime::Given };
+    set_times(call, &file, new, new)
 }
 
 pub(in crate::syscall) fn utimensat(
@@ -264,25 +266,36 @@ pub(in crate::syscall) fn utimensat(
     flags: i32,
 ) -> Handled {
     let file = Reference::read(call, directory, path, flags)?;
-    let requests = if times.is_null() {
-        [libc::UTIME_NOW; 2]
-    } else {
-        call.read(times)?.map(|time| time.nanos)
-    };
-    set_times(call, &file, requests)
+    if times.is_null() {
+        return set_times(call, &file, NewTime::Now, NewTime::Now);
+    }
+
+    let [access, modification] = call.read(times)?.map(|time| match time.nanos {
+        libc::UTIME_NOW => NewTime::Now,
+        libc::UTIME_OMIT => NewTime::Unchanged,
+        _ => NewTime::Given,
+    });
+    set_times(call, &file, access, modification)
 }
 
-/// Each request is `UTIME_NOW`, `UTIME_OMIT`, or anything else for the time that the caller has
-/// given to the kernel.
-fn set_times(call: &mut Call, file: &Reference, [access, modification]: [i64; 2]) -> Handled {
+/// What a call does to one of the times of a file.
+#[derive(Clone, Copy)]
+enum NewTime {
+    Now,
+    Unchanged,
+    /// The caller names the time. It is read back from the real file, whatever its format was.
+    Given,
+}
+
+fn set_times(call: &mut Call, file: &Reference, access: NewTime, modification: NewTime) -> Handled {
     call.perform()?;
     let Some(target) = file.target(call) else { return Ok(Outcome::Return(0)) };
 
     let now = file_time(call);
     let choose = |request, old, seconds, nanos| match request {
-        libc::UTIME_NOW => now,
-        libc::UTIME_OMIT => old,
-        _ => Timestamp { seconds, nanos }.total(),
+        NewTime::Now => now,
+        NewTime::Unchanged => old,
+        NewTime::Given => Timestamp { seconds, nanos }.total(),
     };
 
     let real = &target.metadata;

@@ -23,6 +23,7 @@ fn wait_for_sync(call: &mut Call, machine: Option<usize>, file: Option<&Target>)
     let done = Outcome::Return(call.attempt.progress as i64);
     let wait = |call: &Call, nanos| Ok(Outcome::Block(Wait::delay(call.clock().now() + nanos)));
 
+    // The first run of the handler begins the sync, and a later one ends it.
     let Some(sync) = call.attempt.sync else {
         let Some(sync) = with_disk(call, machine, |cache| cache.begin_sync()) else {
             return Ok(done);
@@ -93,8 +94,10 @@ pub(in crate::syscall) fn sync_file_range(
         cache.send_to_drive(file.serial);
         cache.begin_sync()
     });
-    let end = sync.map(|sync| call.clock().now() + sync.duration.as_nanos() as u64);
-    Ok(end.map_or(Outcome::Return(0), |end| Outcome::ReturnAfter(0, Wait::delay(end))))
+    let Some(sync) = sync else { return Ok(Outcome::Return(0)) };
+
+    let end = call.clock().now() + sync.duration.as_nanos() as u64;
+    Ok(Outcome::ReturnAfter(0, Wait::delay(end)))
 }
 
 /// Only a shared or an executable mapping has a stop.
@@ -135,10 +138,11 @@ pub(in crate::syscall) fn msync(
         return handled;
     }
 
-    // Otherwise the call fails, or does nothing.
-    let waits =
-        flags & !libc::MS_INVALIDATE == libc::MS_SYNC && address.address.is_multiple_of(PAGE);
-    let mappings = if waits { SharedMapping::all(call.pid) } else { Vec::new() };
+    if flags & !libc::MS_INVALIDATE != libc::MS_SYNC || !address.address.is_multiple_of(PAGE) {
+        return Ok(Outcome::Pass); // It fails, or does nothing.
+    }
+
+    let mappings = SharedMapping::all(call.pid);
     let Some(mapping) = mappings.iter().find(|found| found.addresses.contains(&address.address))
     else {
         return Ok(Outcome::Pass);

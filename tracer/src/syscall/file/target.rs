@@ -132,7 +132,9 @@ impl Target {
                 self.forget_ended_mappings(call);
                 self.on_disk(call, record);
             }
-            Some(_) => drop(self.on_disk(call, |cache, file| cache.write_back(file.serial))),
+            Some(_) => {
+                self.on_disk(call, |cache, file| cache.write_back(file.serial));
+            }
             None => self.note_outside(call),
         }
     }
@@ -147,7 +149,7 @@ impl Target {
 
     /// Lets the disk follow the file again, once no process has it mapped.
     fn forget_ended_mappings(&self, call: &Call) {
-        let has_it = |process| {
+        let maps_file = |process| {
             SharedMapping::all(process).iter().any(|mapping| mapping.inode == self.known.id.inode)
         };
         // A child inherits a mapping without a call.
@@ -156,7 +158,7 @@ impl Target {
         self.on_disk(call, |cache, file| {
             if let Some(mappers) = cache.mapped.get_mut(&file.serial)
                 && !mappers.is_empty()
-                && !mappers.iter().copied().chain(relatives).any(has_it)
+                && !mappers.iter().copied().chain(relatives).any(maps_file)
             {
                 mappers.clear();
             }

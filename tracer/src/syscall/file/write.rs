@@ -21,8 +21,8 @@ impl Target {
     /// The flags of the descriptor, if it can change a regular file. If not, the call fails.
     fn flags_for_writing(&self) -> Option<OFlags> {
         let flags = fcntl_getfl(&self.file).ok()?;
-        (self.metadata.is_file() && flags.intersects(OFlags::WRONLY | OFlags::RDWR))
-            .then_some(flags)
+        let is_writable = flags.intersects(OFlags::WRONLY | OFlags::RDWR);
+        (self.metadata.is_file() && is_writable).then_some(flags)
     }
 
     /// The end of the part of a range for which there is space.
@@ -78,7 +78,7 @@ pub(in crate::syscall) fn pwritev2(
         return Err(Errno::EOPNOTSUPP.into());
     }
 
-    let offset = (offset != -1).then(|| unsigned(offset)).transpose()?;
+    let offset = if offset == -1 { None } else { Some(unsigned(offset)?) };
     write_at(call, target.file.into(), &call.read_buffers(buffers, count)?, offset, flags)
 }
 
@@ -96,9 +96,11 @@ fn write_at(
 
     let target = Target::new(copy, call)?;
     let length = IoVec::total(buffers) as u64;
-    let Some(flags) = target.flags_for_writing().filter(|_| length > 0) else {
+    let Some(flags) = target.flags_for_writing() else { return Ok(Outcome::Pass) };
+    if length == 0 {
         return Ok(Outcome::Pass);
-    };
+    }
+
     let appends = flags.contains(OFlags::APPEND) || extra & libc::RWF_APPEND != 0;
     let syncs = flags.contains(SYNCS_WRITES) || extra & (libc::RWF_DSYNC | libc::RWF_SYNC) != 0;
 
@@ -121,6 +123,7 @@ fn write_at(
         return Ok(Outcome::Pass);
     }
 
+    // The write is cut short, or must wait for its sync. So the tracer makes it for the caller.
     let bytes = call.gather(buffers, 0, TRANSFER_MAX.min((end - start) as usize))?;
     target.change(call, |cache, file| cache.before_write(file, start..start + bytes.len() as u64));
     let written = write_aligned(&target, &bytes, start)?;
@@ -152,11 +155,13 @@ pub(in crate::syscall) fn copy_file_range(
 ) -> Handled {
     let source = Target::of(call, input)?;
     let target = Target::of(call, output)?;
-    let flags = target.flags_for_writing().filter(|flags| !flags.contains(OFlags::APPEND));
-    let Some(flags) = flags.filter(|_| source.metadata.is_file()) else { return Ok(Outcome::Pass) };
+    let Some(flags) = target.flags_for_writing() else { return Ok(Outcome::Pass) };
+    if flags.contains(OFlags::APPEND) || !source.metadata.is_file() {
+        return Ok(Outcome::Pass);
+    }
 
-    let position = |of: &Target, offset: Ptr<i64>| -> Result<u64, Failure> {
-        Ok(if offset.is_null() { tell(&of.file)? } else { unsigned(call.read(offset)?)? })
+    let position = |side: &Target, offset: Ptr<i64>| -> Result<u64, Failure> {
+        Ok(if offset.is_null() { tell(&side.file)? } else { unsigned(call.read(offset)?)? })
     };
     let available = source.metadata.len().saturating_sub(position(&source, input_offset)?);
     let start = position(&target, output_offset)?;

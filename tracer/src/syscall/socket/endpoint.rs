@@ -5,7 +5,7 @@ use std::os::fd::{AsFd as _, OwnedFd};
 use nix::errno::Errno;
 use nix::libc;
 use rustix::event::PollFlags;
-use rustix::fs::{FileType, fstat};
+use rustix::fs::FileType;
 use rustix::net::SocketType;
 use rustix::net::sockopt::{Timeout, socket_timeout, socket_type};
 use world::network::{Protocol, SocketError};
@@ -50,11 +50,11 @@ impl Endpoint {
             Some(Description::Socket(socket)) => Kind::Inet(*socket),
             Some(Description::Netlink(_)) => Kind::Netlink,
             _ => {
-                let copy = call.copy(fd)?;
-                if FileType::from_raw_mode(fstat(&copy)?.st_mode) != FileType::Socket {
+                let file = call.examine(fd)?;
+                if file.file_type() != FileType::Socket {
                     return Err(Errno::ENOTSOCK.into());
                 }
-                Kind::Kernel(copy)
+                Kind::Kernel(file.copy)
             }
         };
         Ok(Self { fd, kind })
@@ -118,6 +118,7 @@ impl Endpoint {
             return give_up(call);
         }
 
+        // The timeout covers the whole call, however often it waits.
         if call.attempt.woken.is_none() {
             let timeout = self.timeout(call, direction)?;
             call.attempt.gives_up_at = call.deadline(timeout);

@@ -87,8 +87,11 @@ pub(in crate::syscall) fn ioctl(
 fn measure_queue(call: &mut Call, fd: Fd, request: i32, result: Ptr<u32>) -> Handled {
     if let Some(socket) = call.inet_socket(fd) {
         let status = call.network().status(socket);
+        if status.state == TcpState::Listen {
+            return Err(Errno::EINVAL.into());
+        }
+
         let bytes = match request {
-            _ if status.state == TcpState::Listen => return Err(Errno::EINVAL.into()),
             UNREAD => status.unread,
             UNSENT => status.unsent,
             _ => status.unacknowledged,

@@ -121,7 +121,7 @@ fn set(options: &mut Options, level: i32, name: i32, value: &[u8]) -> Result<(),
     };
     let group = || {
         let address = IpAddr::V4(Ipv4Addr::from(leading::<[u8; 4]>(value)?));
-        address.is_multicast().then_some(address).ok_or(Errno::EINVAL)
+        if address.is_multicast() { Ok(address) } else { Err(Errno::EINVAL) }
     };
 
     match (level, name) {
@@ -131,8 +131,12 @@ fn set(options: &mut Options, level: i32, name: i32, value: &[u8]) -> Result<(),
             let Linger { is_on, seconds } = leading(value)?;
             options.linger = (is_on != 0).then(|| Duration::from_secs(seconds.into()));
         }
-        (SOL_IP, libc::IP_ADD_MEMBERSHIP) => drop(options.groups.insert(group()?)),
-        (SOL_IP, libc::IP_DROP_MEMBERSHIP) => drop(options.groups.remove(&group()?)),
+        (SOL_IP, libc::IP_ADD_MEMBERSHIP) => {
+            options.groups.insert(group()?);
+        }
+        (SOL_IP, libc::IP_DROP_MEMBERSHIP) => {
+            options.groups.remove(&group()?);
+        }
         (SOL_SOCKET, libc::SO_BINDTODEVICE) | (SOL_TCP, libc::TCP_CONGESTION) => {}
         // The options of IPv4 also take a single byte.
         (SOL_IP, _) if value.len() == 1 => set_number(options, level, name, value[0].into())?,
@@ -144,7 +148,7 @@ fn set(options: &mut Options, level: i32, name: i32, value: &[u8]) -> Result<(),
 fn set_number(options: &mut Options, level: i32, name: i32, value: i32) -> Result<(), Errno> {
     let is_on = value != 0;
     let within = |range: RangeInclusive<i32>| {
-        range.contains(&value).then_some(value.cast_unsigned()).ok_or(Errno::EINVAL)
+        if range.contains(&value) { Ok(value.cast_unsigned()) } else { Err(Errno::EINVAL) }
     };
     let seconds = || within(SECONDS).map(|seconds| Duration::from_secs(seconds.into()));
     // Linux doubles the size, for its own bookkeeping.

@@ -33,8 +33,9 @@ struct Message {
     bytes: Vec<u8>,
     /// Number of further bytes of a datagram, which did not fit.
     truncated: usize,
-    /// The encoded address of its sender, and its encoded control messages.
+    /// The encoded address of its sender.
     sender: Vec<u8>,
+    /// Its encoded control messages.
     control: Vec<u8>,
 }
 
@@ -73,6 +74,8 @@ pub(in crate::syscall) fn recvmsg(
 fn receive(call: &mut Call, fd: Fd, buffers: &[IoVec], details: Details, flags: i32) -> Handled {
     let endpoint = Endpoint::of(call, fd)?;
     check_queue(flags)?;
+
+    // Without `MSG_WAITALL`, the first byte ends the wait.
     let wants_all = flags & (libc::MSG_WAITALL | libc::MSG_PEEK) == libc::MSG_WAITALL;
     let wanted = if wants_all && endpoint.is_stream(call)? { IoVec::total(buffers) } else { 1 };
 

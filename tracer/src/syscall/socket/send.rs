@@ -3,7 +3,7 @@
 use nix::errno::Errno;
 use nix::libc;
 use rustix::event::PollFlags;
-use rustix::fs::{FileType, SeekFrom, fstat, seek, tell};
+use rustix::fs::{FileType, SeekFrom, seek, tell};
 use rustix::net::SendFlags;
 
 use super::address::Address;
@@ -36,7 +36,8 @@ impl Message {
     }
 
     fn check_destination(&self, call: &Call) -> Result<(), Failure> {
-        self.destination.iter().try_for_each(|address| unix::check_destination(call, address))
+        let Some(address) = &self.destination else { return Ok(()) };
+        unix::check_destination(call, address)
     }
 }
 
@@ -45,7 +46,10 @@ fn read_destination(
     address: Ptr<u8>,
     length: u32,
 ) -> Result<Option<Address>, Errno> {
-    (!address.is_null() && length > 0).then(|| Address::read(call, address, length)).transpose()
+    if address.is_null() || length == 0 {
+        return Ok(None);
+    }
+    Address::read(call, address, length).map(Some)
 }
 
 /// `write` and `writev`.
@@ -101,12 +105,15 @@ pub(in crate::syscall) fn sendmmsg(
     flags: i32,
 ) -> Handled {
     let endpoint = Endpoint::of(call, fd)?;
-    let indexes = 0..count.min(libc::UIO_MAXIOV as u32) as usize;
-    let messages = indexes.map(|index| Message::read(call, entries.at(index).cast()));
-    let messages = messages.collect::<Result<Vec<_>, _>>()?;
+    let mut messages = Vec::new();
+    for index in 0..count.min(libc::UIO_MAXIOV as u32) as usize {
+        messages.push(Message::read(call, entries.at(index).cast())?);
+    }
 
     if let Kind::Kernel(copy) = &endpoint.kind {
-        messages.iter().try_for_each(|message| message.check_destination(call))?;
+        for message in &messages {
+            message.check_destination(call)?;
+        }
         return endpoint.transfer(call, PollFlags::OUT, flags, 1, |call, _| {
             let sent = unix::perform_without_blocking(call, copy)?;
             for message in &messages[..sent] {
@@ -119,7 +126,11 @@ pub(in crate::syscall) fn sendmmsg(
     // Nothing may follow a message of which a stream has taken only a part.
     let mut is_whole = true;
     endpoint.transfer(call, PollFlags::OUT, flags, messages.len(), |call, done| {
-        let Some(message) = messages.get(done).filter(|_| is_whole) else { return Ok(0) };
+        if !is_whole {
+            return Ok(0);
+        }
+
+        let Some(message) = messages.get(done) else { return Ok(0) };
         let sent = send_part(call, &endpoint, message, 0, flags)?;
         is_whole = sent == IoVec::total(&message.buffers);
         BatchEntry::set_length(call, entries.at(done), sent)?;
@@ -134,24 +145,24 @@ pub(in crate::syscall) fn sendfile(
     offset: Ptr<u64>,
     count: usize,
 ) -> Handled {
-    if FileType::from_raw_mode(fstat(call.copy(output)?)?.st_mode) == FileType::RegularFile {
+    if call.examine(output)?.file_type() == FileType::RegularFile {
         return file::copy_file_range(call, input, offset.cast(), output, Ptr::NULL, count as u64);
     }
 
     // After `EINVAL`, programs copy with `read` and `write`, as the manual page advises.
     let endpoint = match Endpoint::of(call, output) {
-        Err(Failure::Errno(Errno::ENOTSOCK)) => Err(Errno::EINVAL.into()),
-        endpoint => endpoint,
-    }?;
-    let file = call.copy(input)?;
-    if FileType::from_raw_mode(fstat(&file)?.st_mode) != FileType::RegularFile {
+        Err(Failure::Errno(Errno::ENOTSOCK)) => return Err(Errno::EINVAL.into()),
+        endpoint => endpoint?,
+    };
+    let source = call.examine(input)?;
+    if source.file_type() != FileType::RegularFile {
         return Err(Errno::EINVAL.into());
     }
 
     endpoint.transfer(call, PollFlags::OUT, 0, count, |call, done| {
-        let position = if offset.is_null() { tell(&file)? } else { call.read(offset)? };
+        let position = if offset.is_null() { tell(&source.copy)? } else { call.read(offset)? };
         let mut bytes = vec![0; step_limit(call, &endpoint).min(count - done)];
-        let length = rustix::io::pread(&file, &mut bytes[..], position)?;
+        let length = rustix::io::pread(&source.copy, &mut bytes[..], position)?;
         if length == 0 {
             return Ok(0);
         }
@@ -159,7 +170,7 @@ pub(in crate::syscall) fn sendfile(
         call.cluster.log.bytes(&bytes[..length]);
         let sent = send_bytes(call, &endpoint, &bytes[..length], None, 0)?;
         if offset.is_null() {
-            seek(&file, SeekFrom::Start(position + sent as u64))?;
+            seek(&source.copy, SeekFrom::Start(position + sent as u64))?;
         } else {
             call.write(offset, position + sent as u64)?;
         }
@@ -167,6 +178,7 @@ pub(in crate::syscall) fn sendfile(
     })
 }
 
+/// The number of bytes that are worth fetching for one step.
 fn step_limit(call: &mut Call, endpoint: &Endpoint) -> usize {
     match endpoint.kind {
         Kind::Inet(socket) => call.network().send_limit(socket),
@@ -220,6 +232,7 @@ fn send_bytes(
         }
     };
 
+    // A call that has sent a part returns its length, without an error or a signal.
     let is_broken = matches!(sent, Err(Failure::Errno(Errno::EPIPE)));
     if is_broken && is_stream && call.attempt.progress == 0 && flags & libc::MSG_NOSIGNAL == 0 {
         call.raise(libc::SIGPIPE);

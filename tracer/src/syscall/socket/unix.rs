@@ -13,6 +13,7 @@ use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl, stat};
 use super::address::Address;
 use crate::abi::Fd;
 use crate::call::{Call, Failure, unsupported};
+use crate::inodes::FileId;
 use crate::program::descriptor::Description;
 
 /// Where the C library looks for services of names and users. It works without them.
@@ -59,13 +60,13 @@ fn check_network(call: &Call, address: &Address) -> Result<(), Failure> {
 }
 
 /// The device and the inode of a path of the caller.
-fn identity(call: &Call, path: &Path) -> Option<(u64, u64)> {
+fn identity(call: &Call, path: &Path) -> Option<FileId> {
     let process = Path::new("/proc").join(call.pid.to_string());
     let path = match path.strip_prefix("/") {
         Ok(below_root) => process.join("root").join(below_root),
         Err(_) => process.join("cwd").join(path),
     };
-    stat(path).ok().map(|status| (status.st_dev, status.st_ino))
+    stat(path).ok().map(|status| FileId::of_status(&status))
 }
 
 /// Follows descriptors that the caller has sent.
