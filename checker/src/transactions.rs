@@ -25,6 +25,7 @@ mod list_append;
 mod order;
 mod rw_register;
 pub(crate) mod transaction;
+mod undecided;
 mod visibility;
 
 use std::collections::BTreeSet;
@@ -39,6 +40,8 @@ use self::{
     graph::Graph,
     order::{Outcome, Rules},
     transaction::Datatype,
+    undecided::Undecided,
+    visibility::Scope,
 };
 use crate::{
     check::{Anomaly, Check, Checked},
@@ -81,10 +84,11 @@ impl Check for RwRegister {
     }
 }
 
+/// Runs the stages that lists and registers share, once the dependencies of the data are known.
 fn conclude(mut analysis: Analysis<'_>, level: Consistency, limits: &Limits) -> Checked {
     limits.progress.set("searching the dependency graph for cycles");
     analysis.add_client_orders();
-    let has_invocations = analysis.history.source.has_invocations;
+
     let mut found = std::mem::take(&mut analysis.found);
     let is_forbidden = |order, cycle| level.forbids(Kind::Cycle(order, cycle));
     for ((order, cycle), links) in
@@ -99,18 +103,23 @@ fn conclude(mut analysis: Analysis<'_>, level: Consistency, limits: &Limits) -> 
         limits.progress.set("searching for an order of the transactions");
         match prove(&analysis, level, limits) {
             Ok(violation) => found.extend(violation),
-            Err(reason) => unknown = Some(Verdict::unknown(reason)),
+            Err(reason) => unknown = Some(Verdict::unknown(reason.to_string())),
         }
     }
 
-    let is_ruled_out = |level: &&Consistency| found.keys().any(|kind| level.forbids(*kind));
-    let ruled_out = Consistency::value_variants().iter().filter(is_ruled_out);
-    let ruled_out = ruled_out.map(Consistency::to_string).collect();
+    let ruled_out = Consistency::value_variants()
+        .iter()
+        .filter(|other| found.keys().any(|kind| other.forbids(*kind)))
+        .map(Consistency::to_string)
+        .collect();
 
     // A cycle can have two names, of which the level forbids only one: a fractured read is also a
     // G-single.
-    let forbidden = found.iter().filter(|(kind, _)| level.forbids(**kind));
-    let forbidden: Vec<Evidence> = forbidden.map(|(_, evidence)| evidence.clone()).collect();
+    let forbidden: Vec<Evidence> = found
+        .iter()
+        .filter(|(kind, _)| level.forbids(**kind))
+        .map(|(_, evidence)| evidence.clone())
+        .collect();
     found.retain(|kind, evidence| {
         level.forbids(*kind) || !forbidden.iter().any(|other| is_same_cycle(evidence, other))
     });
@@ -121,7 +130,7 @@ fn conclude(mut analysis: Analysis<'_>, level: Consistency, limits: &Limits) -> 
         .collect();
     let mut checked = Checked { ruled_out, ..anomalies.into() };
     checked.verdict = unknown.unwrap_or(checked.verdict);
-    if !has_invocations {
+    if !analysis.history.source.has_invocations {
         checked.notes.push("the history has no invocations, so it has no real-time order".into());
     }
     checked
@@ -147,7 +156,7 @@ fn prove(
     analysis: &Analysis<'_>,
     level: Consistency,
     limits: &Limits,
-) -> Result<Option<(Kind, Evidence)>, String> {
+) -> Result<Option<(Kind, Evidence)>, Undecided> {
     let (order, mildest) = level.cycles();
     match level {
         Consistency::ReadUncommitted | Consistency::ReadCommitted => return Ok(None),
@@ -158,10 +167,9 @@ fn prove(
     }
 
     let rules = Rules { has_snapshots: mildest < Cycle::G2, order };
-    match order::check(analysis, rules, limits) {
+    match order::check(analysis, rules, limits)? {
         Outcome::Ordered => Ok(None),
-        Outcome::Unknown(reason) => Err(reason),
-        Outcome::Refuted(ids, Some(refutation)) => {
+        Outcome::Refuted { ids, cases: Some(refutation) } => {
             // Whatever the order of the writes is, there is a cycle of this kind or of a worse one.
             let kinds: Vec<_> = refutation.cycles().into_iter().map(cycles::classify).collect();
             let order = kinds.iter().map(|(order, _)| *order).max().unwrap_or(order);
@@ -169,10 +177,10 @@ fn prove(
             let kind = Kind::Cycle(order, cycle.clamp(Cycle::GSingle, mildest));
             Ok(Some((kind, explanation::of_refutation(analysis, &refutation, &ids))))
         }
-        Outcome::Refuted(ids, None) => {
+        Outcome::Refuted { ids, cases: None } => {
             let why = format!(
-                "each order of the writes of these {} transactions gives a cycle of this kind, or of \
-                 a worse one; there are too many cases to list",
+                "each order of the writes of these {} transactions gives a cycle of this kind, or \
+                 of a worse one; there are too many cases to list",
                 ids.len()
             );
             let evidence =
@@ -182,18 +190,18 @@ fn prove(
     }
 }
 
-/// The milder level comes first, so that a violation of both gets the name of the worse anomaly.
+/// Decides `read-atomic` or `causal`.
 fn prove_visibility(
     analysis: &Analysis<'_>,
     level: Consistency,
     limits: &Limits,
-) -> Result<Option<(Kind, Evidence)>, String> {
+) -> Result<Option<(Kind, Evidence)>, Undecided> {
     let flow = Flow::new(analysis);
-    for kind in
-        [Kind::FracturedRead, Kind::Causality].into_iter().filter(|kind| level.forbids(*kind))
-    {
-        if let Some(violation) =
-            visibility::check(analysis, &flow, kind == Kind::Causality, limits)?
+
+    // The milder level comes first, so that a violation of both gets the name of the worse anomaly.
+    for (kind, scope) in [(Kind::FracturedRead, Scope::Direct), (Kind::Causality, Scope::Causal)] {
+        if level.forbids(kind)
+            && let Some(violation) = visibility::check(analysis, &flow, scope, limits)?
         {
             return Ok(Some((kind, explanation::of_visibility(analysis, violation))));
         }

@@ -25,6 +25,7 @@ pub(super) struct Write {
     pub(super) is_final: bool,
 }
 
+/// The transactions of a history, and what has been inferred about them so far.
 pub(super) struct Analysis<'h> {
     pub(super) history: &'h History,
     pub(super) datatype: Datatype,
@@ -42,52 +43,22 @@ pub(super) struct Analysis<'h> {
 }
 
 impl<'h> Analysis<'h> {
+    /// Parses the transactions. Fails if one is malformed, or if a value is written twice.
     pub(super) fn new(history: &'h History, datatype: Datatype) -> Result<Self, Invalid> {
         let (steps, keys) = transaction::parse(history, datatype)?;
         let operations = history.operations();
+        let writes = index_writes(operations, &steps, &keys)?;
 
-        // Tables that have grown to their size would be half empty.
-        let mut counts = vec![0; keys.len()];
-        for write in steps.iter().flatten().filter(|step| step.is_write) {
-            counts[write.key as usize] += 1;
-        }
-        let table = |count| Map::with_capacity_and_hasher(count, Default::default());
-        let mut writes: Vec<Map<&Value, Write>> = counts.into_iter().map(table).collect();
-
-        let mut written_by = vec![TransactionId::MAX; keys.len()];
-        for (by, (operation, steps)) in (0..).zip(operations.iter().zip(steps.iter())) {
-            for step in steps.iter().rev().filter(|step| step.is_write) {
-                let is_final = std::mem::replace(&mut written_by[step.key as usize], by) != by;
-                let write = Write { by, is_final };
-                let of_key = &mut writes[step.key as usize];
-                let known = of_key.insert(step.value, write);
-                // A failed transaction may be tried again with the same values.
-                match known.filter(|known| !operations[known.by as usize].is_failed()) {
-                    Some(known) if operation.is_failed() => of_key[step.value] = known,
-                    Some(known) => {
-                        let (value, line) =
-                            (step.value.brief(), operations[known.by as usize].invocation.line);
-                        let key = keys[step.key as usize].1.brief();
-                        return Err(operation.invalid_input(&format!(
-                            "unique writes, but line {line} writes {value} to key {key}, too"
-                        )));
-                    }
-                    None => {}
-                }
-            }
-        }
-        let is_committed = operations.iter().map(Operation::is_ok).collect();
-        let (graph, found) = (Graph::new(operations.len()), BTreeMap::new());
         Ok(Self {
             history,
             datatype,
             steps,
             keys,
             writes,
-            is_committed,
-            graph,
+            is_committed: operations.iter().map(Operation::is_ok).collect(),
+            graph: Graph::new(operations.len()),
             longest: Map::default(),
-            found,
+            found: BTreeMap::new(),
         })
     }
 
@@ -100,7 +71,7 @@ impl<'h> Analysis<'h> {
     }
 
     pub(super) fn short_key_name(&self, key: u32) -> String {
-        shortened(&self.keys[key as usize].1.name(), 60).to_string()
+        shortened(&self.keys[key as usize].1.name(), 60)
     }
 
     /// Records an anomaly, unless one of its kind is known.
@@ -125,17 +96,20 @@ impl<'h> Analysis<'h> {
 
     /// Notes that a transaction read a value.
     pub(super) fn observe(&mut self, reader: TransactionId, key: u32, value: &Value) {
-        let read =
-            |it: &Self| format!("a transaction read {} in {}", value.brief(), it.key_name(key));
+        let read = |analysis: &Self| {
+            format!("a transaction read {} in {}", value.brief(), analysis.key_name(key))
+        };
+
         match self.writes[key as usize].get(value).copied() {
-            None => self.report(Kind::GarbageRead, &[reader], |it| {
-                format!("{}, which no transaction wrote", read(it))
+            None => self.report(Kind::GarbageRead, &[reader], |analysis| {
+                format!("{}, which no transaction wrote", read(analysis))
             }),
             Some(Write { by, .. }) if self.operation(by).is_failed() => {
-                self.report(Kind::G1a, &[by, reader], |it| {
-                    format!("{}, which a failed transaction wrote", read(it))
+                self.report(Kind::G1a, &[by, reader], |analysis| {
+                    format!("{}, which a failed transaction wrote", read(analysis))
                 });
             }
+            // This settles the outcome of a writer whose client got no reply.
             Some(Write { by, .. }) => self.is_committed[by as usize] = true,
         }
     }
@@ -149,11 +123,16 @@ impl<'h> Analysis<'h> {
     ) -> Option<Write> {
         let write = self.write(key, value).filter(|write| write.by != reader)?;
         if !write.is_final {
-            self.report(Kind::G1b, &[write.by, reader], |it| {
-                let (value, key) = (value.brief(), it.key_name(key));
-                format!("a transaction read {key} up to {value}, which was not the last write of its transaction there")
+            self.report(Kind::G1b, &[write.by, reader], |analysis| {
+                format!(
+                    "a transaction read {} up to {}, which was not the last write of its \
+                     transaction there",
+                    analysis.key_name(key),
+                    value.brief()
+                )
             });
         }
+
         self.graph.add(write.by, reader, Edge::data(graph::Kind::WriteRead, key));
         Some(write)
     }
@@ -165,16 +144,21 @@ impl<'h> Analysis<'h> {
         for id in 0..self.steps.len() as TransactionId {
             let mut steps = self.steps[id as usize].to_vec();
             steps.sort_by_key(|step| step.key);
+
             for steps in steps.chunk_by(|a, b| a.key == b.key) {
                 self.check_own_reads(id, steps);
-                let (first, key) = (steps[0], steps[0].key);
+
+                let first = steps[0];
+                let key = first.key;
                 if first.is_write || !steps.iter().any(|step| step.is_write) {
                     continue;
                 }
+
                 let other = *updates.entry((key, first.seen(self.datatype))).or_insert(id);
                 if other != id {
-                    self.report(Kind::LostUpdate, &[other, id], |it| {
-                        let (key, value) = (it.key_name(key), first.value.brief());
+                    self.report(Kind::LostUpdate, &[other, id], |analysis| {
+                        let key = analysis.key_name(key);
+                        let value = first.value.brief();
                         format!("two transactions read {key} = {value}, and both then wrote it")
                     });
                 }
@@ -187,35 +171,51 @@ impl<'h> Analysis<'h> {
         // The result of the last read, and the writes since.
         let mut read: Option<&[Value]> = None;
         let mut written: Vec<&Value> = Vec::new();
-        let after_read = steps.iter().skip_while(|step| step.is_write);
-        let mut future: Set<&Value> =
-            after_read.filter(|step| step.is_write).map(|step| step.value).collect();
+        // The writes that are still to come. Those before the first read cannot be read too early.
+        let mut future: Set<&Value> = steps
+            .iter()
+            .skip_while(|step| step.is_write)
+            .filter(|step| step.is_write)
+            .map(|step| step.value)
+            .collect();
+
         for step in steps {
             if step.is_write {
                 future.swap_remove(step.value);
                 if self.datatype == Datatype::Register {
-                    (read, written) = (Some(&[][..]), Vec::new());
+                    // A write replaces all that the register held.
+                    read = Some(&[]);
+                    written.clear();
                 }
                 written.push(step.value);
                 continue;
             }
+
             let seen = step.seen(self.datatype);
-            let result = |it: &Self| {
-                format!("a transaction read {} = {}", it.key_name(step.key), step.value.brief())
+            let result = |analysis: &Self| {
+                format!(
+                    "a transaction read {} = {}",
+                    analysis.key_name(step.key),
+                    step.value.brief()
+                )
             };
             if !future.is_empty() && seen.iter().any(|value| future.contains(value)) {
-                self.report(Kind::FutureRead, &[id], |it| {
-                    format!("{}, which includes a write that it made only later", result(it))
+                self.report(Kind::FutureRead, &[id], |analysis| {
+                    format!("{}, which includes a write that it made only later", result(analysis))
                 });
             }
+
+            // The read must return the result of the last one, followed by the writes since.
             let (start, end) = seen.split_at(seen.len().saturating_sub(written.len()));
             if read.is_some_and(|read| read != start) || !end.iter().eq(written.iter().copied()) {
                 let earlier = if written.is_empty() { "read" } else { "write" };
-                self.report(Kind::Internal, &[id], |it| {
-                    format!("{}, which contradicts its own earlier {earlier}", result(it))
+                self.report(Kind::Internal, &[id], |analysis| {
+                    format!("{}, which contradicts its own earlier {earlier}", result(analysis))
                 });
             }
-            (read, written) = (Some(seen), Vec::new());
+
+            read = Some(seen);
+            written.clear();
         }
     }
 
@@ -249,17 +249,54 @@ impl<'h> Analysis<'h> {
             (0..self.steps.len() as u32).filter(|id| self.is_committed[*id as usize]).collect();
         let sessions = self.sessions(&committed);
         let all = self.history.source.has_invocations.then_some((Order::Realtime, &committed));
+
         for (order, ids) in sessions.values().map(|ids| (Order::Session, ids)).chain(all) {
             let junctions = self.graph.chain(ids.iter().copied());
             for (place, &id) in ids.iter().enumerate() {
                 if let Some(&junction) = junctions.get(self.first_after(ids, place)) {
-                    self.graph.add(
-                        id,
-                        junction,
-                        Edge { order, ..Edge::data(graph::Kind::Client, 0) },
-                    );
+                    self.graph.add(id, junction, Edge::client(order));
                 }
             }
         }
     }
+}
+
+/// Builds the table of the writes of each key.
+fn index_writes<'h>(
+    operations: &[Operation],
+    steps: &Steps<'h>,
+    keys: &Keys<'h>,
+) -> Result<Vec<Map<&'h Value, Write>>, Invalid> {
+    // Tables that have grown to their size would be half empty.
+    let mut counts = vec![0; keys.len()];
+    for write in steps.iter().flatten().filter(|step| step.is_write) {
+        counts[write.key as usize] += 1;
+    }
+    let table = |count| Map::with_capacity_and_hasher(count, Default::default());
+    let mut writes: Vec<Map<&Value, Write>> = counts.into_iter().map(table).collect();
+
+    let mut written_by = vec![TransactionId::MAX; keys.len()];
+    for (by, (operation, steps)) in (0..).zip(operations.iter().zip(steps.iter())) {
+        // In reverse, the transaction's final write of a key comes first.
+        for step in steps.iter().rev().filter(|step| step.is_write) {
+            let is_final = std::mem::replace(&mut written_by[step.key as usize], by) != by;
+            let of_key = &mut writes[step.key as usize];
+            let known = of_key.insert(step.value, Write { by, is_final });
+
+            // A failed transaction may be tried again with the same values.
+            match known.filter(|known| !operations[known.by as usize].is_failed()) {
+                Some(known) if operation.is_failed() => of_key[step.value] = known,
+                Some(known) => {
+                    let line = operations[known.by as usize].invocation.line;
+                    let value = step.value.brief();
+                    let key = keys[step.key as usize].1.brief();
+                    return Err(operation.invalid_input(&format!(
+                        "unique writes, but line {line} writes {value} to key {key}, too"
+                    )));
+                }
+                None => {}
+            }
+        }
+    }
+    Ok(writes)
 }

@@ -4,6 +4,7 @@
 use std::fmt;
 
 use clap::ValueEnum;
+use strum::{Display, IntoStaticStr};
 
 /// An order among transactions that does not come from their data.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -84,7 +85,10 @@ impl fmt::Display for Kind {
 }
 
 /// A consistency level of transactions, from weakest to strongest.
-#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd, ValueEnum)]
+#[derive(
+    Clone, Copy, Debug, Default, Display, Eq, IntoStaticStr, Ord, PartialEq, PartialOrd, ValueEnum,
+)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Consistency {
     /// Forbids G0, garbage reads and duplicates.
     ReadUncommitted,
@@ -116,19 +120,7 @@ pub enum Consistency {
 impl Consistency {
     /// Name on the command line and in verdicts.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::ReadUncommitted => "read-uncommitted",
-            Self::ReadCommitted => "read-committed",
-            Self::ReadAtomic => "read-atomic",
-            Self::Causal => "causal",
-            Self::RepeatableRead => "repeatable-read",
-            Self::SnapshotIsolation => "snapshot-isolation",
-            Self::Serializable => "serializable",
-            Self::StrongSessionSnapshotIsolation => "strong-session-snapshot-isolation",
-            Self::StrongSessionSerializable => "strong-session-serializable",
-            Self::StrongSnapshotIsolation => "strong-snapshot-isolation",
-            Self::StrictSerializable => "strict-serializable",
-        }
+        self.into()
     }
 
     /// Whether every history that satisfies this level also satisfies `other`.
@@ -165,11 +157,5 @@ impl Consistency {
             Kind::Causality => self.implies(Self::Causal),
             Kind::Cycle(needs, found) => needs <= order && found <= cycle,
         }
-    }
-}
-
-impl fmt::Display for Consistency {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }

@@ -19,9 +19,9 @@ use super::{
 };
 use crate::map::Map;
 
-/// Number of edges that the searches for a shorter cycle may visit, for each kind of cycle that is
-/// forbidden, and for each that is only worth a remark.
+/// Number of edges that the searches for a shorter cycle may visit, for each forbidden kind.
 const VISITS_MAX: usize = 2_000_000;
+/// The same for each kind that is allowed, and so only worth a remark.
 const VISITS_IF_ALLOWED: usize = 50_000;
 
 /// An edge between two nodes.
@@ -35,32 +35,41 @@ pub(super) struct Link {
 /// The shortest cycle that was found of each kind.
 pub(super) type Cycles = BTreeMap<(Order, Cycle), Vec<Link>>;
 
+/// Searches for the forbidden kinds of cycles, and with `wants_allowed` briefly for the others.
 pub(super) fn find(
     graph: &Graph,
     is_forbidden: impl Fn(Order, Cycle) -> bool,
     wants_allowed: bool,
 ) -> Cycles {
-    let link = |it: petgraph::graph::EdgeReference<'_, Edge>| Link {
-        from: it.source().index() as u32,
-        to: it.target().index() as u32,
-        edge: *it.weight(),
-    };
+    // Only edges within a component can be on a cycle.
     let component = components(&graph.0);
-    let links = graph.0.edge_references().map(link);
-    let cyclic: Vec<Link> =
-        links.filter(|it| component[it.from as usize] == component[it.to as usize]).collect();
+    let cyclic: Vec<Link> = graph
+        .0
+        .edge_references()
+        .map(|edge| Link {
+            from: edge.source().index() as u32,
+            to: edge.target().index() as u32,
+            edge: *edge.weight(),
+        })
+        .filter(|link| component[link.from as usize] == component[link.to as usize])
+        .collect();
+
     let mut cycles = Cycles::new();
     for order in [Order::None, Order::Session, Order::Realtime] {
         let mut links: Vec<Link> =
-            cyclic.iter().filter(|it| it.edge.order <= order).copied().collect();
+            cyclic.iter().filter(|link| link.edge.order <= order).copied().collect();
+
         // Each kind uses a part of the edges of the one before.
         for cycle in [Cycle::G2, Cycle::GNonadjacent, Cycle::GSingle, Cycle::G1c, Cycle::G0] {
             links.retain(|link| may_use(cycle, link.edge));
-            let visits_max = match is_forbidden(order, cycle) {
-                true => VISITS_MAX,
-                false if wants_allowed => VISITS_IF_ALLOWED,
-                false => continue,
+            let visits_max = if is_forbidden(order, cycle) {
+                VISITS_MAX
+            } else if wants_allowed {
+                VISITS_IF_ALLOWED
+            } else {
+                continue;
             };
+
             let mut search = Search::new(&links, cycle);
             search.run(order, visits_max, &mut cycles);
             links = search.cyclic_links();
@@ -69,6 +78,7 @@ pub(super) fn find(
     cycles
 }
 
+/// Whether a cycle of this kind may contain the edge.
 fn may_use(cycle: Cycle, edge: Edge) -> bool {
     match cycle {
         Cycle::G0 => !edge.is_assumed && !matches!(edge.kind, Kind::ReadWrite | Kind::WriteRead),
@@ -106,6 +116,25 @@ fn components<E>(graph: &DiGraph<(), E>) -> Vec<u32> {
     component
 }
 
+/// An edge of [`Search::graph`] that is on a cycle. Edges are ordered by their ids.
+#[derive(Eq, Ord, PartialEq, PartialOrd)]
+struct CyclicEdge {
+    id: u32,
+    from: usize,
+    to: usize,
+    /// An index of [`Search::links`].
+    link: u32,
+}
+
+/// How a node was last reached.
+#[derive(Clone, Copy, Default)]
+struct Reached {
+    /// The number of the search. It saves clearing the table for each one.
+    search: u32,
+    distance: u32,
+    edge: u32,
+}
+
 /// The search for cycles of one kind, or of a worse one.
 struct Search<'l> {
     links: &'l [Link],
@@ -115,9 +144,7 @@ struct Search<'l> {
     component: Vec<u32>,
     /// For G-single: no path without anti-dependencies leads to a node of a higher rank.
     rank: Vec<u32>,
-    /// For each node: the number of the search that last reached it, its distance then, and the
-    /// edge by which it was reached.
-    reached: Vec<(u32, u32, u32)>,
+    reached: Vec<Reached>,
     searches: u32,
     visits: usize,
 }
@@ -126,9 +153,12 @@ impl<'l> Search<'l> {
     fn new(links: &'l [Link], cycle: Cycle) -> Self {
         let is_doubled = matches!(cycle, Cycle::GSingle | Cycle::GNonadjacent);
         let size = links.iter().map(|link| link.from.max(link.to) as usize + 1).max().unwrap_or(0);
+
         let mut nodes = vec![[None; 2]; size];
         let mut graph = DiGraph::new();
         for (index, link) in (0..).zip(links) {
+            // The copies of its two nodes that the link connects. Copy 1 is the one that an
+            // anti-dependency reaches, and a junction passes that on.
             let moves: &[(usize, usize)] = match link.edge.kind {
                 _ if !is_doubled => &[(0, 0)],
                 Kind::ReadWrite => &[(0, 1)],
@@ -139,11 +169,14 @@ impl<'l> Search<'l> {
                 let mut node = |node: u32, copy: usize| {
                     *nodes[node as usize][copy].get_or_insert_with(|| graph.add_node(()))
                 };
-                let (from, to) = (node(link.from, before), node(link.to, after));
+                let from = node(link.from, before);
+                let to = node(link.to, after);
                 graph.add_edge(from, to, index);
             }
         }
-        let (component, reached) = (components(&graph), vec![(0, 0, 0); graph.node_count()]);
+
+        let component = components(&graph);
+        let reached = vec![Reached::default(); graph.node_count()];
         let rank = if cycle == Cycle::GSingle {
             let is_kept =
                 |_, link: &u32| (links[*link as usize].edge.kind != Kind::ReadWrite).then_some(());
@@ -154,17 +187,21 @@ impl<'l> Search<'l> {
         Self { links, cycle, graph, component, rank, reached, searches: 0, visits: 0 }
     }
 
-    /// The edges on cycles: each with its index, its two nodes, and its link.
-    fn cyclic_edges(&self) -> impl Iterator<Item = (u32, usize, usize, u32)> {
-        let edges = self.graph.edge_references();
-        let edges = edges.map(|it| {
-            (it.id().index() as u32, it.source().index(), it.target().index(), *it.weight())
-        });
-        edges.filter(|&(_, from, to, _)| self.component[from] == self.component[to])
+    fn cyclic_edges(&self) -> impl Iterator<Item = CyclicEdge> {
+        self.graph
+            .edge_references()
+            .map(|edge| CyclicEdge {
+                id: edge.id().index() as u32,
+                from: edge.source().index(),
+                to: edge.target().index(),
+                link: *edge.weight(),
+            })
+            .filter(|edge| self.component[edge.from] == self.component[edge.to])
     }
 
     fn cyclic_links(&self) -> Vec<Link> {
-        let mut indexes: Vec<u32> = self.cyclic_edges().map(|(.., link)| link).collect();
+        let mut indexes: Vec<u32> = self.cyclic_edges().map(|edge| edge.link).collect();
+        // A link between doubled nodes can have two edges.
         indexes.dedup();
         indexes.into_iter().map(|index| self.links[index as usize]).collect()
     }
@@ -177,22 +214,26 @@ impl<'l> Search<'l> {
             Cycle::G1c => Kind::WriteRead,
             _ => Kind::ReadWrite,
         };
-        let starts =
-            self.cyclic_edges().filter(|&(.., link)| self.links[link as usize].edge.kind == needed);
+
         // One edge of each component comes before the second of any.
         let mut counts: Map<u32, u32> = Map::default();
-        let turn = |(edge, from, to, link): (u32, usize, usize, u32)| {
-            let count = counts.entry(self.component[from]).or_default();
-            *count += 1;
-            (*count, edge, from, to, link)
-        };
-        let mut starts: Vec<_> = starts.map(turn).collect();
+        let mut starts = Vec::new();
+        for edge in self.cyclic_edges() {
+            if self.links[edge.link as usize].edge.kind == needed {
+                let turn = counts.entry(self.component[edge.from]).or_default();
+                *turn += 1;
+                starts.push((*turn, edge));
+            }
+        }
         starts.sort_unstable();
-        for (.., from, to, link) in starts {
-            let length_max = cycles.get(&(order, self.cycle)).map_or(usize::MAX, |it| it.len() - 1);
+
+        for (_, CyclicEdge { from, to, link, .. }) in starts {
+            let length_max =
+                cycles.get(&(order, self.cycle)).map_or(usize::MAX, |known| known.len() - 1);
             if length_max < 2 || self.visits > visits_max {
                 return;
             }
+
             let Some(mut path) = self.path(to, from, length_max - 1) else { continue };
             path.insert(0, self.links[link as usize]);
             let found = simplified(&path);
@@ -206,31 +247,39 @@ impl<'l> Search<'l> {
     /// A path with the fewest dependencies, if it has at most `length_max`.
     fn path(&mut self, from: usize, to: usize, length_max: usize) -> Option<Vec<Link>> {
         self.searches += 1;
-        self.reached[from] = (self.searches, 0, 0);
+        self.reached[from] = Reached { search: self.searches, distance: 0, edge: 0 };
         let mut queue = VecDeque::from([(from, 0)]);
+
         loop {
             let (node, distance) = queue.pop_front()?;
             if node == to {
                 break;
             }
-            if distance > self.reached[node].1 {
+            if distance > self.reached[node].distance {
                 continue;
             }
+
             for edge in self.graph.edges((node as u32).into()) {
                 self.visits += 1;
-                let (next, kind) =
-                    (edge.target().index(), self.links[*edge.weight() as usize].edge.kind);
+                let next = edge.target().index();
+                let kind = self.links[*edge.weight() as usize].edge.kind;
                 let further = distance + u32::from(kind != Kind::Continuation);
-                let (search, known, _) = self.reached[next];
+                let known = self.reached[next];
                 if self.component[next] != self.component[from]
                     || self.rank[next] < self.rank[to]
                     || further as usize > length_max
-                    || (search == self.searches && known <= further)
+                    || (known.search == self.searches && known.distance <= further)
                     || (self.cycle == Cycle::GSingle && kind == Kind::ReadWrite)
                 {
                     continue;
                 }
-                self.reached[next] = (self.searches, further, edge.id().index() as u32);
+
+                self.reached[next] = Reached {
+                    search: self.searches,
+                    distance: further,
+                    edge: edge.id().index() as u32,
+                };
+                // A continuation has length 0. At the front, it keeps the queue sorted by distance.
                 if further == distance {
                     queue.push_front((next, further))
                 } else {
@@ -238,14 +287,19 @@ impl<'l> Search<'l> {
                 }
             }
         }
-        let (mut path, mut node) = (Vec::new(), to);
+        Some(self.path_of_last_search(from, to))
+    }
+
+    fn path_of_last_search(&self, from: usize, to: usize) -> Vec<Link> {
+        let mut path = Vec::new();
+        let mut node = to;
         while node != from {
-            let edge = &self.graph.raw_edges()[self.reached[node].2 as usize];
+            let edge = &self.graph.raw_edges()[self.reached[node].edge as usize];
             path.push(self.links[edge.weight as usize]);
             node = edge.source().index();
         }
         path.reverse();
-        Some(path)
+        path
     }
 }
 
@@ -259,6 +313,7 @@ fn simplified(walk: &[Link]) -> Vec<Link> {
             _ => links.push(*link),
         }
     }
+
     let mut places = Map::default();
     for (place, link) in links.iter().enumerate() {
         places.insert(link.from, place);
@@ -269,10 +324,12 @@ fn simplified(walk: &[Link]) -> Vec<Link> {
     links
 }
 
+/// The strongest order of the clients that a cycle relies on, and its kind.
 pub(super) fn classify(cycle: &[Link]) -> (Order, Cycle) {
     let is = |kind: Kind, place: usize| cycle[place % cycle.len()].edge.kind == kind;
     let count = |kind: Kind| (0..cycle.len()).filter(|&place| is(kind, place)).count();
     let is_pair = |place: usize| is(Kind::ReadWrite, place) && is(Kind::ReadWrite, place + 1);
+
     let kind = match count(Kind::ReadWrite) {
         0 if cycle.iter().any(|link| link.edge.is_assumed) => Cycle::GSingle,
         0 if count(Kind::WriteRead) == 0 => Cycle::G0,
@@ -281,5 +338,6 @@ pub(super) fn classify(cycle: &[Link]) -> (Order, Cycle) {
         _ if (0..cycle.len()).any(is_pair) => Cycle::G2,
         _ => Cycle::GNonadjacent,
     };
-    (cycle.iter().map(|link| link.edge.order).max().unwrap_or(Order::None), kind)
+    let order = cycle.iter().map(|link| link.edge.order).max().unwrap_or(Order::None);
+    (order, kind)
 }

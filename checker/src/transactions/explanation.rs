@@ -7,7 +7,7 @@ use super::{
     graph::Kind,
     order::Refutation,
     transaction::{Datatype, Step, TransactionId},
-    visibility::Violation,
+    visibility::{Sighting, Violation},
 };
 use crate::{
     value::Value,
@@ -29,9 +29,10 @@ impl<'a, 'h> Members<'a, 'h> {
             links.iter().flat_map(|link| [link.from, link.to]).collect();
         ids.extend(others);
         for &link in links {
-            let reader = Words { analysis, link }.shown(&ids).map(|(reader, _)| reader);
+            let reader = Facts { analysis, link }.shown(&ids).map(|(reader, _)| reader);
             ids.extend(reader);
         }
+
         ids.sort_unstable();
         ids.dedup();
         Self { analysis, ids }
@@ -46,7 +47,7 @@ impl<'a, 'h> Members<'a, 'h> {
     }
 
     fn dependency(&self, link: Link) -> Dependency {
-        let (kind, why) = Words { analysis: self.analysis, link }.explain_link(self);
+        let (kind, why) = Facts { analysis: self.analysis, link }.explain_link(self);
         Dependency {
             from: self.place(link.from),
             to: self.place(link.to),
@@ -69,6 +70,7 @@ impl<'a, 'h> Members<'a, 'h> {
     }
 
     fn evidence(&self, meaning: &str, cycle: &[Link], premises: Vec<String>) -> Evidence {
+        // The text starts with the earliest transaction of the cycle.
         let mut links = cycle.to_vec();
         let first = (0..links.len()).min_by_key(|&place| links[place].from);
         links.rotate_left(first.unwrap_or(0));
@@ -88,7 +90,7 @@ impl<'a, 'h> Members<'a, 'h> {
     }
 
     /// Writes a line for each order of writes that a proof rules out, and returns its last cycle.
-    fn go_through<'r>(
+    fn write_cases<'r>(
         &self,
         mut proof: &'r Refutation,
         indent: &str,
@@ -99,18 +101,20 @@ impl<'a, 'h> Members<'a, 'h> {
                 Refutation::Cycle(links) => return links,
                 Refutation::Cases { key, writers, proofs } => (key, writers, proofs),
             };
-            let (key, [one, other]) =
-                (self.analysis.key_name(*key), writers.map(|id| self.name(id)));
+            let key = self.analysis.key_name(*key);
+            let [one, other] = writers.map(|id| self.name(id));
             let conclusion = format!("{other} wrote {key} before {one}");
 
             if let Refutation::Cycle(links) = &proofs[0] {
                 lines.push(format!("{indent}{conclusion}, since otherwise {}", self.arrows(links)));
             } else {
                 lines.push(format!("{indent}suppose that {one} wrote {key} before {other}:"));
-                let links = self.go_through(&proofs[0], &format!("{indent}  "), lines);
+                let links = self.write_cases(&proofs[0], &format!("{indent}  "), lines);
                 lines.push(format!("{indent}  then {}", self.arrows(links)));
                 lines.push(format!("{indent}so {conclusion}"));
             }
+
+            // The longer proof continues at the same depth, which keeps the nesting shallow.
             proof = &proofs[1];
         }
     }
@@ -129,7 +133,8 @@ pub(super) fn of_refutation(
 ) -> Evidence {
     let members = Members::new(analysis, &refutation.cycles().concat(), ids);
     let mut premises = Vec::new();
-    let cycle = members.go_through(refutation, "", &mut premises);
+    let cycle = members.write_cases(refutation, "", &mut premises);
+
     let meaning = match refutation {
         Refutation::Cycle(links) => meaning(classify(links).1),
         Refutation::Cases { .. } => "every other order of the writes gives a cycle, too",
@@ -140,14 +145,14 @@ pub(super) fn of_refutation(
 /// The evidence that a transaction has missed a write that it had to see.
 pub(super) fn of_visibility(analysis: &Analysis<'_>, violation: Violation) -> Evidence {
     let Violation { cycle, sightings } = violation;
-    let paths = sightings.iter().flat_map(|(_, path)| path);
+    let paths = sightings.iter().flat_map(|sighting| &sighting.path);
     let members = Members::new(analysis, &Vec::from_iter(paths.chain(&cycle).copied()), &[]);
 
-    let premise = |(link, path): &(Link, Vec<Link>)| {
+    let premise = |Sighting { link, path }: &Sighting| {
         let first = members.name(link.from);
         let second = members.name(link.to);
-        let (key, reader) =
-            (analysis.key_name(link.edge.key), members.name(path[path.len() - 1].to));
+        let key = analysis.key_name(link.edge.key);
+        let reader = members.name(path[path.len() - 1].to);
         format!(
             "{first} wrote {key} before {second}, since {reader} read it from {second}, and \
              sees {first}: {}",
@@ -169,19 +174,19 @@ fn meaning(cycle: Cycle) -> &'static str {
 }
 
 /// The facts behind one dependency.
-struct Words<'a, 'h> {
+struct Facts<'a, 'h> {
     analysis: &'a Analysis<'h>,
     link: Link,
 }
 
-impl<'h> Words<'_, 'h> {
-    fn steps(
-        &self,
-        id: TransactionId,
-        is_write: bool,
-    ) -> impl DoubleEndedIterator<Item = &Step<'h>> {
-        let steps = self.analysis.steps[id as usize].iter();
-        steps.filter(move |step| step.key == self.link.edge.key && step.is_write == is_write)
+impl<'h> Facts<'_, 'h> {
+    /// The steps of a transaction on the key of the dependency.
+    fn steps(&self, id: TransactionId) -> impl DoubleEndedIterator<Item = &Step<'h>> {
+        self.analysis.steps[id as usize].iter().filter(|step| step.key == self.link.edge.key)
+    }
+
+    fn reads(&self, id: TransactionId) -> impl Iterator<Item = &Step<'h>> {
+        self.steps(id).filter(|step| !step.is_write)
     }
 
     fn is_by(&self, id: TransactionId, value: &Value) -> bool {
@@ -190,7 +195,7 @@ impl<'h> Words<'_, 'h> {
 
     /// The first write of a transaction that is not among these; of a register, its last one.
     fn write_after(&self, id: TransactionId, seen: &[Value]) -> String {
-        let mut writes = self.steps(id, true).map(|step| step.value);
+        let mut writes = self.steps(id).filter(|step| step.is_write).map(|step| step.value);
         let write = match self.analysis.datatype {
             Datatype::List => writes.nth(seen.iter().filter(|value| self.is_by(id, value)).count()),
             Datatype::Register => writes.next_back(),
@@ -216,108 +221,120 @@ impl<'h> Words<'_, 'h> {
             let (earlier, later) = list.split_at(place + 1);
             (do_reads_agree || later.iter().any(|value| self.is_by(to, value))).then_some(earlier)
         };
+
         let longest = self.analysis.longest.get(&edge.key).map(|(reader, _)| *reader);
         let mut readers =
             preferred.iter().copied().chain(longest).chain(0..self.analysis.steps.len() as u32);
         readers.find_map(|id| {
-            let mut lists = self.steps(id, false).map(|read| read.seen(Datatype::List));
-            Some((id, lists.find_map(shows)?))
+            let earlier = self.reads(id).find_map(|read| shows(read.seen(Datatype::List)))?;
+            Some((id, earlier))
         })
     }
 
     /// For a dependency between writes of a register: the value of the first that the second has
     /// read, and its next write.
     fn overwritten(&self) -> Option<(&'h Value, &'h Value)> {
-        let steps = self.analysis.steps[self.link.to as usize].iter();
-        let mut steps = steps.filter(|step| step.key == self.link.edge.key);
+        let mut steps = self.steps(self.link.to);
         let read = steps.find(|step| !step.is_write && self.is_by(self.link.from, step.value))?;
         Some((read.value, steps.find(|step| step.is_write)?.value))
     }
 
     /// The kind of the dependency, and its reason.
     fn explain_link(&self, members: &Members<'_, '_>) -> (&'static str, String) {
-        let name = |id| members.name(id);
-        let (Link { from, to, edge }, datatype) = (self.link, self.analysis.datatype);
-        let (first, second, key) = (name(from), name(to), || self.analysis.key_name(edge.key));
-        let wrote = if datatype == Datatype::List { "appended" } else { "wrote" };
-        let text = |read: Option<&Step<'_>>| {
-            read.filter(|it| !it.value.is_null())
-                .map_or("nothing".to_owned(), |it| it.value.brief())
-        };
-        let by_order = match edge.order {
-            Order::None => "",
-            Order::Session => ", in session order",
-            Order::Realtime => ", in real-time order",
-        };
-        match (edge.kind, self.shown(&members.ids)) {
-            (Kind::WriteWrite, Some((reader, earlier))) => {
-                let (before, after) =
-                    (earlier[earlier.len() - 1].brief(), self.write_after(to, earlier));
-                let shown = format!("as the read of {} shows", name(reader));
-                (
-                    "ww",
-                    format!(
-                        "{first} appended {before} to {}, and {second} appended {after} after that, {shown}",
-                        key()
-                    ),
-                )
+        let Link { from, to, edge } = self.link;
+        let first = members.name(from);
+        let second = members.name(to);
+
+        match edge.kind {
+            Kind::WriteWrite => ("ww", self.write_write(&first, &second, members)),
+            Kind::WriteRead => ("wr", self.write_read(&first, &second)),
+            Kind::ReadWrite => ("rw", self.read_write(&first, &second)),
+            _ if edge.order == Order::Session => {
+                let session = self.analysis.operation(from).session();
+                ("session", format!("{session} ran {first}, and then {second}"))
             }
-            (Kind::WriteWrite, _) if let Some((before, after)) = self.overwritten() => {
-                let (before, after, key) = (before.brief(), after.brief(), key());
-                (
-                    "ww",
-                    format!(
-                        "{first} wrote {before} to {key}, and {second} read that and then wrote {after}"
-                    ),
-                )
-            }
-            (Kind::WriteWrite, _) => {
-                let (before, after) = (self.write_after(from, &[]), self.write_after(to, &[]));
-                (
-                    "ww",
-                    format!(
-                        "{first} {wrote} {before} to {}, and {second} {wrote} {after} after that{by_order}",
-                        key()
-                    ),
-                )
-            }
-            (Kind::WriteRead, _) => {
-                let value_in =
-                    |read: &Step<'h>| read.seen(datatype).iter().rfind(|it| self.is_by(from, it));
-                let read = self.steps(to, false).find(|read| value_in(read).is_some());
-                let value = read.and_then(value_in).map(Value::brief).unwrap_or_default();
-                (
-                    "wr",
-                    format!(
-                        "{first} {wrote} {value} to {}, and {second} read {}",
-                        key(),
-                        text(read)
-                    ),
-                )
-            }
-            (Kind::ReadWrite, _) => {
-                let missed = |step: &&Step<'_>| {
-                    step.seen(datatype).iter().filter(|it| self.is_by(to, it)).count()
-                };
-                let read = self.steps(from, false).min_by_key(missed);
-                let after = self.write_after(to, read.map_or(&[], |it| it.seen(datatype)));
-                (
-                    "rw",
-                    format!(
-                        "{first} read {} in {}, and {second} {wrote} {after} after that{by_order}",
-                        text(read),
-                        key()
-                    ),
-                )
-            }
-            _ if edge.order == Order::Session => (
-                "session",
-                format!(
-                    "{} ran {first}, and then {second}",
-                    self.analysis.operation(from).session()
-                ),
-            ),
             _ => ("realtime", format!("{first} ended before {second} began")),
         }
+    }
+
+    /// Explains the order of two writes, if possible by a read that shows it.
+    fn write_write(&self, first: &str, second: &str, members: &Members<'_, '_>) -> String {
+        let Link { from, to, edge } = self.link;
+        let key = self.analysis.key_name(edge.key);
+
+        if let Some((reader, earlier)) = self.shown(&members.ids) {
+            let before = earlier[earlier.len() - 1].brief();
+            let after = self.write_after(to, earlier);
+            return format!(
+                "{first} appended {before} to {key}, and {second} appended {after} after that, as \
+                 the read of {} shows",
+                members.name(reader)
+            );
+        }
+
+        if let Some((before, after)) = self.overwritten() {
+            return format!(
+                "{first} wrote {} to {key}, and {second} read that and then wrote {}",
+                before.brief(),
+                after.brief()
+            );
+        }
+
+        let wrote = self.verb();
+        let before = self.write_after(from, &[]);
+        let after = self.write_after(to, &[]);
+        let order = order_suffix(edge.order);
+        format!("{first} {wrote} {before} to {key}, and {second} {wrote} {after} after that{order}")
+    }
+
+    fn write_read(&self, first: &str, second: &str) -> String {
+        let Link { from, to, edge } = self.link;
+        let datatype = self.analysis.datatype;
+        let value_in =
+            |read: &Step<'h>| read.seen(datatype).iter().rfind(|value| self.is_by(from, value));
+        let read = self.reads(to).find(|read| value_in(read).is_some());
+
+        let value = read.and_then(value_in).map(Value::brief).unwrap_or_default();
+        let key = self.analysis.key_name(edge.key);
+        format!("{first} {} {value} to {key}, and {second} read {}", self.verb(), result_of(read))
+    }
+
+    fn read_write(&self, first: &str, second: &str) -> String {
+        let Link { from, to, edge } = self.link;
+        let datatype = self.analysis.datatype;
+
+        // Of several reads, the one that has seen the least of the writer shows the missed write.
+        let read = self.reads(from).min_by_key(|read| {
+            read.seen(datatype).iter().filter(|value| self.is_by(to, value)).count()
+        });
+        let after = self.write_after(to, read.map_or(&[], |read| read.seen(datatype)));
+
+        let result = result_of(read);
+        let key = self.analysis.key_name(edge.key);
+        let wrote = self.verb();
+        let order = order_suffix(edge.order);
+        format!("{first} read {result} in {key}, and {second} {wrote} {after} after that{order}")
+    }
+
+    fn verb(&self) -> &'static str {
+        match self.analysis.datatype {
+            Datatype::List => "appended",
+            Datatype::Register => "wrote",
+        }
+    }
+}
+
+fn result_of(read: Option<&Step<'_>>) -> String {
+    match read {
+        Some(read) if !read.value.is_null() => read.value.brief(),
+        _ => "nothing".to_owned(),
+    }
+}
+
+fn order_suffix(order: Order) -> &'static str {
+    match order {
+        Order::None => "",
+        Order::Session => ", in session order",
+        Order::Realtime => ", in real-time order",
     }
 }

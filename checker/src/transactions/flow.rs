@@ -26,7 +26,13 @@ pub(super) struct OfKey<'f> {
     pub(super) shown: &'f [(u32, TransactionId)],
 }
 
-/// All lists but the first are sorted by key.
+impl OfKey<'_> {
+    pub(super) fn is_written_by(&self, id: TransactionId) -> bool {
+        self.writes.binary_search(&(self.key, id)).is_ok()
+    }
+}
+
+/// The reads and writes of the committed transactions, sorted by key.
 pub(super) struct Flow {
     /// The committed transactions, in the order of their invocations.
     pub(super) transactions: Vec<TransactionId>,
@@ -39,12 +45,14 @@ pub(super) struct Flow {
 }
 
 impl Flow {
-    /// The steps of each transaction must agree with each other.
+    /// Extracts the flow. The steps of each transaction must agree with each other.
     pub(super) fn new(analysis: &Analysis<'_>) -> Self {
-        let all = 0..analysis.steps.len() as TransactionId;
-        let transactions: Vec<_> = all.filter(|id| analysis.is_committed[*id as usize]).collect();
+        let transactions: Vec<_> = (0..analysis.steps.len() as TransactionId)
+            .filter(|id| analysis.is_committed[*id as usize])
+            .collect();
 
-        let (mut reads, mut writes) = (Vec::new(), Vec::new());
+        let mut reads = Vec::new();
+        let mut writes = Vec::new();
         for &id in &transactions {
             let mut steps = analysis.steps[id as usize].to_vec();
             steps.sort_by_key(|step| step.key);
@@ -60,12 +68,18 @@ impl Flow {
                     Datatype::List => steps,
                 };
                 if let Some(read) = revealing.iter().find(|step| !step.is_write) {
-                    let seen = read.seen(analysis.datatype).iter().rev();
-                    let mut writers = seen.filter_map(|value| Some(analysis.write(key, value)?.by));
-                    reads.push(Read { key, reader: id, version: writers.find(|by| *by != id) });
+                    let version = read
+                        .seen(analysis.datatype)
+                        .iter()
+                        .rev()
+                        .filter_map(|value| Some(analysis.write(key, value)?.by))
+                        .find(|by| *by != id);
+                    reads.push(Read { key, reader: id, version });
                 }
             }
         }
+
+        // The sorts are stable, so each key keeps the order of the invocations.
         reads.sort_by_key(|read| read.key);
         writes.sort_by_key(|(key, _)| *key);
 
@@ -89,6 +103,7 @@ impl Flow {
         let is_within = |read: &&Read| {
             kept.contains(&read.reader) && read.version.is_none_or(|id| kept.contains(&id))
         };
+
         Self {
             transactions: self
                 .transactions
@@ -112,6 +127,7 @@ impl Flow {
     }
 }
 
+/// The items with one key, from a list that is sorted by key.
 fn with_key<T>(sorted: &[T], key: u32, key_of: fn(&T) -> u32) -> &[T] {
     let from = &sorted[sorted.partition_point(|item| key_of(item) < key)..];
     &from[..from.partition_point(|item| key_of(item) == key)]

@@ -24,6 +24,7 @@ pub(super) enum Kind {
     Continuation,
 }
 
+/// The label of an edge: why one transaction comes before another.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Edge {
     pub(super) kind: Kind,
@@ -41,6 +42,10 @@ impl Edge {
 
     pub(super) fn data(kind: Kind, key: u32) -> Self {
         Self { kind, order: Order::None, key, is_assumed: false }
+    }
+
+    pub(super) fn client(order: Order) -> Self {
+        Self { kind: Kind::Client, order, key: 0, is_assumed: false }
     }
 }
 
@@ -84,21 +89,30 @@ impl Graph {
         targets: &[TransactionId],
         edge: Edge,
     ) {
+        // If one side is small, direct edges are linear, too.
         if sources.len().min(targets.len()) <= 4 {
             for &source in sources {
-                targets.iter().for_each(|&target| self.add(source, target, edge));
+                for &target in targets {
+                    self.add(source, target, edge);
+                }
             }
             return;
         }
+
+        // A source may be a target itself, and must not get a path to itself. So one chain leads to
+        // the targets above it, and another to those below it.
         let mut targets = targets.to_vec();
         targets.sort_unstable();
         let up = self.chain(targets.iter().copied());
         let down = self.chain(targets.iter().rev().copied());
+
         for &source in sources {
             let above = up.get(targets.partition_point(|&target| target <= source));
             let below =
                 down.get(targets.len() - targets.partition_point(|&target| target < source));
-            above.into_iter().chain(below).for_each(|&junction| self.add(source, junction, edge));
+            for &junction in above.into_iter().chain(below) {
+                self.add(source, junction, edge);
+            }
         }
     }
 }

@@ -32,7 +32,10 @@ use self::{
     prune::Pruning,
     search::search,
 };
-use super::{analysis::Analysis, anomaly::Order, flow::Flow, transaction::TransactionId};
+use super::{
+    analysis::Analysis, anomaly::Order, flow::Flow, transaction::TransactionId,
+    undecided::Undecided,
+};
 use crate::limits::{Limit, Limits};
 
 /// Number of dead ends after which a short search gives up.
@@ -56,9 +59,7 @@ pub(super) enum Outcome {
     /// An order was found, and the replay has confirmed it.
     Ordered,
     /// These transactions have no order. The cases are missing if there are too many.
-    Refuted(Vec<TransactionId>, Option<Refutation>),
-    /// The reason why there is no result.
-    Unknown(String),
+    Refuted { ids: Vec<TransactionId>, cases: Option<Refutation> },
 }
 
 /// A point in an order.
@@ -75,6 +76,7 @@ struct Budget<'l> {
     deadline: Option<Instant>,
     /// Bytes for the table of `prune.rs`.
     memory: usize,
+    /// Number of dead ends after which the search gives up.
     conflicts: u64,
     /// See [`Limits::reached`].
     reached: &'l OnceLock<Limit>,
@@ -96,7 +98,11 @@ enum Failure {
 
 /// Checks a history in which no read is wrong by itself: each returns the initial state, or the
 /// last write of a committed transaction, and agrees with the other steps of its own.
-pub(super) fn check(analysis: &Analysis<'_>, rules: Rules, limits: &Limits) -> Outcome {
+pub(super) fn check(
+    analysis: &Analysis<'_>,
+    rules: Rules,
+    limits: &Limits,
+) -> Result<Outcome, Undecided> {
     let now = Instant::now();
     let budget = Budget {
         deadline: now.checked_add(limits.time),
@@ -109,6 +115,8 @@ pub(super) fn check(analysis: &Analysis<'_>, rules: Rules, limits: &Limits) -> O
     let strongest =
         if analysis.history.source.has_invocations { Order::Realtime } else { Order::Session };
     let rules = Rules { order: rules.order.min(strongest), ..rules };
+
+    // A failure under a stronger order proves nothing, so these attempts get a small budget.
     let stronger = [Order::Realtime, Order::Session].into_iter();
     for order in stronger.filter(|order| rules.order < *order && *order <= strongest) {
         let deadline = Instant::now().checked_add(limits.time / 4);
@@ -119,7 +127,7 @@ pub(super) fn check(analysis: &Analysis<'_>, rules: Rules, limits: &Limits) -> O
             return verified(analysis, &points, rules);
         }
         if limits.reached.get().is_some() {
-            return stopped(limits);
+            return Err(stopped(limits));
         }
     }
 
@@ -135,22 +143,20 @@ pub(super) fn check(analysis: &Analysis<'_>, rules: Rules, limits: &Limits) -> O
             drop(polygraph);
             let smallest = refutation::minimize(analysis, flow.among(&suspects), rules, budget);
             let cases = Refutation::find(analysis, &smallest, rules, budget);
-            Outcome::Refuted(smallest.transactions, cases)
+
+            Ok(Outcome::Refuted { ids: smallest.transactions, cases })
         }
-        Err(Failure::OutOfBudget) => stopped(limits),
+        Err(Failure::OutOfBudget) => Err(stopped(limits)),
     }
 }
 
-/// The outcome of a search that has reached a limit.
-fn stopped(limits: &Limits) -> Outcome {
+/// Names the limit that has stopped a search.
+fn stopped(limits: &Limits) -> Undecided {
     let limit = limits.reached.get().copied().unwrap_or(Limit::Time);
-    Outcome::Unknown(format!(
-        "the search for an order of the writes has reached its {}; raise {}",
-        limits.describe(limit),
-        limit.flag()
-    ))
+    Undecided::SearchStopped { limit, description: limits.describe(limit) }
 }
 
+/// Finds an order of the polygraph, with the cheapest method first.
 fn solve(polygraph: &mut Polygraph, budget: Budget<'_>) -> Result<Vec<Point>, Failure> {
     polygraph.sort_by_hints()?;
     if !polygraph.has_overlaps() {
@@ -180,13 +186,10 @@ fn solve(polygraph: &mut Polygraph, budget: Budget<'_>) -> Result<Vec<Point>, Fa
     Ok(polygraph.points())
 }
 
-fn verified(analysis: &Analysis<'_>, points: &[Point], rules: Rules) -> Outcome {
-    match replay::replay(analysis, points, rules.order) {
-        Ok(()) => Outcome::Ordered,
-        Err((id, what)) => Outcome::Unknown(format!(
-            "an order was found, but in its replay the transaction on line {} {what}; this is a bug \
-             in the checker, please report it",
-            analysis.operation(id).invocation.line
-        )),
-    }
+/// Accepts an order only if its replay explains every read.
+fn verified(analysis: &Analysis<'_>, points: &[Point], rules: Rules) -> Result<Outcome, Undecided> {
+    replay::replay(analysis, points, rules.order).map_err(|(id, mismatch)| {
+        Undecided::ReplayFailed { line: analysis.operation(id).invocation.line, mismatch }
+    })?;
+    Ok(Outcome::Ordered)
 }

@@ -44,34 +44,44 @@ struct Register {
 /// one's. It keeps the work linear.
 const CONCURRENT_MAX: usize = 32;
 
+/// Adds the anomalies of single reads, and the dependencies between versions of a known order.
 pub(super) fn infer(analysis: &mut Analysis<'_>) {
     analysis.check_steps();
+
+    // All reads come first, since they show which transactions have committed.
     let all = analysis.steps.clone();
     for (id, steps) in (0..).zip(all.iter()) {
         for read in steps.iter().filter(|step| !step.is_write && !step.is_initial) {
             analysis.observe(id, read.key, read.value);
         }
     }
+
     let mut registers = vec![Register::default(); analysis.keys.len()];
     for (id, steps) in (0..).zip(all.iter()) {
+        if !analysis.is_committed[id as usize] {
+            continue;
+        }
         let mut steps = steps.to_vec();
         steps.sort_by_key(|step| step.key);
         for steps in steps.chunk_by(|a, b| a.key == b.key) {
-            if analysis.is_committed[id as usize] {
-                registers[steps[0].key as usize].add(analysis, id, steps);
-            }
+            registers[steps[0].key as usize].add(analysis, id, steps);
         }
     }
+
     for (key, mut register) in (0..).zip(registers) {
         let mut sessions: Map<Session, Vec<Visit>> = Map::default();
         for visit in &register.visits {
             sessions.entry(analysis.operation(visit.id).session()).or_default().push(*visit);
         }
-        sessions.values().for_each(|visits| register.follow(analysis, visits, Order::Session));
+        for visits in sessions.values() {
+            register.follow(analysis, visits, Order::Session);
+        }
+
         if analysis.history.source.has_invocations {
             let visits = std::mem::take(&mut register.visits);
             register.follow(analysis, &visits, Order::Realtime);
         }
+
         register.add_dependencies(analysis, key);
     }
 }
@@ -87,7 +97,9 @@ impl Register {
 
             // Even the weakest level orders two transactions if one overwrites what it has read of
             // the other. If that goes both ways, one has overwritten an uncommitted write.
-            if let Some(write) = write.filter(|_| last_write.is_some_and(|last| place < last)) {
+            if let Some(write) = write
+                && last_write.is_some_and(|last| place < last)
+            {
                 analysis.graph.add(write.by, id, Edge::data(Kind::WriteWrite, read.key));
             }
 
@@ -100,12 +112,15 @@ impl Register {
                 self.readers.entry(version).or_default().push(id);
             }
         }
+
         if first_write.is_some() {
+            // The new version is later than all that were read, and than the initial state.
             for &older in versions.iter().chain([&None]) {
                 self.order(older, Some(id), Order::None);
             }
             versions.insert(Some(id));
         }
+
         if let (Some(&first), Some(&last)) = (versions.first(), versions.last()) {
             self.visits.push(Visit { id, first, last });
         }
@@ -113,7 +128,9 @@ impl Register {
 
     /// Notes that one version is older than another. Weaker orders are added first.
     fn order(&mut self, older: Version, newer: Version, order: Order) {
-        if let Some(newer) = newer.filter(|_| older != newer) {
+        if older != newer
+            && let Some(newer) = newer
+        {
             self.later.entry(older).or_default().entry(newer).or_insert(order);
         }
     }
@@ -124,11 +141,14 @@ impl Register {
         let mut by_end: Vec<&Visit> = visits.iter().collect();
         by_end.sort_by_key(|visit| operation(visit).completed);
         let mut by_end = by_end.into_iter().peekable();
+
         // The visits that have ended, and are not before another that has.
         let mut latest: Vec<&Visit> = Vec::new();
         for visit in visits {
-            while let Some(ended) = by_end.next_if(|it| operation(it).precedes(operation(visit))) {
-                latest.retain(|it| !operation(it).precedes(operation(ended)));
+            while let Some(ended) =
+                by_end.next_if(|other| operation(other).precedes(operation(visit)))
+            {
+                latest.retain(|other| !operation(other).precedes(operation(ended)));
                 latest.push(ended);
                 latest.drain(..latest.len().saturating_sub(CONCURRENT_MAX));
             }
@@ -142,14 +162,18 @@ impl Register {
         for (older, later) in &self.later {
             let readers = self.readers.get(older).map_or(&[][..], Vec::as_slice);
             for order in [Order::None, Order::Session, Order::Realtime] {
-                let writers = later.iter().filter(|(_, it)| **it == order).map(|(id, _)| *id);
-                let writers: Vec<TransactionId> = writers.collect();
+                let writers: Vec<TransactionId> = later
+                    .iter()
+                    .filter(|(_, shown_by)| **shown_by == order)
+                    .map(|(id, _)| *id)
+                    .collect();
                 let edge = |kind| Edge {
                     kind,
                     order,
                     key,
                     is_assumed: kind == Kind::WriteWrite && order != Order::None,
                 };
+
                 // The reads have already given those that rest on no order of the clients.
                 if order != Order::None {
                     analysis.graph.add_all(older.as_slice(), &writers, edge(Kind::WriteWrite));

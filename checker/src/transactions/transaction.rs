@@ -78,8 +78,10 @@ pub(crate) fn parse<'h>(
     history: &'h History,
     datatype: Datatype,
 ) -> Result<(Steps<'h>, Keys<'h>), Invalid> {
-    let (mut keys, initial) = (Keys::default(), &history.reading().initial);
+    let initial = &history.reading().initial;
+    let mut keys = Keys::default();
     let mut parsed = Steps { all: Vec::new(), bounds: vec![0] };
+
     for operation in history.operations() {
         parsed.all.extend(steps(operation, datatype, initial, &mut keys)?);
         parsed.bounds.push(parsed.all.len());
@@ -87,6 +89,7 @@ pub(crate) fn parse<'h>(
     Ok((parsed, keys))
 }
 
+/// Parses the steps of one transaction, and adds their keys to the table.
 fn steps<'h>(
     operation: &'h Operation,
     datatype: Datatype,
@@ -97,6 +100,7 @@ fn steps<'h>(
     if !matches!(operation.f(), "txn" | "read" | "write") {
         return Err(operation.unknown_function("txn"));
     }
+
     let expected = match datatype {
         Datatype::List => "a list of steps, each [\"append\", key, element] or [\"r\", key, list]",
         Datatype::Register => "a list of steps, each [\"w\", key, value] or [\"r\", key, value]",
@@ -113,6 +117,7 @@ fn steps<'h>(
             }
             _ => return None,
         };
+
         Some(Step {
             is_write,
             is_initial: value == initial,
@@ -122,15 +127,20 @@ fn steps<'h>(
     };
     let mut parse =
         |value: &'h Value| value.as_list()?.iter().map(&mut step).collect::<Option<Vec<_>>>();
+
     let mut invoked = parse(operation.input()).ok_or_else(|| operation.invalid_input(expected))?;
     if invoked.iter().any(|step| step.is_write && step.is_initial) {
         let expected = format!("unique writes, but {} is the initial value, too", initial.brief());
         return Err(operation.invalid_input(&expected));
     }
+
+    // The results of the reads are only in the completion.
     let Some(output) = operation.output() else {
         invoked.retain(|step| step.is_write);
         return Ok(invoked);
     };
+
+    // The completion must repeat the invocation, except for those results.
     let completed = parse(output).ok_or_else(|| operation.invalid_output(expected))?;
     let is_same = |(before, after): (&Step<'_>, &Step<'_>)| {
         (before.is_write, before.key) == (after.is_write, after.key)

@@ -16,6 +16,7 @@ use super::{
     flow::{Flow, Read},
     graph::{Edge, Kind},
     transaction::TransactionId,
+    undecided::Undecided,
 };
 use crate::{
     history::Session,
@@ -23,16 +24,42 @@ use crate::{
     map::{Map, Set},
 };
 
+/// Which transactions one sees.
+#[derive(Clone, Copy)]
+pub(super) enum Scope {
+    /// The earlier ones of its session, and those whose writes it reads: read atomicity.
+    Direct,
+    /// Also all that these have seen: causal consistency.
+    Causal,
+}
+
 /// A cycle in the order of commits.
 pub(super) struct Violation {
     pub(super) cycle: Vec<Link>,
-    /// For each order of two writes in it that was inferred: the link, and the path on which a
-    /// reader of the second write saw the first.
-    pub(super) sightings: Vec<(Link, Vec<Link>)>,
+    /// One for each order of two writes in the cycle that was inferred.
+    pub(super) sightings: Vec<Sighting>,
 }
 
-/// A dependency, and the reader from which it was inferred.
-type Inferred = (Link, Option<TransactionId>);
+/// The reason for an inferred order of two writes.
+pub(super) struct Sighting {
+    pub(super) link: Link,
+    /// The path on which a reader of the second write saw the first.
+    pub(super) path: Vec<Link>,
+}
+
+/// A dependency between two commits.
+#[derive(Clone, Copy)]
+struct Constraint {
+    link: Link,
+    /// The reader from which it was inferred, unless the history shows it directly.
+    reader: Option<TransactionId>,
+}
+
+impl Constraint {
+    fn known(link: Link) -> Self {
+        Self { link, reader: None }
+    }
+}
 
 struct Visibility<'a, 'h> {
     analysis: &'a Analysis<'h>,
@@ -40,19 +67,19 @@ struct Visibility<'a, 'h> {
     /// For each transaction: the links from those that it sees directly.
     sees: Vec<Vec<Link>>,
     /// For each transaction: the links from those that must commit before it.
-    follows: Vec<Vec<Inferred>>,
+    follows: Vec<Vec<Constraint>>,
 }
 
 /// Checks a history in which no read is wrong by itself.
 ///
 /// # Errors
-/// The reason why there is no result.
+/// A session has concurrent transactions, or the causal pasts exceed the memory limit.
 pub(super) fn check(
     analysis: &Analysis<'_>,
     flow: &Flow,
-    is_causal: bool,
+    scope: Scope,
     limits: &Limits,
-) -> Result<Option<Violation>, String> {
+) -> Result<Option<Violation>, Undecided> {
     let count = analysis.steps.len();
     let mut visibility = Visibility {
         analysis,
@@ -67,10 +94,9 @@ pub(super) fn check(
         Ok(order) => order,
         Err(cycle) => return Ok(Some(visibility.explain(&cycle))),
     };
-    let seen_writers = if is_causal {
-        visibility.seen_in_the_past(&order, limits)?
-    } else {
-        visibility.seen_directly()
+    let seen_writers = match scope {
+        Scope::Direct => visibility.seen_directly(),
+        Scope::Causal => visibility.seen_in_the_past(&order, limits)?,
     };
 
     for (writer, read) in seen_writers {
@@ -81,34 +107,38 @@ pub(super) fn check(
             cycle.push(Link { from: reader, to: writer, edge: Edge::data(Kind::ReadWrite, key) });
             return Ok(Some(Violation { cycle, sightings: Vec::new() }));
         };
+
         let edge = Edge { is_assumed: true, ..Edge::data(Kind::WriteWrite, key) };
-        visibility.follows[version as usize]
-            .push((Link { from: writer, to: version, edge }, Some(reader)));
+        let link = Link { from: writer, to: version, edge };
+        visibility.follows[version as usize].push(Constraint { link, reader: Some(reader) });
     }
+
     Ok(visibility.sort().err().map(|cycle| visibility.explain(&cycle)))
 }
 
 impl Visibility<'_, '_> {
     fn see(&mut self, link: Link) {
         self.sees[link.to as usize].push(link);
-        self.follows[link.to as usize].push((link, None));
+        self.follows[link.to as usize].push(Constraint::known(link));
     }
 
-    fn add_sessions(&mut self) -> Result<(), String> {
-        let edge = Edge { order: Order::Session, ..Edge::data(Kind::Client, 0) };
+    /// Lets each transaction see the last `ok` one of its session.
+    fn add_sessions(&mut self) -> Result<(), Undecided> {
+        let edge = Edge::client(Order::Session);
         let mut last_ok: Map<Session, TransactionId> = Map::default();
         for &id in &self.flow.transactions {
             let operation = self.analysis.operation(id);
             if let Some(&last) = last_ok.get(&operation.session()) {
                 if !self.analysis.operation(last).precedes(operation) {
-                    return Err(format!(
-                        "{} has two transactions open on line {}, so it has no order of its own",
-                        operation.session(),
-                        operation.invocation.line
-                    ));
+                    return Err(Undecided::ConcurrentSession {
+                        session: operation.session(),
+                        line: operation.invocation.line,
+                    });
                 }
                 self.see(Link { from: last, to: id, edge });
             }
+
+            // One with an unknown outcome may commit after its session has moved on.
             if operation.is_ok() {
                 last_ok.insert(operation.session(), id);
             }
@@ -120,6 +150,7 @@ impl Visibility<'_, '_> {
     fn add_data(&mut self) {
         let analysis = self.analysis;
         for &id in &self.flow.transactions {
+            // One link for each writer, and none from the reader itself.
             let mut writers = Set::from_iter([id]);
             for read in analysis.steps[id as usize].iter().filter(|step| !step.is_write) {
                 let writes = read
@@ -136,6 +167,7 @@ impl Visibility<'_, '_> {
             }
         }
 
+        // The appends that no read shows come after the last one that is shown.
         for of_key in self.flow.keys() {
             let Some(&(key, last)) = of_key.shown.last() else { continue };
             let shown: Set<TransactionId> = of_key.shown.iter().map(|(_, id)| *id).collect();
@@ -143,7 +175,7 @@ impl Visibility<'_, '_> {
             let pairs = of_key.shown.windows(2).map(|pair| (pair[0].1, pair[1].1));
             for (from, to) in pairs.chain(unread.map(|(_, id)| (last, *id))) {
                 let edge = Edge::data(Kind::WriteWrite, key);
-                self.follows[to as usize].push((Link { from, to, edge }, None));
+                self.follows[to as usize].push(Constraint::known(Link { from, to, edge }));
             }
         }
     }
@@ -153,20 +185,25 @@ impl Visibility<'_, '_> {
     fn seen_directly(&self) -> Vec<(TransactionId, Read)> {
         let mut seen = Vec::new();
         for of_key in self.flow.keys() {
-            let writers = of_key.writes.iter().map(|(_, id)| *id);
-            let acknowledged: Vec<_> =
-                writers.filter(|id| self.analysis.operation(*id).is_ok()).collect();
+            let acknowledged: Vec<_> = of_key
+                .writes
+                .iter()
+                .map(|(_, id)| *id)
+                .filter(|id| self.analysis.operation(*id).is_ok())
+                .collect();
             let by_session = self.analysis.sessions(&acknowledged);
 
             for read in of_key.reads {
                 let own = by_session.get(&self.analysis.operation(read.reader).session());
                 let last_own =
                     own.and_then(|ids| ids[..ids.partition_point(|id| *id < read.reader)].last());
-                let sources = self.sees[read.reader as usize].iter().map(|link| link.from);
-                let writers =
-                    sources.filter(|id| of_key.writes.binary_search(&(of_key.key, *id)).is_ok());
-                let others =
-                    writers.chain(last_own.copied()).filter(|id| Some(*id) != read.version);
+
+                let others = self.sees[read.reader as usize]
+                    .iter()
+                    .map(|link| link.from)
+                    .filter(|id| of_key.is_written_by(*id))
+                    .chain(last_own.copied())
+                    .filter(|id| Some(*id) != read.version);
                 seen.extend(others.map(|id| (id, *read)));
             }
         }
@@ -179,7 +216,7 @@ impl Visibility<'_, '_> {
         &self,
         order: &[TransactionId],
         limits: &Limits,
-    ) -> Result<Vec<(TransactionId, Read)>, String> {
+    ) -> Result<Vec<(TransactionId, Read)>, Undecided> {
         let pasts = Pasts::new(self, order, limits)?;
         let mut seen = Vec::new();
         for of_key in self.flow.keys() {
@@ -187,7 +224,7 @@ impl Visibility<'_, '_> {
                 of_key.writes.iter().map(|(_, id)| (pasts.places[*id as usize], *id)).collect();
             writers.sort_unstable();
             let by_line: Vec<_> =
-                writers.chunk_by(|(one, _), (other, _)| one.0 == other.0).collect();
+                writers.chunk_by(|(one, _), (other, _)| one.line == other.line).collect();
 
             for read in of_key.reads {
                 for line in &by_line {
@@ -206,7 +243,7 @@ impl Visibility<'_, '_> {
     }
 
     /// Sorts the transactions by `follows`, or finds a short cycle.
-    fn sort(&self) -> Result<Vec<TransactionId>, Vec<Inferred>> {
+    fn sort(&self) -> Result<Vec<TransactionId>, Vec<Constraint>> {
         #[derive(Clone, Copy, PartialEq)]
         enum State {
             New,
@@ -217,25 +254,28 @@ impl Visibility<'_, '_> {
         let mut states = vec![State::New; self.follows.len()];
         let mut order = Vec::new();
         for &root in &self.flow.transactions {
+            // A depth-first search without recursion, since a path can be as long as the history.
+            // Each entry has the number of the constraints that are done.
             let mut stack = vec![(root, 0)];
             while let Some((id, done)) =
                 stack.pop().filter(|(id, _)| states[*id as usize] != State::Placed)
             {
                 states[id as usize] = State::Open;
-                let Some(&(link, reader)) = self.follows[id as usize].get(done) else {
+                let Some(&constraint) = self.follows[id as usize].get(done) else {
                     states[id as usize] = State::Placed;
                     order.push(id);
                     continue;
                 };
 
                 stack.push((id, done + 1));
+                let link = constraint.link;
                 match states[link.from as usize] {
                     State::New => stack.push((link.from, 0)),
                     State::Open => {
                         let mut cycle = shortest_path(link.to, link.from, |id| {
                             self.follows[id as usize].clone()
                         });
-                        cycle.push((link, reader));
+                        cycle.push(constraint);
                         return Err(cycle);
                     }
                     State::Placed => {}
@@ -247,11 +287,14 @@ impl Visibility<'_, '_> {
 
     /// How one transaction has come to see another.
     fn path(&self, seen: TransactionId, by: TransactionId) -> Vec<Link> {
-        let into =
-            |id: TransactionId| self.sees[id as usize].iter().map(|link| (*link, None)).collect();
+        let into = |id: TransactionId| {
+            self.sees[id as usize].iter().copied().map(Constraint::known).collect()
+        };
+
         let mut path: Vec<Link> = Vec::new();
-        for (link, _) in shortest_path(seen, by, into) {
+        for Constraint { link, .. } in shortest_path(seen, by, into) {
             match path.last_mut() {
+                // Several steps within a session read better as one.
                 Some(last) if [last.edge.kind, link.edge.kind] == [Kind::Client; 2] => {
                     last.to = link.to
                 }
@@ -261,10 +304,12 @@ impl Visibility<'_, '_> {
         path
     }
 
-    fn explain(&self, cycle: &[Inferred]) -> Violation {
-        let sighting = |(link, reader): &Inferred| Some((*link, self.path(link.from, (*reader)?)));
+    fn explain(&self, cycle: &[Constraint]) -> Violation {
+        let sighting = |&Constraint { link, reader }: &Constraint| {
+            Some(Sighting { link, path: self.path(link.from, reader?) })
+        };
         Violation {
-            cycle: cycle.iter().map(|(link, _)| *link).collect(),
+            cycle: cycle.iter().map(|constraint| constraint.link).collect(),
             sightings: cycle.iter().filter_map(sighting).collect(),
         }
     }
@@ -274,29 +319,44 @@ impl Visibility<'_, '_> {
 fn shortest_path(
     from: TransactionId,
     to: TransactionId,
-    into: impl Fn(TransactionId) -> Vec<Inferred>,
-) -> Vec<Inferred> {
-    let mut onwards: Map<TransactionId, Inferred> = Map::default();
+    into: impl Fn(TransactionId) -> Vec<Constraint>,
+) -> Vec<Constraint> {
+    // The search runs backwards, and notes for each transaction its next step towards `to`.
+    let mut onwards: Map<TransactionId, Constraint> = Map::default();
     let mut queue = VecDeque::from([to]);
     while !onwards.contains_key(&from) {
-        for (link, reader) in into(queue.pop_front().expect("there is a path")) {
-            if link.from != to && !onwards.contains_key(&link.from) {
-                onwards.insert(link.from, (link, reader));
-                queue.push_back(link.from);
+        for constraint in into(queue.pop_front().expect("there is a path")) {
+            let source = constraint.link.from;
+            if source != to && !onwards.contains_key(&source) {
+                onwards.insert(source, constraint);
+                queue.push_back(source);
             }
         }
     }
-    std::iter::successors(onwards.get(&from), |(link, _)| onwards.get(&link.to)).copied().collect()
+
+    std::iter::successors(onwards.get(&from), |step| onwards.get(&step.link.to)).copied().collect()
 }
 
 /// The causal past of each transaction, as a vector clock. Its entries belong to *lines*: sequences
 /// in which each transaction has seen the one before. A line continues beyond the end of a session,
 /// so there are few of them, even if clients often reconnect.
 struct Pasts {
-    /// The line of each transaction, and its place there.
-    places: Vec<(u32, u32)>,
+    places: Vec<Place>,
     /// For each transaction: how many of each line it has seen. Zeros at the end are left out.
     clocks: Vec<Vec<u32>>,
+}
+
+/// The line of a transaction, and its index there.
+#[derive(Clone, Copy, Default, Eq, Ord, PartialEq, PartialOrd)]
+struct Place {
+    line: u32,
+    index: u32,
+}
+
+/// A line, as far as it has been built.
+struct Line {
+    length: u32,
+    last: TransactionId,
 }
 
 impl Pasts {
@@ -304,36 +364,40 @@ impl Pasts {
         visibility: &Visibility<'_, '_>,
         order: &[TransactionId],
         limits: &Limits,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Undecided> {
         let count = visibility.sees.len();
-        let mut pasts = Self { places: vec![(0, 0); count], clocks: vec![Vec::new(); count] };
+        let mut pasts =
+            Self { places: vec![Place::default(); count], clocks: vec![Vec::new(); count] };
         let mut is_continued = vec![false; count];
         for link in visibility.sees.iter().flatten().filter(|link| link.edge.kind == Kind::Client) {
             is_continued[link.from as usize] = true;
         }
 
-        // The length of each line, and its last transaction.
-        let mut lines: Vec<(u32, TransactionId)> = Vec::new();
+        let mut lines: Vec<Line> = Vec::new();
         let mut bytes = 0;
         for &id in order {
             let links = &visibility.sees[id as usize];
             let clock = pasts.merged(links);
             bytes += size_of_val(&*clock);
             if bytes > limits.memory {
-                return Err("the causal pasts of the transactions exceed the memory limit; raise --memory-limit".to_owned());
+                return Err(Undecided::PastsTooLarge);
             }
 
             // A line is kept free for the next transaction of its session.
             let of_session =
                 links.iter().find(|link| link.edge.kind == Kind::Client).map(|link| link.from);
-            let may_extend = |(seen, &(length, last)): (&u32, &(u32, TransactionId))| {
+            let may_extend = |(seen, &Line { length, last }): (&u32, &Line)| {
                 *seen == length
                     && of_session.map_or(!is_continued[last as usize], |before| before == last)
             };
             let line = clock.iter().zip(&lines).position(may_extend).unwrap_or(lines.len());
-            lines.resize(lines.len().max(line + 1), (0, id));
-            pasts.places[id as usize] = (line as u32, lines[line].0);
-            lines[line] = (lines[line].0 + 1, id);
+            if line == lines.len() {
+                lines.push(Line { length: 0, last: id });
+            }
+
+            let index = lines[line].length;
+            lines[line] = Line { length: index + 1, last: id };
+            pasts.places[id as usize] = Place { line: line as u32, index };
             pasts.clocks[id as usize] = clock;
         }
         Ok(pasts)
@@ -343,19 +407,21 @@ impl Pasts {
     fn merged(&self, links: &[Link]) -> Vec<u32> {
         let mut merged: Vec<u32> = Vec::new();
         for link in links {
-            let (clock, (line, place)) =
-                (&self.clocks[link.from as usize], self.places[link.from as usize]);
+            let clock = &self.clocks[link.from as usize];
+            let Place { line, index } = self.places[link.from as usize];
             merged.resize(merged.len().max(clock.len()).max(line as usize + 1), 0);
             for (own, other) in merged.iter_mut().zip(clock) {
                 *own = (*own).max(*other);
             }
-            merged[line as usize] = merged[line as usize].max(place + 1);
+
+            // The clock of the source does not count the source itself.
+            merged[line as usize] = merged[line as usize].max(index + 1);
         }
         merged
     }
 
     fn has_seen(&self, id: TransactionId, other: TransactionId) -> bool {
-        let (line, place) = self.places[other as usize];
-        self.clocks[id as usize].get(line as usize).is_some_and(|seen| *seen > place)
+        let Place { line, index } = self.places[other as usize];
+        self.clocks[id as usize].get(line as usize).is_some_and(|seen| *seen > index)
     }
 }

@@ -18,6 +18,9 @@ pub(super) enum Direction {
     Backward = 1,
 }
 
+const FORWARD: usize = Direction::Forward as usize;
+const BACKWARD: usize = Direction::Backward as usize;
+
 struct Edge {
     /// The node that it leads to, by direction.
     ends: [Node; 2],
@@ -25,6 +28,15 @@ struct Edge {
     next: [EdgeId; 2],
 }
 
+/// How a node was last reached.
+#[derive(Clone, Copy)]
+struct Reached {
+    /// The number of the walk. It saves clearing the table for each one.
+    walk: u64,
+    edge: EdgeId,
+}
+
+/// A graph whose edges are in linked lists, newest first, so that the newest are cheap to remove.
 #[derive(Default)]
 pub(super) struct Digraph {
     edges: Vec<Edge>,
@@ -32,8 +44,7 @@ pub(super) struct Digraph {
     newest: Vec<[EdgeId; 2]>,
     /// The place of each node in the order, once the graph is sorted.
     places: Vec<u32>,
-    /// For each node: the number of the last walk that reached it, and the edge by which it did.
-    reached: Vec<(u64, EdgeId)>,
+    reached: Vec<Reached>,
     walks: u64,
 }
 
@@ -88,8 +99,8 @@ impl Digraph {
     pub(super) fn add_edge(&mut self, from: Node, to: Node) {
         let id = self.edge_count();
         let next = [
-            std::mem::replace(&mut self.newest[from as usize][0], id),
-            std::mem::replace(&mut self.newest[to as usize][1], id),
+            std::mem::replace(&mut self.newest[from as usize][FORWARD], id),
+            std::mem::replace(&mut self.newest[to as usize][BACKWARD], id),
         ];
         self.edges.push(Edge { ends: [to, from], next });
     }
@@ -97,8 +108,8 @@ impl Digraph {
     /// Removes the newest edges, so that `count` are left. The order stays valid.
     pub(super) fn truncate(&mut self, count: EdgeId) {
         for Edge { ends: [to, from], next } in self.edges.drain(count as usize..).rev() {
-            self.newest[from as usize][0] = next[0];
-            self.newest[to as usize][1] = next[1];
+            self.newest[from as usize][FORWARD] = next[FORWARD];
+            self.newest[to as usize][BACKWARD] = next[BACKWARD];
         }
     }
 
@@ -116,10 +127,12 @@ impl Digraph {
         for edge in &self.edges {
             waiting_for[edge.ends[direction as usize] as usize] += 1;
         }
+
         let entry = |node: Node| Reverse((priority(self, node), node));
-        let nodes = 0..self.node_count() as Node;
-        let mut ready: BinaryHeap<_> =
-            nodes.filter(|node| waiting_for[*node as usize] == 0).map(entry).collect();
+        let mut ready: BinaryHeap<_> = (0..self.node_count() as Node)
+            .filter(|node| waiting_for[*node as usize] == 0)
+            .map(entry)
+            .collect();
 
         let mut places = vec![0; self.node_count()];
         let mut placed = 0;
@@ -155,8 +168,10 @@ impl Digraph {
         let mut is_visited = vec![false; self.node_count()];
         let mut node = (0..).find(|node| is_left(*node)).expect("a node is left");
         let closing = loop {
-            let mut awaited = self.neighbours(node, back).filter(|(_, other)| is_left(*other));
-            let (edge, next) = awaited.next().expect("it waits for a node that is left");
+            let (edge, next) = self
+                .neighbours(node, back)
+                .find(|(_, other)| is_left(*other))
+                .expect("it waits for a node that is left");
             is_visited[node as usize] = true;
             if is_visited[next as usize] {
                 break edge;
@@ -175,8 +190,10 @@ impl Digraph {
     /// # Errors
     /// The path from `to` to `from`, if there is one. The edge is not added then.
     pub(super) fn insert_edge(&mut self, from: Node, to: Node) -> Result<(), Vec<EdgeId>> {
-        let (low, high) = (self.place(to), self.place(from));
+        let low = self.place(to);
+        let high = self.place(from);
         if low <= high {
+            // The edge points backwards. Only nodes between its two ends can have to move.
             let mut later =
                 self.walk(to, from, Direction::Forward, |graph, _, node| graph.place(node) <= high);
             if later.last() == Some(&from) {
@@ -195,6 +212,7 @@ impl Digraph {
                 self.places[node as usize] = place;
             }
         }
+
         self.add_edge(from, to);
         Ok(())
     }
@@ -214,15 +232,17 @@ impl Digraph {
         may_follow: impl Fn(&Self, EdgeId, Node) -> bool,
     ) -> Vec<Node> {
         let mut reached = std::mem::take(&mut self.reached);
-        reached.resize(self.node_count(), (0, NONE));
+        reached.resize(self.node_count(), Reached { walk: 0, edge: NONE });
         self.walks += 1;
-        reached[start as usize] = (self.walks, NONE);
+        reached[start as usize] = Reached { walk: self.walks, edge: NONE };
 
-        let (mut nodes, mut done) = (vec![start], 0);
+        // The nodes from `done` on are the queue.
+        let mut nodes = vec![start];
+        let mut done = 0;
         while done < nodes.len() && nodes.last() != Some(&goal) {
             for (edge, next) in self.neighbours(nodes[done], direction) {
-                if reached[next as usize].0 != self.walks && may_follow(self, edge, next) {
-                    reached[next as usize] = (self.walks, edge);
+                if reached[next as usize].walk != self.walks && may_follow(self, edge, next) {
+                    reached[next as usize] = Reached { walk: self.walks, edge };
                     nodes.push(next);
                     if next == goal {
                         break;
@@ -237,9 +257,10 @@ impl Digraph {
     }
 
     fn path_of_last_walk(&self, start: Node, goal: Node) -> Vec<EdgeId> {
-        let (mut path, mut node) = (Vec::new(), goal);
+        let mut path = Vec::new();
+        let mut node = goal;
         while node != start {
-            let edge = self.reached[node as usize].1;
+            let edge = self.reached[node as usize].edge;
             path.push(edge);
             node = self.ends(edge).0;
         }

@@ -44,6 +44,33 @@ pub(super) struct Chain {
     writers: Range<u32>,
 }
 
+/// The last nodes of a chain, as in [`Chain`]. The chain of the initial state may lack both.
+#[derive(Clone, Copy)]
+struct Tail {
+    last_commit: Option<Node>,
+    end: Option<Node>,
+}
+
+impl Tail {
+    /// The edges that put this chain before the first writer of another.
+    fn edges_to(
+        self,
+        key: u32,
+        first_begin: Node,
+        first_commit: Node,
+    ) -> impl Iterator<Item = (Node, Node, Edge)> {
+        let Self { last_commit, end } = self;
+        let of_writer =
+            last_commit.map(|from| (from, first_begin, Edge::data(Kind::WriteWrite, key)));
+
+        // The end is a node of its own only if the last version has readers.
+        let continuation = Edge { key, ..Edge::CONTINUATION };
+        let of_readers =
+            end.filter(|_| end != last_commit).map(|from| (from, first_commit, continuation));
+        of_writer.into_iter().chain(of_readers)
+    }
+}
+
 /// The decision that one chain comes before another.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub(super) struct Choice {
@@ -65,6 +92,7 @@ pub(super) struct Core {
     pub(super) chains: Set<ChainId>,
 }
 
+/// The graph of the known dependencies and of the choices made so far.
 pub(super) struct Polygraph {
     /// The nodes of the transactions come first. The others only join edges.
     pub(super) graph: Digraph,
@@ -84,6 +112,7 @@ pub(super) struct Polygraph {
     hints: Vec<u32>,
     /// The index of each transaction among them, by its id.
     indexes: Vec<u32>,
+    /// Number of nodes of a transaction: 1, or 2 with snapshots.
     nodes_each: u32,
     /// The order of the clients that the edges include.
     pub(super) order: Order,
@@ -114,9 +143,11 @@ impl Polygraph {
                 polygraph.add(begin, commit, Edge::CONTINUATION);
             }
         }
+
         for of_key in flow.keys() {
             polygraph.add_key(&of_key);
         }
+
         match rules.order {
             Order::None => {}
             Order::Session => {
@@ -164,12 +195,12 @@ impl Polygraph {
         for (place, &id) in ids.iter().enumerate() {
             let next = analysis.first_after(ids, place);
             if next < ids.len() {
-                let label = Edge { order, ..Edge::data(Kind::Client, 0) };
-                self.add(self.commit(id), first_junction + next as Node, label);
+                self.add(self.commit(id), first_junction + next as Node, Edge::client(order));
             }
         }
     }
 
+    /// Adds the read dependencies and the chains of a key.
     fn add_key(&mut self, of_key: &OfKey<'_>) {
         let key = of_key.key;
         let mut readers: Map<Version, Vec<TransactionId>> = Map::default();
@@ -189,38 +220,40 @@ impl Polygraph {
         let initial = self.add_chain(key, None, &successors, &readers);
         self.first_writers.insert(key, first_writer..self.writers.len() as u32);
 
+        // Each writer that follows no known version starts a chain, after the initial one.
         let mut rivals = Vec::new();
         for &(_, head) in of_key.writes.iter().filter(|(_, id)| !followers.contains(id)) {
-            let (first_begin, first_commit) = (self.begin(head), self.commit(head));
-            for (from, to, label) in self.edges_between(key, initial, (first_begin, first_commit)) {
+            let first_begin = self.begin(head);
+            let first_commit = self.commit(head);
+            for (from, to, label) in initial.edges_to(key, first_begin, first_commit) {
                 self.add(from, to, label);
             }
 
             let first_writer = self.writers.len() as u32;
-            let (Some(last_commit), Some(end)) =
-                self.add_chain(key, Some(head), &successors, &readers)
-            else {
+            let tail = self.add_chain(key, Some(head), &successors, &readers);
+            let Tail { last_commit: Some(last_commit), end: Some(end) } = tail else {
                 unreachable!("the chain has a writer");
             };
             let writers = first_writer..self.writers.len() as u32;
             rivals.push(self.chains.len() as ChainId);
             self.chains.push(Chain { key, first_begin, first_commit, last_commit, end, writers });
         }
+
         if rivals.len() > 1 {
             self.rivals.push(rivals);
         }
     }
 
-    /// Adds the edges within the chain that begins with a version. Returns the commit of its last
-    /// writer and its end. The chain of the initial state may lack both.
+    /// Adds the edges within the chain that begins with a version.
     fn add_chain(
         &mut self,
         key: u32,
         mut version: Version,
         successors: &Map<Version, TransactionId>,
         readers: &Map<Version, Vec<TransactionId>>,
-    ) -> (Option<Node>, Option<Node>) {
-        let (ww, rw) = (Edge::data(Kind::WriteWrite, key), Edge::data(Kind::ReadWrite, key));
+    ) -> Tail {
+        let ww = Edge::data(Kind::WriteWrite, key);
+        let rw = Edge::data(Kind::ReadWrite, key);
         let readers_of = |version: Version| readers.get(&version).map_or(&[][..], Vec::as_slice);
 
         self.writers.extend(version);
@@ -237,28 +270,15 @@ impl Polygraph {
 
         let last_commit = version.map(|writer| self.commit(writer));
         if readers_of(version).is_empty() {
-            return (last_commit, last_commit);
+            return Tail { last_commit, end: last_commit };
         }
+
+        // One node joins all readers of the last version, so a choice adds at most two edges.
         let end = self.graph.add_node();
         for &reader in readers_of(version) {
             self.add(self.begin(reader), end, rw);
         }
-        (last_commit, Some(end))
-    }
-
-    /// The edges from the last commit and the end of one chain to the first writer of another.
-    fn edges_between(
-        &self,
-        key: u32,
-        (last_commit, end): (Option<Node>, Option<Node>),
-        (first_begin, first_commit): (Node, Node),
-    ) -> impl Iterator<Item = (Node, Node, Edge)> + use<> {
-        let of_writer =
-            last_commit.map(|from| (from, first_begin, Edge::data(Kind::WriteWrite, key)));
-        let continuation = Edge { key, ..Edge::CONTINUATION };
-        let of_readers =
-            end.filter(|_| end != last_commit).map(|from| (from, first_commit, continuation));
-        of_writer.into_iter().chain(of_readers)
+        Tail { last_commit, end: Some(end) }
     }
 
     pub(super) fn chain(&self, id: ChainId) -> &Chain {
@@ -267,9 +287,10 @@ impl Polygraph {
 
     /// The edges that a choice adds.
     fn edges_of(&self, choice: Choice) -> impl Iterator<Item = (Node, Node, Edge)> + use<> {
-        let (earlier, later) = (self.chain(choice.earlier), self.chain(choice.later));
-        let from = (Some(earlier.last_commit), Some(earlier.end));
-        self.edges_between(earlier.key, from, (later.first_begin, later.first_commit))
+        let earlier = self.chain(choice.earlier);
+        let later = self.chain(choice.later);
+        let tail = Tail { last_commit: Some(earlier.last_commit), end: Some(earlier.end) };
+        tail.edges_to(earlier.key, later.first_begin, later.first_commit)
     }
 
     /// Makes a choice. The graph must be sorted again afterwards.
@@ -290,6 +311,7 @@ impl Polygraph {
             let edge = self.graph.edge_count();
             self.labels.push(label);
             if let Err(mut cycle) = self.graph.insert_edge(from, to) {
+                // The caller looks up each edge of the cycle, so this one must exist, too.
                 self.graph.add_edge(from, to);
                 cycle.push(edge);
                 return Err(cycle);
@@ -314,8 +336,7 @@ impl Polygraph {
 
     /// Sorts the graph so that the transactions stay as close as possible to their hints.
     pub(super) fn sort_by_hints(&mut self) -> Result<(), Failure> {
-        let (hints, nodes_each) = (&self.hints, self.nodes_each);
-        let hint = |node: Node| hints.get((node / nodes_each) as usize);
+        let hint = |node: Node| self.hints.get((node / self.nodes_each) as usize);
 
         // A transaction takes effect before its completion, so one that has to come earlier is
         // moved, and the others stay. That is a sort from the end. The second sort then moves each
@@ -324,13 +345,13 @@ impl Polygraph {
             |_: &Digraph, node| hint(node).map_or(0, |hint| u64::MAX - u64::from(*hint));
         let as_before =
             |graph: &Digraph, node| hint(node).map_or(0, |_| u64::from(graph.place(node)) + 1);
-        let sorted = self.graph.sort(Direction::Backward, latest_first);
-        sorted.and_then(|()| self.graph.sort(Direction::Forward, as_before)).map_err(|cycle| {
-            Failure::Impossible(Box::new(Core {
-                edges: cycle.into_iter().collect(),
-                ..Core::default()
-            }))
-        })
+        let impossible = |cycle: Vec<EdgeId>| {
+            let core = Core { edges: cycle.into_iter().collect(), ..Core::default() };
+            Failure::Impossible(Box::new(core))
+        };
+
+        self.graph.sort(Direction::Backward, latest_first).map_err(impossible)?;
+        self.graph.sort(Direction::Forward, as_before).map_err(impossible)
     }
 
     /// The number of places by which a node must move for a choice. It is 0 if the present order
@@ -355,11 +376,13 @@ impl Polygraph {
 
     /// The neighbours among sorted chains of a key that the present order does not keep apart.
     pub(super) fn overlaps(&self, rivals: &[ChainId]) -> impl Iterator<Item = Choice> {
-        let choices = rivals.windows(2).map(|pair| Choice { earlier: pair[0], later: pair[1] });
-        choices.filter(|choice| self.displacement(*choice) > 0)
+        rivals
+            .windows(2)
+            .map(|pair| Choice { earlier: pair[0], later: pair[1] })
+            .filter(|choice| self.displacement(*choice) > 0)
     }
 
-    /// Without any overlap, the present order is a solution.
+    /// Whether any chains overlap. If none do, the present order is a solution.
     pub(super) fn has_overlaps(&mut self) -> bool {
         (0..self.rivals.len()).any(|index| {
             self.sort_rivals(index);
@@ -372,6 +395,8 @@ impl Polygraph {
         let mut points = Vec::with_capacity(2 * self.transactions.len());
         for node in self.graph.in_order() {
             let Some(id) = self.transaction(node) else { continue };
+
+            // Without snapshots, one node is both points.
             if node % self.nodes_each == 0 {
                 points.push(Point::Begin(id));
             }
@@ -384,15 +409,16 @@ impl Polygraph {
 
     /// The dependencies of a cycle, without the nodes that only join edges.
     pub(super) fn links(&self, cycle: &[EdgeId]) -> Vec<Link> {
-        let labelled =
-            cycle.iter().map(|edge| (self.graph.ends(*edge).0, self.labels[*edge as usize]));
-        let dependencies = labelled.filter(|(_, label)| label.kind != Kind::Continuation);
-        let starts: Vec<(TransactionId, Edge)> = dependencies
+        let starts: Vec<(TransactionId, Edge)> = cycle
+            .iter()
+            .map(|edge| (self.graph.ends(*edge).0, self.labels[*edge as usize]))
+            .filter(|(_, label)| label.kind != Kind::Continuation)
             .filter_map(|(from, label)| Some((self.transaction(from)?, label)))
             .collect();
 
-        let pairs = starts.iter().zip(starts.iter().cycle().skip(1));
-        pairs.map(|(&(from, edge), &(to, _))| Link { from, to, edge }).collect()
+        // Each dependency ends where the next one starts.
+        let ends = starts.iter().cycle().skip(1);
+        starts.iter().zip(ends).map(|(&(from, edge), &(to, _))| Link { from, to, edge }).collect()
     }
 
     fn writers(&self, places: &Range<u32>) -> &[TransactionId] {
@@ -402,8 +428,12 @@ impl Polygraph {
     /// The transactions behind a proof: those on its edges, and on the paths that made pruning add
     /// some of them. They have no order either.
     pub(super) fn transactions_of(&mut self, mut core: Core, flow: &Flow) -> Set<TransactionId> {
-        let (mut transactions, mut keys) = (Set::default(), Set::default());
-        let (mut explained, mut done) = (Set::default(), 0);
+        let mut transactions = Set::default();
+        let mut keys = Set::default();
+        let mut explained = Set::default();
+
+        // The edges are a work list: the reason for a choice adds more of them.
+        let mut done = 0;
         while let Some(&edge) = core.edges.get_index(done) {
             done += 1;
             let (from, to) = self.graph.ends(edge);
@@ -415,8 +445,11 @@ impl Polygraph {
             };
             let (choice, first_edge) = self.choices[index];
             core.chains.extend([choice.earlier, choice.later]);
-            let mut opposite = self.edges_of(choice.opposite());
-            let reason = opposite.find_map(|(from, to, _)| self.graph.path(to, from, first_edge));
+
+            // The choice was forced because its opposite closes a cycle with older edges.
+            let reason = self
+                .edges_of(choice.opposite())
+                .find_map(|(from, to, _)| self.graph.path(to, from, first_edge));
             core.edges.extend(reason.expect("pruning has a reason for each choice"));
         }
 
@@ -425,9 +458,10 @@ impl Polygraph {
             transactions.extend(self.writers(&self.chain(chain).writers));
             keys.insert(self.chain(chain).key);
         }
-        let reads = flow.reads.iter().filter(|read| keys.contains(&read.key));
-        let versions: Vec<_> = reads
-            .filter(|read| transactions.contains(&read.reader))
+        let versions: Vec<_> = flow
+            .reads
+            .iter()
+            .filter(|read| keys.contains(&read.key) && transactions.contains(&read.reader))
             .filter_map(|read| read.version)
             .collect();
         transactions.extend(versions);
@@ -442,11 +476,11 @@ impl Polygraph {
 fn successions(of_key: &OfKey<'_>) -> (Map<Version, TransactionId>, Set<TransactionId>) {
     let shown = of_key.shown.iter().map(|(_, id)| *id);
     let in_list = [None].into_iter().chain(shown.clone().map(Some)).zip(shown);
-    let is_writer = |id| of_key.writes.binary_search(&(of_key.key, id)).is_ok();
-    let updates = of_key.reads.iter().filter(|read| is_writer(read.reader));
+    let updates = of_key.reads.iter().filter(|read| of_key.is_written_by(read.reader));
 
     // Two successors of one version are a lost update. The edges of their reads then form a cycle.
-    let (mut successors, mut followers) = (Map::default(), Set::default());
+    let mut successors = Map::default();
+    let mut followers = Set::default();
     for (version, next) in in_list.chain(updates.map(|read| (read.version, read.reader))) {
         if !successors.contains_key(&version) && followers.insert(next) {
             successors.insert(version, next);
@@ -458,7 +492,6 @@ fn successions(of_key: &OfKey<'_>) -> (Map<Version, TransactionId>, Set<Transact
 /// Guesses when each transaction took effect: at its completion. If the file has one session after
 /// the other, its lines say nothing of that, and the sessions are taken to run at the same speed.
 fn hints(analysis: &Analysis<'_>, ids: &[TransactionId]) -> Vec<u32> {
-    let operations = || ids.iter().map(|id| analysis.operation(*id));
     let sessions = analysis.sessions(ids);
     let is_in_one_piece = |session: &Vec<TransactionId>| {
         let index = |id: Option<&TransactionId>| ids.partition_point(|other| Some(other) < id);
@@ -467,10 +500,13 @@ fn hints(analysis: &Analysis<'_>, ids: &[TransactionId]) -> Vec<u32> {
     let is_grouped = sessions.len() * 4 < ids.len() && sessions.values().all(is_in_one_piece);
 
     if !is_grouped {
-        return operations()
-            .map(|it| if it.completed == NEVER { it.invoked } else { it.completed })
-            .collect();
+        let last_event = |id: &TransactionId| {
+            let operation = analysis.operation(*id);
+            if operation.completed == NEVER { operation.invoked } else { operation.completed }
+        };
+        return ids.iter().map(last_event).collect();
     }
+
     let shares = |session: &Vec<TransactionId>| {
         let length = session.len() as u64;
         (0..length).map(move |place| (place * u64::from(u32::MAX) / length) as u32)

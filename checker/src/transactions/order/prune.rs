@@ -77,13 +77,17 @@ impl Ancestors {
     }
 
     fn compute(&mut self, polygraph: &Polygraph) {
-        let (mut column, mut row) = (0, vec![0; self.width]);
+        let mut column = 0;
+        let mut row = vec![0; self.width];
+
+        // In topological order, the rows of a node's predecessors are complete before its own.
         for node in polygraph.graph.in_order() {
             self.columns[node as usize] = column;
             row.fill(0);
             for (_, predecessor) in polygraph.graph.neighbours(node, Direction::Backward) {
                 self.add_row(&mut row, node, predecessor);
             }
+
             if polygraph.transaction(node).is_some() {
                 row[self.width - 1] |= 1 << (column % 64);
                 column += 1;
@@ -102,9 +106,11 @@ impl Ancestors {
 
     /// Adds the ancestors of `other` to a row that ends where that of `node` does.
     fn add_row(&self, row: &mut [u64], node: Node, other: Node) {
-        let (own_end, other_end) = (self.last_word(node), self.last_word(other));
+        let own_end = self.last_word(node);
+        let other_end = self.last_word(other);
         let ahead = other_end.saturating_sub(own_end).min(self.width);
         let behind = own_end.saturating_sub(other_end).min(self.width);
+
         for (word, added) in row[ahead..].iter_mut().zip(&self.row(other)[behind..]) {
             *word |= added;
         }
@@ -125,7 +131,8 @@ impl Ancestors {
     /// left out.
     fn forced_among(&self, polygraph: &Polygraph, rivals: &[ChainId]) -> Vec<Choice> {
         let first_commit = |id: &ChainId| polygraph.chain(*id).first_commit;
-        let (mut forced, mut implied) = (Vec::new(), vec![0; self.width]);
+        let mut forced = Vec::new();
+        let mut implied = vec![0; self.width];
 
         for &later in rivals {
             let chain = polygraph.chain(later);
@@ -137,6 +144,7 @@ impl Ancestors {
                 rivals.partition_point(|id| self.last_word(first_commit(id)) + self.width <= last);
             let to = rivals.partition_point(|id| self.last_word(first_commit(id)) <= last + 1);
 
+            // The nearest chains come first: once one is forced, its ancestors need no choice.
             implied.fill(0);
             for &earlier in rivals[from..to].iter().rev().filter(|id| **id != later) {
                 let other = polygraph.chain(earlier);

@@ -13,8 +13,9 @@ use crate::transactions::{
     analysis::Analysis, cycles::Link, flow::Flow, transaction::TransactionId,
 };
 
-/// Maximum numbers of transactions whose cases are gone through, and of cases that are tried.
+/// Maximum number of transactions for a proof by cases.
 const TRANSACTIONS_MAX: usize = 64;
+/// Maximum number of cases that are tried.
 const TRIALS_MAX: usize = 200_000;
 
 /// A proof by cases.
@@ -37,6 +38,7 @@ pub(super) fn minimize(
     rules: Rules,
     budget: Budget<'_>,
 ) -> Flow {
+    // As in delta debugging: remove halves, then quarters, and at last single transactions.
     let mut length = flow.transactions.len().div_ceil(2);
     loop {
         let mut start = 0;
@@ -49,6 +51,7 @@ pub(super) fn minimize(
                 _ => start += length,
             }
         }
+
         if length <= 1 {
             return flow;
         }
@@ -78,6 +81,7 @@ impl Refutation {
                 pairs.extend(rivals[place + 1..].iter().map(|&later| Choice { earlier, later }));
             }
         }
+
         Some(Prover { polygraph, pairs, trials: 0, budget }.refute()?.proof)
     }
 
@@ -122,15 +126,18 @@ impl Prover<'_> {
 
         let chains = [choice.earlier, choice.later].map(|id| self.polygraph.chain(id));
         let [one, other] = chains.map(|chain| self.polygraph.transaction(chain.first_commit));
-        let (mut writers, mut proofs) = ([one?, other?], [first.proof, second.proof]);
+        let mut writers = [one?, other?];
+        let mut proofs = [first.proof, second.proof];
         if proofs[0].cycles().len() > proofs[1].cycles().len() {
             writers.reverse();
             proofs.reverse();
         }
+
         let proof = Refutation::Cases { key: chains[0].key, writers, proofs: Box::new(proofs) };
         Some(Proved { proof, assumed: &first.assumed | &second.assumed })
     }
 
+    /// Refutes the choices so far together with one more, and takes that one back.
     fn refute_with(&mut self, choice: Choice) -> Option<Proved> {
         let count = self.polygraph.choices.len();
         let proved = match self.polygraph.choose(choice) {
@@ -157,14 +164,19 @@ impl Prover<'_> {
             if self.polygraph.choices.iter().any(|(made, _)| both.contains(made)) {
                 continue;
             }
-            let fails = both.map(|choice| self.closes_cycle(choice));
-            let failures = usize::from(fails[0]) + usize::from(fails[1]);
+
+            let [pair_fails, opposite_fails] = both.map(|choice| self.closes_cycle(choice));
+            let failures = usize::from(pair_fails) + usize::from(opposite_fails);
             if best.is_none_or(|(most, _)| failures > most) {
-                best = Some((failures, both[usize::from(fails[1])]));
+                let choice = if opposite_fails { pair.opposite() } else { pair };
+                best = Some((failures, choice));
             }
         }
-        best.filter(|_| self.trials < TRIALS_MAX && !self.budget.must_stop())
-            .map(|(_, choice)| choice)
+
+        if self.trials >= TRIALS_MAX || self.budget.must_stop() {
+            return None;
+        }
+        best.map(|(_, choice)| choice)
     }
 
     fn closes_cycle(&mut self, choice: Choice) -> bool {

@@ -9,12 +9,13 @@ use crate::{
         analysis::Analysis,
         anomaly::Order,
         transaction::{Datatype, TransactionId},
+        undecided::Mismatch,
     },
     value::Value,
 };
 
-/// A transaction, and the end of a sentence about what is wrong with it.
-type Mismatch = (TransactionId, &'static str);
+/// Fails with the first transaction that the order does not explain.
+type Replayed = Result<(), (TransactionId, Mismatch)>;
 
 /// The committed state of a key.
 #[derive(Clone, Default)]
@@ -25,14 +26,12 @@ struct Stored<'h> {
     written_at: Option<u32>,
 }
 
+/// Executes the transactions in the order of `points`.
+///
 /// Each transaction reads at its begin and writes at its commit, and none may write a key that
 /// another has written in between. If each commit follows its begin directly, that is a serial
 /// execution; otherwise it is snapshot isolation.
-pub(super) fn replay(
-    analysis: &Analysis<'_>,
-    points: &[Point],
-    order: Order,
-) -> Result<(), Mismatch> {
+pub(super) fn replay(analysis: &Analysis<'_>, points: &[Point], order: Order) -> Replayed {
     let mut database = vec![Stored::default(); analysis.keys.len()];
     let mut begins = vec![None; analysis.steps.len()];
     let mut commits = vec![None; analysis.steps.len()];
@@ -44,12 +43,13 @@ pub(super) fn replay(
                 check_reads(analysis, id, &database)?;
             }
             Point::Commit(id) => {
-                let begin = begins[id as usize].ok_or((id, "commits before it begins"))?;
+                let begin = begins[id as usize].ok_or((id, Mismatch::CommitBeforeBegin))?;
                 commits[id as usize] = Some(place);
+
                 for write in analysis.steps[id as usize].iter().filter(|step| step.is_write) {
                     let stored = &mut database[write.key as usize];
                     if stored.written_at.is_some_and(|other| begin < other && other < place) {
-                        return Err((id, "writes the same key as a concurrent one"));
+                        return Err((id, Mismatch::WriteConflict));
                     }
                     stored.written_at = Some(place);
                     apply(analysis.datatype, &mut stored.values, write.value);
@@ -61,9 +61,10 @@ pub(super) fn replay(
     for (id, operation) in (0..).zip(analysis.history.operations()) {
         let has_committed = commits[id as usize].is_some();
         if (operation.is_ok() && !has_committed) || (operation.is_failed() && has_committed) {
-            return Err((id, "has another outcome"));
+            return Err((id, Mismatch::Outcome));
         }
     }
+
     check_client_order(analysis, order, &begins, &commits)
 }
 
@@ -74,11 +75,12 @@ fn apply<'h>(datatype: Datatype, values: &mut Vec<&'h Value>, written: &'h Value
     values.push(written);
 }
 
+/// Checks that a transaction reads the committed state, with its own writes on top.
 fn check_reads<'h>(
     analysis: &Analysis<'h>,
     id: TransactionId,
     database: &[Stored<'h>],
-) -> Result<(), Mismatch> {
+) -> Replayed {
     let mut own_writes: Map<u32, Vec<&Value>> = Map::default();
     for step in analysis.steps[id as usize].iter() {
         if step.is_write {
@@ -90,7 +92,7 @@ fn check_reads<'h>(
         let is_replaced = analysis.datatype == Datatype::Register && !own.is_empty();
         let committed = if is_replaced { &[][..] } else { &database[step.key as usize].values };
         if !committed.iter().chain(own).copied().eq(step.seen(analysis.datatype)) {
-            return Err((id, "reads something else"));
+            return Err((id, Mismatch::Read));
         }
     }
     Ok(())
@@ -102,10 +104,12 @@ fn check_client_order(
     order: Order,
     begins: &[Option<u32>],
     commits: &[Option<u32>],
-) -> Result<(), Mismatch> {
+) -> Replayed {
     if order == Order::None {
         return Ok(());
     }
+
+    // Real time orders all transactions as one group.
     let group =
         |id: usize| (order == Order::Session).then(|| analysis.operation(id as u32).session());
 
@@ -122,9 +126,10 @@ fn check_client_order(
             let last = last_commits.entry(group(ended)).or_default();
             *last = commits[ended].max(*last);
         }
+
         let last = last_commits.get(&group(id)).copied().flatten();
         if begins[id].is_some() && begins[id] < last {
-            return Err((id as u32, "begins before one that had ended earlier"));
+            return Err((id as u32, Mismatch::ClientOrder));
         }
     }
     Ok(())

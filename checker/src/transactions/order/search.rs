@@ -59,7 +59,10 @@ impl Search<'_> {
     fn run(&mut self) -> Result<(), Failure> {
         while self.polygraph.has_overlaps() {
             let polygraph = &mut *self.polygraph;
-            (0..polygraph.rivals.len()).for_each(|index| polygraph.sort_rivals(index));
+            for index in 0..polygraph.rivals.len() {
+                polygraph.sort_rivals(index);
+            }
+
             let mut pairs: Vec<[ChainId; 2]> = polygraph
                 .rivals
                 .iter()
@@ -81,14 +84,18 @@ impl Search<'_> {
             let polygraph = &*self.polygraph;
             chains.sort_by_cached_key(|id| (polygraph.chain(*id).key, polygraph.first_place(*id)));
             chains.dedup();
-            let of_keys = chains
-                .chunk_by(|one, other| polygraph.chain(*one).key == polygraph.chain(*other).key);
-            let overlaps: Vec<Choice> =
-                of_keys.flat_map(|rivals| polygraph.overlaps(rivals)).collect();
+
+            let overlaps: Vec<Choice> = chains
+                .chunk_by(|one, other| polygraph.chain(*one).key == polygraph.chain(*other).key)
+                .flat_map(|rivals| polygraph.overlaps(rivals))
+                .collect();
             if overlaps.is_empty() {
                 return Ok(());
             }
-            overlaps.into_iter().try_for_each(|pair| self.separate(pair))?;
+
+            for pair in overlaps {
+                self.separate(pair)?;
+            }
         }
     }
 
@@ -96,10 +103,10 @@ impl Search<'_> {
     fn separate(&mut self, pair: Choice) -> Result<(), Failure> {
         // The order that moves less is more likely, and cheaper to try. Other choices may even have
         // moved the chains apart by now.
-        let both =
-            [pair, pair.opposite()].map(|choice| (self.polygraph.displacement(choice), choice));
-        let (displacement, choice) = both[usize::from(both[1].0 < both[0].0)];
-        if displacement == 0 {
+        let kept = self.polygraph.displacement(pair);
+        let swapped = self.polygraph.displacement(pair.opposite());
+        let choice = if swapped < kept { pair.opposite() } else { pair };
+        if kept == 0 || swapped == 0 {
             return Ok(());
         }
         if self.budget.must_stop() {
@@ -107,6 +114,9 @@ impl Search<'_> {
         }
 
         let Err(mut reasons) = self.make(choice, None) else { return Ok(()) };
+
+        // The guess is ruled out, so its opposite is necessary. If that fails too, an earlier guess
+        // was wrong.
         let mut necessary = choice.opposite();
         while let Err(more) = self.make(necessary, Some(reasons.clone())) {
             reasons.extend(more);
@@ -120,6 +130,7 @@ impl Search<'_> {
     fn back_out(&mut self, culprits: &mut Culprits) -> Result<Choice, Failure> {
         let (place, guess) = loop {
             let Some(place) = culprits.pop_last() else {
+                // The dead end depends on no guess.
                 return Err(Failure::Impossible(Box::new(std::mem::take(&mut self.core))));
             };
             match self.trail.get_index(place).expect("a culprit is on the trail") {
@@ -145,6 +156,7 @@ impl Search<'_> {
 
     /// Makes a choice, or returns the earlier ones that rule it out.
     fn make(&mut self, choice: Choice, reasons: Option<Culprits>) -> Result<(), Culprits> {
+        // A known dead end rules the choice out if all its other choices are on the trail.
         for &index in self.nogoods_with.get(&choice).into_iter().flatten() {
             let others = self.nogoods[index].iter().filter(|other| **other != choice);
             if let Some(culprits) = others.map(|other| self.trail.get_index_of(other)).collect() {
@@ -166,9 +178,12 @@ impl Search<'_> {
                     self.core.chains.extend([earlier, later]);
                     culprits.insert(index - self.fixed);
                 }
-                None => drop(self.core.edges.insert(edge)),
+                None => {
+                    self.core.edges.insert(edge);
+                }
             }
         }
+
         culprits.remove(&self.trail.len()); // That is the new choice itself.
         self.polygraph.undo(self.fixed + self.trail.len());
         Err(culprits)
