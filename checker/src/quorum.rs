@@ -44,9 +44,11 @@ impl<'a, 'e> Claim<'a, 'e> {
         write: &'a Operation,
     ) -> Result<Self, Verdict> {
         let unknown = |what: &str| {
-            let (key, line) = (history.key_name(write.key), write.invoked + 1);
+            let key = history.key_name(write.key);
+            let line = write.invoked + 1;
             Verdict::unknown(format!("event {line} writes {key}, but {what} is unknown"))
         };
+
         Ok(Self {
             history,
             records,
@@ -58,7 +60,7 @@ impl<'a, 'e> Claim<'a, 'e> {
 
     /// The beginning of an explanation.
     fn text(&self) -> String {
-        let (text, version) = (self.history.text(self.write), self.version);
-        format!("the write {text} was acknowledged as entry {version}, but")
+        let write = self.history.text(self.write);
+        format!("the write {write} was acknowledged as entry {}, but", self.version)
     }
 }

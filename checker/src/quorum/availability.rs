@@ -33,7 +33,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use self::health::{Health, LossyLinks, Span};
+use self::health::{Health, LossyLinks, Span, VOTERS_MAX};
 use super::records::{Availability, Configuration, NodeEventIndex};
 use crate::{
     history::{History, KeyId, Operation, Position},
@@ -69,6 +69,17 @@ enum Need {
     NoElection { steady_ns: u64, recovery_ns: u64 },
 }
 
+/// Reason why a shard has no gap to compare with the bound.
+#[derive(Debug, thiserror::Error)]
+enum NoGap {
+    #[error("shard {shard} has more than {VOTERS_MAX} voters")]
+    TooManyVoters { shard: u32 },
+    #[error("the event links is missing, or lacks without_coordination or without_clients")]
+    LinksIncomplete,
+    #[error("no client wrote to shard {shard} while enough of its members were healthy")]
+    NoWrites { shard: u32 },
+}
+
 /// Checks availability.
 pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict {
     let Some(bound) = records.availability else {
@@ -77,11 +88,13 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
         );
     };
     let writes = Writes::new(history, records);
+
+    // A shard that had no slots at some time may rightly have got no writes.
     let is_served = |shard: &u32| {
-        let had_slots = |it: &Configuration<'_>| !it.has_no_slots();
+        let had_slots = |record: &Configuration<'_>| !record.has_no_slots();
         records.configurations(*shard).iter().all(had_slots) || writes.of(*shard).next().is_some()
     };
-    let gaps: Vec<Result<Gap, String>> = records
+    let gaps: Vec<Result<Gap, NoGap>> = records
         .configured()
         .filter(is_served)
         .map(|shard| writes.longest_gap(shard, Need::Election))
@@ -90,27 +103,34 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
     if let Some(gap) = longest.filter(|gap| gap.waited_ns > bound.timeout_ns) {
         return writes.violated(gap, &bound, Need::Election);
     }
+
     if let Some(steady_ns) = bound.steady_ns {
         let need = Need::NoElection { steady_ns, recovery_ns: bound.timeout_ns };
-        let mut gaps =
-            records.configured().filter_map(|shard| writes.longest_gap(shard, need).ok());
-        if let Some(gap) = gaps.find(|gap| gap.waited_ns > steady_ns) {
+        let too_long = records
+            .configured()
+            .filter_map(|shard| writes.longest_gap(shard, need).ok())
+            .find(|gap| gap.waited_ns > steady_ns);
+        if let Some(gap) = too_long {
             return writes.violated(&gap, &bound, need);
         }
     }
+
     if gaps.is_empty() {
         return Verdict::unknown("the event shard_record is missing");
     }
-    let reason = gaps.into_iter().find_map(Result::err);
-    reason.or(writes.unplaced()).map_or(Verdict::Holds, Verdict::unknown)
+    if let Some(reason) = gaps.into_iter().find_map(Result::err) {
+        return Verdict::unknown(reason.to_string());
+    }
+    writes.unplaced().map_or(Verdict::Holds, Verdict::unknown)
 }
 
 /// The longest gap of all shards.
 pub(crate) fn longest_gap(history: &History, records: &NodeEventIndex<'_>) -> Option<Gap> {
     let writes = Writes::new(history, records);
-    let gaps =
-        records.configured().filter_map(|shard| writes.longest_gap(shard, Need::Election).ok());
-    gaps.max_by_key(|gap| gap.waited_ns)
+    records
+        .configured()
+        .filter_map(|shard| writes.longest_gap(shard, Need::Election).ok())
+        .max_by_key(|gap| gap.waited_ns)
 }
 
 /// The writes of a history, by shard.
@@ -128,12 +148,13 @@ struct Writes<'a, 'e> {
 impl<'a, 'e> Writes<'a, 'e> {
     fn new(history: &'a History, records: &'a NodeEventIndex<'e>) -> Self {
         let probed = |key: KeyId| {
-            let found = records.probes.iter().find(|(_, probe)| probe.key == history.key_name(key));
-            found.map(|(shard, _)| *shard)
+            let name = history.key_name(key);
+            records.probes.iter().find(|(_, probe)| probe.key == name).map(|(shard, _)| *shard)
         };
         let has_moves = records.configured().any(|shard| {
             records.configurations(shard).windows(2).any(|pair| pair[0].slots != pair[1].slots)
         });
+
         let shard_of = |key: KeyId| {
             if has_moves && history.on_key(key).all(|operation| operation.slot().is_none()) {
                 return None; // The key may have been elsewhere.
@@ -142,6 +163,7 @@ impl<'a, 'e> Writes<'a, 'e> {
             let shard = answered.or_else(|| probed(key)).or(records.only_shard)?;
             Some((key, shard))
         };
+
         let owner = |write: &Operation| {
             let slot = write.slot()?;
             // The source of a move may never report the record in which it gave the slot up.
@@ -155,6 +177,7 @@ impl<'a, 'e> Writes<'a, 'e> {
         };
         let unnamed =
             history.operations().iter().filter(|write| write.is_write() && write.shard().is_none());
+
         Self {
             history,
             records,
@@ -164,6 +187,7 @@ impl<'a, 'e> Writes<'a, 'e> {
         }
     }
 
+    /// The shard of a write, from the most reliable source that shows it.
     fn shard(&self, write: &Operation) -> Option<u32> {
         let owner = || self.owners.get(&write.invoked).copied();
         let known = || self.shards.get(&write.key).copied();
@@ -193,18 +217,18 @@ impl<'a, 'e> Writes<'a, 'e> {
 
     /// The period in which a client wants a write.
     fn wanted(&self, write: &Operation) -> Span {
-        let completion = write.completion;
         // A condition that does not hold is an answer, and its client does not retry.
         let retry = if write.is_ok() || write.has_observed() { 0 } else { RETRY_NS };
         let from = write.invocation.time;
-        Span {
-            from,
-            to: completion.map_or(self.end.max(from), |end| end.time.saturating_add(retry)),
-        }
+        let to = match write.completion {
+            Some(end) => end.time.saturating_add(retry),
+            None => self.end.max(from),
+        };
+        Span { from, to }
     }
 
     /// The longest gap of a shard, or the reason why there is none.
-    fn longest_gap(&self, shard: u32, need: Need) -> Result<Gap, String> {
+    fn longest_gap(&self, shard: u32, need: Need) -> Result<Gap, NoGap> {
         let lossy_links = match need {
             Need::Election => LossyLinks::Up,
             Need::NoElection { .. } => LossyLinks::Failed,
@@ -216,9 +240,11 @@ impl<'a, 'e> Writes<'a, 'e> {
         let wanted = merged(&wanted);
 
         // The node that has acknowledged a write, by the time of its reply.
-        let answered = self.of(shard).filter(|write| write.is_ok());
-        let answered: BTreeMap<u64, Option<u64>> =
-            answered.filter_map(|write| Some((write.completion?.time, write.node()))).collect();
+        let answered: BTreeMap<u64, Option<u64>> = self
+            .of(shard)
+            .filter(|write| write.is_ok())
+            .filter_map(|write| Some((write.completion?.time, write.node())))
+            .collect();
 
         let mut longest: Option<Gap> = None;
         let periods = eras.iter().flat_map(|health| {
@@ -236,6 +262,7 @@ impl<'a, 'e> Writes<'a, 'e> {
                 }
             };
 
+            // Each acknowledgement ends one wait and begins the next.
             let within = answered.range(period.from + 1..period.to).map(|(at, _)| *at);
             let mut from = period.from;
             for to in within.chain([period.to]) {
@@ -250,9 +277,8 @@ impl<'a, 'e> Writes<'a, 'e> {
                 from = to;
             }
         }
-        longest.ok_or_else(|| {
-            format!("no client wrote to shard {shard} while enough of its members were healthy")
-        })
+
+        longest.ok_or(NoGap::NoWrites { shard })
     }
 
     fn violated(&self, gap: &Gap, bound: &Availability<'e>, need: Need) -> Verdict {
@@ -269,7 +295,9 @@ impl<'a, 'e> Writes<'a, 'e> {
             Milliseconds(*waited_ns),
             Milliseconds(limit_ns),
         );
+
         let since = self.records.conditions.iter().rfind(|event| event.time <= *from_ns).copied();
+
         let is_within = |write: &&Operation| {
             let Span { from, to } = self.wanted(write);
             from < *to_ns && to > *from_ns
@@ -286,18 +314,21 @@ fn owned_since(records: &[Configuration<'_>], slot: u32, at: u64) -> Option<u64>
     let known = || records.iter().filter(|record| record.event.time <= at);
     known().max_by_key(|record| record.epoch).filter(|newest| newest.owns(slot))?;
 
+    // The slot may have left the shard and come back.
     let lacked_in = known().filter(|record| !record.owns(slot)).map(|record| record.epoch).max();
-    let owning = known().filter(|record| record.owns(slot) && Some(record.epoch) >= lacked_in);
-    owning.map(|record| record.event.time).min()
+    known()
+        .filter(|record| record.owns(slot) && Some(record.epoch) >= lacked_in)
+        .map(|record| record.event.time)
+        .min()
 }
 
-/// Sorts spans, and joins those that touch.
+/// Joins the spans that touch. They must be sorted.
 fn merged(spans: &[Span]) -> Vec<Span> {
     let mut merged: Vec<Span> = Vec::new();
     for span in spans {
-        match merged.last_mut().filter(|last| last.to >= span.from) {
-            Some(last) => last.to = last.to.max(span.to),
-            None => merged.push(*span),
+        match merged.last_mut() {
+            Some(last) if last.to >= span.from => last.to = last.to.max(span.to),
+            _ => merged.push(*span),
         }
     }
     merged
@@ -308,9 +339,11 @@ fn merged(spans: &[Span]) -> Vec<Span> {
 fn waited(spans: &[Span], window: Span) -> Option<Gap> {
     let first = spans.partition_point(|span| span.to <= window.from);
     let within = spans[first..].iter().take_while(|span| span.from < window.to);
+
     let mut gap: Option<Gap> = None;
     for span in within {
-        let (from_ns, to_ns) = (span.from.max(window.from), span.to.min(window.to));
+        let from_ns = span.from.max(window.from);
+        let to_ns = span.to.min(window.to);
         let gap =
             gap.get_or_insert(Gap { shard: 0, from_ns, to_ns, waited_ns: 0, healthy: Vec::new() });
         gap.to_ns = to_ns;

@@ -40,47 +40,36 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
             "the event links is missing; it records which nodes are connected",
         );
     }
-    let writes = history.acknowledged_writes();
-    Verdict::of_all(writes.filter_map(|write| check_write(history, records, write)))
+
+    Verdict::of_all(history.acknowledged_writes().map(|write| check_write(history, records, write)))
 }
 
-/// Checks one write. `None` means that the guarantee holds.
-fn check_write(
-    history: &History,
-    records: &NodeEventIndex<'_>,
-    write: &Operation,
-) -> Option<Verdict> {
+fn check_write(history: &History, records: &NodeEventIndex<'_>, write: &Operation) -> Verdict {
     let unknown = |why: &str| {
-        let (key, line) = (history.key_name(write.key), write.invoked + 1);
-        Some(Verdict::unknown(format!("event {line} writes {key}{why}")))
+        let key = history.key_name(write.key);
+        Verdict::unknown(format!("event {} writes {key}{why}", write.invoked + 1))
     };
+
     let Some(shard) = write.shard().or(records.only_shard) else {
         return unknown(", but its shard is unknown");
     };
     let begun = write.invocation;
-    let ended = write.completion?;
+    let Some(ended) = write.completion else { return Verdict::Holds };
     if begun.index < Some(records.links[0].event.index) {
         return unknown(" before the first event links");
     }
+
     let configurations = configurations(records.configurations(shard), write, ended);
     let Some(newest) = configurations.last() else {
         return unknown(", and no earlier shard_record describes its shard");
     };
+
     let states = states(&records.links, begun, ended);
     if configurations.iter().any(|configuration| has_quorum(states, configuration, write.node())) {
-        return None;
+        return Verdict::Holds;
     }
-    let (voters, needed) = (&newest.voters, newest.write_quorum);
-    let why_not = match write.node().filter(|node| voters.contains(node)) {
-        Some(node) if !is_up(states, node) => format!("node {node} was down"),
-        Some(node) => {
-            let reached: Vec<u64> = reached(states, voters, node).collect();
-            format!(
-                "node {node} was connected only to the voters {reached:?}, and the write quorum is {needed}"
-            )
-        }
-        None => format!("no write quorum of {needed} among the voters {voters:?} was connected"),
-    };
+
+    let why_not = missing_quorum(states, newest, write.node());
     let why = format!(
         "the write {} in shard {shard} succeeded between {} and {} ms, although throughout that \
          time {why_not}",
@@ -88,9 +77,31 @@ fn check_write(
         Milliseconds(begun.time),
         Milliseconds(ended.time),
     );
+
     let links = states.first().into_iter().chain(states[1..].last());
     let events = links.map(|state| state.event).chain([newest.event]);
-    Some(history.violation(why, events, [write]))
+    history.violation(why, events, [write])
+}
+
+/// Explains why the node `by`, or any voter, could not gather a quorum.
+fn missing_quorum(
+    states: &[Links<'_>],
+    configuration: &Configuration<'_>,
+    by: Option<u64>,
+) -> String {
+    let voters = &configuration.voters;
+    let needed = configuration.write_quorum;
+    match by.filter(|node| voters.contains(node)) {
+        Some(node) if !is_up(states, node) => format!("node {node} was down"),
+        Some(node) => {
+            let reached: Vec<u64> = reached(states, voters, node).collect();
+            format!(
+                "node {node} was connected only to the voters {reached:?}, and the write quorum is \
+                 {needed}"
+            )
+        }
+        None => format!("no write quorum of {needed} among the voters {voters:?} was connected"),
+    }
 }
 
 /// The states of the links during a write.
@@ -98,6 +109,7 @@ fn states<'l, 'e>(links: &'l [Links<'e>], begun: Mark, ended: Mark) -> &'l [Link
     let begins = |state: &Links<'_>| state.event.time.saturating_sub(state.grace_ns);
     // A state lasts until a little after the next event.
     let ends = |next: &Links<'_>| next.event.time.saturating_add(next.grace_ns);
+
     // By the order of events, and then as far to both sides as the time allows.
     let upto = |index| links.partition_point(|state| Some(state.event.index) < index);
     let mut first = upto(begun.index).saturating_sub(1);
@@ -108,6 +120,7 @@ fn states<'l, 'e>(links: &'l [Links<'e>], begun: Mark, ended: Mark) -> &'l [Link
     while links.get(last + 1).is_some_and(|next| begins(next) <= ended.time) {
         last += 1;
     }
+
     &links[first..=last.max(first)]
 }
 
@@ -124,7 +137,7 @@ fn configurations<'e>(
         .cloned()
         .collect();
     found.sort_by_key(|known| known.epoch);
-    found.dedup_by(|a, b| (&a.voters, a.write_quorum) == (&b.voters, b.write_quorum));
+    found.dedup_by(|next, last| next.has_same_write_quorums(last));
     found
 }
 

@@ -30,33 +30,31 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
             "the event final_state is missing; it records each member's data at the end",
         );
     }
+
     // A shard that has given all its slots away ends. Its nodes keep no data of it.
-    let configured = records.configured();
-    shards.extend(configured.filter(|shard| !records.is_without_slots(*shard)));
-    let shards = shards.into_iter();
-    Verdict::of_all(shards.map(|shard| check_shard(history, records, shard)))
+    shards.extend(records.configured().filter(|shard| !records.is_without_slots(*shard)));
+    Verdict::of_all(shards.into_iter().map(|shard| check_shard(history, records, shard)))
 }
 
 fn check_shard(history: &History, records: &NodeEventIndex<'_>, shard: u32) -> Verdict {
     let configuration = records.newest(shard);
-    let states: Vec<FinalState<'_>> = match &configuration {
-        Some(configuration) => records
-            .final_states(shard)
-            .filter(|state| configuration.voters.contains(&state.node))
-            .collect(),
-        None => records.final_states(shard).collect(),
-    };
-    let voters = configuration.as_ref();
-    let voters = voters.map_or(&[][..], |configuration| &configuration.voters);
+    let states: Vec<FinalState<'_>> = records
+        .final_states(shard)
+        .filter(|state| configuration.is_none_or(|newest| newest.voters.contains(&state.node)))
+        .collect();
+
+    let voters = configuration.map_or(&[][..], |configuration| &configuration.voters);
     let is_missing = |voter: &&u64| !states.iter().any(|state| state.node == **voter);
     if let Some(missing) = voters.iter().find(is_missing) {
         return Verdict::unknown(format!(
             "the event final_state is missing for node {missing}, a voter of shard {shard}"
         ));
     }
+
     if let Some(verdict) = recent_write(history, &states, shard) {
         return verdict;
     }
+
     let mut live: Vec<FinalState<'_>> = states.into_iter().filter(|state| state.live).collect();
     if live.is_empty() || (live.len() == 1 && voters.len() != 1) {
         return Verdict::unknown(format!(
@@ -65,9 +63,9 @@ fn check_shard(history: &History, records: &NodeEventIndex<'_>, shard: u32) -> V
                 .map_or("no member".to_owned(), |state| format!("only node {}", state.node))
         ));
     }
+
     // The writer comes first, since its state explains a difference best.
-    let writer = configuration.as_ref();
-    let writer = writer.and_then(|configuration| configuration.writer);
+    let writer = configuration.and_then(|configuration| configuration.writer);
     live.sort_by_key(|state| (Some(state.node) != writer, state.node));
     match live.iter().find(|state| differ(&live[0], state)) {
         Some(other) => violated(history, shard, configuration, &live[0], other),
@@ -76,6 +74,7 @@ fn check_shard(history: &History, records: &NodeEventIndex<'_>, shard: u32) -> V
 }
 
 fn differ(one: &FinalState<'_>, other: &FinalState<'_>) -> bool {
+    // A member reports the epoch 0 if its log does not show it.
     let have_epochs = one.end.epoch != 0 && other.end.epoch != 0;
     one.end.offset != other.end.offset
         || one.digest != other.digest
@@ -88,6 +87,7 @@ fn recent_write(history: &History, states: &[FinalState<'_>], shard: u32) -> Opt
     let first = states.iter().min_by_key(|state| state.event.index)?;
     let last = states.iter().map(|state| state.event.index).max()?;
     let quiet_since = first.event.time.saturating_sub(first.quiet_ns);
+
     let disturbs = |write: &&Operation| {
         let may_be_here = write.shard().is_none_or(|of| of == shard);
         let begun = write.invocation;
@@ -99,6 +99,7 @@ fn recent_write(history: &History, states: &[FinalState<'_>], shard: u32) -> Opt
             && begun.index < Some(last)
             && (completion.unwrap_or(begun).time > quiet_since || ended_late)
     };
+
     let write = history.operations().iter().rfind(disturbs)?;
     Some(Verdict::unknown(format!(
         "{} was written to in event {}, less than {} ms before the final_state of shard {shard}",
@@ -111,7 +112,7 @@ fn recent_write(history: &History, states: &[FinalState<'_>], shard: u32) -> Opt
 fn violated(
     history: &History,
     shard: u32,
-    configuration: Option<Configuration<'_>>,
+    configuration: Option<&Configuration<'_>>,
     one: &FinalState<'_>,
     other: &FinalState<'_>,
 ) -> Verdict {
@@ -126,6 +127,7 @@ fn violated(
         other.node,
         Milliseconds(one.quiet_ns)
     );
+
     let configuration = configuration.map(|configuration| configuration.event);
     let events = [one.event, other.event].into_iter().chain(configuration);
     history.violation(why, events, [])

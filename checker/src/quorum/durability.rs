@@ -33,38 +33,61 @@ pub(crate) fn check(
     if let Some(violated) = versions.duplicate_versions() {
         return violated;
     }
-    let writes = history.acknowledged_writes();
-    Verdict::of_all(writes.filter_map(|write| {
-        let claim = Claim::new(history, records, write);
-        claim.map_or_else(Some, |claim| claim.check_durable())
+
+    Verdict::of_all(history.acknowledged_writes().map(|write| {
+        match Claim::new(history, records, write) {
+            Ok(claim) => claim.check_durable(),
+            Err(unknown) => unknown,
+        }
     }))
 }
 
+/// What the members that a writer has counted show of an entry.
+#[derive(Default)]
+struct Tally<'e> {
+    /// Number of the members that had the entry.
+    have: usize,
+    /// The members without any events.
+    silent: Vec<u64>,
+    /// One of the members that did not have it.
+    lacking: Option<Lacking<'e>>,
+}
+
+/// A member that was counted for an entry, and does not show it.
+struct Lacking<'e> {
+    member: u64,
+    /// The end of a sentence about the member.
+    why: &'static str,
+    event: Option<&'e NodeEvent>,
+}
+
 impl<'e> Claim<'_, 'e> {
-    /// Checks one write. `None` means that the guarantee holds.
-    fn check_durable(&self) -> Option<Verdict> {
+    fn check_durable(&self) -> Verdict {
         let acknowledged = match self.acknowledged() {
             Ok(acknowledged) => acknowledged,
-            Err(verdict) => return Some(verdict),
+            Err(verdict) => return verdict,
         };
-        let configurations = self.configurations(acknowledged);
-        if configurations.is_empty() {
-            return Some(Verdict::unknown(format!(
-                "no shard_record describes shard {} at the acknowledgement of {}",
-                self.shard, self.version
-            )));
-        }
+
         let mut worst: Option<Verdict> = None;
-        for configuration in configurations {
-            let verdict = self.quorum(acknowledged, &configuration)?;
+        for configuration in self.configurations(acknowledged) {
+            let verdict = self.quorum(acknowledged, &configuration);
+            if verdict.holds() {
+                return verdict;
+            }
+
             // The newest configuration gives the best explanation; if an older one leaves the
             // verdict open, it stays open.
-            worst = Some(match worst {
-                Some(worst) if !verdict.is_unknown() => worst,
-                _ => verdict,
-            });
+            if worst.is_none() || verdict.is_unknown() {
+                worst = Some(verdict);
+            }
         }
-        worst
+
+        worst.unwrap_or_else(|| {
+            Verdict::unknown(format!(
+                "no shard_record describes shard {} at the acknowledgement of {}",
+                self.shard, self.version
+            ))
+        })
     }
 
     /// The acknowledgement that led to the client's `ok` (point 1).
@@ -73,25 +96,28 @@ impl<'e> Claim<'_, 'e> {
         let ended = self.write.completion.and_then(|event| event.index);
         let of_entry = self.records.acknowledged(self.shard, self.version);
         let is_this = |found: &&Acknowledged<'_>| {
-            let by_it = self.write.node().is_none() || number(found.event) == self.write.node();
-            by_it && (begun..ended).contains(&Some(found.event.index))
+            let is_by_node = self.write.node().is_none() || found.event.node == self.write.node();
+            is_by_node && (begun..ended).contains(&Some(found.event.index))
         };
         if let Some(found) = of_entry.iter().find(is_this) {
             return Ok(found);
         }
+
+        // A missing acknowledgement proves nothing if all events around it are missing, too.
         let version = self.version;
         if let Some(node) = self.write.node().filter(|node| !self.records.is_present(*node)) {
             let reason = format!("node {node}, which acknowledged {version}, recorded no events");
             return Err(Verdict::unknown(reason));
         }
-        let shard = self.records.configurations(self.shard);
-        if shard.is_empty() && of_entry.is_empty() {
+        let configurations = self.records.configurations(self.shard);
+        if configurations.is_empty() && of_entry.is_empty() {
             let reason = format!(
                 "there are no events of shard {}, in which {version} was acknowledged",
                 self.shard
             );
             return Err(Verdict::unknown(reason));
         }
+
         let missing = match self.write.node() {
             Some(node) => format!("node {node} recorded no acknowledgement"),
             None => "no node recorded an acknowledgement".to_owned(),
@@ -99,41 +125,46 @@ impl<'e> Claim<'_, 'e> {
         let why = format!("{} {missing} of it in that time", self.text());
         let elsewhere = of_entry.iter().map(|found| found.event).take(2);
         let published =
-            shard.iter().rfind(|shard| Some(shard.event.index) < ended).map(|shard| shard.event);
+            configurations.iter().map(|known| known.event).rfind(|event| Some(event.index) < ended);
         Err(self.violated(why, published.into_iter().chain(elsewhere)))
     }
 
     /// The configurations under which the writer may have acted, the newest first (point 2).
     fn configurations(&self, acknowledged: &Acknowledged<'e>) -> Vec<Configuration<'e>> {
-        let known = self.records.configurations(self.shard).iter().rev();
-        let earlier = known.filter(|known| known.event.index < acknowledged.event.index);
+        let earlier = self
+            .records
+            .configurations(self.shard)
+            .iter()
+            .rev()
+            .filter(|known| known.event.index < acknowledged.event.index);
         let as_writer = |known: &&Configuration<'e>| {
             known.epoch >= self.version.epoch
                 && known.writer.is_some()
-                && known.writer == number(acknowledged.event)
+                && known.writer == acknowledged.event.node
         };
+
         let mut found: Vec<Configuration<'e>> =
             earlier.clone().filter(as_writer).cloned().collect();
         if found.is_empty() {
             found = earlier.filter(|known| known.epoch == self.version.epoch).cloned().collect();
         }
-        found.dedup_by(|a, b| (&a.voters, a.write_quorum) == (&b.voters, b.write_quorum));
+        found.dedup_by(|next, last| next.has_same_write_quorums(last));
         found
     }
 
-    /// Checks that a quorum of this configuration is shown (points 2 to 4). `None` means that it
-    /// is.
+    /// Checks that a quorum of this configuration is shown (points 2 to 4).
     fn quorum(
         &self,
         acknowledged: &Acknowledged<'e>,
         configuration: &Configuration<'e>,
-    ) -> Option<Verdict> {
+    ) -> Verdict {
         let mut counted: Vec<u64> = acknowledged.members.clone();
         counted.retain(|member| configuration.voters.contains(member));
         counted.sort_unstable();
         counted.dedup();
+
         let needed = configuration.write_quorum;
-        let (version, epoch) = (self.version, configuration.epoch);
+        let epoch = configuration.epoch;
         let events = [configuration.event, acknowledged.event];
         if counted.len() < needed {
             let why = format!(
@@ -141,61 +172,70 @@ impl<'e> Claim<'_, 'e> {
                 self.text(),
                 counted.len(),
             );
-            return Some(self.violated(why, events));
+            return self.violated(why, events);
         }
-        let mut shown: Vec<(u64, Committed<'_>)> = Vec::new();
-        let mut installed = 0;
-        let mut silent: Vec<u64> = Vec::new();
-        let mut lacking: Option<(u64, &str, Option<&NodeEvent>)> = None;
-        for &member in &counted {
-            match self.records.proof(self.shard, member, version, acknowledged.event.index) {
-                Proof::Shown(committed) => shown.push((member, committed)),
-                Proof::Installed(snapshot) if self.records.agree_on(self.shard, &snapshot) => {
-                    installed += 1;
-                }
-                Proof::Installed(snapshot) => {
-                    let why = "had installed a snapshot of another log";
-                    lacking = lacking.or(Some((member, why, Some(snapshot.event))));
-                }
-                Proof::NoLog => silent.push(member),
-                Proof::Lacking { why, event } => lacking = lacking.or(Some((member, why, event))),
-            }
-        }
-        let other = keep_same_entry(&mut shown, number(acknowledged.event));
-        let have = shown.len() + installed;
+
+        let Tally { have, silent, lacking } = self.tally(&counted, acknowledged.event);
         if have >= needed {
-            return None;
+            return Verdict::Holds;
         }
         if have + silent.len() >= needed {
-            let reason = format!(
-                "node {} was counted for entry {version} of shard {}, but recorded no events",
-                silent[0], self.shard
-            );
-            return Some(Verdict::unknown(reason));
+            return Verdict::unknown(format!(
+                "node {} was counted for entry {} of shard {}, but recorded no events",
+                silent[0], self.version, self.shard
+            ));
         }
-        let (member, reason, event) = match (lacking, other) {
-            (Some(lacking), _) => lacking,
-            (None, Some((member, found))) => {
-                (member, "had committed another entry with that version", Some(found.event))
-            }
-            (None, None) => (silent[0], "recorded no events", None),
-        };
+
+        let Lacking { member, why: reason, event } = lacking.unwrap_or_else(|| Lacking {
+            member: silent[0],
+            why: "recorded no events",
+            event: None,
+        });
         let why = format!(
             "{} only {have} of {needed} required voters had synced and committed it: \
              the writer counted node {member}, which {reason}",
             self.text(),
         );
-        Some(self.violated(why, events.into_iter().chain(event)))
+        self.violated(why, events.into_iter().chain(event))
+    }
+
+    /// Looks the entry up in the events of each member before the acknowledgement (points 3 and 4).
+    fn tally(&self, counted: &[u64], acknowledgement: &NodeEvent) -> Tally<'e> {
+        let mut tally = Tally::default();
+        let mut shown = Vec::new();
+        for &member in counted {
+            match self.records.proof(self.shard, member, self.version, acknowledgement.index) {
+                Proof::Shown(committed) => shown.push((member, committed)),
+                Proof::Installed(snapshot) if self.records.agree_on(self.shard, &snapshot) => {
+                    tally.have += 1;
+                }
+                Proof::Installed(snapshot) => {
+                    let why = "had installed a snapshot of another log";
+                    tally.lacking.get_or_insert(Lacking {
+                        member,
+                        why,
+                        event: Some(snapshot.event),
+                    });
+                }
+                Proof::NoLog => tally.silent.push(member),
+                Proof::Lacking { why, event } => {
+                    tally.lacking.get_or_insert(Lacking { member, why, event });
+                }
+            }
+        }
+
+        // Two sides of a split brain can give one version to different entries.
+        if let Some((member, other)) = keep_same_entry(&mut shown, acknowledgement.node) {
+            let why = "had committed another entry with that version";
+            tally.lacking.get_or_insert(Lacking { member, why, event: Some(other.event) });
+        }
+        tally.have += shown.len();
+        tally
     }
 
     fn violated(&self, why: String, events: impl IntoIterator<Item = &'e NodeEvent>) -> Verdict {
         self.history.violation(why, events, [self.write])
     }
-}
-
-/// Number of the node that recorded an event.
-fn number(event: &NodeEvent) -> Option<u64> {
-    event.node
 }
 
 /// Keeps the members whose entry is the writer's (or, without the writer, the most common), and
@@ -208,6 +248,7 @@ fn keep_same_entry<'e>(
     let count = |chain: u32| shown.iter().filter(|(_, found)| found.chain == chain).count();
     let (_, reference) =
         of_writer.or_else(|| shown.iter().max_by_key(|(_, found)| count(found.chain)))?;
+
     let chain = reference.chain;
     let other = shown.iter().find(|(_, found)| found.chain != chain).copied();
     shown.retain(|(_, found)| found.chain == chain);

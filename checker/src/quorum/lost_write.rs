@@ -48,12 +48,12 @@ pub(crate) fn check(
     let has_final_reads = history.has_final_reads();
     let mut losses = registers::losses(history);
     let by_logs = Verdict::of_all(history.key_ids().map(|key| {
-        let writes = history.on_key(key);
-        let writes = writes.filter(|operation| operation.is_write() && operation.is_ok());
+        let writes =
+            history.on_key(key).filter(|operation| operation.is_write() && operation.is_ok());
         let mut needs_read = false;
         let by_log = Verdict::of_all(writes.filter_map(|write| {
             let claim = Claim::new(history, records, write).ok();
-            let log = claim.as_ref().and_then(|it| records.final_logs.get(&it.shard));
+            let log = claim.as_ref().and_then(|claim| records.final_logs.get(&claim.shard));
             needs_read |= log.is_none();
             claim?.check_kept(log?)
         }));
@@ -68,6 +68,7 @@ pub(crate) fn check(
         }
         by_log
     }));
+
     Verdict::of_all([by_logs, losses.verdict(events)])
 }
 
@@ -86,6 +87,7 @@ impl Claim<'_, '_> {
             }
             Some(_) => return self.check_content(log),
         };
+
         let why = format!("{} the final log of shard {} {missing}", self.text(), self.shard);
         Some(self.history.violation(why, [log.event], [self.write]))
     }
@@ -94,27 +96,30 @@ impl Claim<'_, '_> {
     /// show.
     fn check_content(&self, log: &FinalLog<'_>) -> Option<Verdict> {
         let answered = self.write.completion?.index?;
-        let (writer, holder) = (self.write.node()?, log.event.node?);
-        let at = |node, before| {
-            let records = self.records;
-            records.committed(self.shard, node, self.version, before)
-        };
+        let writer = self.write.node()?;
+        let holder = log.event.node?;
+
+        let at = |node, before| self.records.committed(self.shard, node, self.version, before);
         let then = at(writer, answered)?;
         let now = at(holder, log.event.index)?;
         if then.chain == now.chain {
             return None;
         }
+
+        // The checksums are chained, so the difference may also come from an earlier entry.
         let before =
             |node, until| self.records.chain_below(self.shard, node, self.version.offset, until);
-        let (below_then, below_now) = (before(writer, answered), before(holder, log.event.index));
+        let below_then = before(writer, answered);
+        let below_now = before(holder, log.event.index);
         if self.version.offset > 1 && (below_then.is_none() || below_then != below_now) {
             let reason = format!(
-                "nodes {writer} and {holder} committed different logs up to {} of shard {}, and their events do not show \
-                 the first difference",
+                "nodes {writer} and {holder} committed different logs up to {} of shard {}, and \
+                 their events do not show the first difference",
                 self.version, self.shard
             );
             return Some(Verdict::unknown(reason));
         }
+
         let why = format!(
             "{} the final log of shard {} has another entry with that version",
             self.text(),

@@ -21,6 +21,7 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
     if let Some(violated) = violated {
         return violated;
     }
+
     if records.all_committed().all(|(_, committed)| committed.is_empty()) {
         return Verdict::unknown("no node recorded a committed entry");
     }
@@ -41,17 +42,20 @@ fn diverged(history: &History, records: &NodeEventIndex<'_>) -> Option<Verdict> 
     for (shard, committed) in records.all_committed() {
         by_shard.entry(shard).or_default().extend(committed);
     }
+
     for (shard, mut committed) in by_shard {
         committed.sort_by_key(|committed| committed.version.offset);
-        let at_offset = committed.chunk_by(|a, b| a.version.offset == b.version.offset);
         let is_other =
             |a: &Committed<'_>, b: &Committed<'_>| (a.version, a.chain) != (b.version, b.chain);
-        let parted = at_offset
-            .filter_map(|run| Some((run[0], run.iter().find(|found| is_other(&run[0], found))?)))
-            .next();
+        let parted = committed
+            .chunk_by(|a, b| a.version.offset == b.version.offset)
+            .find_map(|run| Some((run[0], run.iter().find(|found| is_other(&run[0], found))?)));
         let Some((one, other)) = parted else { continue };
+
         let mut pair = [one.event, other.event];
-        pair.sort_by_key(|event| event.index);
+        if other.event.index < one.event.index {
+            pair.reverse();
+        }
         let committers = match pair.map(|event| event.node.unwrap_or_default()) {
             [one, other] if one == other => format!("node {one} committed two"),
             [one, other] => format!("nodes {one} and {other} committed"),
@@ -65,16 +69,16 @@ fn diverged(history: &History, records: &NodeEventIndex<'_>) -> Option<Verdict> 
 
 /// Two incarnations that were promoted to writer of one epoch.
 fn two_writers(history: &History, records: &NodeEventIndex<'_>) -> Option<Verdict> {
+    let process = |promoted: &Promoted<'_>| (promoted.event.node, promoted.event.incarnation);
+    let name = |promoted: &Promoted<'_>| {
+        let node = promoted.event.node.map_or("a node".to_owned(), |node| format!("node {node}"));
+        format!("{node} in its incarnation {}", promoted.event.incarnation)
+    };
+
     let mut first: BTreeMap<(u32, u64), &Promoted<'_>> = BTreeMap::new();
     for promoted in &records.promoted {
         let first = first.entry((promoted.shard, promoted.epoch)).or_insert(promoted);
-        let process = |promoted: &Promoted<'_>| (promoted.event.node, promoted.event.incarnation);
         if process(first) != process(promoted) {
-            let name = |promoted: &Promoted<'_>| {
-                let (node, incarnation) = process(promoted);
-                let node = node.map_or("a node".to_owned(), |node| format!("node {node}"));
-                format!("{node} in its incarnation {incarnation}")
-            };
             let why = format!(
                 "epoch {} of shard {} has two writers: {} and {}",
                 promoted.epoch,

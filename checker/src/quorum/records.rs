@@ -41,11 +41,13 @@ pub(crate) struct NodeEventIndex<'e> {
     pub(crate) probes: BTreeMap<u32, Probe<'e>>,
 }
 
+/// A record of a shard, as a node has observed it.
 #[derive(Clone)]
 pub(crate) struct Configuration<'e> {
     pub(crate) epoch: u64,
     /// The revision of the shard record; `None` if it is unknown.
     revision: Option<u64>,
+    /// In ascending order.
     pub(crate) voters: Vec<u64>,
     pub(crate) write_quorum: usize,
     pub(crate) election_quorum: usize,
@@ -61,6 +63,11 @@ impl Configuration<'_> {
         self.slots.is_some_and(<[Slots]>::is_empty)
     }
 
+    /// Whether the same sets of nodes can acknowledge a write under both configurations.
+    pub(crate) fn has_same_write_quorums(&self, other: &Self) -> bool {
+        self.voters == other.voters && self.write_quorum == other.write_quorum
+    }
+
     pub(crate) fn owns(&self, slot: u32) -> bool {
         self.slots.into_iter().flatten().any(|&(first, end)| (first..end).contains(&slot))
     }
@@ -74,6 +81,7 @@ pub(crate) struct Acknowledged<'e> {
 
 /// Content of a shard's log at the end of the run.
 pub(crate) struct FinalLog<'e> {
+    /// The epoch, the first offset and the last offset of each run of entries.
     pub(crate) runs: &'e [(u64, u64, u64)],
     pub(crate) committed: u64,
     pub(crate) event: &'e NodeEvent,
@@ -143,12 +151,19 @@ pub(crate) struct Committed<'e> {
 struct MemberLog<'e> {
     synced: Vec<(Version, &'e NodeEvent)>,
     committed: Vec<Committed<'e>>,
+    /// The truncations, each with the last offset that it has left.
     cuts: Vec<(u64, &'e NodeEvent)>,
     /// The installed snapshots. From then on, everything up to their last entries was durable and
     /// committed on the member.
     installed: Vec<Committed<'e>>,
     /// The indexes of the first and the last of these events, by incarnation.
-    spans: BTreeMap<u64, (u64, u64)>,
+    spans: BTreeMap<u64, Span>,
+}
+
+/// A range of global indexes, with both ends.
+struct Span {
+    first: u64,
+    last: u64,
 }
 
 /// Evidence of a member's events for one entry, before a given index.
@@ -169,18 +184,23 @@ impl<'e> NodeEventIndex<'e> {
     pub(crate) fn new(events: &'e [NodeEvent]) -> Self {
         let mut ordered: Vec<&NodeEvent> = events.iter().collect();
         ordered.sort_by_key(|event| event.index);
+
         let mut records = Self::default();
         for event in ordered {
             records.add(event);
         }
         for log in records.members.values_mut() {
+            // `committed_before` searches them in this order.
             log.committed.sort_by_key(|committed| (committed.version, committed.event.index));
         }
+
         let mut shards: BTreeSet<u32> = records.configured().collect();
         shards.extend(records.members.keys().map(|(shard, _)| shard));
         shards.extend(records.final_logs.keys());
         shards.extend(records.acknowledged.keys().map(|(shard, _)| shard));
-        records.only_shard = shards.first().copied().filter(|_| shards.len() == 1);
+        if shards.len() == 1 {
+            records.only_shard = shards.first().copied();
+        }
         records
     }
 
@@ -189,6 +209,7 @@ impl<'e> NodeEventIndex<'e> {
         if is_by_the_node(&event.kind) {
             self.present.extend(event.node);
         }
+
         match event.kind {
             Kind::Node(ref recorded) => self.add_node_event(node, recorded, event),
             Kind::FinalLog { shard, ref runs, committed } => {
@@ -253,14 +274,14 @@ impl<'e> NodeEventIndex<'e> {
         ) {
             self.conditions.push(event);
         }
+
         let Some(shard) = event.kind.shard() else {
             return;
         };
         let committed = |version, chain| Committed { version, chain, event };
         match recorded.event {
             Transition::ShardRecord(ref published) => {
-                let configurations = self.configurations.entry(shard).or_default();
-                configurations.push(Configuration {
+                self.configurations.entry(shard).or_default().push(Configuration {
                     epoch: published.epoch,
                     revision: published.revision,
                     voters: published.voters.iter().copied().collect(),
@@ -275,23 +296,20 @@ impl<'e> NodeEventIndex<'e> {
             }
             Transition::Promoted { epoch } => self.promoted.push(Promoted { shard, epoch, event }),
             Transition::Acknowledged { version, ref members } => {
-                let acknowledged = self.acknowledged.entry((shard, version));
-                acknowledged.or_default().push(Acknowledged { members: members.clone(), event });
+                let acknowledged = Acknowledged { members: members.clone(), event };
+                self.acknowledged.entry((shard, version)).or_default().push(acknowledged);
             }
             Transition::Truncated { after } | Transition::DataLost { after } => {
                 self.member(shard, node, event).cuts.push((after, event));
             }
             Transition::Synced(version) => {
-                let synced = (version, event);
-                self.member(shard, node, event).synced.push(synced);
+                self.member(shard, node, event).synced.push((version, event));
             }
             Transition::Committed { version, chain } => {
-                let member = self.member(shard, node, event);
-                member.committed.push(committed(version, chain));
+                self.member(shard, node, event).committed.push(committed(version, chain));
             }
             Transition::Installed { version, chain } => {
-                let member = self.member(shard, node, event);
-                member.installed.push(committed(version, chain));
+                self.member(shard, node, event).installed.push(committed(version, chain));
             }
             _ => {}
         }
@@ -300,8 +318,9 @@ impl<'e> NodeEventIndex<'e> {
     /// The log that an event is about.
     fn member(&mut self, shard: u32, node: u64, event: &NodeEvent) -> &mut MemberLog<'e> {
         let log = self.members.entry((shard, node)).or_default();
-        let span = log.spans.entry(event.incarnation);
-        span.or_insert((event.index, event.index)).1 = event.index;
+        let index = event.index;
+        let span = log.spans.entry(event.incarnation).or_insert(Span { first: index, last: index });
+        span.last = index;
         log
     }
 
@@ -328,23 +347,34 @@ impl<'e> NodeEventIndex<'e> {
         let Some(slots) = last.slots else {
             return false;
         };
-        let others = self.configured().filter_map(|other| self.newest(other));
-        let later = others.filter(|other| other.epoch > last.epoch);
-        let taken = later.flat_map(|other| other.slots.unwrap_or_default());
-        let mut taken: Vec<Slots> = taken.copied().collect();
+
+        let mut taken: Vec<Slots> = self
+            .configured()
+            .filter_map(|other| self.newest(other))
+            .filter(|other| other.epoch > last.epoch)
+            .flat_map(|other| other.slots.unwrap_or_default())
+            .copied()
+            .collect();
         taken.sort_unstable();
+
+        // Several shards may share a range, as long as they leave no gap.
         slots.iter().all(|&(first, end)| {
-            let reach =
-                |upto: u32, &(from, to): &Slots| if from <= upto { upto.max(to) } else { upto };
-            taken.iter().fold(first, reach) >= end
+            let mut covered = first;
+            for &(from, to) in &taken {
+                if from <= covered {
+                    covered = covered.max(to);
+                }
+            }
+            covered >= end
         })
     }
 
     /// The configuration that was published last. Without revisions, the last one that was recorded
     /// in the highest epoch.
-    pub(crate) fn newest(&self, shard: u32) -> Option<Configuration<'e>> {
-        let known = self.configurations(shard).iter();
-        known.max_by_key(|known| (known.epoch, known.revision, known.event.index)).cloned()
+    pub(crate) fn newest(&self, shard: u32) -> Option<&Configuration<'e>> {
+        self.configurations(shard)
+            .iter()
+            .max_by_key(|known| (known.epoch, known.revision, known.event.index))
     }
 
     /// All committed entries, by shard and member.
@@ -359,8 +389,7 @@ impl<'e> NodeEventIndex<'e> {
 
     /// Final state of each member of a shard.
     pub(crate) fn final_states(&self, shard: u32) -> impl Iterator<Item = FinalState<'e>> + Clone {
-        let of_shard = self.final_states.range((shard, 0)..=(shard, u64::MAX));
-        of_shard.map(|(_, state)| *state)
+        self.final_states.range((shard, 0)..=(shard, u64::MAX)).map(|(_, state)| *state)
     }
 
     pub(crate) fn acknowledged(&self, shard: u32, version: Version) -> &[Acknowledged<'e>] {
@@ -387,18 +416,21 @@ impl<'e> NodeEventIndex<'e> {
         offset: u64,
         before: u64,
     ) -> Option<u32> {
-        let committed = &self.members.get(&(shard, node))?.committed;
-        let below = committed.iter().filter(|found| {
-            Some(found.version.offset) == offset.checked_sub(1) && found.event.index < before
-        });
-        below.max_by_key(|found| found.event.index).map(|found| found.chain)
+        let below = offset.checked_sub(1)?;
+        let log = self.members.get(&(shard, node))?;
+        log.committed
+            .iter()
+            .filter(|found| found.version.offset == below && found.event.index < before)
+            .max_by_key(|found| found.event.index)
+            .map(|found| found.chain)
     }
 
     /// Whether no member has committed the last entry of a snapshot with another checksum.
     pub(crate) fn agree_on(&self, shard: u32, snapshot: &Committed<'_>) -> bool {
-        let of_shard = self.all_committed().filter(|(of, _)| *of == shard);
-        let mut committed = of_shard.flat_map(|(_, committed)| committed);
-        committed.all(|it| it.version != snapshot.version || it.chain == snapshot.chain)
+        self.all_committed()
+            .filter(|(of, _)| *of == shard)
+            .flat_map(|(_, committed)| committed)
+            .all(|entry| entry.version != snapshot.version || entry.chain == snapshot.chain)
     }
 
     /// Evidence that a member had synced and committed an entry before the global index `before`,
@@ -426,12 +458,13 @@ impl<'e> MemberLog<'e> {
     /// Whether two events are of one process, or of processes that ran one after the other.
     fn are_of_one_disk(&self, one: &NodeEvent, other: &NodeEvent) -> bool {
         let ends_before = |first: &NodeEvent, second: &NodeEvent| {
-            self.spans[&first.incarnation].1 < self.spans[&second.incarnation].0
+            self.spans[&first.incarnation].last < self.spans[&second.incarnation].first
         };
         one.incarnation == other.incarnation || ends_before(one, other) || ends_before(other, one)
     }
 
     fn proof(&self, version: Version, before: u64) -> Proof<'e> {
+        // A truncation below the entry voids all that the same disk had shown of it before.
         let last_cut = |of: &NodeEvent| {
             self.cuts.iter().rfind(|(after, cut)| {
                 cut.index < before && *after < version.offset && self.are_of_one_disk(cut, of)
@@ -440,16 +473,20 @@ impl<'e> MemberLog<'e> {
         let durable_since = |of: &NodeEvent| last_cut(of).map_or(0, |(_, cut)| cut.index);
         let committed = self.committed_before(version, before);
         let covers = |end: Version| end.offset >= version.offset && end.epoch >= version.epoch;
+
         let shown = committed.iter().find(|found| {
             let end = self.synced.partition_point(|(_, event)| event.index < found.event.index);
-            let earlier = self.synced[..end].iter().rev();
             let first = durable_since(found.event);
-            let mut since = earlier.take_while(|(_, event)| event.index >= first);
-            since.any(|(end, event)| covers(*end) && self.are_of_one_disk(event, found.event))
+            self.synced[..end]
+                .iter()
+                .rev()
+                .take_while(|(_, event)| event.index >= first)
+                .any(|(end, event)| covers(*end) && self.are_of_one_disk(event, found.event))
         });
         if let Some(shown) = shown {
             return Proof::Shown(*shown);
         }
+
         let installed = self.installed.iter().find(|snapshot| {
             covers(snapshot.version)
                 && (durable_since(snapshot.event)..before).contains(&snapshot.event.index)
@@ -457,6 +494,8 @@ impl<'e> MemberLog<'e> {
         if let Some(snapshot) = installed {
             return Proof::Installed(*snapshot);
         }
+
+        // The member lacks the entry. The rest only finds the best explanation.
         let cut = committed.last().and_then(|found| last_cut(found.event));
         match (committed.last(), cut) {
             (Some(_), Some((_, cut))) => Proof::Lacking {

@@ -30,17 +30,28 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
     if records.probes.is_empty() {
         return Verdict::unknown("the event probe is missing; it sets the recovery timeout");
     }
-    let probed = records.probes.iter().map(|(&shard, probe)| {
-        let attempts = Attempts { history, records, shard, healed, probe };
-        attempts.check()
-    });
+
+    let probed = records
+        .probes
+        .iter()
+        .map(|(&shard, probe)| Attempts { history, records, shard, healed, probe }.check());
     let unprobed = records
         .configured()
         .filter(|shard| !records.probes.contains_key(shard))
-        .filter(|shard| !records.is_without_slots(*shard));
-    let unprobed = unprobed
+        .filter(|shard| !records.is_without_slots(*shard))
         .map(|shard| Verdict::unknown(format!("the event probe of shard {shard} is missing")));
     Verdict::of_all(probed.chain(unprobed))
+}
+
+/// Reason why a shard that accepts no write may still be correct.
+#[derive(Debug, thiserror::Error)]
+enum Excuse {
+    #[error("no shard_record describes it")]
+    NoRecord,
+    #[error("no event shows which of its members were live")]
+    LivenessUnknown,
+    #[error("only {live} of the {needed} voters that it needs were live")]
+    TooFewLive { live: usize, needed: usize },
 }
 
 /// The writes of one probe.
@@ -61,6 +72,7 @@ impl Attempts<'_, '_> {
             .iter()
             .filter(|operation| self.is_attempt(operation))
             .collect();
+
         let ok = attempts
             .iter()
             .copied()
@@ -70,11 +82,14 @@ impl Attempts<'_, '_> {
         if ended.is_some_and(|ended| ended.time <= deadline) {
             return Verdict::Holds;
         }
+
+        // The shard is to blame only if it was asked in time, and could have replied.
         let Probe { session, key, .. } = self.probe;
         let tried = attempts.iter().any(|attempt| attempt.invocation.time <= deadline);
         if !tried {
             return Verdict::unknown(format!(
-                "client {session} did not try to write {key} of shard {} in time, so its recovery is unknown",
+                "client {session} did not try to write {key} of shard {} in time, so its recovery \
+                 is unknown",
                 self.shard
             ));
         }
@@ -84,6 +99,7 @@ impl Attempts<'_, '_> {
                 self.shard
             ));
         }
+
         self.violated(&attempts, ok)
     }
 
@@ -96,27 +112,24 @@ impl Attempts<'_, '_> {
             && operation.invocation.index > Some(self.healed.index)
     }
 
-    /// Checks that enough members were live for the shard to accept a write; otherwise returns the
-    /// reason.
-    fn enough_live(&self) -> Result<(), String> {
-        let Some(configuration) = self.records.newest(self.shard) else {
-            return Err("no shard_record describes it".to_owned());
-        };
-        let Configuration { voters, write_quorum, election_quorum, .. } = configuration;
-        let needed = write_quorum.max(election_quorum);
+    /// Checks that enough members were live for the shard to accept a write.
+    fn enough_live(&self) -> Result<(), Excuse> {
+        let Configuration { voters, write_quorum, election_quorum, .. } =
+            self.records.newest(self.shard).ok_or(Excuse::NoRecord)?;
+        let needed = *write_quorum.max(election_quorum);
+
         let mut states = self.records.final_states(self.shard).peekable();
         let live = if states.peek().is_some() {
             states.filter(|state| state.live && voters.contains(&state.node)).count()
         } else {
-            let links = self.records.links.last();
-            let links = links.ok_or("no event shows which of its members were live")?;
-            let is_up = |voter: &&u64| !links.down.contains(voter);
-            voters.iter().filter(is_up).count()
+            let links = self.records.links.last().ok_or(Excuse::LivenessUnknown)?;
+            voters.iter().filter(|voter| !links.down.contains(voter)).count()
         };
-        if live >= needed {
-            return Ok(());
+
+        if live < needed {
+            return Err(Excuse::TooFewLive { live, needed });
         }
-        Err(format!("only {live} of the {needed} voters that it needs were live"))
+        Ok(())
     }
 
     fn violated(&self, attempts: &[&Operation], ok: Option<&Operation>) -> Verdict {
@@ -128,12 +141,15 @@ impl Attempts<'_, '_> {
             None => format!("none of {} writes succeeded", attempts.len()),
         };
         let why = format!(
-            "shard {} must accept a write of {} within {} ms after the last fault has healed, but {end}",
+            "shard {} must accept a write of {} within {} ms after the last fault has healed, but \
+             {end}",
             self.shard,
             self.probe.key,
             Milliseconds(self.probe.within_ns)
         );
-        let (first, last) = (attempts.first().copied(), attempts.last().copied());
+
+        let first = attempts.first().copied();
+        let last = attempts.last().copied();
         let shown = first.into_iter().chain(ok.or(last));
         self.history.violation(why, [self.healed, self.probe.event], shown)
     }

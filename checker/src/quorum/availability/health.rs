@@ -10,14 +10,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::records::{Configuration, Links, NodeEventIndex};
+use super::NoGap;
 use crate::{
     limits::LINK_GRACE_NS,
     node_events::{NodeEvent, NodeEventKind as Kind, Transition},
+    quorum::records::{Configuration, Links, NodeEventIndex},
 };
 
 /// Maximum number of voters, since all their subsets are enumerated.
-const VOTERS_MAX: usize = 15;
+pub(super) const VOTERS_MAX: usize = 15;
 
 /// A period between two times, in nanoseconds.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -73,59 +74,57 @@ impl Health {
         records: &NodeEventIndex<'_>,
         shard: u32,
         lossy_links: LossyLinks,
-    ) -> Result<Vec<Self>, String> {
+    ) -> Result<Vec<Self>, NoGap> {
         // Members observe a record late, but in the order of its epochs.
         let mut configurations: Vec<&Configuration<'_>> =
             records.configurations(shard).iter().collect();
         configurations.sort_by_key(|known| (known.epoch, known.event.index));
-        let shape = |known: &Configuration<'_>| {
-            let voters: BTreeSet<u64> = known.voters.iter().copied().collect();
-            (voters, known.write_quorum, known.election_quorum)
-        };
-        configurations.dedup_by_key(|known| shape(known));
-        let ends = configurations.iter().skip(1).map(|next| next.event.time);
-        let ends: Vec<u64> = ends.chain([u64::MAX]).collect();
-        let mut from = 0;
-        let eras = configurations.iter().zip(ends).map(|(known, to)| {
-            let era = Span { from, to };
-            from = to;
-            Self::during(era, shape(known), records, shard, lossy_links)
+        configurations.dedup_by(|next, last| {
+            next.has_same_write_quorums(last) && next.election_quorum == last.election_quorum
         });
-        eras.collect()
+
+        let mut eras = Vec::new();
+        let mut from = 0;
+        for (place, configuration) in configurations.iter().enumerate() {
+            let to = configurations.get(place + 1).map_or(u64::MAX, |next| next.event.time);
+            eras.push(Self::during(Span { from, to }, configuration, records, shard, lossy_links)?);
+            from = to;
+        }
+        Ok(eras)
     }
 
     fn during(
         era: Span,
-        (voters, write_quorum, election_quorum): (BTreeSet<u64>, usize, usize),
+        configuration: &Configuration<'_>,
         records: &NodeEventIndex<'_>,
         shard: u32,
         lossy_links: LossyLinks,
-    ) -> Result<Self, String> {
-        if voters.len() > VOTERS_MAX {
-            return Err(format!("shard {shard} has more than {VOTERS_MAX} voters"));
+    ) -> Result<Self, NoGap> {
+        if configuration.voters.len() > VOTERS_MAX {
+            return Err(NoGap::TooManyVoters { shard });
         }
+
         let mut health = Self {
             era,
             lossy_links,
-            voters: voters.into_iter().collect(),
-            write_quorum: u32::try_from(write_quorum).unwrap_or(u32::MAX),
-            election_quorum: u32::try_from(election_quorum).unwrap_or(u32::MAX),
+            voters: configuration.voters.clone(),
+            write_quorum: u32::try_from(configuration.write_quorum).unwrap_or(u32::MAX),
+            election_quorum: u32::try_from(configuration.election_quorum).unwrap_or(u32::MAX),
             states: Vec::new(),
         };
         health.read(records, shard)?;
         Ok(health)
     }
 
-    fn read(&mut self, records: &NodeEventIndex<'_>, shard: u32) -> Result<(), String> {
+    /// Adds a state for each event that concerns the voters.
+    fn read(&mut self, records: &NodeEventIndex<'_>, shard: u32) -> Result<(), NoGap> {
         let is_incomplete = |links: &Links<'_>| {
             links.without_coordination.is_none() || links.without_clients.is_none()
         };
         if records.links.is_empty() || records.links.iter().any(is_incomplete) {
-            return Err(
-                "the event links is missing, or lacks without_coordination or without_clients"
-                    .to_owned(),
-            );
+            return Err(NoGap::LinksIncomplete);
         }
+
         let mut links = records.links.iter();
         let mut condition = Condition::default();
         for event in &records.conditions {
@@ -136,19 +135,27 @@ impl Health {
                 _ if !self.voters.contains(&node) => continue,
                 Kind::Node(recorded) => match recorded.event {
                     Transition::Started => {
+                        // The node was down until now, even if it recorded no `stopped`.
                         condition.stopped.insert(node);
                         self.begin_state(&condition, event);
                         condition.stopped.remove(&node);
                     }
-                    Transition::Stopped { .. } => drop(condition.stopped.insert(node)),
-                    Transition::DataLost { .. } if is_here => drop(condition.lost.insert(node)),
-                    Transition::RepairFinished if is_here => drop(condition.lost.remove(&node)),
+                    Transition::Stopped { .. } => {
+                        condition.stopped.insert(node);
+                    }
+                    Transition::DataLost { .. } if is_here => {
+                        condition.lost.insert(node);
+                    }
+                    Transition::RepairFinished if is_here => {
+                        condition.lost.remove(&node);
+                    }
                     _ => continue,
                 },
                 _ => continue,
             }
             self.begin_state(&condition, event);
         }
+
         self.states.sort_by_key(|state| state.span);
         Ok(())
     }
@@ -162,46 +169,61 @@ impl Health {
             Kind::Links { grace_ns, .. } => grace_ns,
             _ => LINK_GRACE_NS,
         };
+
         if let Some(last) = self.states.last_mut() {
             last.span.to = event.time.saturating_add(grace_ns).max(last.span.from);
         }
-        let bits = |holds: &dyn Fn(u64) -> bool| {
-            let bits = self
-                .voters
-                .iter()
-                .enumerate()
-                .map(|(bit, voter)| Members::from(holds(*voter)) << bit);
-            bits.fold(0, |all, bit| all | bit)
-        };
+        let span = Span { from: event.time.saturating_sub(grace_ns), to: u64::MAX };
+        self.states.push(self.state(span, links, condition));
+    }
+
+    fn voters_where(&self, holds: &dyn Fn(u64) -> bool) -> Members {
+        let mut members = 0;
+        for (bit, voter) in self.voters.iter().enumerate() {
+            members |= Members::from(holds(*voter)) << bit;
+        }
+        members
+    }
+
+    /// The health of the voters under a condition.
+    fn state(&self, span: Span, links: &Links<'_>, condition: &Condition<'_>) -> State {
         let is_up = |node: u64| !links.down.contains(&node) && !condition.stopped.contains(&node);
-        let is_cut = |a: u64, b: u64| links.cut.contains(&(a, b)) || links.cut.contains(&(b, a));
         let is_in = |nodes: Option<&[u64]>, node| nodes.is_some_and(|nodes| nodes.contains(&node));
-        let coordinated = bits(&|node| is_up(node) && !is_in(links.without_coordination, node));
-        let served =
-            bits(&|node| !is_in(links.without_clients, node) && !links.low_space.contains(&node));
-        let up = bits(&is_up);
-        let linked = |voter: u64| bits(&|other| !is_cut(voter, other));
+        let up = self.voters_where(&is_up);
+        let coordinated = up & self.voters_where(&|node| !is_in(links.without_coordination, node));
+        let served = self.voters_where(&|node| {
+            !is_in(links.without_clients, node) && !links.low_space.contains(&node)
+        });
+        let healthy =
+            coordinated & served & self.voters_where(&|node| !links.slow_disks.contains(&node));
+
+        // A request needs its reply, so a link counts only if it works both ways.
+        let is_cut = |a: u64, b: u64| links.cut.contains(&(a, b)) || links.cut.contains(&(b, a));
+        let linked = |voter: u64| self.voters_where(&|other| !is_cut(voter, other));
         let is_failed = |link| {
             links.slow_links.contains(&link)
                 || (self.lossy_links == LossyLinks::Failed && links.lossy_links.contains(&link))
         };
         let is_slow = |a, b| is_failed((a, b)) || is_failed((b, a));
-        let healthy = coordinated & served & bits(&|node| !links.slow_disks.contains(&node));
-        let joined = |(bit, voter): (usize, &u64)| match healthy & (1 << bit) {
-            0 => 0,
-            _ => healthy & linked(*voter) & bits(&|other| !is_slow(*voter, other)),
+        let joined = |(bit, voter): (usize, &u64)| {
+            if healthy & (1 << bit) == 0 {
+                return 0;
+            }
+            healthy & linked(*voter) & self.voters_where(&|other| !is_slow(*voter, other))
         };
+
+        // No node notices a writer that fails only its clients, so none replaces it.
         let can_hide = |(bit, voter): (usize, &u64)| {
             let is_hidden = coordinated & !served & (1 << bit) != 0;
             is_hidden && (up & linked(*voter)).count_ones() >= self.write_quorum
         };
-        let state = State {
-            span: Span { from: event.time.saturating_sub(grace_ns), to: u64::MAX },
+
+        State {
+            span,
             joined: self.voters.iter().enumerate().map(joined).collect(),
-            intact: bits(&|node| !condition.lost.contains(&node)),
+            intact: self.voters_where(&|node| !condition.lost.contains(&node)),
             hides_writer: self.voters.iter().enumerate().any(can_hide),
-        };
-        self.states.push(state);
+        }
     }
 
     /// The periods in which the same voters were healthy and enough, each with the largest such
@@ -210,6 +232,7 @@ impl Health {
         let least = self.write_quorum.max(self.election_quorum);
         let all: Members = (1 << self.voters.len()) - 1;
         let mut periods: BTreeMap<Span, Members> = BTreeMap::new();
+
         for members in (1..=all).filter(|members| members.count_ones() >= least) {
             let within_era = self.periods_of(members).into_iter().map(|period| Span {
                 from: period.from.max(self.era.from),
@@ -225,6 +248,7 @@ impl Health {
         periods
     }
 
+    /// The periods between the states in which these members are not healthy.
     fn periods_of(&self, members: Members) -> Vec<Span> {
         let mut periods = Vec::new();
         let mut from = self.states.first().map_or(0, |state| state.span.from);
@@ -233,11 +257,11 @@ impl Health {
                 continue;
             }
             if state.span.from > from {
-                let to = state.span.from;
-                periods.push(Span { from, to });
+                periods.push(Span { from, to: state.span.from });
             }
             from = from.max(state.span.to);
         }
+
         if from < u64::MAX {
             periods.push(Span { from, to: u64::MAX });
         }
@@ -245,10 +269,12 @@ impl Health {
     }
 
     fn are_healthy(&self, members: Members, state: &State) -> bool {
-        let mut joined = state.joined.iter().enumerate();
+        let reaches_all = |(bit, joined): (usize, &Members)| {
+            members & (1 << bit) == 0 || joined & members == members
+        };
         !state.hides_writer
             && (members & state.intact).count_ones() >= self.election_quorum
-            && joined.all(|(bit, joined)| members & (1 << bit) == 0 || joined & members == members)
+            && state.joined.iter().enumerate().all(reaches_all)
     }
 
     /// Whether a period lasts since the first state, so that no fault came before it.
@@ -258,7 +284,11 @@ impl Health {
 
     /// The ids of the members.
     pub(super) fn ids(&self, members: Members) -> Vec<u64> {
-        let named = self.voters.iter().enumerate().filter(|(bit, _)| members & (1 << bit) != 0);
-        named.map(|(_, voter)| *voter).collect()
+        self.voters
+            .iter()
+            .enumerate()
+            .filter(|(bit, _)| members & (1 << bit) != 0)
+            .map(|(_, voter)| *voter)
+            .collect()
     }
 }
