@@ -241,12 +241,17 @@ pub fn parse(bytes: &[u8], file: &str) -> Result<Vec<NodeEvent>, Error> {
         if text.trim_ascii().is_empty() {
             continue;
         }
+
         let in_file = |problem| Error::in_line(file, line, &problem);
         let event: NodeEvent = serde_json::from_slice(text).map_err(|error| {
+            // A recorder that was killed leaves an incomplete last line.
             let is_cut = error.is_eof() && !text.ends_with(b"\n");
             in_file(if is_cut { Problem::Cut } else { Problem::of_json(&error) })
         })?;
-        if let Some(last) = events.last().filter(|last| last.index >= event.index) {
+
+        if let Some(last) = events.last()
+            && last.index >= event.index
+        {
             return Err(in_file(Problem::IndexNotIncreasing {
                 index: event.index,
                 previous: last.index,
@@ -255,6 +260,7 @@ pub fn parse(bytes: &[u8], file: &str) -> Result<Vec<NodeEvent>, Error> {
         validator.check(&event, line).map_err(in_file)?;
         events.push(event);
     }
+
     let in_file = |(line, problem)| Error::in_line(file, line, &problem);
     validator.finish().map_err(in_file)?;
     Ok(events)
@@ -269,6 +275,7 @@ impl Serialize for NodeEventKind {
             Self::Other { kind, fields } => (kind, fields),
             _ => return Self::serialize(self, serializer),
         };
+
         let mut map = serializer.serialize_map(Some(fields.len() + 1))?;
         map.serialize_entry("event", kind)?;
         for (name, value) in fields {
@@ -284,6 +291,7 @@ impl<'de> Deserialize<'de> for NodeEventKind {
         let Some(kind) = fields.get("event").and_then(Value::as_str).map(str::to_owned) else {
             return Err(de::Error::custom("the field event is missing or not a string"));
         };
+
         if TEST_KINDS.contains(&kind.as_str()) {
             return Self::deserialize(Value::Object(fields)).map_err(de::Error::custom);
         }
@@ -292,15 +300,17 @@ impl<'de> Deserialize<'de> for NodeEventKind {
                 "the event \"{kind}\" is now called \"{name}\""
             )));
         }
+
         let event = Transition::deserialize(&fields).map_err(de::Error::custom)?;
         if event == Transition::Unknown {
             fields.shift_remove("event");
             return Ok(Self::Other { kind, fields });
         }
-        let shard = fields.get("shard").and_then(Value::as_u64);
-        let shard = shard.and_then(|shard| u32::try_from(shard).ok());
-        let recorded = ShardEvent::new(shard, event).map(Self::Node);
-        recorded.ok_or_else(|| de::Error::custom("the field shard is missing or not a number"))
+
+        let shard = fields.get("shard").and_then(|shard| u32::try_from(shard.as_u64()?).ok());
+        ShardEvent::new(shard, event)
+            .map(Self::Node)
+            .ok_or_else(|| de::Error::custom("the field shard is missing or not a number"))
     }
 }
 

@@ -47,12 +47,14 @@ impl Validator {
         let version = match recorded {
             Transition::ShardRecord(published) => return self.check_quorum(shard, published),
             Transition::Started | Transition::Truncated { .. } => None,
-            Transition::Synced(Version { epoch: 0, offset: 0 }) => None, // The log of the node is empty.
+            // The log of the node is empty.
+            Transition::Synced(Version { epoch: 0, offset: 0 }) => None,
             Transition::Synced(version)
             | Transition::Committed { version, .. }
             | Transition::Acknowledged { version, .. } => Some(version),
             _ => return Ok(()),
         };
+
         let Some(node) = event.node else {
             return Err(no_node(&event.kind.name()));
         };
@@ -64,6 +66,7 @@ impl Validator {
         if version.is_some_and(|version| version.offset == 0) {
             return Err(Problem::OffsetZero);
         }
+
         if matches!(recorded, Transition::Acknowledged { .. }) {
             self.acknowledged.entry((shard, node)).or_insert(line);
         }
@@ -71,7 +74,8 @@ impl Validator {
     }
 
     fn check_quorum(&mut self, shard: u32, published: &Configuration) -> Result<(), Problem> {
-        let (write_quorum, voter_count) = (published.write_quorum, published.voters.len());
+        let write_quorum = published.write_quorum;
+        let voter_count = published.voters.len();
         if !(1..=voter_count).contains(&write_quorum) {
             return Err(Problem::Quorum { write_quorum, voter_count });
         }
@@ -92,10 +96,10 @@ impl Validator {
 }
 
 fn no_node(kind: &str) -> Problem {
-    let kind = kind.to_owned();
-    Problem::NoNode { kind }
+    Problem::NoNode { kind: kind.to_owned() }
 }
 
+/// Checks that the runs of a final log ascend, and reach its last committed offset.
 fn check_runs(runs: &[(u64, u64, u64)], committed: u64) -> Result<(), Problem> {
     let mut previous: Option<(u64, u64, u64)> = None;
     for &run in runs {
@@ -103,11 +107,14 @@ fn check_runs(runs: &[(u64, u64, u64)], committed: u64) -> Result<(), Problem> {
         if first == 0 || first > last {
             return Err(Problem::Run { run });
         }
-        if let Some(previous) = previous.filter(|before| before.2 >= first || before.0 > epoch) {
+        if let Some(previous @ (previous_epoch, _, previous_last)) = previous
+            && (previous_last >= first || previous_epoch > epoch)
+        {
             return Err(Problem::RunsFall { run, previous });
         }
         previous = Some(run);
     }
+
     match previous {
         Some((.., end)) if committed > end => Err(Problem::CommittedBeyond { committed, end }),
         _ => Ok(()),

@@ -19,6 +19,7 @@ impl NodeEventKind {
 fn node_event(kind: &NodeEventKind, recorded: &ShardEvent, is_evidence: bool) -> Option<String> {
     let shard = recorded.shard.unwrap_or_default();
     let entry = |version: &Version| format!("{}.{}", version.epoch, version.offset);
+
     Some(match &recorded.event {
         Transition::Synced(_) | Transition::Committed { .. } if !is_evidence => return None,
         Transition::Synced(version) => format!("has synced its log up to entry {}", entry(version)),
@@ -30,9 +31,10 @@ fn node_event(kind: &NodeEventKind, recorded: &ShardEvent, is_evidence: bool) ->
             format!("acknowledges entry {}, committed by {members}", entry(version))
         }
         Transition::ShardRecord(published) => {
-            let writer = published.writer;
-            let writer =
-                writer.map_or("no writer".to_owned(), |node| format!("the writer is n{node}"));
+            let writer = match published.writer {
+                Some(node) => format!("the writer is n{node}"),
+                None => "no writer".to_owned(),
+            };
             format!("record of shard {shard}: epoch {}, {writer}", published.epoch)
         }
         Transition::Started => "starts".to_owned(),
@@ -40,27 +42,27 @@ fn node_event(kind: &NodeEventKind, recorded: &ShardEvent, is_evidence: bool) ->
             format!("removes all entries above offset {after} from its log")
         }
         Transition::DataLost { after } => {
-            format!("may have lost synced entries above offset {}", after)
+            format!("may have lost synced entries above offset {after}")
         }
         Transition::Promoted { epoch } => {
-            format!("BECOMES THE WRITER of shard {shard} in epoch {}", epoch)
+            format!("BECOMES THE WRITER of shard {shard} in epoch {epoch}")
         }
-        Transition::Demoted { epoch } => format!("is no longer the writer of epoch {}", epoch),
-        Transition::Released { epoch } => format!("releases the writer role of epoch {}", epoch),
+        Transition::Demoted { epoch } => format!("is no longer the writer of epoch {epoch}"),
+        Transition::Released { epoch } => format!("releases the writer role of epoch {epoch}"),
         Transition::Promised { epoch } => {
-            format!("promises epoch {}: it refuses messages of older epochs", epoch)
+            format!("promises epoch {epoch}: it refuses messages of older epochs")
         }
         Transition::Elected { epoch, writer } => {
-            format!("elects n{writer} as the writer of epoch {}", epoch)
+            format!("elects n{writer} as the writer of epoch {epoch}")
         }
         Transition::RolledBack { epoch, after } => {
             format!("rolls back all entries above offset {after}, and continues in epoch {epoch}")
         }
         Transition::CommittedTruncated { after } => {
-            format!("REMOVES COMMITTED ENTRIES above offset {}", after)
+            format!("REMOVES COMMITTED ENTRIES above offset {after}")
         }
         Transition::RefusedStale { epoch, from } => {
-            format!("refuses a message of n{from}, which is still in epoch {}", epoch)
+            format!("refuses a message of n{from}, which is still in epoch {epoch}")
         }
         _ => kind.to_string(),
     })
@@ -72,8 +74,7 @@ fn test_event(kind: &NodeEventKind, is_evidence: bool) -> Option<String> {
         NodeEventKind::FinalLog { runs, committed, .. } => {
             let run = |(epoch, first, last): &_| format!("{epoch}.{first} to {epoch}.{last}");
             let runs: Vec<String> = runs.iter().map(run).collect();
-            let runs = runs.join(", ");
-            format!("final log: {runs}; committed up to {committed}")
+            format!("final log: {}; committed up to {committed}", runs.join(", "))
         }
         NodeEventKind::FinalState { live: false, .. } => "is down at the end".to_owned(),
         NodeEventKind::FinalState { epoch, committed, digest, .. } => {
@@ -81,15 +82,11 @@ fn test_event(kind: &NodeEventKind, is_evidence: bool) -> Option<String> {
         }
         NodeEventKind::Other { kind, fields } if kind == "fault" => fault(fields),
         NodeEventKind::Other { kind, fields } if kind == "directed_step" => {
-            let what = fields.get("what").and_then(Value::as_str);
-            let what = what.unwrap_or("?").replace(['"', '='], "");
+            let what = text(fields, "what").unwrap_or("?").replace(['"', '='], "");
             format!("#### STEP {}: {}", number(fields, "step"), what.replace("  ", " "))
         }
         NodeEventKind::Other { kind, fields } if kind == "disk_loss" => {
-            format!(
-                "its disk {}",
-                fields.get("what").and_then(Value::as_str).unwrap_or("loses data")
-            )
+            format!("its disk {}", text(fields, "what").unwrap_or("loses data"))
         }
         NodeEventKind::Other { kind, .. } if kind == "healed" => {
             "==== the workload is over and all faults are healed".to_owned()
@@ -104,13 +101,16 @@ fn number(fields: &Map<String, Value>, name: &str) -> u64 {
     fields.get(name).and_then(Value::as_u64).unwrap_or(0)
 }
 
+fn text<'f>(fields: &'f Map<String, Value>, name: &str) -> Option<&'f str> {
+    fields.get(name)?.as_str()
+}
+
 fn nodes(ids: impl Iterator<Item = u64>) -> String {
     let ids: Vec<String> = ids.map(|id| format!("n{id}")).collect();
     ids.join(", ")
 }
 
 fn fault(fields: &Map<String, Value>) -> String {
-    let text = |name: &str| fields.get(name).and_then(Value::as_str).unwrap_or("?");
     let roles = fields.get("roles").and_then(Value::as_object);
     let role = |(role, ids): (&String, &Value)| {
         let ids = ids.as_array().into_iter().flatten().filter_map(Value::as_u64);
@@ -121,11 +121,14 @@ fn fault(fields: &Map<String, Value>) -> String {
         [] => String::new(),
         roles => format!(" [{}]", roles.join("; ")),
     };
-    let phase = match text("phase") {
+
+    let phase = match text(fields, "phase").unwrap_or_default() {
         "begin" => String::new(),
         "hit" => format!(" HITS n{}", number(fields, "target")),
         "refusal" => format!(" LEAVES n{} DOWN", number(fields, "target")),
         _ => " IS OVER".to_owned(),
     };
-    format!("#### FAULT {}{phase}: {}{roles}", number(fields, "fault"), text("what"))
+
+    let what = text(fields, "what").unwrap_or("?");
+    format!("#### FAULT {}{phase}: {what}{roles}", number(fields, "fault"))
 }

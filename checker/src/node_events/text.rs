@@ -4,15 +4,15 @@ use std::fmt;
 
 use serde_json::Value;
 
-use super::NodeEventKind;
+use super::{NodeEventKind, Transition};
 
 impl NodeEventKind {
     /// Whether [`Self::name`] equals `name`. This is faster for the frequent events.
     pub fn has_name(&self, name: &str) -> bool {
         match self.node_event() {
-            Some(super::Transition::Synced(_)) => name == "synced",
-            Some(super::Transition::Committed { .. }) => name == "committed",
-            Some(super::Transition::Acknowledged { .. }) => name == "acknowledged",
+            Some(Transition::Synced(_)) => name == "synced",
+            Some(Transition::Committed { .. }) => name == "committed",
+            Some(Transition::Acknowledged { .. }) => name == "acknowledged",
             _ => self.name() == name,
         }
     }
@@ -29,6 +29,7 @@ impl fmt::Display for NodeEventKind {
         let Ok(Value::Object(mut fields)) = serde_json::to_value(self) else {
             return Err(fmt::Error);
         };
+
         let kind = fields.shift_remove("event");
         f.write_str(kind.as_ref().and_then(Value::as_str).unwrap_or_default())?;
         fields.iter().try_for_each(|(name, value)| write!(f, "  {name} {value}"))

@@ -140,8 +140,9 @@ impl ShardEvent {
                 | Transition::Checkpoint(_)
                 | Transition::Stopped { .. }
         );
-        let shard = shard.filter(|_| !is_of_node);
-        (is_of_node || shard.is_some()).then_some(Self { shard, event })
+
+        let shard = if is_of_node { None } else { Some(shard?) };
+        Some(Self { shard, event })
     }
 }
 

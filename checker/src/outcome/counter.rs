@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::losses::{final_phase, names};
 use crate::{
     error::Invalid,
-    history::{History, KeyId, Operation},
+    history::{History, KeyId, Operation, Position},
     invariants::counter::shown_adds,
     text::counted,
     value::Value,
@@ -21,13 +21,17 @@ const RANGES_MAX: usize = 1000;
 pub(crate) fn sums(base: i128, amounts: &[i128]) -> Option<Vec<(i128, i128)>> {
     let mut ranges = vec![(base, base)];
     for amount in amounts {
+        // Each sum so far is possible with and without the amount.
         ranges.extend(ranges.clone().into_iter().map(|(low, high)| (low + amount, high + amount)));
         ranges.sort_unstable();
-        ranges.dedup_by(|next, last| {
-            let touches = next.0 <= last.1 + 1;
-            last.1 = if touches { last.1.max(next.1) } else { last.1 };
+        ranges.dedup_by(|(next_low, next_high), (_, high)| {
+            let touches = *next_low <= *high + 1;
+            if touches {
+                *high = (*high).max(*next_high);
+            }
             touches
         });
+
         if ranges.len() > RANGES_MAX {
             return None;
         }
@@ -73,6 +77,7 @@ impl<'h> Count<'h> {
 
     /// Whether the adds explain the result; `None` if they allow too many sums to tell.
     fn is_possible(&self) -> Option<bool> {
+        // The bounds refute a result even if there are too many sums to list.
         if !(self.least()..=self.most()).contains(&self.found) {
             return Some(false);
         }
@@ -81,20 +86,23 @@ impl<'h> Count<'h> {
     }
 }
 
+/// Checks the last final read of each counter at each node.
 pub(super) fn check(history: &History) -> Result<Verdict, Invalid> {
     let final_phase = final_phase(history);
     let verdicts = history.key_ids().map(|key| check_key(history, key, final_phase));
     Ok(Verdict::of_all(verdicts.collect::<Result<Vec<_>, _>>()?))
 }
 
-fn check_key(history: &History, key: KeyId, final_phase: u32) -> Result<Verdict, Invalid> {
+fn check_key(history: &History, key: KeyId, final_phase: Position) -> Result<Verdict, Invalid> {
     let mut adds = Vec::new();
     let mut reads = BTreeMap::new();
     for operation in history.on_key(key).filter(|operation| !operation.is_failed()) {
         match operation.f() {
             "add" => {
-                let amount = operation.input().as_i64();
-                let amount = amount.ok_or_else(|| operation.invalid_input("an integer"))?;
+                let amount = operation
+                    .input()
+                    .as_i64()
+                    .ok_or_else(|| operation.invalid_input("an integer"))?;
                 adds.push((operation, i128::from(amount)));
             }
             "read" | "final-read" if operation.is_final() && operation.is_ok() => {
@@ -122,16 +130,15 @@ fn check_key(history: &History, key: KeyId, final_phase: u32) -> Result<Verdict,
     let is_unread = |add: &Operation| {
         add.is_ok() && add.invoked < final_phase && !reads.values().any(|read| add.precedes(read))
     };
-    Ok(match adds.iter().filter(|(add, _)| is_unread(add)).count() {
-        0 if is_undecided => {
-            Verdict::unknown("the adds with an unknown outcome allow too many sums")
-        }
-        0 => Verdict::Holds,
-        unread => {
-            let adds = counted(unread, "acknowledged add");
-            Verdict::unknown(format!("no final read covers {adds}{}", history.on(key)))
-        }
-    })
+    let unread = adds.iter().filter(|(add, _)| is_unread(add)).count();
+    if unread > 0 {
+        let adds = counted(unread, "acknowledged add");
+        return Ok(Verdict::unknown(format!("no final read covers {adds}{}", history.on(key))));
+    }
+    if is_undecided {
+        return Ok(Verdict::unknown("the adds with an unknown outcome allow too many sums"));
+    }
+    Ok(Verdict::Holds)
 }
 
 fn violation(

@@ -22,9 +22,11 @@ pub(super) struct Collection<'h> {
 impl<'h> Collection<'h> {
     /// Records the findings on all elements. `place` names the collection: " on key 3".
     pub(super) fn check(&self, losses: &mut Losses<'h>, place: &dyn Fn() -> String) {
-        let reads = self.reads.values();
-        let reads: Vec<(&Operation, Set<&Value>)> =
-            reads.map(|(read, elements)| (*read, elements.iter().collect())).collect();
+        let reads: Vec<(&Operation, Set<&Value>)> = self
+            .reads
+            .values()
+            .map(|(read, elements)| (*read, elements.iter().collect()))
+            .collect();
 
         for (element, add) in &self.added {
             let findings = reads.iter().map(|(read, elements)| {
@@ -35,6 +37,7 @@ impl<'h> Collection<'h> {
     }
 }
 
+/// Looks for each acknowledged element of a set in the final reads.
 pub(super) fn of_set(history: &History) -> Result<Losses<'_>, Invalid> {
     let mut losses = Losses::new(history, "element", Scope::EveryNode);
     for key in history.key_ids() {

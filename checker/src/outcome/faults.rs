@@ -31,6 +31,7 @@ pub(super) fn period(first: u64, last: u64, events: &[NodeEvent]) -> Option<Stri
     if last == 0 || last < first {
         return None;
     }
+
     let episodes = episodes(events);
     let name = |episode: &Episode| {
         if episodes.iter().filter(|other| other.name == episode.name).count() > 1 {
@@ -44,8 +45,10 @@ pub(super) fn period(first: u64, last: u64, events: &[NodeEvent]) -> Option<Stri
         return Some(format!("during {}", name(around)));
     }
 
-    let next = episodes.iter().find(|fault| last <= fault.from);
-    if let Some(next) = next.filter(|next| next.from - last <= BEFORE_MAX) {
+    if let Some(next) = episodes.iter().find(|fault| last <= fault.from)
+        && next.from - last <= BEFORE_MAX
+    {
+        // Rounded up, so that the stated time includes the whole period.
         let length = (next.from - first).max(1).saturating_add(TENTH - 1);
         return Some(format!("in the {} before {}", tenths(length), name(next)));
     }
@@ -105,6 +108,7 @@ fn name(fields: &Map<String, Value>) -> String {
 fn targets(fields: &Map<String, Value>) -> Option<String> {
     let roles = fields.get("roles")?.as_object().filter(|roles| roles.len() == 1)?;
     let nodes = roles.values().next()?.as_array().filter(|nodes| !nodes.is_empty())?;
-    let names = nodes.iter().map(|node| Some(format!("n{}", node.as_u64()?)));
-    names.collect::<Option<Vec<_>>>().map(listed)
+    let names: Option<Vec<_>> =
+        nodes.iter().map(|node| Some(format!("n{}", node.as_u64()?))).collect();
+    names.map(listed)
 }

@@ -37,14 +37,17 @@ struct Log<'h> {
     pieces: BTreeMap<Node, Vec<Piece<'h>>>,
 }
 
+/// Looks for each acknowledged message in the final polls.
 pub(super) fn check(history: &History) -> Result<Losses<'_>, Invalid> {
     let mut logs: Map<&Value, Log<'_>> = Map::default();
     for operation in history.operations().iter().filter(|operation| operation.is_ok()) {
         if operation.f() == "send" {
-            let pair = operation.input().as_pair();
-            let (key, message) = pair.ok_or_else(|| operation.invalid_input("[key, message]"))?;
-            let offset = operation.output.as_i64();
-            let offset = offset.ok_or_else(|| operation.invalid_output("an offset"))?;
+            let (key, message) = operation
+                .input()
+                .as_pair()
+                .ok_or_else(|| operation.invalid_input("[key, message]"))?;
+            let offset =
+                operation.output.as_i64().ok_or_else(|| operation.invalid_output("an offset"))?;
             logs.entry(key).or_default().sent.push(Sent { send: operation, offset, message });
         } else if operation.is_final() && matches!(operation.f(), "poll" | "final-poll") {
             let asked = operation.input().as_map();
@@ -90,6 +93,8 @@ impl<'h> Piece<'h> {
             last = last.max(Some(offset.as_i64().ok_or_else(invalid)?));
             messages.insert(message);
         }
+
+        // A poll without entries has reached the end of the log.
         Ok(Self { poll, from, to: last.unwrap_or(i64::MAX), messages })
     }
 }

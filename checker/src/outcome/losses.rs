@@ -36,6 +36,13 @@ struct Loss<'h> {
     read: &'h Operation,
 }
 
+/// The acknowledged writes that no final read covers.
+struct Unread {
+    count: usize,
+    /// The description of one of them.
+    example: String,
+}
+
 /// The findings on all acknowledged writes of a history.
 pub(crate) struct Losses<'h> {
     history: &'h History,
@@ -50,8 +57,7 @@ pub(crate) struct Losses<'h> {
     lacking: BTreeMap<Node, usize>,
     /// The lost write that was acknowledged first, as an index of `lost`, and its description.
     first: Option<(usize, String)>,
-    /// Number of the writes that no final read covers, and the description of one.
-    unread: Option<(usize, String)>,
+    unread: Option<Unread>,
     /// The first other reason why the verdict cannot be `holds`.
     doubt: Option<String>,
 }
@@ -99,7 +105,7 @@ impl<'h> Losses<'h> {
             }
             self.lost.push(Loss { write, read });
         } else if !is_covered && write.invoked < self.final_phase {
-            self.unread.get_or_insert_with(|| (0, describe())).0 += 1;
+            self.unread.get_or_insert_with(|| Unread { count: 0, example: describe() }).count += 1;
         }
     }
 
@@ -113,7 +119,7 @@ impl<'h> Losses<'h> {
         if let Some((first, example)) = &self.first {
             return self.violation(&self.lost[*first], example, events);
         }
-        if let Some((count, example)) = self.unread {
+        if let Some(Unread { count, example }) = self.unread {
             let writes = counted(count, &format!("acknowledged {}", self.noun));
             let such_as = if count == 1 { ":" } else { ", such as" };
             return Verdict::unknown(format!("no final read covers {writes}{such_as} {example}"));
@@ -153,20 +159,25 @@ impl<'h> Losses<'h> {
             return format!("at {nodes}");
         }
 
-        let counts = self.lacking.iter();
-        let counts = counts.filter_map(|(node, count)| Some(format!("n{} ({count})", (*node)?)));
+        let counts = self
+            .lacking
+            .iter()
+            .filter_map(|(node, count)| Some(format!("n{} ({count})", (*node)?)));
         format!("at {}", listed(counts))
     }
 }
 
 /// The invocation of the first final read; [`NEVER`] if there is none.
 pub(super) fn final_phase(history: &History) -> Position {
-    let first = history.operations().iter().find(|operation| operation.is_final());
-    first.map_or(NEVER, |read| read.invoked)
+    history
+        .operations()
+        .iter()
+        .find(|operation| operation.is_final())
+        .map_or(NEVER, |read| read.invoked)
 }
 
 /// The nodes as "n1, n2 and n3", if the history names them all.
 pub(super) fn names(nodes: impl IntoIterator<Item = Node>) -> Option<String> {
-    let names = nodes.into_iter().map(|node| Some(format!("n{}", node?)));
-    names.collect::<Option<Vec<_>>>().map(listed)
+    let names: Option<Vec<_>> = nodes.into_iter().map(|node| Some(format!("n{}", node?))).collect();
+    names.map(listed)
 }

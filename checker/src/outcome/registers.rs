@@ -61,6 +61,7 @@ pub(crate) fn check_key<'h>(
         losses.record(write, findings, || history.text(write));
     }
 
+    // A value of unknown origin shows neither that a write was kept nor that it was lost.
     for (read, source) in reads.iter().zip(&sources) {
         if source.is_none() && read.value != ValueId::INITIAL && writes().any(Operation::is_ok) {
             losses.doubt(|| {

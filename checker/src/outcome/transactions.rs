@@ -20,16 +20,24 @@ use crate::{
 
 /// Whether any transaction appends to a list.
 pub(super) fn has_appends(history: &History) -> bool {
-    let inputs = history.operations().iter().filter_map(|operation| operation.input().as_list());
-    let mut functions = inputs.flatten().filter_map(|step| step.as_list()?.first()?.as_str());
-    functions.any(|function| function == "append")
+    history
+        .operations()
+        .iter()
+        .filter_map(|operation| operation.input().as_list())
+        .flatten()
+        .filter_map(|step| step.as_list()?.first()?.as_str())
+        .any(|function| function == "append")
 }
 
+/// Looks for each acknowledged append in the final reads.
 pub(super) fn of_lists(history: &History, scope: Scope) -> Result<Losses<'_>, Invalid> {
     let (transactions, keys) = transaction::parse(history, Datatype::List)?;
     let mut lists: Vec<Collection<'_>> = keys.iter().map(|_| Collection::default()).collect();
     for (operation, steps) in history.operations().iter().zip(transactions.iter()) {
-        for step in steps.iter().filter(|_| operation.is_ok()) {
+        if !operation.is_ok() {
+            continue;
+        }
+        for step in steps {
             let list = &mut lists[step.key as usize];
             if step.is_write {
                 list.added.entry(step.value).or_insert(operation);
@@ -112,11 +120,15 @@ impl<'h> Register<'h> {
     }
 }
 
+/// Compares the last writes of each acknowledged transaction with the final reads.
 pub(super) fn of_registers(history: &History, scope: Scope) -> Result<Losses<'_>, Invalid> {
     let (transactions, keys) = transaction::parse(history, Datatype::Register)?;
     let mut registers: Vec<Register<'_>> = keys.iter().map(|_| Register::default()).collect();
     for (operation, steps) in history.operations().iter().zip(transactions.iter()) {
-        for (index, step) in steps.iter().enumerate().filter(|_| !operation.is_failed()) {
+        if operation.is_failed() {
+            continue;
+        }
+        for (index, step) in steps.iter().enumerate() {
             let register = &mut registers[step.key as usize];
             if !step.is_write {
                 if operation.is_final() {
@@ -126,8 +138,8 @@ pub(super) fn of_registers(history: &History, scope: Scope) -> Result<Losses<'_>
             }
 
             register.written.insert(step.value);
-            let mut later = steps[index + 1..].iter();
-            if operation.is_ok() && !later.any(|later| later.is_write && later.key == step.key) {
+            let overwrites = |later: &Step<'_>| later.is_write && later.key == step.key;
+            if operation.is_ok() && !steps[index + 1..].iter().any(overwrites) {
                 register.acknowledge(operation, step, &steps[..index]);
             }
         }
